@@ -9,11 +9,7 @@ mod peers;
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod support;
 
-use std::{
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{path::Path, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
@@ -28,7 +24,7 @@ use peers::{
 };
 use serde::Serialize;
 use support::{
-    args::Output,
+    args::{RowArgs, note_failure},
     figures::{mark, short, table},
     server::{Kind, Server},
 };
@@ -51,53 +47,28 @@ const PROMISES: [(&str, &str); 5] = [
 #[derive(Debug, Clone, Parser)]
 #[command(name = "group")]
 struct Flags {
-    /// How to print the result.
-    #[arg(long, value_enum, default_value_t)]
-    output: Output,
-    /// Directory for the servers' data; it must be on a real disk, or fsync costs nothing.
-    #[arg(long, default_value = env!("CARGO_TARGET_TMPDIR"))]
-    scratch: PathBuf,
-    /// Where `benches/peers/install.sh` has put the other servers.
-    #[arg(long, default_value = concat!(env!("CARGO_TARGET_TMPDIR"), "/../peers"))]
-    peers: PathBuf,
-    /// Only the rows whose name contains this; `recovery` is one of them.
-    #[arg(long, value_name = "NAME", default_value = "")]
-    only: String,
+    #[command(flatten)]
+    common: RowArgs,
     /// Clients ask all servers of a system, one connection each, and not only its first (etcd: its leader).
     #[arg(long)]
     spread: bool,
-    /// One short round, few keys and objects, 1 and 16 concurrent: a look, not a result.
-    #[arg(long)]
-    quick: bool,
-    /// How often each system of a row is measured [default: 5, quick: 1].
-    #[arg(long)]
-    rounds: Option<u32>,
-    /// Length of one measurement [default: 2s, quick: 300ms].
-    #[arg(long, value_parser = humantime::parse_duration)]
-    duration: Option<Duration>,
-    /// Objects of 1 KiB in the group whose member is replaced [default: 100000, quick: 1000].
-    #[arg(long)]
-    objects: Option<u64>,
-    /// Set by `cargo bench`. Without it (`cargo test --benches`) nothing is measured.
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 impl Flags {
     fn rounds(&self) -> u32 {
-        self.rounds.unwrap_or(if self.quick { 1 } else { 5 }).max(1)
+        self.common.rounds(3)
     }
 
     fn duration(&self) -> Duration {
-        self.duration.unwrap_or(Duration::from_millis(if self.quick { 300 } else { 2_000 }))
+        self.common.duration(Duration::from_secs(1))
     }
 
     fn keys(&self) -> u64 {
-        if self.quick { 200 } else { 10_000 }
+        if self.common.quick { 200 } else { 10_000 }
     }
 
     fn concurrencies(&self) -> &'static [usize] {
-        if self.quick { &[1, 16] } else { &[1, 16, 64, 256] }
+        if self.common.quick { &[1, 16] } else { &[1, 16, 64, 256] }
     }
 }
 
@@ -116,18 +87,17 @@ struct Report {
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
-    if !flags.bench {
-        println!("nothing measured: run it with cargo bench");
+    if !flags.common.is_wanted() {
         return ExitCode::SUCCESS;
     }
     support::run(bench(flags))
 }
 
 async fn bench(flags: Flags) -> Result<()> {
-    let all = rows(flags.concurrencies());
-    let rows: Vec<Row> = all.into_iter().filter(|row| row.name.contains(&flags.only)).collect();
-    let recovers = "recovery".contains(&flags.only);
-    ensure!(!rows.is_empty() || recovers, "no row's name contains {:?}", flags.only);
+    let (all, only) = (rows(flags.concurrencies()), &flags.common.only);
+    let rows: Vec<Row> = all.into_iter().filter(|row| row.name.contains(only)).collect();
+    let recovers = "recovery".contains(only);
+    ensure!(!rows.is_empty() || recovers, "no row's name contains {only:?}");
     let mut report = Report {
         rounds: flags.rounds(),
         duration_ms: flags.duration().as_millis(),
@@ -138,37 +108,25 @@ async fn bench(flags: Flags) -> Result<()> {
         recovery: None,
         failures: Vec::new(),
     };
-    let dir = tempfile::Builder::new()
-        .prefix("nomad-bench-")
-        .tempdir_in(&flags.scratch)
-        .with_context(|| format!("cannot make a directory in {}", flags.scratch.display()))?;
+    let dir = flags.common.make_dir()?;
     if !rows.is_empty() {
         compare(&rows, &flags, dir.path(), &mut report).await?;
     }
     if recovers {
         eprintln!("measuring recovery ...");
-        let objects = flags.objects.unwrap_or(if flags.quick { 1_000 } else { 100_000 });
+        // Of 1 KiB each, in the group whose member is replaced.
+        let objects = flags.common.objects(20_000, 1_000);
         match recover(&dir.path().join("recovery"), objects).await {
             Ok(recovery) => report.recovery = Some(recovery),
-            Err(error) => failed(&mut report, "recovery", &error),
+            Err(error) => note_failure(&mut report.failures, "recovery", &error),
         }
     }
-    match flags.output {
-        Output::Json => println!("{}", serde_json::to_string_pretty(&report)?),
-        Output::Text => print!("{}", text(&report)),
-    }
-    ensure!(report.failures.is_empty(), "{} rows did not run", report.failures.len());
-    Ok(())
-}
-
-fn failed(report: &mut Report, what: &str, error: &anyhow::Error) {
-    eprintln!("error: {what}: {error:#}");
-    report.failures.push(format!("{what}: {error:#}"));
+    flags.common.print(&report, text, &report.failures)
 }
 
 /// Starts every system once and measures all rows on them.
 async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -> Result<()> {
-    let programs = Programs::in_dir(&flags.peers);
+    let programs = Programs::in_dir(&flags.common.peers);
     let systems = Systems {
         etcd: Etcd::start(&programs, dir).await.context("starting etcd")?,
         redis: Redis::start(&programs, dir).await.context("starting redis")?,
@@ -198,7 +156,7 @@ async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -
                 }
                 report.rows.push(result);
             }
-            Err(error) => failed(report, &row.name, &error),
+            Err(error) => note_failure(&mut report.failures, &row.name, &error),
         }
     }
     Ok(())
@@ -256,6 +214,7 @@ fn speeds(rows: &[&RowResult]) -> String {
         "fsyncs/node",
         "/batch",
         "messages",
+        "frames",
         "errors",
     ];
     let mut cells: Vec<Vec<String>> = vec![head.map(str::to_owned).to_vec()];
@@ -271,14 +230,6 @@ fn cells_of(row: &RowResult) -> Vec<String> {
     };
     let own = row.figures.first();
     let yardstick = of(Subject::Etcd).or(of(Subject::Single));
-    let cost = row.cost.as_ref();
-    let messages = cost.map_or_else(dash, |cost| {
-        let counts = cost.messages.iter().map(|(name, count)| {
-            format!("{}={count:.2}", name.trim_start_matches("nomad_").trim_end_matches("_total"))
-        });
-        let counts: Vec<_> = counts.collect();
-        if counts.is_empty() { dash() } else { counts.join(",") }
-    });
     vec![
         row.name.clone(),
         show(own, |it| it.per_second.median),
@@ -295,9 +246,10 @@ fn cells_of(row: &RowResult) -> Vec<String> {
         show(yardstick, |it| it.p50_us.median),
         show(own, |it| it.p99_us.median),
         show(yardstick, |it| it.p99_us.median),
-        cost.map_or_else(dash, |cost| format!("{:.3}", cost.fsyncs_per_node)),
-        cost.map_or_else(dash, |cost| format!("{:.3}", cost.fsyncs_per_batch)),
-        messages,
+        format!("{:.3}", row.cost.fsyncs_per_node),
+        format!("{:.3}", row.cost.fsyncs_per_batch),
+        format!("{:.2}", row.cost.messages),
+        format!("{:.2}", row.cost.frames),
         row.figures.iter().map(|it| it.errors).sum::<u64>().to_string(),
     ]
 }
@@ -305,12 +257,13 @@ fn cells_of(row: &RowResult) -> Vec<String> {
 fn recovered(recovery: &Recovery) -> String {
     format!(
         "\nrecovery: {} objects of 1 KiB complete again {:.1} s after the new member was started, {:.1} s after the old one \
-         was lost (target {:.0} s);\n  clients {}/s before, {}/s meanwhile ({}-{}), which is {:.2} (target {:.2}), {} \
+         was lost (target {:.0} s), {:.1} s of them beyond the wait for it to come back;\n  clients {}/s before, {}/s meanwhile ({}-{}), which is {:.2} (target {:.2}), {} \
          errors{}: {}\n",
         recovery.objects,
         recovery.seconds_from_join,
         recovery.seconds_from_loss,
         recovery::SECONDS_MAX,
+        recovery.seconds_beyond_wait,
         short(recovery.before.median),
         short(recovery.during.median),
         short(recovery.during.min),

@@ -131,7 +131,7 @@ async fn bench(flags: Flags) -> Result<()> {
 async fn mixed_load(server: &Server, flags: &Flags) -> Result<(Vec<Spread>, Vec<BenchReport>)> {
     let seconds = flags.seconds.max(1);
     let plan = |target| BenchPlan {
-        mix: Mix { get: 70, put: 10, update: 10, delete: 10 },
+        mix: Mix { get: 70, put: 10, update: 10, delete: 10, ..Mix::NONE },
         key_count: flags.objects,
         concurrency: 32,
         warmup: Duration::ZERO,

@@ -14,6 +14,7 @@ use clap::Parser;
 use nomad::cli::bench::{BenchPlan, BenchReport, Mix, fill, run};
 use serde::Serialize;
 use support::{
+    allocations,
     args::{CommonArgs, Output},
     counters::Counters,
     figures::{Spread, mark, short, table},
@@ -82,9 +83,9 @@ fn rows() -> Vec<Row> {
         beside,
     };
     let mut rows = vec![
-        get("rest-get-64", 0.70, true, 64, Yardstick::BareWarp, None),
-        get("grpc-get-64", 0.85, false, 64, Yardstick::Minimal, Some(Yardstick::BareTonic)),
-        get("grpc-get-1", 0.90, false, 1, Yardstick::Minimal, Some(Yardstick::BareTonic)),
+        get("rest-get-64", 0.75, true, 64, Yardstick::BareWarp, None),
+        get("grpc-get-64", 0.90, false, 64, Yardstick::Minimal, Some(Yardstick::BareTonic)),
+        get("grpc-get-1", 0.95, false, 1, Yardstick::Minimal, Some(Yardstick::BareTonic)),
     ];
     for (size_name, value_size_bytes) in [("100B", 100), ("1KiB", 1024)] {
         for concurrency in [1, 16, 64, 256] {
@@ -121,6 +122,7 @@ struct Figures {
     p99_us: Spread,
     errors: u64,
     fsyncs_per_put: Option<f64>,
+    allocations_per_get: Option<f64>,
     runs: Vec<f64>,
 }
 
@@ -217,6 +219,11 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
     for subject in &mut subjects {
         figures.push(subject.figures(row).await?);
     }
+    if row.mix.get > 0 {
+        for (figures, subject) in figures.iter_mut().zip(&subjects) {
+            figures.allocations_per_get = Some(allocations_of(row, subject, flags).await?);
+        }
+    }
     let mut figures = figures.into_iter();
     let (subject, yardstick) = (figures.next(), figures.next());
     Ok(result(
@@ -225,6 +232,24 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
         yardstick.context("no yardstick")?,
         figures.next(),
     ))
+}
+
+/// Counts what a get costs a server of this kind, in processes of their own: to count takes time.
+async fn allocations_of(row: &Row, subject: &Subject, flags: &Flags) -> Result<f64> {
+    let load = async |server: &Server, duration| {
+        let target = if row.is_rest { server.rest_target()? } else { server.grpc_target()? };
+        let warmup = Duration::ZERO;
+        let plan = BenchPlan { target, duration, warmup, key_count: 100, ..subject.plan.clone() };
+        if keeps_objects(server.kind()) {
+            fill(plan.clone(), |_| {}).await?;
+        }
+        Ok(run(plan, |_| {}).await?.overall.count)
+    };
+    allocations::per_request(subject.server.kind(), &flags.common.scratch, load).await
+}
+
+fn keeps_objects(kind: Kind) -> bool {
+    !matches!(kind, Kind::Yardstick(Yardstick::BareWarp | Yardstick::BareTonic))
 }
 
 /// Starts a server for a row and fills it when the row reads.
@@ -240,9 +265,7 @@ async fn prepare(row: &Row, kind: Kind, flags: &Flags) -> Result<Subject> {
         warmup: flags.duration() / 5,
         ..BenchPlan::new(target)
     };
-    let keeps_objects =
-        !matches!(kind, Kind::Yardstick(Yardstick::BareWarp | Yardstick::BareTonic));
-    if row.mix.get > 0 && keeps_objects {
+    if row.mix.get > 0 && keeps_objects(kind) {
         let filling = BenchPlan { concurrency: 64, ..plan.clone() };
         fill(filling, |_| {}).await.with_context(|| format!("filling {}", kind.name()))?;
     }
@@ -256,6 +279,8 @@ impl Subject {
         let added = after.zip(self.counters_before).map(|(after, before)| after.since(before));
         let runs: Vec<f64> = self.reports.iter().map(|it| it.overall.throughput).collect();
         let name = self.server.kind().name();
+        let fsyncs_per_put = added.and_then(Counters::fsyncs_per_write);
+        ensure!(row.mix.put == 0 || fsyncs_per_put.is_some(), "{name} has counted no write");
         support::show_errors(&format!("{}: {name}", row.name), &self.reports);
         Ok(Figures {
             server: name,
@@ -263,7 +288,8 @@ impl Subject {
             p50_us: Spread::of(self.reports.iter().map(|it| it.overall.latency_us.p50)),
             p99_us: Spread::of(self.reports.iter().map(|it| it.overall.latency_us.p99)),
             errors: self.reports.iter().map(|it| it.overall.errors).sum(),
-            fsyncs_per_put: added.and_then(Counters::fsyncs_per_write),
+            fsyncs_per_put,
+            allocations_per_get: None,
             runs,
         })
     }
@@ -298,6 +324,8 @@ fn text(report: &RatioReport) -> String {
         "of yardstick",
         "fsyncs/put",
         "of yardstick",
+        "allocations/get",
+        "of yardstick",
         "errors",
     ];
     let mut cells: Vec<Vec<String>> = vec![head.map(str::to_owned).to_vec()];
@@ -318,8 +346,10 @@ fn text(report: &RatioReport) -> String {
             mark(row.pass).to_owned(),
             format!("{:.0}", node.p99_us.median),
             format!("{:.0}", yardstick.p99_us.median),
-            fsyncs(node),
-            fsyncs(yardstick),
+            count(node.fsyncs_per_put),
+            count(yardstick.fsyncs_per_put),
+            count(node.allocations_per_get),
+            count(yardstick.allocations_per_get),
             (node.errors + yardstick.errors).to_string(),
         ]);
     }
@@ -348,6 +378,7 @@ fn text(report: &RatioReport) -> String {
     text
 }
 
-fn fsyncs(figures: &Figures) -> String {
-    figures.fsyncs_per_put.map_or_else(|| "-".to_owned(), |value| format!("{value:.3}"))
+/// Shows a count; of what a row does not do there is none.
+fn count(value: Option<f64>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| format!("{value:.3}"))
 }

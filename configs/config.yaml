@@ -65,6 +65,11 @@ group:
   quorumLossGrace: 5m
   migrationCooldown: 60s        # how long a node stays in a group before it may move to that of its cell
 
+spatial:                        # when nodes and objects go to the group of the cell that they stand in
+  margin: 0.1                   # how much nearer its site has to be, as a part of the way
+  settleAfter: 5s               # how long an object stands there first
+  settleRate: 200               # objects per second and node
+
 overlay:                        # what nodes keep of the objects of other groups, once there are any
   mode: full                    # full | pointer | off
   inlineBytes: 64KiB            # longest value that others get a copy of

@@ -46,10 +46,13 @@ pub use nomad_core::{
         position::{ObjectPosition, Spot},
         time::{Expiry, UnixSecs},
     },
-    world::Position,
+    spatial::{PlacedObject, SpatialQuery},
+    world::{Area, Bounds, Circle, Position, Shape},
 };
 pub use nomad_node::{Node, NodeAddresses, NodeStatus, StartError, StartOptions, WriteReceipt};
-pub use nomad_service::{Assurance, ErrorKind, Reach, ReadOptions, ServiceError, WriteOptions};
+pub use nomad_service::{
+    Assurance, ErrorKind, PlacesAnswer, Reach, ReadOptions, ServiceError, WriteOptions,
+};
 pub use nomad_storage::{Store, StoreOptions};
 
 #[doc(hidden)]

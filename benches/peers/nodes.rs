@@ -32,6 +32,8 @@ use super::{
 use crate::support::{counters, process::Process};
 
 const NODE: &str = env!("CARGO_BIN_EXE_nomad");
+/// How long a group waits for a member that is silent before it goes on without it.
+pub const REMOVE_AFTER: Duration = Duration::from_secs(5);
 
 /// Which mode requests ask for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +88,8 @@ impl Nodes {
         command.env_clear().envs(env::vars().filter(|(name, _)| name == "PATH" || name == "HOME"));
         command.env("LOG_LEVEL", "info").env("LOG_FORMAT", "json").env("BOOTSTRAP_MDNS", "false");
         command.env("NETWORK_NAME", &self.network).env("NODE_MAXPEERS", "8");
-        command.env("BOOTSTRAP_DISCOVERYWINDOW", "1s").env("GROUP_REMOVEAFTER", "5s");
+        let remove_after = format!("{}s", REMOVE_AFTER.as_secs());
+        command.env("BOOTSTRAP_DISCOVERYWINDOW", "1s").env("GROUP_REMOVEAFTER", remove_after);
         command.env("SCHEDULE_HEALTHCHECK", "1s");
         if self.started == 0 {
             let (_, port) = self.bootstrap.rsplit_once(':').context("no port")?;

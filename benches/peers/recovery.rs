@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::{
     load::{Kind, Plan, drive, fill, key},
-    nodes::{Mode, NodeClient, Nodes},
+    nodes::{Mode, NodeClient, Nodes, REMOVE_AFTER},
     now,
 };
 use crate::support::{counters, figures::Spread};
@@ -21,8 +21,8 @@ const REPLICAS: usize = 3;
 /// Workers that read, and as many that update.
 const WORKERS: usize = 8;
 /// Samples of the throughput before anything happens.
-const SAMPLES: usize = 8;
-const SAMPLE: Duration = Duration::from_secs(1);
+const SAMPLES: usize = 16;
+const SAMPLE: Duration = Duration::from_millis(250);
 /// Entries of the ledger that are looked at in each sample.
 const LOOKED_AT: usize = 500;
 /// When it is given up.
@@ -43,6 +43,8 @@ pub struct Recovery {
     pub seconds_from_loss: f64,
     /// From the start of the new member to the last replica.
     pub seconds_from_join: f64,
+    /// The same as from the loss, without the time in which the group waits for the old member to come back.
+    pub seconds_beyond_wait: f64,
     /// Requests per second before the loss.
     pub before: Spread,
     /// Requests per second from the loss to the last replica.
@@ -130,6 +132,7 @@ pub async fn recover(dir: &Path, objects: u64) -> Result<Recovery> {
         objects,
         seconds_from_loss: from_loss,
         seconds_from_join: from_join,
+        seconds_beyond_wait: from_loss - REMOVE_AFTER.as_secs_f64(),
         before,
         during,
         share,

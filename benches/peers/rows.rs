@@ -243,8 +243,10 @@ pub struct Cost {
     pub fsyncs_per_node: f64,
     /// Flushes for each batch of the store.
     pub fsyncs_per_batch: f64,
-    /// What else the nodes count of messages, for each request, over all nodes.
-    pub messages: BTreeMap<String, f64>,
+    /// Messages between the nodes for each request, over all of them.
+    pub messages: f64,
+    /// Frames in which they went, some together.
+    pub frames: f64,
 }
 
 /// The result of a row.
@@ -265,8 +267,8 @@ pub struct RowResult {
     pub pass: Option<bool>,
     /// The subject, the yardstick, and those beside.
     pub figures: Vec<Figures>,
-    /// What a write cost the group.
-    pub cost: Option<Cost>,
+    /// What a request cost the group.
+    pub cost: Cost,
 }
 
 /// Measures a row: all subjects in turn, forwards in one round and backwards in the next.
@@ -308,11 +310,11 @@ pub async fn measure(
             let measured = drive(workers, &plan).await;
             let (done, workers) = measured.with_context(|| subject.name())?;
             clients.insert(subject, workers);
-            if let Some(before) = before {
-                cost.add(&before, &systems.group.figures().await?, done.done);
-            }
             if subject == Subject::Fast && row.kind != Kind::Get {
                 systems.group.drained().await?;
+            }
+            if let Some(before) = before {
+                cost.add(&before, &systems.group.figures().await?, done.done);
             }
             runs.entry(subject).or_default().push(done);
         }
@@ -321,11 +323,11 @@ pub async fn measure(
         .iter()
         .map(|subject| Figures::of(*subject, runs.get(subject).map_or(&[], Vec::as_slice)))
         .collect();
-    let cost = (row.kind != Kind::Get).then(|| cost.per_request(systems.group.nodes.len()));
+    let cost = cost.per_request(systems.group.nodes.len())?;
     Ok(verdict_of(row, figures, cost))
 }
 
-fn verdict_of(row: &Row, figures: Vec<Figures>, cost: Option<Cost>) -> RowResult {
+fn verdict_of(row: &Row, figures: Vec<Figures>, cost: Cost) -> RowResult {
     let of = |subject| figures.iter().find(|it| it.subject == subject);
     let pair = of(row.subject).zip(of(row.yardstick));
     let ratio_of = |a: f64, b: f64| if b > 0.0 { a / b } else { 0.0 };
@@ -359,16 +361,18 @@ impl Costs {
         }
     }
 
-    fn per_request(&self, nodes: usize) -> Cost {
+    /// Fails where a node does not count what is asked for: a table with a dash in it would go unnoticed.
+    fn per_request(&self, nodes: usize) -> Result<Cost> {
         let requests = (self.requests as f64).max(1.0);
-        let of = |name: &str| self.added.get(name).copied().unwrap_or_default();
-        let fsyncs = of("nomad_store_fsyncs_total");
-        let is_message = |name: &str| name.contains("message") || name.contains("frame");
-        let messages = self.added.iter().filter(|(name, value)| is_message(name) && **value > 0.0);
-        Cost {
+        let of = |name: &str| {
+            self.added.get(name).copied().with_context(|| format!("the nodes have no {name}"))
+        };
+        let fsyncs = of("nomad_store_fsyncs_total")?;
+        Ok(Cost {
             fsyncs_per_node: fsyncs / requests / nodes as f64,
-            fsyncs_per_batch: fsyncs / of("nomad_store_batches_total").max(1.0),
-            messages: messages.map(|(name, value)| (name.clone(), value / requests)).collect(),
-        }
+            fsyncs_per_batch: fsyncs / of("nomad_store_batches_total")?.max(1.0),
+            messages: of("nomad_link_messages_total")? / requests,
+            frames: of("nomad_link_frames_total")? / requests,
+        })
     }
 }

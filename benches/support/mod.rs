@@ -3,6 +3,7 @@
 //! Everything here loads 127.0.0.1 only. Children die with the bench: on a normal end, on an error, on a panic and on
 //! Ctrl-C.
 
+pub mod allocations;
 pub mod args;
 pub mod counters;
 pub mod figures;

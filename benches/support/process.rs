@@ -9,9 +9,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Output lines that nobody has waited for yet; later ones are dropped, so that a talkative child is never blocked.
 const LINES_MAX: usize = 1024;
+/// The longest silence of a child that is to end.
+const END_LIMIT: Duration = Duration::from_secs(20);
 
 /// A running child.
 pub struct Process {
@@ -66,6 +69,23 @@ impl Process {
         let stdin = self.stdin.as_mut().ok_or_else(|| anyhow!("{} takes no input", self.name))?;
         writeln!(stdin, "{line}")?;
         stdin.flush().with_context(|| format!("{} has closed its input", self.name))
+    }
+
+    /// Closes its input, sends it a signal if that does not end it, and waits until it has ended by itself.
+    pub fn end(mut self, signal: Option<Signal>) -> Result<()> {
+        drop(self.stdin.take());
+        if let Some(signal) = signal {
+            kill_process(Pid::from_child(&self.child), signal)?;
+        }
+        loop {
+            match self.lines.recv_timeout(END_LIMIT) {
+                Ok(_) => {}
+                Err(RecvTimeoutError::Timeout) => bail!("{} does not end", self.name),
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+        }
+        self.child.wait()?;
+        Ok(())
     }
 
     /// Drops the lines that nobody has waited for.

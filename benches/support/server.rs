@@ -4,10 +4,12 @@ use std::{env, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result};
 use nomad::cli::bench::{BenchApi, BenchTarget};
+use rustix::process::Signal;
 use serde::Deserialize;
 use tempfile::TempDir;
 
 use super::{
+    allocations,
     counters::{self, Counters},
     process::Process,
     yardstick::{Ready, Yardstick},
@@ -43,7 +45,7 @@ pub struct Server {
     process: Process,
     rest: Option<String>,
     storage: Option<String>,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 /// The node's line that says where it serves.
@@ -58,17 +60,44 @@ struct NodeRunning {
 impl Server {
     /// Starts a server with its data under `scratch` and waits until it serves.
     pub fn start(kind: Kind, scratch: &Path) -> Result<Server> {
+        Server::start_with(kind, scratch, false)
+    }
+
+    /// The same with an allocator that counts. To be ended with [`end`](Self::end).
+    pub fn start_counted(kind: Kind, scratch: &Path) -> Result<Server> {
+        Server::start_with(kind, scratch, true)
+    }
+
+    /// Ends it, and returns how many allocations it has made.
+    pub fn end(self) -> Result<u64> {
+        let Server { kind, process, dir, .. } = self;
+        process.end((kind == Kind::Node).then_some(Signal::TERM))?;
+        allocations::read(dir.path())
+    }
+
+    fn start_with(kind: Kind, scratch: &Path, counts: bool) -> Result<Server> {
         let dir = tempfile::Builder::new()
             .prefix("nomad-bench-")
             .tempdir_in(scratch)
             .with_context(|| format!("cannot make a directory in {}", scratch.display()))?;
+        Server::start_in(dir, kind, counts)
+    }
+
+    /// Kills it, and starts it again with the data that it had.
+    pub fn restart(self) -> Result<Server> {
+        let Server { kind, process, dir, .. } = self;
+        drop(process);
+        Server::start_in(dir, kind, false)
+    }
+
+    fn start_in(dir: TempDir, kind: Kind, counts: bool) -> Result<Server> {
         match kind {
-            Kind::Node => Server::start_node(dir),
-            Kind::Yardstick(yardstick) => Server::start_yardstick(yardstick, dir),
+            Kind::Node => Server::start_node(dir, counts),
+            Kind::Yardstick(yardstick) => Server::start_yardstick(dir, yardstick, counts),
         }
     }
 
-    fn start_node(dir: TempDir) -> Result<Server> {
+    fn start_node(dir: TempDir, counts: bool) -> Result<Server> {
         let mut command = Command::new(NODE);
         command.arg("start").arg("--data-dir").arg(dir.path().join("data"));
         // Nothing of the caller's environment configures the node, and its own directory holds no configuration.
@@ -78,21 +107,27 @@ impl Server {
             .env("LOG_FORMAT", "json")
             .env("BOOTSTRAP_MDNS", "false")
             .current_dir(dir.path());
+        if counts {
+            allocations::count(&mut command, dir.path())?;
+        }
         let mut process = Process::start("the node", command)?;
         let running = process.wait_for(START_LIMIT, |line| {
             serde_json::from_str::<NodeRunning>(line).ok().filter(|it| it.msg == "Node running")
         })?;
         let (rest, storage) = (Some(running.rest), Some(running.storage));
-        Ok(Server { kind: Kind::Node, process, rest, storage, _dir: dir })
+        Ok(Server { kind: Kind::Node, process, rest, storage, dir })
     }
 
-    fn start_yardstick(yardstick: Yardstick, dir: TempDir) -> Result<Server> {
+    fn start_yardstick(dir: TempDir, yardstick: Yardstick, counts: bool) -> Result<Server> {
         let mut command = Command::new(env::current_exe()?);
+        if counts {
+            allocations::count(&mut command, dir.path())?;
+        }
         command.args(["--serve", yardstick.name(), "--dir"]).arg(dir.path());
         let mut process = Process::start(yardstick.name(), command)?;
         let ready: Ready = process.wait_for(START_LIMIT, |line| serde_json::from_str(line).ok())?;
         let kind = Kind::Yardstick(yardstick);
-        Ok(Server { kind, process, rest: ready.rest, storage: ready.storage, _dir: dir })
+        Ok(Server { kind, process, rest: ready.rest, storage: ready.storage, dir })
     }
 
     /// What kind of server it is.

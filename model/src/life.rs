@@ -23,10 +23,11 @@ pub struct LifeRules {
     pub admit: Admit,        // R18
     pub agree: bool,         // R19: answers say which starts their sender knows
     pub hearsay: bool,       // mistake: what others say of a start takes the place of what is remembered
+    pub words_end: bool,     // R19: the word of a member that is out of reach ends, and what it has answered does not count any more
     pub runs: bool,          // R20: no later start is noted while the one on record answers
 }
 impl LifeRules {
-    pub const GOOD: LifeRules = LifeRules { starts: true, past: true, marks: true, marks_durable: true, admit: Admit::Most, agree: true, hearsay: false, runs: true };
+    pub const GOOD: LifeRules = LifeRules { starts: true, past: true, marks: true, marks_durable: true, admit: Admit::Most, agree: true, hearsay: false, words_end: true, runs: true };
 }
 
 /// What a node remembers of another: its start, how many starts it had before, how far it has got.
@@ -169,6 +170,16 @@ impl Life {
             }
         }
         news
+    }
+    /// Ends the words of all but these members. True = there were some.
+    pub fn end_words(&mut self, reached: Set) -> bool {
+        let words = self.beyond.iter_mut().flat_map(|said| said.iter_mut().enumerate());
+        let mut ended = false;
+        for (_, word) in words.filter(|(by, word)| reached >> by & 1 == 0 && **word != (0, 0)) {
+            *word = (0, 0);
+            ended = true;
+        }
+        ended
     }
     pub fn admitted(&self, id: Nid, k: Key, cfg: Cfg, r: &Rules, given_up: Set) -> bool {
         if self.is_in {

@@ -17,6 +17,7 @@ use nomad_core::{
     machine::{Core, NoAnswer, Now},
     model::{object::ObjectId, time::MonotonicUs},
 };
+use nomad_ports::clock::ClockReading;
 
 /// What an actor with a driver learns in its mailbox from its own work.
 #[derive(Debug)]
@@ -171,10 +172,11 @@ impl<C: Core> Driver<C> {
         cx: &Handling<'_, M>,
         change: impl FnOnce(&mut C, Now) -> T,
     ) -> T {
+        let ClockReading { monotonic, wall, standing } = cx.kit.clock.reading();
         let now = Now {
-            monotonic: cx.kit.clock.monotonic(),
-            wall: cx.kit.clock.wall(),
-            clock: cx.kit.clock.standing(),
+            monotonic,
+            wall,
+            clock: standing,
             skew: cx.kit.clock.skew(),
             entropy: cx.kit.entropy.next_u64(),
         };

@@ -15,13 +15,14 @@ use super::{
     neighbours::{GroupAsker, NeighbourService, NoReply, OwnGroup},
     recorder::Outcome,
     replica_writer::Writers,
+    settler::CellsOfGroups,
     shell::{ActorMessage, Address, Context, Described, Handled, Handling, Kit, Reply, Worker},
 };
 use nomad_core::{
     group::deed::GroupDeed,
     home::{
         Adopted, GroupName, HomeEpoch, Tenure,
-        desk::HomeDesk,
+        desk::{ErrandCounts, HomeDesk},
         event::{GroupSilence, HomeEffect, HomeEnd, HomeEvent, HomeOptions, HomeShelf},
         losses::LostGroups,
         message::{Entry, HolderAnswer, HolderRequest},
@@ -35,7 +36,8 @@ use nomad_core::{
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
     },
-    register::{OpId, RegisterOutcome},
+    register::{OpId, RegisterOutcome, Value},
+    world::{Cells, Position},
 };
 use nomad_ports::{Holders, Overlay};
 
@@ -81,6 +83,13 @@ pub enum HomesMsg {
         /// The objects: all that this node looks after.
         ids: Vec<ObjectId>,
     },
+    /// Tell: holders have a copy of this object from another home, which may live too.
+    Rival {
+        /// The object.
+        id: ObjectId,
+        /// That home.
+        home: Entry,
+    },
     /// Tell: what its own work has brought.
     Told(Told<HomeEvent>),
 }
@@ -92,6 +101,7 @@ impl Described for HomeEvent {
             Self::HolderAnswered { .. } => "HolderAnswered",
             Self::GroupAnswered { .. } => "GroupAnswered",
             Self::Ran { .. } => "Ran",
+            Self::Kept { .. } => "ForkKept",
             _ => "Other",
         }
     }
@@ -124,13 +134,14 @@ impl Described for HomesMsg {
                 GroupRequest::Release { .. } => "Release",
             },
             Self::Unsettled { .. } => "Unsettled",
+            Self::Rival { .. } => "Rival",
             Self::Told(told) => told.kind(),
         }
     }
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Begin { id, .. } => Some(id),
+            Self::Begin { id, .. } | Self::Rival { id, .. } => Some(id),
             Self::Asked { request, .. } => Some(request.id()),
             Self::Unsettled { .. } | Self::Told(_) => None,
         }
@@ -139,6 +150,7 @@ impl Described for HomesMsg {
     fn detail(&self) -> String {
         match self {
             Self::Asked { from, .. } => format!("from {from}"),
+            Self::Rival { home, .. } => format!("in {}", home.group),
             Self::Unsettled { ids } => format!("{} objects", ids.len()),
             Self::Told(told) => told.detail(),
             _ => self.kind().to_owned(),
@@ -151,7 +163,7 @@ impl ActorMessage for HomesMsg {
         match self {
             Self::Begin { reply, .. } => reply.is_closed(),
             Self::Asked { reply, .. } => reply.is_closed(),
-            Self::Unsettled { .. } | Self::Told(_) => false,
+            Self::Unsettled { .. } | Self::Rival { .. } | Self::Told(_) => false,
         }
     }
 }
@@ -166,6 +178,21 @@ impl DrivenMessage for HomesMsg {
 
 // ---- arguments ----
 
+/// What is kept of an object that had two homes: the value that has to go, the one that stays, and the group that has it.
+pub struct ForkedObject {
+    /// The object.
+    pub id: ObjectId,
+    /// What goes.
+    pub value: Value,
+    /// What stays.
+    pub stays: Value,
+    /// Where.
+    pub home: GroupName,
+}
+
+/// Keeps such a value. Says whether it is on disk.
+pub type KeepForked = Arc<dyn Fn(ForkedObject) -> BoxFuture<'static, bool> + Send + Sync>;
+
 /// What the actor is started with.
 #[derive(Clone)]
 pub struct HomesArgs {
@@ -179,8 +206,12 @@ pub struct HomesArgs {
     pub holders: Arc<dyn Holders>,
     /// The groups that are known.
     pub overlay: Arc<dyn Overlay>,
+    /// Returns the groups' cells.
+    pub cells: CellsOfGroups,
     /// Which groups were declared lost.
     pub lost: watch::Receiver<Arc<LostGroups>>,
+    /// The way to the lost-and-found.
+    pub keep: KeepForked,
     /// Where others read what has come of it.
     pub gauge: Arc<HomesGauge>,
 }
@@ -208,6 +239,10 @@ pub struct HomeFigures {
     pub adoptions: u64,
     /// Those of them of which nobody had a copy.
     pub adopted_without_copy: u64,
+    /// Objects that had a home in this group, and another one that goes before it.
+    pub forks: u64,
+    /// Look-ups, claims and moves.
+    pub errands: ErrandCounts,
 }
 
 /// Where they stand.
@@ -233,7 +268,10 @@ impl Waiter {
 /// What the desk knows of the world.
 struct Shelf {
     deed: Option<Arc<GroupDeed>>,
+    /// This node's group.
+    group: GroupName,
     heir: Option<GroupName>,
+    cells: Arc<Cells>,
     implied: Arc<[Entry]>,
     lost: Arc<LostGroups>,
 }
@@ -249,6 +287,10 @@ impl HomeShelf for Shelf {
 
     fn heir(&self) -> Option<GroupName> {
         self.heir.clone()
+    }
+
+    fn cell_of(&self, place: Position) -> Option<GroupName> {
+        self.cells.beyond(&self.group, place, 0.0).map(|site| site.group.as_str().into())
     }
 
     fn implied(&self) -> Vec<Entry> {
@@ -334,6 +376,7 @@ impl Worker for HomesActor {
                 HomeEvent::Asked { op, from, request, deadline }
             }
             HomesMsg::Unsettled { ids } => HomeEvent::Unsettled { ids },
+            HomesMsg::Rival { id, home } => HomeEvent::Rival { id, home },
             HomesMsg::Told(told) => match self.driver.take(cx, told) {
                 Err(outcome) => return Ok(outcome),
                 Ok(News::Happened(event)) => event,
@@ -366,7 +409,8 @@ impl HomesActor {
         self.waiting.clear();
         let tag = cx.kit.entropy.next_u64();
         let options = self.group.clone().map(|group| HomeOptions::new(group, tag));
-        self.driver.start_over(cx, options.map(HomeDesk::new));
+        let desk = |options| HomeDesk::new(options).counting_from(self.figures.errands);
+        self.driver.start_over(cx, options.map(desk));
     }
 
     fn wait(&mut self, waiter: Waiter) -> OpId {
@@ -383,12 +427,9 @@ impl HomesActor {
         }
         heard.mark_unchanged();
         *at = now;
-        let offers = self.args.overlay.known(self.args.own.view.load().this.position).into_iter();
-        let own = self.group.as_deref();
-        let unpublished =
-            offers.filter(|offer| !offer.is_published && Some(offer.group.as_str()) != own);
-        let entry = |group: String| Entry { epoch: HomeEpoch::FIRST, group: group.into() };
-        self.unpublished.entries = unpublished.map(|offer| entry(offer.group)).collect();
+        let own = self.group.as_ref();
+        let unpublished = self.args.overlay.unpublished().into_iter();
+        self.unpublished.entries = unpublished.filter(|entry| Some(&entry.group) != own).collect();
     }
 
     fn step(&mut self, cx: &HomesCx<'_>, event: HomeEvent) {
@@ -397,28 +438,33 @@ impl HomesActor {
         let view = self.args.own.view.load();
         let heir = view.group().and_then(|table| table.closing.as_deref()).map(GroupName::from);
         let lost = Arc::clone(&self.args.lost.borrow());
-        let shelf = Shelf { deed, heir, implied: Arc::clone(&self.unpublished.entries), lost };
+        let (cells, implied) = ((self.args.cells)(), Arc::clone(&self.unpublished.entries));
+        let group = self.group.clone().unwrap_or_else(|| "".into());
+        let shelf = Shelf { deed, group, heir, cells, implied, lost };
         let effects = self.driver.step(cx, event, &shelf);
         for effect in effects {
             self.carry_out(cx, effect);
         }
-        self.figures.in_hand = self.driver.core().as_ref().map_or(0, |desk| desk.len() as u64);
+        let desk = self.driver.core().as_ref();
+        self.figures.errands = desk.map_or(self.figures.errands, HomeDesk::counts);
+        self.figures.in_hand = desk.map_or(0, |desk| desk.len() as u64);
         self.args.gauge.set(self.figures);
     }
 
     fn carry_out(&mut self, cx: &HomesCx<'_>, effect: HomeEffect) {
         match effect {
             HomeEffect::FindHolders { ticket, id } => {
-                let found = self.args.holders.closest(&id);
-                let event = move |nodes: Result<Vec<NodeId>, NoAnswer>| HomeEvent::HoldersFound {
-                    ticket,
-                    nodes: nodes.unwrap_or_default(),
+                let holders = Arc::clone(&self.args.holders);
+                let found = async move { Ok((holders.closest(&id).await, holders.are_new(&id))) };
+                let event = move |found: Result<(Vec<NodeId>, bool), NoAnswer>| {
+                    let (nodes, are_new) = found.unwrap_or_default();
+                    HomeEvent::HoldersFound { ticket, nodes, are_new }
                 };
-                self.driver.wait_for(cx, async move { Ok(found.await) }, event);
+                self.driver.wait_for(cx, found, event);
             }
             HomeEffect::AskHolder { ticket, node, request } => {
                 self.figures.holders_asked += 1;
-                let answer = self.ask_holder(node, request);
+                let answer = self.ask_holder(cx, node, request);
                 let event = move |answer| HomeEvent::HolderAnswered { ticket, answer };
                 self.driver.wait_for(cx, answer, event);
             }
@@ -436,6 +482,21 @@ impl HomesActor {
                     outcome: outcome.unwrap_or(RegisterOutcome::Unknown),
                 };
                 self.driver.wait_for(cx, ran, event);
+            }
+            HomeEffect::Keep { ticket, id, value, stays, home } => {
+                let kept = (self.args.keep)(ForkedObject { id, value, stays, home });
+                let event = move |kept: Result<bool, NoAnswer>| HomeEvent::Kept {
+                    ticket,
+                    is_kept: kept.unwrap_or(false),
+                };
+                self.driver.wait_for(cx, async move { Ok(kept.await) }, event);
+            }
+            HomeEffect::Yielded { id, home } => {
+                self.figures.forks += 1;
+                let now = cx.kit.clock.monotonic();
+                if let Some(count) = self.log.count(now, &format!("fork {home}")) {
+                    warn!(object = %id, %home, count, "an object lived in two groups: from now on it lives in the other one");
+                }
             }
             HomeEffect::Adopted { id, adopted } => {
                 self.figures.adoptions += 1;
@@ -476,15 +537,20 @@ impl HomesActor {
 
     fn ask_holder(
         &self,
+        cx: &HomesCx<'_>,
         node: NodeId,
         request: HolderRequest,
     ) -> impl Future<Output = Result<HolderAnswer, NoAnswer>> + Send + 'static {
-        let id = request.id().cloned();
-        let asked = self.args.holders.ask(node, request, HOLDER_LIMIT);
+        let (id, holders) = (request.id().cloned(), Arc::clone(&self.args.holders));
+        let now = cx.kit.clock.wall();
         async move {
-            let checked = asked.await.and_then(|answer| {
-                let checked = id.map_or(Ok(()), |id| answer.check(&id));
-                checked.map(|()| answer).map_err(str::to_owned)
+            let answer = holders.ask(node, request, HOLDER_LIMIT).await;
+            let checked = answer.and_then(|answer| {
+                let checked = id.map_or(Ok(()), |id| answer.check(&id, now));
+                checked.map(|()| answer).map_err(|fault| {
+                    holders.doubt(node, fault);
+                    fault.to_string()
+                })
             });
             checked.map_err(|reason| {
                 debug!(holder = %node, reason, "a holder has not answered");

@@ -10,6 +10,7 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use strum::IntoStaticStr;
 
 use super::{
@@ -40,14 +41,16 @@ use nomad_ports::{
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 /// How many registers are read at a time.
 const SCAN_MAX: usize = 1_000;
+/// How long changes of this node wait for more, so that not each write has a step of the ledger.
+const UNREAD_US: u64 = 10_000;
 
 // ---- messages ----
 
 /// What the ledger can be asked and told.
 #[derive(Debug, IntoStaticStr)]
 pub enum LedgerMsg {
-    /// Tell: what this node holds has changed, durably; oldest first.
-    Changed(Vec<LedgerChange>),
+    /// Tell: what this node holds has changed, durably.
+    Changed(UnreadChanges),
     /// Tell: read what this node holds from its store again.
     Recount,
     /// Tell: another member says something.
@@ -122,7 +125,7 @@ impl Described for LedgerMsg {
 
     fn detail(&self) -> String {
         match self {
-            Self::Changed(changes) => format!("{} changes", changes.len()),
+            Self::Changed(unread) => format!("{} changes", unread.0.lock().changes.len()),
             Self::Heard { from, notice: Notice::Changed { seq, changes, .. } } => {
                 format!("{} changes in notice {seq} of {from}", changes.len())
             }
@@ -184,16 +187,58 @@ pub type LedgerDoor = Door<LedgerMsg>;
 /// Is told how what a node holds has changed, once that is durable. With nothing named, registers went that nobody has named.
 pub type HoldsListener = Arc<dyn Fn(Vec<LedgerChange>) + Send + Sync>;
 
+/// Changes that the ledger has not taken in yet, oldest first.
+#[derive(Debug, Default)]
+struct LedgerBacklog {
+    changes: Vec<LedgerChange>,
+    /// Whether a message that leads here is on its way. Then more changes need none.
+    is_told: bool,
+}
+
+/// Leads to what has changed of what this node holds by the time that the ledger looks.
+#[derive(Debug)]
+pub struct UnreadChanges(Arc<Mutex<LedgerBacklog>>);
+
+impl From<Vec<LedgerChange>> for UnreadChanges {
+    fn from(changes: Vec<LedgerChange>) -> Self {
+        Self(Arc::new(Mutex::new(LedgerBacklog { changes, is_told: true })))
+    }
+}
+
+impl UnreadChanges {
+    fn take(self) -> Vec<LedgerChange> {
+        let mut unread = self.0.lock();
+        unread.is_told = false;
+        std::mem::take(&mut unread.changes)
+    }
+}
+
+impl Drop for UnreadChanges {
+    /// Also of a ledger that was killed: the next change leads it here again.
+    fn drop(&mut self) {
+        self.0.lock().is_told = false;
+    }
+}
+
 /// Returns what those call who change what this node holds.
 pub fn holds_listener(ledger: Address<LedgerMsg>) -> HoldsListener {
     let from: Arc<str> = "writer".into();
-    Arc::new(move |changes| {
-        let message = match changes.is_empty() {
-            true => LedgerMsg::Recount,
-            false => LedgerMsg::Changed(changes),
+    let unread = Arc::<Mutex<LedgerBacklog>>::default();
+    Arc::new(move |mut changes| {
+        if changes.is_empty() {
+            ledger.tell(&from, Context::default(), LedgerMsg::Recount);
+            return;
+        }
+        let was_told = {
+            let mut unread = unread.lock();
+            unread.changes.append(&mut changes);
+            std::mem::replace(&mut unread.is_told, true)
         };
-        // A ledger that is down reads the store when it is started again.
-        ledger.tell(&from, Context::default(), message);
+        let message = || LedgerMsg::Changed(UnreadChanges(Arc::clone(&unread)));
+        if !was_told && !ledger.tell(&from, Context::default(), message()) {
+            // A ledger that is down reads the store when it is started again.
+            unread.lock().changes.clear();
+        }
     })
 }
 
@@ -223,6 +268,7 @@ pub type LedgerGauge = Gauge<LedgerStanding>;
 pub struct LedgerActor {
     driver: Driver<Bookkeeper>,
     args: LedgerArgs,
+    unread: Vec<UnreadChanges>,
 }
 
 // ---- handler ----
@@ -241,14 +287,21 @@ impl Worker for LedgerActor {
         let core = Bookkeeper::new(this, run, cleanup_us, cx.kit.clock.monotonic());
         let mut driver = Driver::new(cx, core);
         driver.watch_view(cx, &args.view);
-        let mut actor = Self { driver, args: args.clone() };
+        let mut actor = Self { driver, args: args.clone(), unread: Vec::new() };
         actor.look(cx);
         Ok(actor)
     }
 
     fn handle(&mut self, cx: &LedgerCx<'_>, message: LedgerMsg) -> Handled {
+        if !matches!(message, LedgerMsg::Changed(_)) {
+            self.read_changes(cx);
+        }
         let event = match message {
-            LedgerMsg::Changed(changes) => LedgerEvent::Changed(changes),
+            LedgerMsg::Changed(unread) => {
+                self.unread.push(unread);
+                self.driver.pause_for(cx, UNREAD_US);
+                return Ok(Outcome::Done("waits for more"));
+            }
             LedgerMsg::Recount => LedgerEvent::Recount,
             LedgerMsg::Heard { from, notice } => LedgerEvent::Noticed { from, notice },
             LedgerMsg::Asked { from, question, reply } => {
@@ -275,6 +328,14 @@ impl Worker for LedgerActor {
 }
 
 impl LedgerActor {
+    /// Takes in what this node holds by now: whoever asks for it does not wait.
+    fn read_changes(&mut self, cx: &LedgerCx<'_>) {
+        let changes: Vec<_> = self.unread.drain(..).flat_map(UnreadChanges::take).collect();
+        if !changes.is_empty() {
+            self.step(cx, LedgerEvent::Changed(changes));
+        }
+    }
+
     fn look(&mut self, cx: &LedgerCx<'_>) {
         let site = LedgerScope::of(&self.args.view.load());
         self.step(cx, LedgerEvent::Viewed(site));

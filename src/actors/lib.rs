@@ -20,6 +20,7 @@ pub mod homes;
 pub mod ledger;
 pub mod local_store;
 pub mod losses;
+mod mailbox;
 pub mod membership;
 pub mod neighbours;
 pub mod outbox;

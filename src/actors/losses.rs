@@ -2,54 +2,120 @@
 //!
 //! [`LossBook`] is no actor: whatever another node says is on disk before that node gets its answer, and no message is in between.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use futures::{StreamExt as _, stream};
+use futures::{
+    StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream,
+};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::{
+    runtime::Handle,
+    sync::{Semaphore, watch},
+};
 use tracing::{debug, info, warn};
 
 use super::{
     driver::{DrivenMessage, Driver, News, Told},
     homes::HomesMsg,
-    neighbours::OwnGroup,
+    neighbours::{GroupAsker, OwnGroup},
     recorder::Outcome,
     shell::{ActorMessage, Address, Context, Described, Handled, Handling, Worker},
 };
 use nomad_core::{
     group::deed::GroupDeed,
     home::{
-        GroupName,
+        GroupName, HomeEpoch,
         event::HomeEnd,
-        holder::HolderPage,
         losses::{
-            LossTeller, LossWord, LostGroups, TOLD_MAX, TellerEffect, TellerEvent, TellerStanding,
+            LossEvidence, LossTeller, LossWord, LostGroups, TOLD_MAX, TellerEffect, TellerEvent,
+            TellerStanding,
         },
         message::{HolderAnswer, HolderRequest, Signed},
-        request::HomeOrder,
+        request::{GroupAnswer, GroupRequest, HomeOrder},
         roster::Roster,
     },
     machine::NoAnswer,
-    model::{node_id::NodeId, object::ObjectId},
+    model::{node_id::NodeId, object::ObjectId, sparing::Sparing},
 };
 use nomad_ports::{Clock, HolderBook, Holders, LossKeeper};
 
-/// How long a node has to answer. It writes to its disk first.
-const TELL_LIMIT: Duration = Duration::from_secs(2);
+/// How long a node has to answer. It looks whether that is so, and writes to its disk, first.
+const TELL_LIMIT: Duration = Duration::from_secs(3);
 
 /// How many pages of what this node holds are read at a time, how many objects are taken over at the same time, and how long one may take.
 const PAGE: usize = 256;
 const ADOPTED_AT_ONCE: usize = 4;
 const ADOPT_US: u64 = 10_000_000;
 
+/// How long a group has to answer that is said to be lost, and a node that is asked whether it holds it for lost.
+const LOOK_LIMIT: Duration = Duration::from_secs(1);
+/// How many nodes are asked that, how many groups are looked at at the same time, and for how many who tell of them. The others tell it again.
+const ASKED_MAX: usize = 16;
+const LOOKS_MAX: usize = 16;
+const DOUBTS_MAX: usize = 8;
+
 /// Writes all that is known, durably.
 pub type LossWriter = Box<dyn Fn(&LostGroups) -> io::Result<()> + Send + Sync>;
+
+/// Finds out whether a word that a group is lost can be true. `None` = that cannot be told now.
+pub type LossWitness =
+    Box<dyn Fn(Signed<LossWord>) -> BoxFuture<'static, Option<LossEvidence>> + Send + Sync>;
+
+/// Tells whether a majority of a group answers. A member alone cannot: then the group may be given up.
+pub async fn answers(groups: &GroupAsker, cx: Context, group: &GroupName) -> bool {
+    let Ok(id) = ObjectId::parse("is-anybody-there") else { return false };
+    let question = GroupRequest::Stand { id, refuse: HomeEpoch::NONE };
+    let answer = groups.ask::<_, GroupAnswer>(cx, group, &question).await;
+    matches!(answer, Ok(GroupAnswer::Stands(_)))
+}
+
+/// Makes the witness of a node: it asks the group, or if that is its own, the nodes of other groups.
+pub fn witness(
+    (own, groups): (OwnGroup, GroupAsker),
+    holders: Arc<dyn Holders>,
+    clock: Arc<dyn Clock>,
+) -> LossWitness {
+    Box::new(move |signed| {
+        let (view, groups, holders) = (own.view.load_full(), groups.clone(), Arc::clone(&holders));
+        let deadline = Some(clock.monotonic().plus_us(LOOK_LIMIT.as_micros() as u64));
+        Box::pin(async move {
+            let (lost, table) = (Arc::clone(&signed.word.lost), view.group()?);
+            if table.name != *lost {
+                let cx = Context { deadline, ..Context::default() };
+                return Some(LossEvidence::Outside { answers: answers(&groups, cx, &lost).await });
+            }
+            let (members, roster) =
+                (table.configuration().everybody(), Arc::clone(&holders.roster().borrow()));
+            let others = roster.others().filter(|node| !members.contains(node)).take(ASKED_MAX);
+            // Whoever holds the group for lost says that it has heard so.
+            let asked = others.map(|node| {
+                holders.ask(node, HolderRequest::Losses(vec![signed.clone()]), LOOK_LIMIT)
+            });
+            let (mut agree, mut differ) = (0, 0);
+            for answer in join_all(asked).await.into_iter().flatten() {
+                let counted = if answer == HolderAnswer::Done { &mut agree } else { &mut differ };
+                *counted += 1;
+            }
+            Some(LossEvidence::Inside { has_majority: view.has_majority, agree, differ })
+        })
+    })
+}
 
 /// The lost groups that this node knows of.
 pub struct LossBook {
     known: watch::Sender<Arc<LostGroups>>,
     /// Locked for as long as a write takes.
     write: Mutex<LossWriter>,
+    /// Set once, when the node has its network.
+    witness: OnceLock<LossWitness>,
+    doubts: Semaphore,
+    log: Mutex<Sparing>,
     clock: Arc<dyn Clock>,
 }
 
@@ -63,7 +129,14 @@ impl LossBook {
     /// Opens it with what is on disk.
     pub fn new(known: LostGroups, write: LossWriter, clock: Arc<dyn Clock>) -> Arc<Self> {
         let (known, write) = (watch::Sender::new(Arc::new(known)), Mutex::new(write));
-        Arc::new(Self { known, write, clock })
+        let (witness, doubts) = (OnceLock::new(), Semaphore::new(DOUBTS_MAX));
+        let log = Mutex::default();
+        Arc::new(Self { known, write, witness, doubts, log, clock })
+    }
+
+    /// Says how the node finds out whether what others say is true. The first one counts.
+    pub fn look_with(&self, witness: LossWitness) {
+        let _ = self.witness.set(witness);
     }
 
     /// Writes down that a group has ended of which this node was a member (home rule 19). All nodes are told. If the last members are killed
@@ -72,7 +145,7 @@ impl LossBook {
         let group = GroupName::from(deed.group());
         let word = LossWord { lost: Arc::clone(&group), by: group, node, at: self.clock.wall() };
         let said = Signed::new(word, deed).ok_or("the group's key cannot sign".to_owned());
-        if let Err(reason) = said.and_then(|signed| self.hear(vec![signed])) {
+        if let Err(reason) = said.and_then(|signed| self.keep(vec![signed])) {
             warn!(group = %deed.group(), reason, "nobody hears that the group has ended");
         }
     }
@@ -81,17 +154,40 @@ impl LossBook {
     pub fn watch(&self) -> watch::Receiver<Arc<LostGroups>> {
         self.known.subscribe()
     }
-}
 
-impl LossKeeper for LossBook {
-    fn hear(&self, words: Vec<Signed<LossWord>>) -> Result<(), String> {
-        let now = self.clock.wall();
-        let known = Arc::clone(&self.known.borrow());
-        let words: Vec<_> =
-            words.into_iter().filter(|signed| !known.has(&signed.word.lost)).collect();
-        for signed in &words {
-            signed.check_loss(now)?;
+    /// Returns which of these words can be true, and why one is not believed. May block.
+    fn believed(
+        &self,
+        words: Vec<Signed<LossWord>>,
+    ) -> (Vec<Signed<LossWord>>, Result<(), String>) {
+        let (mut believed, said): (Vec<_>, Vec<_>) =
+            words.into_iter().partition(|signed| signed.word.is_end());
+        if said.is_empty() {
+            return (believed, Ok(()));
         }
+        let (Some(witness), Ok(_place)) = (self.witness.get(), self.doubts.try_acquire()) else {
+            return (believed, Err("it cannot be told now which groups are lost".to_owned()));
+        };
+        let looked = stream::iter(said).map(async |signed| (witness(signed.clone()).await, signed));
+        let looked: Vec<_> =
+            Handle::current().block_on(looked.buffer_unordered(LOOKS_MAX).collect());
+        let mut refused = Ok(());
+        for (seen, signed) in looked {
+            if seen.is_some_and(LossEvidence::is_convincing) {
+                believed.push(signed);
+                continue;
+            }
+            let LossWord { lost, node, by, .. } = &signed.word;
+            refused = Err(format!("{lost} is not lost, as far as this node can see"));
+            if let Some(count) = self.log.lock().count(self.clock.monotonic(), lost) {
+                warn!(group = %lost, said_by = %node, of_group = %by, ?seen, count, "a group is said to be lost, and is not believed to be");
+            }
+        }
+        (believed, refused)
+    }
+
+    /// Writes down what is true. May block.
+    fn keep(&self, words: Vec<Signed<LossWord>>) -> Result<(), String> {
         if words.is_empty() {
             return Ok(());
         }
@@ -110,6 +206,21 @@ impl LossKeeper for LossBook {
         }
         self.known.send_replace(Arc::new(known));
         Ok(())
+    }
+}
+
+impl LossKeeper for LossBook {
+    fn hear(&self, words: Vec<Signed<LossWord>>) -> Result<(), String> {
+        let now = self.clock.wall();
+        let known = Arc::clone(&self.known.borrow());
+        let words: Vec<_> =
+            words.into_iter().filter(|signed| !known.has(&signed.word.lost)).collect();
+        for signed in &words {
+            signed.check_loss(now)?;
+        }
+        let (believed, refused) = self.believed(words);
+        self.keep(believed)?;
+        refused
     }
 }
 
@@ -136,7 +247,7 @@ impl LossDesk {
         let word = LossWord { lost: Arc::clone(lost), by, node, at: self.book.clock.wall() };
         let signed = Signed::new(word, &deed).ok_or("the group's key cannot sign")?;
         let book = Arc::clone(&self.book);
-        let heard = tokio::task::spawn_blocking(move || book.hear(vec![signed])).await;
+        let heard = tokio::task::spawn_blocking(move || book.keep(vec![signed])).await;
         heard.map_err(|error| error.to_string())??;
         let (count, mut standing) = (self.book.known.borrow().len(), self.standing.clone());
         let is_over = |now: &TellerStanding| now.known >= count && now.under_way == 0;
@@ -267,11 +378,15 @@ impl Worker for LossesActor {
 impl LossesActor {
     fn step(&mut self, cx: &LossesCx<'_>, event: TellerEvent) {
         for effect in self.driver.step(cx, event, &()) {
-            let TellerEffect::Tell(node) = effect else {
-                let adopted = adopt(self.args.clone(), Arc::clone(&cx.kit.clock));
-                let event = |left: Result<usize, NoAnswer>| TellerEvent::Looked { left: left.ok() };
-                self.driver.wait_for(cx, adopted, event);
-                continue;
+            let node = match effect {
+                TellerEffect::Tell(node) => node,
+                TellerEffect::Adopt { among } => {
+                    let adopted = adopt(self.args.clone(), among, Arc::clone(&cx.kit.clock));
+                    let event =
+                        |left: Result<usize, NoAnswer>| TellerEvent::Looked { left: left.ok() };
+                    self.driver.wait_for(cx, adopted, event);
+                    continue;
+                }
             };
             let known = Arc::clone(&self.args.book.known.borrow());
             let (told, count) =
@@ -306,9 +421,12 @@ async fn tell(
     Ok(())
 }
 
-/// Has objects of lost groups taken over of which this node is the nearest holder. Returns how many are left.
-async fn adopt(args: LossesArgs, clock: Arc<dyn Clock>) -> Result<usize, NoAnswer> {
+/// Has objects of lost groups taken over that this node holds, as one of the `among` nearest. Returns how many are left.
+async fn adopt(args: LossesArgs, among: usize, clock: Arc<dyn Clock>) -> Result<usize, NoAnswer> {
     let known = Arc::clone(&args.book.known.borrow());
+    if !known.has_losses() {
+        return Ok(0);
+    }
     let roster = Arc::clone(&args.holders.roster().borrow());
     let (args, from): (_, Arc<str>) = (&args, "losses".into());
     let (mut after, mut left, mut count) = (None, 0, 0);
@@ -318,11 +436,9 @@ async fn adopt(args: LossesArgs, clock: Arc<dyn Clock>) -> Result<usize, NoAnswe
         let Ok(Ok(pages)) = read else { return Err(NoAnswer) };
         let Some((last, _)) = pages.last() else { break };
         after = Some(last.clone());
-        let is_orphan = |id: &ObjectId, page: &HolderPage| {
-            page.last_home().is_some_and(|home| known.since(&home.group).is_some())
-                && roster.holders(id).first() == Some(&args.node)
-        };
-        let orphans = pages.into_iter().filter(|(id, page)| is_orphan(id, page));
+        let orphans = pages
+            .into_iter()
+            .filter(|(id, page)| known.is_orphan((id, page), (args.node, among), &roster));
         // Whoever reads it safely takes it over.
         let asked = stream::iter(orphans).map(|(id, _)| {
             let deadline = Some(clock.monotonic().plus_us(ADOPT_US));
@@ -366,8 +482,36 @@ mod tests {
         Signed::new(LossWord { lost: lost.into(), by: by.into(), node, at }, &deed).unwrap()
     }
 
-    #[test]
-    fn what_is_not_written_down_is_not_known() {
+    /// Says the same of every group.
+    fn seen(answers: bool) -> LossWitness {
+        let seen = Some(LossEvidence::Outside { answers });
+        Box::new(move |_| Box::pin(std::future::ready(seen)))
+    }
+
+    /// Hears a word as it comes from another node.
+    async fn hear(book: &Arc<LossBook>, word: Signed<LossWord>) -> Result<(), String> {
+        let book = Arc::clone(book);
+        tokio::task::spawn_blocking(move || book.hear(vec![word])).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_group_that_answers_is_not_lost_whoever_says_so() {
+        let clock = kit().clock;
+        let now = clock.wall();
+        let open = || LossBook::new(LostGroups::default(), Box::new(|_| Ok(())), kit().clock);
+        let book = open();
+        assert!(hear(&book, word("group-x", now)).await.is_err(), "it cannot be told yet");
+        book.look_with(seen(true));
+        assert!(hear(&book, word("group-x", now)).await.unwrap_err().contains("is not lost"));
+        assert!(book.watch().borrow().is_empty());
+        let book = open();
+        book.look_with(seen(false));
+        assert_eq!(hear(&book, word("group-x", now)).await, Ok(()));
+        assert!(book.watch().borrow().has("group-x"));
+    }
+
+    #[tokio::test]
+    async fn what_is_not_written_down_is_not_known() {
         let (disk, clock) = (Arc::<Mutex<Option<LostGroups>>>::default(), kit().clock);
         let now = clock.wall();
         let write: LossWriter = Box::new({
@@ -381,10 +525,12 @@ mod tests {
             }
         });
         let book = LossBook::new(LostGroups::default(), write, clock);
-        assert_eq!(book.hear(vec![word("group-x", now)]), Ok(()));
-        assert!(book.hear(vec![word("group-y", now)]).unwrap_err().contains("the disk is full"));
+        book.look_with(seen(false));
+        assert_eq!(hear(&book, word("group-x", now)).await, Ok(()));
+        let full = hear(&book, word("group-y", now)).await;
+        assert!(full.unwrap_err().contains("the disk is full"));
         let forged = Signed { signature: Vec::new(), ..word("group-z", now) };
-        assert!(book.hear(vec![forged]).is_err());
+        assert!(hear(&book, forged).await.is_err());
         let known = book.watch();
         assert!(known.borrow().has("group-x") && known.borrow().len() == 1);
         assert_eq!(disk.lock().as_ref(), Some(&**known.borrow()));

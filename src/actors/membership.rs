@@ -20,6 +20,7 @@ use super::{
     losses::LossBook,
     recorder::Outcome,
     replica_writer::{Endings, Rescans},
+    settler::ObjectsStood,
     shell::{ActorMessage, Address, Described, Handled, Handling, Reply, Worker},
 };
 use nomad_core::{
@@ -93,6 +94,8 @@ pub enum MembershipMsg {
     Lost(Arc<LostGroups>),
     /// Tell: of this group the holders know all that this node has to tell them, since this epoch began.
     Published(Option<(String, u64)>),
+    /// Where the objects stand that this node keeps.
+    Stood(ObjectsStood),
     /// Tell: what its own work has brought.
     Told(Told<MembershipEvent>),
     /// Tell: the durable state cannot be kept.
@@ -129,6 +132,7 @@ impl Described for MembershipMsg {
             Self::NotKept { reason } => reason.clone(),
             Self::LogChanged(log) => format!("term {}, applied {}", log.term, log.applied),
             Self::Published(what) => format!("{what:?}"),
+            Self::Stood(of) => format!("{:?}", of.as_ref().map(|(group, _)| group)),
             Self::Lost(groups) => format!("{} groups", groups.len()),
             Self::Heard | Self::LeftBehind | Self::Stop => self.kind().to_owned(),
         }
@@ -157,7 +161,7 @@ impl PeerMessage for MembershipMsg {
     type Question = MembershipRequest;
     type Answer = MembershipAnswer;
     const SERVICE: Service = Service::Membership;
-    const VERSION: u8 = 5;
+    const VERSION: u8 = 6;
     /// As much as a link carries.
     const BODY_MAX: usize = usize::MAX;
 
@@ -201,6 +205,8 @@ pub struct MembershipArgs {
     pub endings: Arc<Endings>,
     /// Of which group the holders know all that this node has to tell them, and since the beginning of which epoch.
     pub published: watch::Receiver<Option<(String, u64)>>,
+    /// Where the objects stand that this node keeps.
+    pub stood: watch::Receiver<ObjectsStood>,
     /// Which groups were declared lost, or have ended.
     pub losses: Arc<LossBook>,
 }
@@ -255,6 +261,9 @@ impl Worker for MembershipActor {
         let mut published = args.published.clone();
         cx.tell(cx.me, MembershipMsg::Published(published.borrow_and_update().clone()));
         driver.watch(cx, published, MembershipMsg::Published);
+        let mut stood = args.stood.clone();
+        cx.tell(cx.me, MembershipMsg::Stood(stood.borrow_and_update().clone()));
+        driver.watch(cx, stood, MembershipMsg::Stood);
         let mut lost = args.losses.watch();
         let known_lost = Arc::clone(&lost.borrow_and_update());
         driver.watch(cx, lost, MembershipMsg::Lost);
@@ -317,7 +326,12 @@ impl Worker for MembershipActor {
             },
             MembershipMsg::Heard => MembershipEvent::Heard(self.known()),
             MembershipMsg::Lost(groups) => MembershipEvent::Lost(groups),
-            MembershipMsg::Published(None) => return Ok(Outcome::Done("nothing to be told")),
+            MembershipMsg::Published(None) | MembershipMsg::Stood(None) => {
+                return Ok(Outcome::Done("nothing to be told"));
+            }
+            MembershipMsg::Stood(Some((group, extent))) => {
+                MembershipEvent::Stood { group: group.as_ref().to_owned(), extent }
+            }
             MembershipMsg::Published(Some((group, epoch))) => {
                 MembershipEvent::PublishedSince { group, epoch }
             }

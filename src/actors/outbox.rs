@@ -27,6 +27,7 @@ use nomad_core::{
     model::{
         change::{Change, WriteRefusal, Written},
         object::{ObjectId, Version},
+        trace::TraceContext,
     },
     outbox::{
         self, Draft, Figures, Limits, LoadedEntry, MergeEnd, OutboxEffect, OutboxEvent,
@@ -41,6 +42,8 @@ use nomad_ports::{
 
 /// How long a merge may take before it counts as failed.
 const MERGE_US: u64 = 10_000_000;
+/// How long merges wait for others to begin with, while some are under way.
+const GATHER_US: u64 = 5_000;
 /// The most entries of an earlier life that are read at a time.
 const PAGE: usize = 256;
 
@@ -258,41 +261,43 @@ impl Worker for OutboxActor {
     type Args = OutboxArgs;
 
     fn start(args: &OutboxArgs, cx: &OutboxCx<'_>) -> Result<Self, String> {
+        let core = outbox::Outbox::new(args.node_tag, args.limits).gathering(GATHER_US);
         let mut actor = Self {
-            driver: Driver::new(cx, outbox::Outbox::new(args.node_tag, args.limits)),
+            driver: Driver::new(cx, core),
             args: args.clone(),
             before: args.gauge.read(),
             askers: HashMap::new(),
             next_op: 0,
         };
-        actor.step(cx, None, OutboxEvent::Tick);
+        actor.step(cx, OutboxEvent::Tick);
         Ok(actor)
     }
 
     fn handle(&mut self, cx: &OutboxCx<'_>, message: OutboxMsg) -> Handled {
-        let (about, event) = match message {
+        let event = match message {
             OutboxMsg::Put { id, change, seen, reply } => {
                 let op = self.ask(Asker::Put(reply, cx.cx));
-                (None, OutboxEvent::Put { op, id, draft: Box::new(Draft { change, seen }) })
+                let (draft, trace) = (Box::new(Draft { change, seen }), cx.cx.trace);
+                OutboxEvent::Put { op, id, draft, trace }
             }
             OutboxMsg::Carry { id, value, ancestry, reply } => {
                 let op = self.ask(Asker::Put(reply, cx.cx));
-                (None, OutboxEvent::Carry { op, id, value: Box::new(value), ancestry })
+                OutboxEvent::Carry { op, id, value: Box::new(value), ancestry }
             }
             OutboxMsg::Watermark { reply } => {
-                (None, OutboxEvent::Watermark { op: self.ask(Asker::Watermark(reply)) })
+                OutboxEvent::Watermark { op: self.ask(Asker::Watermark(reply)) }
             }
             OutboxMsg::Discard { upto, reply } => {
-                (None, OutboxEvent::Discard { op: self.ask(Asker::Discard(reply)), upto })
+                OutboxEvent::Discard { op: self.ask(Asker::Discard(reply)), upto }
             }
-            OutboxMsg::Nudge => (None, OutboxEvent::Nudge),
+            OutboxMsg::Nudge => OutboxEvent::Nudge,
             OutboxMsg::Told(told) => match self.driver.take(cx, told) {
                 Err(outcome) => return Ok(outcome),
-                Ok(News::Happened(OutboxNews { about, event })) => (about, event),
-                Ok(News::Due | News::ViewChanged) => (None, OutboxEvent::Tick),
+                Ok(News::Happened(OutboxNews { event, .. })) => event,
+                Ok(News::Due | News::ViewChanged) => OutboxEvent::Tick,
             },
         };
-        self.step(cx, about.as_ref(), event);
+        self.step(cx, event);
         Ok(Outcome::Done("stepped"))
     }
 }
@@ -304,10 +309,10 @@ impl OutboxActor {
         self.next_op
     }
 
-    fn step(&mut self, cx: &OutboxCx<'_>, about: Option<&ObjectId>, event: OutboxEvent) {
+    fn step(&mut self, cx: &OutboxCx<'_>, event: OutboxEvent) {
         let store = Arc::clone(&self.args.store);
         for effect in self.driver.step(cx, event, &Kept(&*store)) {
-            self.perform(cx, about, effect);
+            self.perform(cx, effect);
         }
         let mut figures = self.driver.core().figures();
         figures.drained += self.before.drained;
@@ -316,7 +321,7 @@ impl OutboxActor {
         self.args.gauge.set(figures);
     }
 
-    fn perform(&mut self, cx: &OutboxCx<'_>, about: Option<&ObjectId>, effect: OutboxEffect) {
+    fn perform(&mut self, cx: &OutboxCx<'_>, effect: OutboxEffect) {
         match effect {
             OutboxEffect::Keep { ticket, asked, id, value, ancestry, over } => {
                 let done = match asked {
@@ -343,7 +348,10 @@ impl OutboxActor {
                 );
             }
             OutboxEffect::Load { after } => self.load(cx, after),
-            OutboxEffect::Merge { id, value } => self.merge(cx, about, id, value),
+            OutboxEffect::Merge { id, value, trace } => {
+                let trace = trace.unwrap_or_else(|| cx.kit.recorder.new_trace());
+                self.merge(cx, trace, id, value);
+            }
             OutboxEffect::Refuse { op, refused } => self.refuse(op, refused),
             OutboxEffect::Promised { op, watermark } => {
                 if let Some(Asker::Watermark(reply)) = self.askers.remove(&op) {
@@ -429,10 +437,7 @@ impl OutboxActor {
         self.driver.read(cx, read, news);
     }
 
-    /// Begins a merge. The first one of a write belongs to its request.
-    fn merge(&self, cx: &OutboxCx<'_>, about: Option<&ObjectId>, id: ObjectId, value: Value) {
-        let is_first = about == Some(&id);
-        let trace = if is_first { cx.cx.trace } else { cx.kit.recorder.new_trace() };
+    fn merge(&self, cx: &OutboxCx<'_>, trace: TraceContext, id: ObjectId, value: Value) {
         let deadline = Some(cx.kit.clock.monotonic().plus_us(MERGE_US));
         let context = Context { trace, deadline };
         let owed = self.driver.owed(&cx.of(context), merging::ended(&id, MergeEnd::Busy));

@@ -15,14 +15,15 @@ use super::{
     gauge::Gauge,
     group_view::GroupView,
     neighbours::OwnGroup,
-    own_objects::own_page,
+    own_objects::{own_page, page_of},
     recorder::Outcome,
     shell::{ActorMessage, Address, Context, Described, Handled, Handling, Reply, Worker},
 };
 use nomad_core::{
+    group::view::Liveness,
     home::{
         publisher::{
-            Legacy, OpenGroup, OverlayMode, Publisher, PublisherEffect, PublisherEvent,
+            Backlog, Legacy, OpenGroup, OverlayMode, Publisher, PublisherEffect, PublisherEvent,
             PublisherFigures,
         },
         roster::Roster,
@@ -64,6 +65,7 @@ impl Described for PublisherEvent {
             Self::Published { .. } => "Published",
             Self::Walked { .. } => "Walked",
             Self::HandedOver { .. } => "HandedOver",
+            Self::Searched { .. } | Self::SearchFailed => "Searched",
             _ => "Listed",
         }
     }
@@ -218,6 +220,7 @@ impl Worker for PublisherActor {
         let mut actor = Self { driver, args: args.clone(), before };
         actor.step(cx, PublisherEvent::Nodes(known));
         actor.step(cx, actor.group());
+        actor.step(cx, actor.members());
         Ok(actor)
     }
 
@@ -238,7 +241,10 @@ impl Worker for PublisherActor {
             PublisherMsg::Told(told) => match self.driver.take(cx, told) {
                 Err(outcome) => return Ok(outcome),
                 Ok(News::Happened(event)) => event,
-                Ok(News::ViewChanged) => self.group(),
+                Ok(News::ViewChanged) => {
+                    self.step(cx, self.group());
+                    self.members()
+                }
                 Ok(News::Due) => PublisherEvent::Tick,
             },
         };
@@ -256,6 +262,13 @@ impl PublisherActor {
             is_published: table.is_published,
             is_closing: table.closing.is_some(),
         }))
+    }
+
+    fn members(&self) -> PublisherEvent {
+        let view = self.args.own.view.load();
+        let nodes = view.members().map(|member| member.node);
+        let there = nodes.filter(|node| view.sighting(node).liveness == Liveness::Alive);
+        PublisherEvent::Members(there.collect())
     }
 
     fn step(&mut self, cx: &PublisherCx<'_>, event: PublisherEvent) {
@@ -291,11 +304,19 @@ impl PublisherActor {
                     owed.pay(PublisherEvent::HandedOver { legacy, bytes });
                 });
             }
-            PublisherEffect::List { after } => {
-                let (owed, args) =
-                    (self.driver.owed(cx, PublisherEvent::ListFailed), self.args.clone());
+            PublisherEffect::List { sweep, after } => {
+                let failed = PublisherEvent::ListFailed { sweep };
+                let (owed, args) = (self.driver.owed(cx, failed), self.args.clone());
                 tokio::task::spawn_blocking(move || match args.own(after) {
-                    Ok((ids, next)) => owed.pay(PublisherEvent::Listed { ids, next }),
+                    Ok((ids, next)) => owed.pay(PublisherEvent::Listed { sweep, ids, next }),
+                    Err(error) => warn!(%error, "the objects to publish cannot be read"),
+                });
+            }
+            PublisherEffect::Search { backlog, after } => {
+                let owed = self.driver.owed(cx, PublisherEvent::SearchFailed);
+                let args = self.args.clone();
+                tokio::task::spawn_blocking(move || match args.search(&backlog, after) {
+                    Ok((ids, next)) => owed.pay(PublisherEvent::Searched { ids, next }),
                     Err(error) => warn!(%error, "the objects to publish cannot be read"),
                 });
             }
@@ -343,6 +364,20 @@ impl PublisherArgs {
         };
         let own = heads.into_iter().filter(is_there);
         Ok((own.map(|head| head.id).collect(), next))
+    }
+
+    /// Reads a page of what a member that has gone may have left, and where the next one begins.
+    fn search(
+        &self,
+        backlog: &Backlog,
+        after: Option<ObjectId>,
+    ) -> Result<(Vec<ObjectId>, Option<ObjectId>), StoreError> {
+        let is_left = |head: &RegisterHead| {
+            !head.id.is_hidden()
+                && head.version.is_some_and(|version| backlog.has(version, head.accepted))
+        };
+        let (heads, next) = page_of(&*self.store, after, is_left)?;
+        Ok((heads.into_iter().map(|head| head.id).collect(), next))
     }
 
     /// Looks through a part of what this node holds for others. Drops what need not stay.

@@ -379,7 +379,8 @@ impl RepairSweeper {
         };
         match question {
             RepairRequest::Compare { root, .. } => {
-                let waiter = surveys::SurveyWaiter::Member { from, root, reply };
+                let asked = cx.kit.clock.monotonic();
+                let waiter = surveys::SurveyWaiter::Member { from, asked, root, reply };
                 self.survey(cx, scope, alive, waiter);
             }
             RepairRequest::Walk { buckets, from: place, .. } => self.answer(reply, move |store| {

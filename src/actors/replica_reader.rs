@@ -28,7 +28,8 @@ use nomad_core::{
         object::{ObjectId, Tier},
         time::UnixMs,
     },
-    spatial::{SpatialAnswer, SpatialQuery},
+    spatial::{Density, SpatialAnswer, SpatialQuery},
+    world::World,
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
@@ -79,6 +80,13 @@ pub enum ReplicaReaderMsg {
         /// Takes the page.
         reply: Reply<Result<SpatialAnswer, StoreError>>,
     },
+    /// Ask: how many of the objects kept here stand where.
+    Density {
+        /// The world that they stand in.
+        world: World,
+        /// Takes the numbers.
+        reply: Reply<Result<Density, StoreError>>,
+    },
 }
 
 impl Described for ReplicaReaderMsg {
@@ -89,7 +97,9 @@ impl Described for ReplicaReaderMsg {
     fn object(&self) -> Option<&ObjectId> {
         match self {
             Self::Get { id, .. } => Some(id),
-            Self::List { .. } | Self::Look { .. } | Self::Places { .. } => None,
+            Self::List { .. } | Self::Look { .. } | Self::Places { .. } | Self::Density { .. } => {
+                None
+            }
         }
     }
 
@@ -100,6 +110,7 @@ impl Described for ReplicaReaderMsg {
                 format!("{tier:?} tier, prefix {prefix:?}, after {after:?}, at most {limit}")
             }
             Self::Look { ids, .. } => format!("{} objects", ids.len()),
+            Self::Density { .. } => self.kind().to_owned(),
             Self::Places { query, .. } => {
                 format!("from {:?}, in {:?}, at most {}", query.from, query.area, query.limit)
             }
@@ -114,6 +125,7 @@ impl ActorMessage for ReplicaReaderMsg {
             Self::List { reply, .. } => reply.is_closed(),
             Self::Look { reply, .. } => reply.is_closed(),
             Self::Places { reply, .. } => reply.is_closed(),
+            Self::Density { reply, .. } => reply.is_closed(),
         }
     }
 }
@@ -245,6 +257,9 @@ impl Worker for ReplicaReader {
             }
             ReplicaReaderMsg::Places { query, reply } => {
                 Ok(self.read(reply, move |store| Ok(store.places(&query, now))))
+            }
+            ReplicaReaderMsg::Density { world, reply } => {
+                Ok(self.read(reply, move |store| Ok(store.density(world))))
             }
         }
     }

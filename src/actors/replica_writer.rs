@@ -23,6 +23,8 @@ use std::{
     },
 };
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{error, warn};
 
@@ -296,6 +298,30 @@ enum WriterState {
     Working(GroupClaim),
 }
 
+/// Who waits for a request: the worker answers, or the store's writer, which knows earlier that something is durable.
+#[derive(Clone)]
+struct OpCaller(Arc<Mutex<Option<Reply<RegisterOutcome>>>>);
+
+impl OpCaller {
+    fn new(reply: Reply<RegisterOutcome>) -> Self {
+        Self(Arc::new(Mutex::new(Some(reply))))
+    }
+
+    /// Answers, unless that was done.
+    fn answer(&self, ended: RegisterOutcome) {
+        if let Some(reply) = self.0.lock().take() {
+            reply.send(ended);
+        }
+    }
+
+    fn has_gone(&self) -> bool {
+        self.0.lock().as_ref().is_some_and(Reply::is_closed)
+    }
+}
+
+/// The message that was sent last in a step, and how it is written.
+type EncodedMessage = (register::RegisterMessage, Bytes);
+
 /// A request of this node.
 struct Request {
     trace: TraceContext,
@@ -312,7 +338,7 @@ pub struct ReplicaWriter {
     /// Has registers while the worker takes part.
     driver: Driver<Option<Registers>>,
     standing: WriterState,
-    ops: HashMap<OpId, Reply<RegisterOutcome>>,
+    ops: HashMap<OpId, OpCaller>,
     next_op: OpId,
     /// When it last looked whether somebody waits for them.
     looked: MonotonicUs,
@@ -433,7 +459,7 @@ impl ReplicaWriter {
         let cx = &cx.of(Context { trace, deadline: None });
         self.next_op += 1;
         let op = self.next_op;
-        self.ops.insert(op, reply);
+        self.ops.insert(op, OpCaller::new(reply));
         self.step(cx, RegisterEvent::Begin { op, id, order, deadline, trace });
     }
 
@@ -462,7 +488,7 @@ impl ReplicaWriter {
             return;
         }
         self.looked = now;
-        let gone = self.ops.extract_if(|_, reply| reply.is_closed());
+        let gone = self.ops.extract_if(|_, caller| caller.has_gone());
         let gone: Vec<_> = gone.map(|(op, _)| op).collect();
         for op in gone {
             self.step(cx, RegisterEvent::Abandon { op });
@@ -475,24 +501,32 @@ impl ReplicaWriter {
         let Some(core) = self.driver.core() else { return };
         self.args.given.fetch_max(core.last_version().time, Relaxed);
         self.args.gauge.set(self.args.shard, core.counts());
+        let mut last = None;
         for effect in effects {
-            self.carry_out(cx, effect);
+            self.carry_out(cx, effect, &mut last);
         }
     }
 
-    fn carry_out(&mut self, cx: &WriterCx<'_>, effect: RegisterEffect) {
+    fn carry_out(
+        &mut self,
+        cx: &WriterCx<'_>,
+        effect: RegisterEffect,
+        last: &mut Option<EncodedMessage>,
+    ) {
         match effect {
-            RegisterEffect::Keep { ticket, state, writes } => {
-                self.keep(cx, ShardCommit::Ticket(ticket), false, state, writes);
+            RegisterEffect::Keep { ticket, state, writes, ends } => {
+                let caller = |(op, ended)| Some((self.ops.get(&op)?.clone(), ended));
+                let callers = ends.into_iter().filter_map(caller).collect();
+                self.keep(cx, ShardCommit::Ticket(ticket), callers, state, writes);
             }
             RegisterEffect::Adopt { state } => {
                 self.adopting = Some(state);
                 self.list_when_quiet(cx);
             }
-            RegisterEffect::Send { to, message, trace } => self.send(to, &message, trace),
+            RegisterEffect::Send { to, message, trace } => self.send(to, message, trace, last),
             RegisterEffect::End { op, ended } => {
-                if let Some(reply) = self.ops.remove(&op) {
-                    reply.send(ended);
+                if let Some(caller) = self.ops.remove(&op) {
+                    caller.answer(ended);
                 }
             }
             RegisterEffect::LeftBehind { epoch, oldest } => self.on_left_behind(epoch, oldest),
@@ -515,24 +549,36 @@ impl ReplicaWriter {
         (self.args.left_behind)();
     }
 
-    fn send(&self, to: NodeId, message: &register::RegisterMessage, trace: TraceContext) {
-        match wire::encode(self.args.shard, message) {
-            // What is lost is sent again by whoever waits for the answer.
-            Ok(body) => drop(self.args.transport.tell(to, Service::Replica, trace, body)),
+    /// Sends a message. All replicas are asked the same: it is encoded once.
+    fn send(
+        &self,
+        to: NodeId,
+        message: register::RegisterMessage,
+        trace: TraceContext,
+        last: &mut Option<EncodedMessage>,
+    ) {
+        let encoded = last.take().filter(|(same, _)| *same == message).map(|(_, body)| Ok(body));
+        match encoded.unwrap_or_else(|| wire::encode(self.args.shard, &message)) {
+            Ok(body) => {
+                *last = Some((message, body.clone()));
+                // What is lost is sent again by whoever waits for the answer.
+                drop(self.args.transport.tell(to, Service::Replica, trace, body));
+            }
             Err(reason) => error!(%to, reason, "a message to a member cannot be encoded"),
         }
     }
 
-    /// Hands registers to the store's writer.
+    /// Hands registers to the store's writer. It tells `callers` how their requests have ended once they are durable.
     fn keep(
         &mut self,
         cx: &WriterCx<'_>,
         what: ShardCommit,
-        wipe: bool,
+        callers: Vec<(OpCaller, RegisterOutcome)>,
         state: Option<ShardState>,
         writes: Vec<(ObjectId, Option<Register>)>,
     ) {
         self.keeping += 1;
+        let wipe = what == ShardCommit::Wipe;
         let change = |(id, register): &(ObjectId, Option<Register>)| {
             LedgerChange::of(id, register.as_ref().map(|register| &register.value))
         };
@@ -544,8 +590,11 @@ impl ReplicaWriter {
         let owed = self.owed(cx, "Kept");
         let done = Box::new(move |result: Result<(), StoreError>| {
             commit.end(batch_len, Outcome::of(&result, "kept"));
-            if result.is_ok() && (wipe || !changes.is_empty()) {
-                holds(changes);
+            if result.is_ok() {
+                if wipe || !changes.is_empty() {
+                    holds(changes);
+                }
+                callers.into_iter().for_each(|(caller, ended)| caller.answer(ended));
             }
             owed.pay(match (result, what) {
                 (Err(error), ShardCommit::Ticket(ticket)) if error.is_refusal() => {
@@ -609,9 +658,9 @@ impl ReplicaWriter {
     /// Ends all requests in hand.
     fn end_all(&mut self, undone: &RegisterOutcome) {
         let core = self.driver.core().as_ref();
-        for (op, reply) in self.ops.drain() {
+        for (op, caller) in self.ops.drain() {
             let is_offered = core.is_none_or(|core| core.is_offered(op));
-            reply.send(if is_offered { RegisterOutcome::Unknown } else { undone.clone() });
+            caller.answer(if is_offered { RegisterOutcome::Unknown } else { undone.clone() });
         }
     }
 

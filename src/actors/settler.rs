@@ -1,13 +1,15 @@
 //! The settler: the shell around `core::home::settling`, which decides which objects go to live in the group of the cell that they stand
-//! in, and when. It reads where they stand, and has them moved.
+//! in, and when. It reads where they stand, and has them moved. Others get to know through it where objects of the group stand.
 
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use tokio::sync::watch;
 use tracing::debug;
 
 use super::{
     driver::{DrivenMessage, Driver, News, Told},
+    gauge::Gauge,
     group_view::GroupView,
     own_objects::is_own,
     recorder::Outcome,
@@ -16,11 +18,14 @@ use super::{
 use nomad_core::{
     home::{
         GroupName,
-        settling::{Settling, SettlingEffect, SettlingEvent, SettlingShelf},
+        settling::{
+            Settling, SettlingEffect, SettlingEvent, SettlingFigures, SettlingOptions,
+            SettlingShelf,
+        },
     },
     model::{object::ObjectId, time::UnixMs},
     spatial::{PLACED_MAX, Rank, SpatialPage, SpatialQuery},
-    world::{Cells, Position},
+    world::{Cells, Extent, Position},
 };
 use nomad_ports::ObjectStore;
 
@@ -35,6 +40,7 @@ impl Described for SettlingEvent {
         match self {
             Self::Tick => "Tick",
             Self::Looked { .. } => "Looked",
+            Self::Measured(_) => "Measured",
             Self::Moved { .. } => "Moved",
         }
     }
@@ -42,13 +48,13 @@ impl Described for SettlingEvent {
     fn object(&self) -> Option<&ObjectId> {
         match self {
             Self::Moved { id, .. } => Some(id),
-            Self::Tick | Self::Looked { .. } => None,
+            Self::Tick | Self::Looked { .. } | Self::Measured(_) => None,
         }
     }
 
     fn detail(&self) -> String {
         match self {
-            Self::Tick => self.kind().to_owned(),
+            Self::Tick | Self::Measured(_) => self.kind().to_owned(),
             Self::Looked { placed, .. } => format!("{} objects stand somewhere", placed.len()),
             Self::Moved { to, is_done, .. } => format!("to {to}, done: {is_done}"),
         }
@@ -84,17 +90,32 @@ impl DrivenMessage for SettlerMsg {
 /// Has an object live in another group. Says whether it does.
 pub type MoveHome = Arc<dyn Fn(ObjectId, GroupName) -> BoxFuture<'static, bool> + Send + Sync>;
 
+/// Returns the groups' cells as this node knows them.
+pub type CellsOfGroups = Arc<dyn Fn() -> Arc<Cells> + Send + Sync>;
+
+/// Where objects of a group stand that this node keeps; `None` = it is not known.
+pub type ObjectsStood = Option<(GroupName, Extent)>;
+
+/// How it stands with the objects.
+pub type SettlerGauge = Gauge<SettlingFigures>;
+
 /// What the actor is started with.
 #[derive(Clone)]
 pub struct SettlerArgs {
+    /// When objects move.
+    pub options: SettlingOptions,
     /// What this node keeps.
     pub store: Arc<dyn ObjectStore>,
     /// The node's group.
     pub view: GroupView,
     /// Returns the groups' cells.
-    pub cells: Arc<dyn Fn() -> Arc<Cells> + Send + Sync>,
+    pub cells: CellsOfGroups,
     /// Moves objects.
     pub move_home: MoveHome,
+    /// Takes where the objects stand.
+    pub stood: Arc<watch::Sender<ObjectsStood>>,
+    /// Where others read how it stands.
+    pub gauge: Arc<SettlerGauge>,
 }
 
 impl SettlerArgs {
@@ -137,7 +158,7 @@ impl Worker for SettlerActor {
     type Args = SettlerArgs;
 
     fn start(args: &SettlerArgs, cx: &SettlerCx<'_>) -> Result<Self, String> {
-        let driver = Driver::new(cx, Settling::default());
+        let driver = Driver::new(cx, Settling::new(args.options));
         let mut actor = Self { driver, args: args.clone() };
         actor.step(cx, SettlingEvent::Tick);
         Ok(actor)
@@ -163,6 +184,7 @@ impl SettlerActor {
         for effect in self.driver.step(cx, event, &shelf) {
             self.perform(cx, effect);
         }
+        self.args.gauge.set(self.driver.core().figures());
     }
 
     fn perform(&self, cx: &SettlerCx<'_>, effect: SettlingEffect) {
@@ -174,6 +196,16 @@ impl SettlerActor {
                     let (placed, next) = looked.unwrap_or_default();
                     SettlingEvent::Looked { placed, next }
                 });
+            }
+            SettlingEffect::Measure => {
+                let (store, world) = (Arc::clone(&self.args.store), self.args.view.load().world);
+                let measure = move || Ok(store.extent(world));
+                self.driver.read(cx, measure, |measured| {
+                    SettlingEvent::Measured(measured.unwrap_or_default())
+                });
+            }
+            SettlingEffect::Tell { group, extent } => {
+                self.args.stood.send_replace(Some((group, extent)));
             }
             SettlingEffect::Move { id, to } => {
                 debug!(%id, %to, "an object goes to the group of the cell that it stands in");
@@ -225,6 +257,7 @@ mod tests {
         let world = World { width: 10.0, height: 10.0 };
         let cells = Arc::new(Cells::new(world, [site("group-a", 0.0), site("group-b", 9.0)]));
         let args = SettlerArgs {
+            options: SettlingOptions::new(0.1, 5_000_000, 200),
             store: Arc::new(MemoryStore::new(Arc::clone(&kit.clock))),
             view: Published::new(view),
             cells: Arc::new(move || {
@@ -232,6 +265,8 @@ mod tests {
                 Arc::clone(&cells)
             }),
             move_home: Arc::new(|_: ObjectId, _: GroupName| std::future::ready(true).boxed()),
+            stood: Arc::default(),
+            gauge: Arc::default(),
         };
         let (_, spec) = worker::<SettlerActor>(&kit, "settler", "network", args);
         let network = nested(&kit, "network", "node", vec![spec]);

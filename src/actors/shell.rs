@@ -3,7 +3,7 @@
 //! A message travels in an envelope that says which request it belongs to, who sent it and when. The shell drops what is
 //! late or has lost its caller before the actor sees it, and records everything else with its times and its outcome.
 
-use std::{fmt, marker::PhantomData, sync::Arc, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{fmt, sync::Arc, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use arc_swap::ArcSwapOption;
 use futures::FutureExt as _;
@@ -13,6 +13,7 @@ use tokio::{sync::oneshot, task::JoinHandle};
 use tracing::span::EnteredSpan;
 
 use super::{
+    mailbox::{MailNotice, Mailbox},
     recorder::{Outcome, TraceRecord, TraceRecorder},
     restart::Intensity,
     supervisor::ChildSpec,
@@ -141,7 +142,7 @@ pub struct Address<M: ActorMessage> {
 struct AddressInner<M: ActorMessage> {
     vitals: Arc<Vitals>,
     clock: Arc<dyn Clock>,
-    current: ArcSwapOption<ActorRef<Envelope<M>>>,
+    current: ArcSwapOption<Mailbox<Envelope<M>>>,
 }
 
 impl<M: ActorMessage> Clone for Address<M> {
@@ -181,11 +182,11 @@ impl<M: ActorMessage> Address<M> {
     pub fn tell(&self, from: &Arc<str>, cx: Context, message: M) -> bool {
         let inner = &*self.inner;
         let current = inner.current.load();
-        let Some(actor) = current.as_ref() else { return false };
+        let Some(mailbox) = current.as_ref() else { return false };
         let sent = inner.clock.monotonic();
         inner.vitals.sent.fetch_add(1, Relaxed);
         let envelope = Envelope { cx, from: Arc::clone(from), sent, message };
-        let told = actor.send_message(envelope).is_ok();
+        let told = mailbox.put(envelope);
         if !told {
             inner.vitals.taken.fetch_add(1, Relaxed);
         }
@@ -292,12 +293,26 @@ impl<M: ActorMessage> Handling<'_, M> {
 /// Runs a role as a ractor actor.
 pub struct Shell<R: Worker> {
     kit: Kit,
-    args: R::Args,
     address: Address<R::Msg>,
-    role: PhantomData<fn() -> R>,
 }
 
 impl<R: Worker> Shell<R> {
+    /// Begins a life.
+    fn begin(
+        self,
+        args: &R::Args,
+        myself: ActorRef<MailNotice>,
+    ) -> Result<Box<dyn AnyLife>, String> {
+        // What waited for an earlier incarnation ended with it.
+        let vitals = &self.address.inner.vitals;
+        vitals.taken.store(vitals.sent.load(Relaxed), Relaxed);
+        // The address is set first, so that a role may tell itself something as it starts.
+        let mail = MailOfLife(Arc::new(Mailbox::new(myself)));
+        self.address.inner.current.store(Some(Arc::clone(&mail.0)));
+        let role = R::start(args, &self.handling(self.kit.new_context()))?;
+        Ok(Box::new(ShellLife { shell: self, role, mail }))
+    }
+
     fn handling(&self, cx: Context) -> Handling<'_, R::Msg> {
         Handling { cx, me: &self.address, kit: &self.kit }
     }
@@ -409,31 +424,81 @@ impl Drop for StepGuard<'_> {
     }
 }
 
-impl<R: Worker> Actor for Shell<R> {
-    type Msg = Envelope<R::Msg>;
-    type State = R;
+/// The most messages that an actor takes before ractor may tell it something else, such as to stop.
+const TOGETHER_MAX: usize = 32;
+
+/// One life of an actor: its state, and what waits for it.
+struct ShellLife<R: Worker> {
+    shell: Shell<R>,
+    role: R,
+    mail: MailOfLife<R::Msg>,
+}
+
+/// Ends the mailbox with the life, however that ends.
+struct MailOfLife<M: ActorMessage>(Arc<Mailbox<Envelope<M>>>);
+
+impl<M: ActorMessage> Drop for MailOfLife<M> {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
+
+/// A life of any worker.
+trait AnyLife: Send {
+    /// Handles what waits. An error ends the life.
+    fn take_mail(&mut self) -> Result<(), String>;
+}
+
+impl<R: Worker> AnyLife for ShellLife<R> {
+    fn take_mail(&mut self) -> Result<(), String> {
+        for _ in 0..TOGETHER_MAX {
+            let Some(envelope) = self.mail.0.take() else { return Ok(()) };
+            self.shell.run(&mut self.role, envelope)?;
+        }
+        self.mail.0.tell();
+        Ok(())
+    }
+}
+
+/// Begins a life.
+type BeginLife = dyn Fn(ActorRef<MailNotice>) -> Result<Box<dyn AnyLife>, String> + Send + Sync;
+
+/// What ractor runs. It is one type for all workers: for each type, the program has ractor's whole loop once more.
+#[derive(Clone)]
+struct ShellActor(Arc<BeginLife>);
+
+impl Actor for ShellActor {
+    type Msg = MailNotice;
+    type State = Box<dyn AnyLife>;
     type Arguments = ();
 
     async fn pre_start(
         &self,
         myself: ActorRef<Self::Msg>,
         (): (),
-    ) -> Result<R, ActorProcessingErr> {
-        // What waited for an earlier incarnation ended with it.
-        let vitals = &self.address.inner.vitals;
-        vitals.taken.store(vitals.sent.load(Relaxed), Relaxed);
-        // The address is set first, so that a role may tell itself something as it starts.
-        self.address.inner.current.store(Some(Arc::new(myself)));
-        R::start(&self.args, &self.handling(self.kit.new_context())).map_err(Into::into)
+    ) -> Result<Self::State, ActorProcessingErr> {
+        Ok((self.0)(myself)?)
     }
 
     async fn handle(
         &self,
         _: ActorRef<Self::Msg>,
-        envelope: Self::Msg,
-        role: &mut R,
+        MailNotice: Self::Msg,
+        life: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        self.run(role, envelope).map_err(Into::into)
+        Ok(life.take_mail()?)
+    }
+}
+
+impl ShellActor {
+    /// Says how its supervisor starts it.
+    fn spec(self, vitals: Arc<Vitals>) -> ChildSpec {
+        let spawn = move |supervisor: ActorCell| {
+            Actor::spawn_linked(None, self.clone(), (), supervisor).map(|spawned| {
+                spawned.map(|(actor, _)| actor.get_cell()).map_err(|error| error.to_string())
+            })
+        };
+        ChildSpec::new(vitals, Intensity::default(), spawn)
     }
 }
 
@@ -447,19 +512,7 @@ pub fn worker<R: Worker>(
     let vitals = kit.census.enter(name, Some(parent));
     let address = Address::new(kit, Arc::clone(&vitals));
     let (kit, to) = (kit.clone(), address.clone());
-    let spawn = move |supervisor: ActorCell| {
-        let shell = Shell::<R> {
-            kit: kit.clone(),
-            args: args.clone(),
-            address: to.clone(),
-            role: PhantomData,
-        };
-        async move {
-            let (actor, _) = Actor::spawn_linked(None, shell, (), supervisor)
-                .await
-                .map_err(|error| error.to_string())?;
-            Ok(actor.get_cell())
-        }
-    };
-    (address, ChildSpec::new(vitals, Intensity::default(), spawn))
+    let begin =
+        move |myself| Shell::<R> { kit: kit.clone(), address: to.clone() }.begin(&args, myself);
+    (address, ShellActor(Arc::new(begin)).spec(vitals))
 }

@@ -40,7 +40,7 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 /// What is told of the starts of members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StartFact {
-    /// Answers of this node that were counted may be of a start that does not count any more.
+    /// Answers of this node that were counted do not count any more (rule 19).
     Overtaken(NodeId),
     /// These count as having taken note of this node's start.
     Counted(Counted),
@@ -212,9 +212,11 @@ impl StartBook {
         }
     }
 
-    fn members(&self) -> BTreeSet<NodeId> {
+    /// The members, each with its claim.
+    fn seats(&self) -> BTreeMap<NodeId, u64> {
         let view = self.view.load();
-        view.group().map(|table| table.seats.keys().copied().collect()).unwrap_or_default()
+        let seats = view.group().map(|table| table.seats.iter());
+        seats.into_iter().flatten().map(|(node, seat)| (*node, seat.claim)).collect()
     }
 
     fn is_member(&self, node: NodeId) -> bool {
@@ -277,7 +279,7 @@ impl StartKeeper for StartBook {
 
     fn refused_by(&self, by: NodeId, known: KnownStart, why: StartFlaw) -> bool {
         // Whoever is no member may say what it likes. But the table of a copy may be from before the others came.
-        if !self.is_member(by) && self.members().len() > 1 {
+        if !self.is_member(by) && self.seats().len() > 1 {
             return false;
         }
         let marks = (self.marks)();
@@ -386,17 +388,19 @@ impl StartsActor {
     /// Sees who has a seat, and who is away for so long that this node goes on without its note.
     fn look(&mut self, now: MonotonicUs) {
         let StartsArgs { book, transport, grace } = &self.args;
-        let (this, members) = (book.view.load().this.node, book.members());
-        if members.is_empty() {
+        let (view, seats) = (book.view.load(), book.seats());
+        let this = view.this.node;
+        if seats.is_empty() {
             return;
         }
         let mut starts = book.starts();
-        starts.seat(&members);
+        starts.seat(&seats);
+        let silent = starts.end_words(&view.voters, |node| transport.reaches(node));
         let own = starts.own().clone();
         let waits_for =
             |node: &NodeId| *node != this && !own.noted.contains(node) && !transport.reaches(*node);
-        self.missing.retain(|node, _| members.contains(node) && waits_for(node));
-        for node in members.into_iter().filter(waits_for) {
+        self.missing.retain(|node, _| seats.contains_key(node) && waits_for(node));
+        for node in seats.into_keys().filter(waits_for) {
             let since = *self.missing.entry(node).or_insert(now);
             let is_late = !grace.is_zero() && now.since(since) >= grace.as_micros() as u64;
             if is_late && starts.noted_by(node, own.claim, own.start) && own.count > 0 {
@@ -405,6 +409,9 @@ impl StartsActor {
         }
         let counted = counted(&starts);
         drop(starts);
+        for node in silent {
+            book.say(&StartFact::Overtaken(node));
+        }
         book.publish(counted);
     }
 }

@@ -25,7 +25,7 @@ use nomad_core::{
         table::{Configuration, Seat, TableCommand},
         view::{Founder, Liveness, Sighting, View},
     },
-    home::GroupName,
+    home::{GroupName, message::Entry},
     ledger::{HeldObject, LedgerChange},
     model::{
         node_id::NodeId,
@@ -98,7 +98,11 @@ impl Registers {
                 }
                 None => LedgerChange::Dropped(id.clone()),
             };
-            ledger.tell(&"writer".into(), Context::default(), LedgerMsg::Changed(vec![change]));
+            ledger.tell(
+                &"writer".into(),
+                Context::default(),
+                LedgerMsg::Changed(vec![change].into()),
+            );
         }
     }
 
@@ -199,6 +203,8 @@ impl Rounds for RoundsOf {
     fn settle(&self, ids: Vec<ObjectId>) {
         self.registers.settled.lock().unwrap().extend(ids.into_iter().map(|id| (self.node, id)));
     }
+
+    fn compare(&self, _: ObjectId, _: Entry) {}
 }
 
 /// A member.

@@ -24,7 +24,7 @@ use nomad_core::{
     model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
     world::Position,
 };
-use nomad_ports::overlay::OverlayState;
+use nomad_ports::{overlay::OverlayState, peer_transport::LinkFlow};
 use nomad_service::{
     Assurance, Entrance, NodeService, ServiceCall, ServiceLimits, StorageFigures, Whence,
 };
@@ -74,6 +74,8 @@ pub struct NetworkState {
     pub intrusions: u64,
     /// How many messages of other nodes were dropped because they had changed on their way.
     pub changed: u64,
+    /// What was sent over the links.
+    pub sent: LinkFlow,
 }
 
 /// Everything that the edges need of the node.

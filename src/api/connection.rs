@@ -32,6 +32,7 @@ use super::{
     streams::Streams,
     unread::Explained,
 };
+use nomad_ports::TaskTurn;
 
 /// The most streams that one HTTP/2 connection may have open. A client with more to ask waits, or opens another connection.
 const STREAMS_MAX: usize = 1_024;
@@ -302,6 +303,9 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Held<B> {
 }
 
 /// A stream that notes when its peer begins to say something, and when it does not read.
+///
+/// The answers of writes become ready one after the other, as many as were made durable together. Each would wake the connection at
+/// once, and be a write to the socket. So on HTTP/2, while more requests are in hand, a write waits for the connection's [`TaskTurn`].
 struct Watched<E> {
     stream: TcpStream,
     pace: Arc<Pace>,
@@ -309,6 +313,9 @@ struct Watched<E> {
     protocol: HttpProtocol,
     preface_bytes: usize,
     explained: Explained,
+    turn: TaskTurn,
+    /// Whether the turn has come for what is being written.
+    is_in_turn: bool,
 }
 
 impl<E: Edge> Watched<E> {
@@ -316,7 +323,17 @@ impl<E: Edge> Watched<E> {
     const PREFACE_BYTES: usize = 24 + 9;
 
     fn new(stream: TcpStream, pace: Arc<Pace>, edge: E, protocol: HttpProtocol) -> Self {
-        Self { stream, pace, edge, protocol, preface_bytes: 0, explained: Explained::default() }
+        let (explained, turn) = (Explained::default(), TaskTurn::default());
+        Self { stream, pace, edge, protocol, preface_bytes: 0, explained, turn, is_in_turn: false }
+    }
+
+    /// Waits for the answers that leave with those that are to be written.
+    fn poll_turn(&mut self, cx: &Context<'_>) -> Poll<()> {
+        if self.protocol == HttpProtocol::Http2 && !self.is_in_turn && self.pace.has_several() {
+            ready!(self.turn.poll(cx));
+            self.is_in_turn = true;
+        }
+        Poll::Ready(())
     }
 
     fn on_read(&mut self, len: usize) {
@@ -353,6 +370,7 @@ impl<E: Edge> AsyncWrite for Watched<E> {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_turn(cx));
         let Self { stream, pace, edge, protocol, explained, .. } = &mut *self;
         // hyper speaks for itself only where there is no request.
         let is_own = *protocol == HttpProtocol::Http1 && !pace.is_busy();
@@ -373,6 +391,7 @@ impl<E: Edge> AsyncWrite for Watched<E> {
         if let [only] = bufs {
             return self.poll_write(cx, only);
         }
+        ready!(self.poll_turn(cx));
         let wrote = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.pace.on_write(wrote.is_pending());
         wrote
@@ -383,6 +402,8 @@ impl<E: Edge> AsyncWrite for Watched<E> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // All is written.
+        self.is_in_turn = false;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 

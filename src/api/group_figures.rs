@@ -118,10 +118,18 @@ impl Collector for GroupFigures {
                 counts.leader_changes,
             ),
             (
+                "migrations",
+                "Times this node moved to the group of the cell that it stood in",
+                counts.migrations,
+            ),
+            (
                 "links_changed",
                 "Messages of other nodes dropped because they had changed on their way",
                 state.changed,
             ),
+            ("link_messages", "Messages sent to other members", state.sent.messages),
+            ("link_bytes", "Bytes of their bodies", state.sent.bytes),
+            ("link_frames", "How often some of them were sent at once", state.sent.batches),
             (
                 "overlay_refused",
                 "Nodes refused: of another network or protocol version",

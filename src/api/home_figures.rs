@@ -1,11 +1,16 @@
-//! The figures of objects that live in other groups. Read when they are asked for.
+//! The figures of objects that live in other groups, or go there. Read when they are asked for.
 
 use std::{fmt, sync::Arc};
 
-use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric as _},
+    metrics::{MetricType, counter::ConstCounter},
+    registry::Unit,
+};
 
 use crate::metrics::{put_counters, put_gauges};
-use nomad_actors::homes::HomesGauge;
+use nomad_actors::{homes::HomesGauge, settler::SettlerGauge};
 
 /// Reads them.
 #[derive(Debug)]
@@ -16,7 +21,21 @@ impl Collector for HomesCollector {
         let homes = self.0.read();
         let help = "Requests for objects that do not live in this group, or not yet, in hand";
         put_gauges(&mut encoder, [("homes_in_hand", help, homes.in_hand as f64)])?;
+        let errands = homes.errands;
+        let (help, unit) = ("Time from the begin of look-ups to their end", Some(&Unit::Seconds));
+        let time = encoder.encode_descriptor("homes_look_up", help, unit, MetricType::Counter)?;
+        ConstCounter::new(errands.look_up_us as f64 / 1e6).encode(time)?;
         let counters = [
+            (
+                "homes_look_ups",
+                "Requests that had to ask where their object lives",
+                errands.look_ups,
+            ),
+            ("homes_look_up_hops", "How often these waited for other nodes", errands.look_up_hops),
+            ("homes_redirects", "Requests to a group that the object had left", errands.redirects),
+            ("homes_claims_granted", "Claims that enough holders granted", errands.claims_granted),
+            ("homes_claims_denied", "Claims that too few holders granted", errands.claims_denied),
+            ("homes_moves", "Moves to another group that this node saw through", errands.moves),
             ("homes_forwarded", "Requests that another group has done", homes.forwarded),
             (
                 "homes_ended_here",
@@ -34,7 +53,22 @@ impl Collector for HomesCollector {
                 "Those of them of which nobody had a copy: they count as deleted",
                 homes.adopted_without_copy,
             ),
+            ("forks", "Objects that lived here and in another group, where they stay", homes.forks),
         ];
         put_counters(&mut encoder, counters)
+    }
+}
+
+/// Reads what becomes of objects that stand in the cell of another group.
+#[derive(Debug)]
+pub struct SettlingCollector(pub Arc<SettlerGauge>);
+
+impl Collector for SettlingCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let settling = self.0.read();
+        let help = "Objects that this node looks after and that stand in the cell of another group";
+        put_gauges(&mut encoder, [("stray_objects", help, settling.strays as f64)])?;
+        let help = "Objects that this node has moved to the group of their cell";
+        put_counters(&mut encoder, [("settled_objects", help, settling.moved)])
     }
 }

@@ -28,3 +28,4 @@ mod streams;
 #[cfg(test)]
 pub mod test_backend;
 mod unread;
+mod world;

@@ -135,6 +135,9 @@ pub struct ListenerArgs {
 
 impl ListenerArgs {
     /// Adds a socket and the edge that answers on it.
+    ///
+    /// The whole server is compiled in the room that calls this. So an edge that has to be fast has a `listen` of its own: this room is
+    /// built for speed.
     #[must_use]
     pub fn with<E: Edge>(mut self, socket: Arc<StdListener>, gate: Gate, edge: E) -> Self {
         let gate = Arc::new(gate);

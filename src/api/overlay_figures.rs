@@ -2,11 +2,16 @@
 
 use std::{fmt, sync::Arc};
 
-use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric as _},
+    metrics::{MetricType, counter::ConstCounter},
+};
 
 use crate::metrics::{put_counters, put_gauges};
 use nomad_actors::publisher::PublisherGauge;
-use nomad_ports::{Clock, HolderBook, Holders};
+use nomad_core::home::message::WordFault;
+use nomad_ports::{Clock, HolderBook, Holders, holders::HolderTraffic};
 
 /// Reads them.
 pub struct OverlayFigures {
@@ -76,6 +81,25 @@ impl Collector for OverlayFigures {
             ),
             ("overlay_sent_bytes", "Bytes of these requests and answers sent", traffic.bytes_out),
         ];
-        put_counters(&mut encoder, counters)
+        put_counters(&mut encoder, counters)?;
+        put_faults(&mut encoder, &traffic)
     }
+}
+
+/// Says what was wrong with words of other nodes about objects.
+fn put_faults(
+    encoder: &mut DescriptorEncoder<'_>,
+    traffic: &HolderTraffic,
+) -> Result<(), fmt::Error> {
+    let help = "What other nodes have said about objects that does not count, by what is wrong";
+    let mut family =
+        encoder.encode_descriptor("overlay_false_words", help, None, MetricType::Counter)?;
+    let both = [("request", traffic.false_requests), ("answer", traffic.false_answers)];
+    for (word, counts) in both {
+        for (fault, count) in WordFault::ALL.into_iter().zip(counts) {
+            let labels = [("word", word), ("fault", fault.into())];
+            ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
+        }
+    }
+    Ok(())
 }

@@ -70,6 +70,11 @@ impl Pace {
         self.requests.load(Relaxed) != 0
     }
 
+    /// Tells whether several requests are in hand, so that their answers may leave together. A link between nodes is one.
+    pub(super) fn has_several(&self) -> bool {
+        self.requests.load(Relaxed) > 1
+    }
+
     /// Notes that a head begins to come in.
     pub(super) fn on_head(&self) {
         self.mark(&self.head_since);

@@ -12,7 +12,7 @@ use nomad_core::{
     spatial::{PlacedObject, Rank, SpatialQuery},
     world::{Area, Position, Shape},
 };
-use nomad_service::{BatchDone, BatchOperation};
+use nomad_service::{BatchDone, BatchOperation, PlacesAnswer};
 
 /// The objects of a page that asks for no number.
 const PAGE_DEFAULT: usize = 100;
@@ -49,6 +49,8 @@ pub struct FoundPlaces {
     pub is_complete: bool,
     /// The groups that were asked, and how they have answered.
     pub groups: Vec<(Arc<str>, &'static str)>,
+    /// How old the oldest word of a group is by which these were chosen.
+    pub directory_age_ms: u64,
 }
 
 /// An object that was found.
@@ -75,7 +77,11 @@ pub async fn find(
 ) -> Result<FoundPlaces, ApiError> {
     let AskedPlaces { from, shape, prefix, heights, limit, cursor, with_values, partial } = asked;
     let page_size = call.backend().config.limits.page_size;
-    let limit = limit.unwrap_or(PAGE_DEFAULT).min(page_size);
+    if let Some(limit) = limit.filter(|limit| *limit > page_size) {
+        let detail = format!("limit is {limit}, but a page has at most {page_size} objects");
+        return Err(ApiError::invalid("limit", detail));
+    }
+    let limit = limit.unwrap_or(PAGE_DEFAULT.min(page_size));
     let area = shape.map(Area::new).transpose();
     let area = area.map_err(|error| ApiError::invalid("area", error.to_string()))?;
     if let Some(from) = from {
@@ -84,18 +90,18 @@ pub async fn find(
     let mut query = SpatialQuery { from, area, prefix, heights, after: None, limit };
     let name = query.fingerprint();
     query.after = read_cursor(name, &cursor)?;
-    let found = call.find_places(query, mode, partial).await?;
+    let mut found = call.find_places(query, mode, partial).await?;
     let distance = |placed: &PlacedObject| from.map(|from| from.square_to(placed.at).sqrt());
-    let mut items: Vec<_> = found
-        .items
+    let mut items: Vec<_> = std::mem::take(&mut found.items)
         .into_iter()
         .map(|(home, placed)| FoundPlace { distance: distance(&placed), placed, home, value: None })
         .collect();
     if with_values {
         add_values(call, &mut items, mode).await?;
     }
-    let next = found.next.map(|next| write_cursor(name, &next));
-    Ok(FoundPlaces { items, next, is_complete: found.is_complete, groups: found.groups })
+    let next = found.next.take().map(|next| write_cursor(name, &next));
+    let PlacesAnswer { is_complete, groups, directory_age_ms, .. } = found;
+    Ok(FoundPlaces { items, next, is_complete, groups, directory_age_ms })
 }
 
 /// Reads the values of what was found, as far as one answer has room for them.

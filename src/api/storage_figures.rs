@@ -87,6 +87,11 @@ impl Collector for StorageCollector {
             ("rounds_prepares", "First phases of rounds begun", rounds.prepares),
             ("rounds_accepts", "Second phases of rounds begun", rounds.accepts),
             ("rounds_piggybacks", "Second phases that needed no first one", rounds.piggybacks),
+            (
+                "rounds_baseless",
+                "Replicas that lacked the object which a move builds on, and got all of it",
+                rounds.baseless,
+            ),
             ("rounds_batched", "Changes decided along with others of their object", rounds.batched),
             ("rounds_agreed", "Safe reads that needed no round", rounds.agreed),
             ("rounds_conflicts", "Rounds that met another one and began again", rounds.conflicts),

@@ -32,6 +32,7 @@ use nomad_core::{
         Member, Settings,
         control::{ControlError, ControlRequest},
         decision::{ControlDecision, decide, decide_setting},
+        directory::HeardOffer,
         membership::MembershipOrder,
         offer::Offer,
         starts::{Marks, OwnStarts, Starts},
@@ -190,6 +191,12 @@ impl TestNode {
         let offers = Arc::clone(&known);
         let known_offers = Arc::new(move |_| offers.lock().unwrap().clone());
         let network = Network { known: known_offers, ..no_network() };
+        let (offers, time) = (Arc::clone(&known), Arc::clone(&clock));
+        let heard = move || {
+            let heard_at = nomad_ports::Clock::monotonic(&*time);
+            let offers = offers.lock().unwrap().clone().into_iter();
+            offers.map(|offer| HeardOffer { offer, heard_at }).collect()
+        };
         let script = Arc::new(Script { decides, ..Script::default() });
         let (membership, membership_spec) =
             worker::<Scripted>(&kit, "membership", "node", (script.clone(), view.clone()));
@@ -230,7 +237,7 @@ impl TestNode {
             store: storage.writer,
             reads: storage.reads,
             writes: storage.writes,
-            map: Arc::new(WorldMap::new(view.clone(), network.known.clone(), kit.clock.clone())),
+            map: Arc::new(WorldMap::new(view.clone(), Arc::new(heard), kit.clock.clone(), 0)),
             view: view.clone(),
             membership,
             ledger: storage.ledger,

@@ -3,7 +3,7 @@
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use clap::{
-    Args, Parser, Subcommand, ValueEnum,
+    ArgGroup, Args, Parser, Subcommand, ValueEnum,
     builder::{NonEmptyStringValueParser, PossibleValue, PossibleValuesParser, TypedValueParser},
 };
 use clap_complete::Shell;
@@ -84,9 +84,6 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: LostCommand,
     },
-    /// List the objects that two groups had both changed when they became one
-    #[command(after_help = help::CONFLICTS)]
-    Conflicts(ShowArgs),
     /// Take a node out of its group
     #[command(after_help = help::LEAVE)]
     Leave(LeaveArgs),
@@ -224,7 +221,7 @@ pub(super) struct ContentArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     pub file: Option<PathBuf>,
     /// Expire after this time, such as 90s or 1h
-    #[arg(long, value_name = "DURATION", value_parser = ttl, conflicts_with = "expires")]
+    #[arg(long, value_name = "DURATION", value_parser = ttl, conflicts_with = "expires", allow_hyphen_values = true)]
     pub ttl: Option<Duration>,
     /// Expire at this Unix time in seconds
     #[arg(long, value_name = "SECONDS")]
@@ -233,7 +230,7 @@ pub(super) struct ContentArgs {
     #[arg(long, value_name = "TYPE", value_parser = header_value)]
     pub content_type: Option<HeaderValue>,
     /// Where the object is to stand: X,Y or X,Y,Z [default: where it does, if it is there]
-    #[arg(long, value_name = "X,Y")]
+    #[arg(long, value_name = "X,Y", allow_hyphen_values = true)]
     pub at: Option<Spot>,
     /// When the write is acknowledged [default: the node's]
     #[arg(long, value_parser = storage_mode())]
@@ -249,8 +246,8 @@ pub(super) struct PlacesArgs {
     /// Only objects whose ids begin with this
     #[arg(long)]
     pub prefix: Option<String>,
-    /// How members are asked [default: the node's]
-    #[arg(long, value_parser = retrieval_mode())]
+    /// What has to be in the answer [default: the node's]
+    #[arg(long, value_parser = places_mode())]
     pub mode: Option<RetrievalMode>,
     /// Lines for people, or a document
     #[arg(long, value_enum, default_value_t)]
@@ -263,10 +260,10 @@ pub(super) struct PlacesArgs {
 #[derive(Debug, Args)]
 pub(super) struct NearbyArgs {
     /// The point
-    #[arg(value_name = "X,Y")]
+    #[arg(value_name = "X,Y", allow_hyphen_values = true)]
     pub from: GivenPoint,
     /// Only objects that are at most so far away
-    #[arg(long)]
+    #[arg(long, allow_hyphen_values = true)]
     pub radius: Option<f64>,
     #[command(flatten)]
     pub places: PlacesArgs,
@@ -274,12 +271,13 @@ pub(super) struct NearbyArgs {
 
 /// `nomad within`.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("area").required(true)))]
 pub(super) struct WithinArgs {
     /// A rectangle
-    #[arg(long, value_name = "MINX,MINY,MAXX,MAXY", required_unless_present = "polygon")]
+    #[arg(long, value_name = "MINX,MINY,MAXX,MAXY", group = "area", allow_hyphen_values = true)]
     pub bbox: Option<String>,
     /// A file with the corners of a polygon, as JSON: [[x,y],..]
-    #[arg(long, value_name = "FILE", conflicts_with = "bbox")]
+    #[arg(long, value_name = "FILE", group = "area")]
     pub polygon: Option<PathBuf>,
     #[command(flatten)]
     pub places: PlacesArgs,
@@ -292,7 +290,7 @@ pub(super) struct MoveArgs {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub id: String,
     /// Where to: X,Y or X,Y,Z
-    #[arg(value_name = "X,Y")]
+    #[arg(value_name = "X,Y", allow_hyphen_values = true)]
     pub to: Spot,
     /// When the move is acknowledged [default: the node's]
     #[arg(long, value_parser = storage_mode())]
@@ -640,6 +638,15 @@ fn retrieval_mode() -> impl TypedValueParser<Value = RetrievalMode> {
         PossibleValue::new("fast").help("The nearest replica that has it"),
         PossibleValue::new("safe").help("What a quorum of the replicas agrees on"),
         PossibleValue::new("parallel").help("All replicas at once; the first that has it"),
+    ])
+    .try_map(|word| word.parse::<RetrievalMode>())
+}
+
+/// The words of the mode of a question about places, each with what it means.
+fn places_mode() -> impl TypedValueParser<Value = RetrievalMode> {
+    PossibleValuesParser::new([
+        PossibleValue::new("fast").help("What is known now"),
+        PossibleValue::new("safe").help("Every write that was acknowledged before"),
     ])
     .try_map(|word| word.parse::<RetrievalMode>())
 }

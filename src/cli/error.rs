@@ -114,6 +114,12 @@ pub(super) enum CliError {
         /// The limit.
         max: usize,
     },
+    /// An object that lives nowhere.
+    #[error("there is no object {id:?}")]
+    NoObject {
+        /// Its id.
+        id: String,
+    },
     /// The question whether to delete was not answered with yes.
     #[error("nothing was deleted: the answer was not yes; --yes deletes without a question")]
     NotConfirmed,
@@ -246,7 +252,10 @@ impl CliError {
             | Self::NoNodes
             | Self::TooManyNodes { .. }
             | Self::Config(_) => USAGE,
-            Self::SomeMissing { .. } | Self::NoneSelected { .. } | Self::NotFound { .. } => UNMET,
+            Self::SomeMissing { .. }
+            | Self::NoneSelected { .. }
+            | Self::NoObject { .. }
+            | Self::NotFound { .. } => UNMET,
             Self::NoNode { .. }
             | Self::NoNodeIn { .. }
             | Self::Connection { .. }

@@ -29,7 +29,6 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "status",
             "world",
             "position",
-            "conflicts",
             "actors",
             "trace",
             "repair",
@@ -136,14 +135,6 @@ Examples:
   nomad status
   nomad status --url http://127.0.0.1:8080 --output json
   nomad status --check || echo 'not ready'";
-
-pub(super) const CONFLICTS: &str = "\
-Examples:
-  nomad conflicts
-  curl http://127.0.0.1:8080/nomad/v1/conflicts/CONFLICT               print the value that has lost
-  curl -X DELETE http://127.0.0.1:8080/nomad/v1/conflicts/CONFLICT     remove it
-
-The newer version stays. The other one is kept for seven days.";
 
 pub(super) const LOCATE: &str = "\
 Examples:

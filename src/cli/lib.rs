@@ -8,7 +8,6 @@ mod actors;
 mod adopt;
 mod args;
 pub mod bench;
-mod conflicts;
 mod dev;
 mod error;
 mod help;
@@ -106,7 +105,8 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
             show(&args.show.connection, async |rest| status::run(&rest, &args).await)?
         }
         Command::Locate(args) => {
-            show(&args.show.connection, async |rest| location::locate(&rest, &args).await)?
+            let locate = async |rest| location::locate(&rest, &args, output::write).await;
+            ask(&args.show.connection, locate)?
         }
         Command::Nearby(args) => {
             show(&args.places.connection, async |rest| nearby::nearby(&rest, &args).await)?
@@ -125,7 +125,7 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         }
         Command::Lost { command } => match command {
             LostCommand::List(args) => {
-                show(&args.connection, async |rest| conflicts::run(&rest, &args).await)?
+                show(&args.connection, async |rest| lost::list(&rest, &args).await)?
             }
             LostCommand::Get(args) => {
                 show(&args.connection, async |rest| lost::get(&rest, &args).await)?
@@ -137,9 +137,6 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
                 show(&args.connection, async |rest| lost::discard(&rest, &args).await)?
             }
         },
-        Command::Conflicts(args) => {
-            show(&args.connection, async |rest| conflicts::run(&rest, &args).await)?
-        }
         Command::Leave(args) => {
             show(&args.connection, async |rest| leave::run(&rest, &args).await)?
         }

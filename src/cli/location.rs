@@ -11,8 +11,9 @@ use super::{
     error::CliError,
     objects::{path, pretty},
     rest::{CliRequest, Rest},
-    shown::{columns, one_line},
+    shown::{columns, one_line, time},
 };
+use nomad_core::{home::HomeEpoch, model::hlc};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -63,15 +64,22 @@ struct ShownRecord {
     kind: String,
 }
 
-/// Shows where an object lives.
-pub(super) async fn locate(rest: &Rest, args: &LocateArgs) -> Result<Vec<u8>, CliError> {
+/// Shows where an object lives. Who knows of one that is not there is shown too.
+pub(super) async fn locate(
+    rest: &Rest,
+    args: &LocateArgs,
+    mut write: impl FnMut(&[u8]) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let what = format!("locate {:?}", args.id);
     let ask = CliRequest::get(format!("{}/location", path(&args.id)), what);
     let answer = rest.send(ask).await?;
+    let location: ShownLocation = answer.json()?;
     match args.show.output {
-        Output::Json => Ok(pretty(&answer.json()?)),
-        Output::Text => Ok(page(&answer.json()?).into_bytes()),
+        Output::Json => write(&pretty(&answer.json()?))?,
+        Output::Text => write(page(&location).as_bytes())?,
     }
+    let is_there = location.home.is_some() || location.on_its_way.is_some();
+    is_there.then_some(()).ok_or_else(|| CliError::NoObject { id: one_line(&args.id) })
 }
 
 /// Has an object live in another group.
@@ -84,16 +92,25 @@ pub(super) async fn move_home(rest: &Rest, args: &MoveHomeArgs) -> Result<Vec<u8
     Ok(format!("{} lives in {}\n", one_line(&args.id), one_line(&args.group)).into_bytes())
 }
 
+/// Says since when a group is the home, by the number of that time.
+fn since(epoch: &str) -> String {
+    match epoch.parse().map(HomeEpoch) {
+        Ok(HomeEpoch::FIRST) => ", since the object was created".to_owned(),
+        Ok(HomeEpoch(epoch)) => format!(", since {}", time(&hlc::at(epoch).0.into())),
+        Err(_) => String::new(),
+    }
+}
+
 fn page(location: &ShownLocation) -> String {
     let mut page = String::new();
     let _ = match (&location.home, &location.on_its_way) {
         (Some(home), _) => {
-            writeln!(page, "home: {}, since {}", one_line(&home.group), one_line(&home.epoch))
+            writeln!(page, "home: {}{}", one_line(&home.group), since(&home.epoch))
         }
         (None, Some(way)) => {
             writeln!(page, "on its way from {} to {}", one_line(&way.from), one_line(&way.to))
         }
-        (None, None) => writeln!(page, "there is no such object"),
+        (None, None) => Ok(()),
     };
     if let Some(version) = &location.version {
         let _ = writeln!(page, "version: {}", one_line(version));
@@ -133,7 +150,7 @@ mod tests {
     #[test]
     fn a_location_names_the_home_and_who_knows() {
         let document = serde_json::json!({
-            "home": { "group": "group-a", "epoch": "e1" }, "version": "v1",
+            "home": { "group": "group-a", "epoch": "018bcfe5687b0000-0000000000000007" }, "version": "v1",
             "replicas": [{ "nodeId": "n1", "state": "alive", "version": null }],
             "holders": [
                 { "nodeId": "n2", "answers": true, "entries": [{ "group": "group-a" }],
@@ -142,7 +159,12 @@ mod tests {
             ],
         });
         let page = page(&serde_json::from_value(document).unwrap());
-        for text in ["home: group-a, since e1", "n1", "object v1 of group-a", "silent"] {
+        for text in [
+            "home: group-a, since 2023-11-14T22:13:20.123Z\n",
+            "n1",
+            "object v1 of group-a",
+            "silent",
+        ] {
             assert!(page.contains(text), "{text}: {page}");
         }
         let away = ShownLocation {
@@ -150,6 +172,7 @@ mod tests {
             ..ShownLocation::default()
         };
         assert_eq!(super::page(&away), "on its way from a to b\n");
-        assert_eq!(super::page(&ShownLocation::default()), "there is no such object\n");
+        assert_eq!(super::page(&ShownLocation::default()), "");
+        assert_eq!(since(&HomeEpoch::FIRST.0.to_string()), ", since the object was created");
     }
 }

@@ -1,15 +1,92 @@
-//! `nomad lost get|take|drop`: one value of the lost-and-found.
+//! `nomad lost`: the values that had to go because others stay.
+
+use std::fmt::Write as _;
 
 use http::{HeaderValue, Method, header};
+use serde::Deserialize;
 
 use super::{
-    args::LostArgs,
-    conflicts::{ConflictsPage, ShownConflict},
+    args::{LostArgs, Output, ShowArgs},
     error::CliError,
-    objects::{MODE, path},
+    objects::{MODE, POSITION, POSITION_DETAIL, path, pretty},
     rest::{CliAnswer, CliRequest, Rest, encode},
-    shown::one_line,
+    shown::{bytes, columns, one_line, time},
 };
+
+const HEADINGS: [&str; 6] = ["object", "found", "lost", "stayed", "cause", "entry"];
+
+/// A page of the lost-and-found.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct LostPage {
+    pub items: Vec<LostEntry>,
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct LostEntry {
+    pub key: String,
+    pub id: String,
+    found_at: u64,
+    lost: LostSide,
+    stayed: LostSide,
+    cause: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct LostSide {
+    group: String,
+    version: String,
+    size: Option<u64>,
+}
+
+impl LostSide {
+    fn text(&self) -> String {
+        let size = self.size.map_or("deleted".to_owned(), bytes);
+        format!("{} ({size}) of {}", self.version, self.group)
+    }
+}
+
+impl LostPage {
+    /// Says how many there are; `None` = none.
+    pub(super) fn count(&self) -> Option<String> {
+        let more = if self.next.is_some() { "more than " } else { "" };
+        (!self.items.is_empty()).then(|| format!("{more}{}", self.items.len()))
+    }
+}
+
+/// Asks for the first page.
+pub(super) fn first_page() -> CliRequest {
+    CliRequest::get("/nomad/v1/lost", "list the lost-and-found")
+}
+
+/// Lists them.
+pub(super) async fn list(rest: &Rest, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
+    let answer = rest.send(first_page()).await?;
+    match args.output {
+        Output::Json => Ok(pretty(&answer.json()?)),
+        Output::Text => Ok(page(&answer.json()?).into_bytes()),
+    }
+}
+
+fn page(found: &LostPage) -> String {
+    if found.items.is_empty() {
+        return "the lost-and-found is empty\n".to_owned();
+    }
+    let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
+    for LostEntry { key, id, found_at, lost, stayed, cause } in &found.items {
+        let found = time(&(*found_at * 1_000).into());
+        let cells = [id.clone(), found, lost.text(), stayed.text(), cause.clone(), key.clone()];
+        rows.push(cells.iter().map(|cell| one_line(cell)).collect());
+    }
+    let mut page = columns(&rows, HEADINGS.len()).concat();
+    if let Some(next) = &found.next {
+        let _ = writeln!(page, "there are more: GET /nomad/v1/lost?cursor={}", one_line(next));
+    }
+    page
+}
 
 /// Prints a value.
 pub(super) async fn get(rest: &Rest, args: &LostArgs) -> Result<Vec<u8>, CliError> {
@@ -27,8 +104,10 @@ pub(super) async fn take(rest: &Rest, args: &LostArgs) -> Result<Vec<u8>, CliErr
         CliRequest::new(method, path(&id), what).header(MODE, HeaderValue::from_static("safe"));
     if !is_deletion {
         put = put.body(answer.body.clone());
-        if let Some(kind) = answer.headers.get(header::CONTENT_TYPE) {
-            put = put.header(header::CONTENT_TYPE, kind.clone());
+        for name in [header::CONTENT_TYPE, POSITION, POSITION_DETAIL] {
+            if let Some(said) = answer.headers.get(&name) {
+                put = put.header(name, said.clone());
+            }
         }
     }
     match rest.send(put).await {
@@ -57,15 +136,37 @@ fn ask(method: Method, args: &LostArgs, verb: &str) -> CliRequest {
 }
 
 /// Finds an entry by its name.
-async fn find(rest: &Rest, key: &str) -> Result<ShownConflict, CliError> {
+async fn find(rest: &Rest, key: &str) -> Result<LostEntry, CliError> {
     let mut cursor = None;
     loop {
-        let page = CliRequest::get("/nomad/v1/lost", "list the lost-and-found");
-        let answer = rest.send(page.query([("cursor", cursor)])).await?;
-        let ConflictsPage { items, next } = answer.json()?;
+        let answer = rest.send(first_page().query([("cursor", cursor)])).await?;
+        let LostPage { items, next } = answer.json()?;
         if let Some(found) = items.into_iter().find(|item| item.key == key) {
             return Ok(found);
         }
         cursor = Some(next.ok_or_else(|| CliError::NotFound { key: one_line(key) })?);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_is_a_row_with_both_versions() {
+        let document = serde_json::json!({ "items": [{
+            "key": "k-1", "id": "item:1", "foundAt": 0,
+            "lost": { "group": "group-a", "version": "v1", "size": 3 },
+            "stayed": { "group": "group-b", "version": "v2", "size": null }, "cause": "merged",
+        }], "next": "k-1" });
+        let lost: LostPage = serde_json::from_value(document).unwrap();
+        assert_eq!(lost.count().unwrap(), "more than 1");
+        let page = page(&lost);
+        for text in
+            ["item:1", "v1 (3 B) of group-a", "v2 (deleted) of group-b", "merged", "cursor=k-1"]
+        {
+            assert!(page.contains(text), "{text}: {page}");
+        }
+        assert!(super::page(&LostPage::default()).contains("empty"));
     }
 }

@@ -22,6 +22,11 @@ pub(super) fn bytes(count: u64) -> String {
     ByteSize(count).display().iec().to_string()
 }
 
+/// A number of things, each of which is called `thing`.
+pub(super) fn number(count: u64, thing: &str) -> String {
+    format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
+}
+
 /// Seconds as days, hours, minutes and seconds.
 pub(super) fn span(seconds: u64) -> String {
     humantime::format_duration(Duration::from_secs(seconds)).to_string()
@@ -88,6 +93,7 @@ mod tests {
         );
         assert_eq!(bytes(u64::MAX), "16.0 EiB");
         assert_eq!(span(0), "0s");
+        assert_eq!([0, 1, 2].map(|count| number(count, "node")), ["0 nodes", "1 node", "2 nodes"]);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader
 
 use super::{
     error::CliError,
+    objects::{MODE, POSITION, POSITION_DETAIL},
     output,
     rest::{CliAnswer, CliRequest, Rest, encode},
     shown::say,
@@ -32,9 +33,6 @@ const TRIES: u32 = 40;
 const PAUSE: Duration = Duration::from_millis(250);
 
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
-const MODE: HeaderName = HeaderName::from_static("nomad-mode");
-const POSITION: HeaderName = HeaderName::from_static("nomad-position");
-const POSITION_DETAIL: HeaderName = HeaderName::from_static("nomad-position-detail");
 
 /// A line of the file.
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,11 +6,11 @@ use serde::Deserialize;
 
 use super::{
     args::{Output, StatusArgs},
-    conflicts::{self, ConflictsPage},
     error::CliError,
+    lost::{self, LostPage},
     objects::pretty,
     rest::{CliRequest, Rest},
-    shown::{bytes, columns, one_line, span},
+    shown::{bytes, columns, number, one_line, span},
 };
 
 /// What the page shows of the status document. What is absent is shown as empty, so that a node of another version can
@@ -180,14 +180,14 @@ pub(super) async fn run(rest: &Rest, args: &StatusArgs) -> Result<Vec<u8>, CliEr
         Output::Json => Ok(pretty(&answer.json()?)),
         Output::Text => {
             // Of the whole group, whichever member has found them. A node that has no group has none to tell of.
-            let conflicts = rest.send(conflicts::ask()).await.ok();
-            let conflicts = conflicts.and_then(|answer| answer.json::<ConflictsPage>().ok());
-            Ok(page(&answer.json()?, &conflicts.unwrap_or_default()).into_bytes())
+            let lost = rest.send(lost::first_page()).await.ok();
+            let lost = lost.and_then(|answer| answer.json::<LostPage>().ok());
+            Ok(page(&answer.json()?, &lost.unwrap_or_default()).into_bytes())
         }
     }
 }
 
-fn page(status: &StatusPage, conflicts: &ConflictsPage) -> String {
+fn page(status: &StatusPage, lost: &LostPage) -> String {
     let mut page = String::new();
     let mut row = |name: &str, text: String| {
         let _ = writeln!(page, "{name:<10} {}", one_line(&text));
@@ -205,17 +205,18 @@ fn page(status: &StatusPage, conflicts: &ConflictsPage) -> String {
     row(
         "running",
         format!(
-            "as process {}, for {}, version {}, {} of memory, {} requests in hand, {} of {} connections",
+            "as process {}, for {}, version {}, {} of memory, {} in hand, {} of {} connections",
             status.pid,
             span(status.uptime_seconds),
             status.version,
             bytes(status.resident_bytes),
-            status.requests_in_hand,
+            number(status.requests_in_hand, "request"),
             status.connections,
             status.connections_max
         ),
     );
-    let mut network = format!("{}, {} other groups known", status.network, status.known_groups);
+    let groups = number(status.known_groups, "other group");
+    let mut network = format!("{}, {groups} known", status.network);
     if let Some(overlay) = status.overlay.first() {
         network.push_str(&format!(", overlay {overlay}"));
     }
@@ -293,8 +294,8 @@ fn page(status: &StatusPage, conflicts: &ConflictsPage) -> String {
     );
     let outbox = &status.outbox;
     let wait = format!(
-        "{} fast writes wait to be replicated, {}{}",
-        outbox.entries,
+        "{} not replicated yet, {}{}",
+        number(outbox.entries, "fast write"),
         bytes(outbox.bytes),
         since(status.at, outbox.oldest)
     );
@@ -306,16 +307,18 @@ fn page(status: &StatusPage, conflicts: &ConflictsPage) -> String {
     let away = status.members.iter().filter(|member| member.state != "alive").count();
     let away = match away {
         0 => String::new(),
-        away => format!(" (the copies on {away} members that are not there are counted)"),
+        away => format!(" (copies on members that are not there are counted: {away})"),
     };
     let under = match status.under_replicated_objects {
-        Some(count) => format!("{count} objects under-replicated{under_for}{away}"),
+        Some(count) => {
+            format!("{} under-replicated{under_for}{away}", number(count, "object"))
+        }
         None => "the super-peer counts those that are under-replicated".to_owned(),
     };
     let repairs = format!("{under}, {} to repair{}", repair.left, since(status.at, repair.oldest));
     row("replicas", repairs);
-    if let Some(count) = conflicts.count() {
-        row("conflicts", format!("{count} values had to go because others stay: nomad lost list"));
+    if let Some(count) = lost.count() {
+        row("lost", format!("{count} values had to go because others stay: nomad lost list"));
     }
     if !status.members.is_empty() {
         page.push('\n');
@@ -428,7 +431,7 @@ mod tests {
 node       edge-1 12D3KooWabc
 role       peer
 ready      no: writes are refused: disk full
-running    as process 77, for 1h 2m 5s, version 0.1.0, 1.0 MiB of memory, 1 requests in hand, 3 of 69 connections
+running    as process 77, for 1h 2m 5s, version 0.1.0, 1.0 MiB of memory, 1 request in hand, 3 of 69 connections
 network    nomad, 2 other groups known, overlay /ip4/10.0.0.1/tcp/4001/p2p/12D3KooWabc
 bootstrap  no node answers at 10.0.0.9:4001, for 7s: Connection refused
 position   (5, 2.5), in the cell of group-b, which is full: the node stays
@@ -437,9 +440,9 @@ majority   2 of 2 voters are up, the group can lose 1 now
 change     under way, joining 12D3KooWghi, lost 12D3KooWjkl, waits for 12D3KooWabc, 12D3KooWdef
 settings   writes fast, reads safe, 3 replicas, migration off
 store      read-only, 2.0 MiB on disk, 1.0 MiB of it live, fsync before each answer, 7 writes, 3 fsyncs, 0 waiting, 0 recoveries, 2 damaged objects to repair
-outbox     3 fast writes wait to be replicated, 2.0 KiB, the oldest for 5s
-replicas   2 objects under-replicated for 7s (the copies on 1 members that are not there are counted), 1 to repair, the oldest for 1s
-conflicts  2 values had to go because others stay: nomad lost list
+outbox     3 fast writes not replicated yet, 2.0 KiB, the oldest for 5s
+replicas   2 objects under-replicated for 7s (copies on members that are not there are counted: 1), 1 to repair, the oldest for 1s
+lost       2 values had to go because others stay: nomad lost list
 
 member      state  votes  position  seen       REST            peer            storage         node
 super-peer  alive  yes    (1, 1)    2s ago     10.0.0.2:80     10.0.0.2:81     10.0.0.2:82     edge-2 12D3KooWdef
@@ -457,12 +460,12 @@ peer        dead   no     (0, 0)    never      c [2J                            
             "nodeId": "n", "role": "peer", "state": "discovering", "group": null, "superPeer": null,
             "ready": false, "reason": "looking for a group", "members": [], "awaitedGroup": "group-x"
         });
-        let page = page(&serde_json::from_value(document).unwrap(), &ConflictsPage::default());
+        let page = page(&serde_json::from_value(document).unwrap(), &LostPage::default());
         for line in [
             "role       peer, discovering",
             "ready      no: looking for a group",
             "group      none, waits for a place in group-x",
-            "outbox     0 fast writes wait to be replicated, 0 B",
+            "outbox     0 fast writes not replicated yet, 0 B",
             "replicas   the super-peer counts those that are under-replicated, 0 to repair",
         ] {
             assert!(page.lines().any(|shown| shown == line), "{line}: {page}");
@@ -472,7 +475,7 @@ peer        dead   no     (0, 0)    never      c [2J                            
     #[test]
     fn a_document_of_another_version_is_shown_as_far_as_it_is_known() {
         let node = serde_json::from_str(r#"{"nodeId":"n"}"#).unwrap();
-        let page = page(&node, &ConflictsPage::default());
+        let page = page(&node, &LostPage::default());
         assert!(page.starts_with("node       n\n"), "{page}");
     }
 }

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use http::{HeaderValue, Method, header};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::{
     args::{Output, PositionArgs, ShowArgs},
@@ -41,6 +41,14 @@ impl FromStr for GivenPoint {
 #[serde(default)]
 struct WorldPage {
     cells: Vec<ShownCell>,
+    lost: Vec<ShownLost>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ShownLost {
+    group: String,
+    silent_ms: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -50,6 +58,8 @@ struct ShownCell {
     members: u64,
     capacity: u64,
     site: ShownPosition,
+    /// None where another group stands in the same place.
+    corners: Option<Vec<IgnoredAny>>,
     nodes: Option<Vec<ShownPlace>>,
 }
 
@@ -88,9 +98,11 @@ pub(super) async fn position(rest: &Rest, args: &PositionArgs) -> Result<Vec<u8>
 
 fn page(world: &WorldPage) -> String {
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
-    for ShownCell { group, members, capacity, site, nodes } in &world.cells {
-        let mut head =
-            [one_line(group), site.rounded().to_string(), format!("{members} of {capacity}")];
+    for ShownCell { group, members, capacity, site, corners, nodes } in &world.cells {
+        let has_cell = corners.as_ref().is_none_or(|corners| !corners.is_empty());
+        let note = if has_cell { "" } else { ", no cell" };
+        let site = format!("{}{note}", site.rounded());
+        let mut head = [one_line(group), site, format!("{members} of {capacity}")];
         let silent = ShownPlace { node_id: "does not answer".into(), ..ShownPlace::default() };
         let places = nodes.as_deref().unwrap_or(std::slice::from_ref(&silent));
         for place in places {
@@ -102,7 +114,12 @@ fn page(world: &WorldPage) -> String {
             rows.push(std::mem::take(&mut head).into_iter().chain(texts.map(one_line)).collect());
         }
     }
-    columns(&rows, HEADINGS.len()).concat()
+    let mut lines = columns(&rows, HEADINGS.len());
+    lines.extend(world.lost.iter().map(|ShownLost { group, silent_ms }| {
+        let (group, seconds) = (one_line(group), silent_ms / 1_000);
+        format!("{group} had objects, and is not heard of for {seconds} s\n")
+    }));
+    lines.concat()
 }
 
 #[cfg(test)]
@@ -125,13 +142,16 @@ mod tests {
                 { "nodeId": "n2", "role": "peer", "state": "dead", "position": { "x": 9.0, "y": 2.5 }, "cell": "group-b" },
             ] },
             { "group": "group-b", "members": 1, "capacity": 5, "site": { "x": 8.0, "y": 2.0 }, "nodes": null },
-        ] });
+            { "group": "group-c", "members": 1, "capacity": 5, "site": { "x": 8.0, "y": 2.0 }, "corners": [], "nodes": null },
+        ], "lost": [{ "group": "group-d", "site": { "x": 1.0, "y": 1.0 }, "silentMs": 80_500 }] });
         let shown = page(&serde_json::from_value(document).unwrap());
         let expected = "\
-group    stands at  members  node             role        state  position  in the cell of
-group-a  (1, 2)     2 of 5   one              super-peer  alive  (1, 2)
-                             n2               peer        dead   (9, 2.5)  group-b
-group-b  (8, 2)     1 of 5   does not answer
+group    stands at        members  node             role        state  position  in the cell of
+group-a  (1, 2)           2 of 5   one              super-peer  alive  (1, 2)
+                                   n2               peer        dead   (9, 2.5)  group-b
+group-b  (8, 2)           1 of 5   does not answer
+group-c  (8, 2), no cell  1 of 5   does not answer
+group-d had objects, and is not heard of for 80 s
 ";
         assert_eq!(shown, expected);
     }

@@ -30,7 +30,8 @@ pub use kind::{Kind, MOST_ITEMS, Misread};
 pub use load::{DEFAULT_FILE, Loaded, Sources, load};
 pub use model::{
     BootstrapConfig, Config, DebugConfig, GroupConfig, LimitsConfig, LogConfig, LogFormat,
-    NetworkConfig, OtlpConfig, OverlayConfig, OverlayMode, ScheduleConfig, TraceConfig,
+    NetworkConfig, OtlpConfig, OverlayConfig, OverlayMode, ScheduleConfig, SpatialConfig,
+    TraceConfig,
 };
 pub use node::{
     GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position, RetrievalMode,

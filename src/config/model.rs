@@ -25,6 +25,8 @@ pub struct Config {
     pub bootstrap: BootstrapConfig,
     /// The group table.
     pub group: GroupConfig,
+    /// When nodes and objects go to the group of the cell that they stand in.
+    pub spatial: SpatialConfig,
     /// What nodes keep of the objects of other groups.
     pub overlay: OverlayConfig,
     /// What counts as the right time.
@@ -154,6 +156,25 @@ impl Default for GroupConfig {
             quorum_loss_grace: Duration::from_secs(300),
             migration_cooldown: Duration::from_secs(60),
         }
+    }
+}
+
+/// Section `spatial`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct SpatialConfig {
+    /// How much nearer another group's site has to be before a node or an object goes there, as a part of the way, 0 to 1.
+    pub margin: f64,
+    /// How long an object stands in the cell of another group before it goes to live there, 10 ms to 1 day.
+    #[serde(with = "unit::duration")]
+    pub settle_after: Duration,
+    /// Most objects that this node moves to other groups in a second, 1 to 10,000.
+    pub settle_rate: usize,
+}
+
+impl Default for SpatialConfig {
+    fn default() -> Self {
+        Self { margin: 0.1, settle_after: Duration::from_secs(5), settle_rate: 200 }
     }
 }
 

@@ -224,17 +224,21 @@ impl RaftConsensus {
     ///
     /// # Errors
     /// Says why that does not work, with the way out.
-    pub async fn take_up(&self, noted: Noted) -> Result<(), LogOpenError> {
-        let held = self.0.store.lock().await;
-        // Set once: a process has one start.
-        if self.0.noted.set(noted.clone()).is_ok() {
-            tokio::spawn(wait_for_notes(Arc::downgrade(&self.0), noted));
-        }
-        let Some(store) = held.as_ref().filter(|_| self.0.running().is_none()) else {
-            return Ok(());
-        };
-        let unusable = |reason| LogOpenError::Unusable { dir: self.0.options.dir.clone(), reason };
-        self.0.take_up(store).await.map_err(unusable)
+    pub fn take_up(&self, noted: Noted) -> BoxFuture<'_, Result<(), LogOpenError>> {
+        // Boxed: else all of openraft is compiled once more, in the room that awaits this.
+        Box::pin(async move {
+            let held = self.0.store.lock().await;
+            // Set once: a process has one start.
+            if self.0.noted.set(noted.clone()).is_ok() {
+                tokio::spawn(wait_for_notes(Arc::downgrade(&self.0), noted));
+            }
+            let Some(store) = held.as_ref().filter(|_| self.0.running().is_none()) else {
+                return Ok(());
+            };
+            let unusable =
+                |reason| LogOpenError::Unusable { dir: self.0.options.dir.clone(), reason };
+            self.0.take_up(store).await.map_err(unusable)
+        })
     }
 
     /// Tells whether a group is kept here.

@@ -42,6 +42,8 @@ pub enum LossCause {
     Returned,
     /// Nobody can tell any more whether the object was deleted after this write.
     Outdated,
+    /// The object had two homes, and the other one stays.
+    Forked,
 }
 
 impl LossCause {
@@ -51,6 +53,7 @@ impl LossCause {
             Self::Merged => "merged",
             Self::Returned => "returned",
             Self::Outdated => "outdated",
+            Self::Forked => "forked",
         }
     }
 
@@ -65,6 +68,9 @@ impl LossCause {
             }
             Self::Outdated => {
                 "a write is more than a day old, and its object is not there: nobody can tell whether it was deleted since"
+            }
+            Self::Forked => {
+                "two groups that did not know of each other both had an object: that of the other group stays"
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::{
         time::UnixMs,
     },
     register::{ReplicaSet, Value},
-    spatial::{SpatialAnswer, SpatialQuery},
+    spatial::{Density, SpatialAnswer, SpatialQuery},
 };
 
 /// The most objects of one member's page, and of one question about them.
@@ -105,15 +105,21 @@ pub enum ListingRequest {
         /// Which: at most [`PLACED_MAX`](crate::spatial::PLACED_MAX).
         query: SpatialQuery,
     },
+    /// How many of the objects that it keeps stand where.
+    Density {
+        /// The group.
+        group: String,
+    },
 }
 
 impl ListingRequest {
     /// Returns the group that it is about.
     pub fn group(&self) -> &str {
         match self {
-            Self::Page { group, .. } | Self::Look { group, .. } | Self::Places { group, .. } => {
-                group
-            }
+            Self::Page { group, .. }
+            | Self::Look { group, .. }
+            | Self::Places { group, .. }
+            | Self::Density { group } => group,
         }
     }
 }
@@ -125,6 +131,8 @@ pub enum ListingAnswer {
     Page(ListingPage),
     /// What is known, in the order of the question.
     Known(Vec<Known>),
+    /// How many stand where.
+    Density(Density),
     /// The objects by their places.
     Places(SpatialAnswer),
 }

@@ -13,9 +13,11 @@ use nomad_core::{
         object::{Object, ObjectId, Tier, Version},
         position::Spot,
     },
+    spatial::SpatialQuery,
 };
 use nomad_service::{
-    Assurance, Entrance, ErrorKind, ReadOptions, ServiceCall, ServiceError, WriteOptions,
+    Assurance, Entrance, ErrorKind, PlacesAnswer, ReadOptions, ServiceCall, ServiceError,
+    WriteOptions,
 };
 
 /// What became of a write that took effect.
@@ -145,6 +147,27 @@ impl Node {
         let mut call = self.begin("list", None);
         let page = call.list(Tier::Group, prefix, after, limit).await;
         end(call, page)
+    }
+
+    /// Finds objects by where they stand, in whichever groups they live. [`SpatialQuery::near`] and [`SpatialQuery::within`] make
+    /// questions. The next page is the same question with the `next` of the answer as its `after`.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`] when the point to start from is not in the world; else see [`ServiceError`].
+    pub async fn find_places(
+        &self,
+        query: SpatialQuery,
+        options: ReadOptions,
+    ) -> Result<PlacesAnswer, ServiceError> {
+        let kind = if query.from.is_some() { "nearby" } else { "within" };
+        let mut call = self.begin(kind, options.timeout);
+        let world = self.backend.service.view.load().world;
+        let from = query.from.map(|from| world.position(from.x, from.y)).transpose();
+        let found = match from {
+            Ok(_) => call.find_places(query, options.mode, None).await,
+            Err(error) => Err(error.into()),
+        };
+        end(call, found)
     }
 
     fn begin(&self, kind: &'static str, timeout: Option<std::time::Duration>) -> ServiceCall {

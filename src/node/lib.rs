@@ -24,6 +24,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -45,13 +46,13 @@ use nomad_actors::{
     group_table::{self, GroupTableActor},
     group_view::{GroupView, Published},
     homes::{HomesActor, HomesArgs, HomesDoor},
-    losses::{LossBook, LossDesk, LossesActor, LossesArgs},
+    losses::{self, LossBook, LossDesk, LossesActor, LossesArgs},
     membership::{self, MembershipActor, MembershipDoor, MembershipMsg},
     neighbours::{GroupAsker, NeighbourDoor, OwnGroup},
     overlay::{self, OverlayActor},
     peer_links::PeerLinks,
     publisher::{PublisherActor, PublisherArgs, PublisherGauge},
-    settler::{SettlerActor, SettlerArgs},
+    settler::{CellsOfGroups, ObjectsStood, SettlerActor, SettlerArgs, SettlerGauge},
     shell::worker,
     starts::{StartBook, StartsActor, StartsArgs},
     supervisor::{ChildSpec, Root, nested},
@@ -62,7 +63,7 @@ use nomad_api::{
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
     group_figures::StartFigures,
     grpc,
-    home_figures::HomesCollector,
+    home_figures::{HomesCollector, SettlingCollector},
     listener::{Listener, ListenerArgs, ListenerMsg},
     metrics::{Metrics, NodeInfo, StoreStats},
     overlay_figures::OverlayFigures,
@@ -71,14 +72,17 @@ use nomad_api::{
     starting::{Starting, StartingGrpc, StartingRest},
     storage_figures::StorageCollector,
 };
-use nomad_config::Config;
+use nomad_config::{Config, SpatialConfig};
 use nomad_consensus::{self as consensus, RaftConsensus, RaftOptions, RaftTimes};
 use nomad_core::{
     group::{
         starts::Starts,
         view::{Founder, View},
     },
-    home::losses::{LostGroups, TellerStanding},
+    home::{
+        losses::{LostGroups, TellerStanding},
+        settling::SettlingOptions,
+    },
     model::{hlc::Skew, node_id::NodeId},
     outbox::Limits,
 };
@@ -91,10 +95,11 @@ use nomad_ports::{
     Clock, Consensus as _, DurableState as _, Entropy, GroupClock, ObjectStore, OsEntropy, Overlay,
     PeerTransport, SystemClock,
     object_store::StoreError,
-    peer_transport::{LinkEvent, Service},
+    peer_transport::{LinkEvent, LinkFlow, Service},
 };
 use nomad_service::{
-    Beyond, NodeService, PlacesDoor, Storage, StorageArgs, WorldMap, durations::Operations,
+    Beyond, LocationDoor, NodeService, PlacesDoor, Storage, StorageArgs, WorldMap,
+    durations::Operations,
 };
 use nomad_storage::{FaultInjector, FjallStore, StoreOpenError, StoreOptions};
 
@@ -258,14 +263,19 @@ impl Node {
     pub async fn start(options: StartOptions) -> Result<Self, StartError> {
         let dir = options.config.node.data_dir.clone();
         let anew = options.rejoin_as_new.then(|| options.clone());
-        match (Self::open(options).await, anew) {
+        match (Self::open_here(options).await, anew) {
             (Err(error), Some(options)) if error.is_of_lost_state() => {
                 let aside = DataDir::lock(dir.as_deref())?.set_aside()?;
                 warn!(reason = %error, aside = %aside.display(), "{SET_ASIDE}");
-                Self::open(options).await
+                Self::open_here(options).await
             }
             (begun, _) => begun,
         }
+    }
+
+    /// Boxed, so that the start is compiled in this room, and not again in each program that has a node.
+    fn open_here(options: StartOptions) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::open(options))
     }
 
     async fn open(options: StartOptions) -> Result<Self, StartError> {
@@ -379,6 +389,8 @@ impl Node {
         let (publisher, publisher_spec) =
             worker::<PublisherActor>(&kit, "publisher", "network", publisher_args);
         storage.rounds.publications().lead_to(publisher, Arc::clone(&view));
+        let (stood, settler_gauge) =
+            (Arc::<watch::Sender<ObjectsStood>>::default(), Arc::<SettlerGauge>::default());
         let membership_args = membership::MembershipArgs {
             config: member::membership(&config, founder.settings, overlay.sources(), &ground.times),
             view: Arc::clone(&view),
@@ -394,18 +406,32 @@ impl Node {
             rescans: storage.rescans,
             endings: storage.endings,
             published: publishing.complete.subscribe(),
+            stood: stood.subscribe(),
             losses: Arc::clone(&losses),
         };
         let (membership, membership_spec) =
             worker::<MembershipActor>(&kit, "membership", "group", membership_args);
         let groups = GroupAsker::new(kit.clone(), own.clone(), links.clone(), overlay.clone());
+        let asker = (own.clone(), groups.clone());
+        losses.look_with(losses::witness(asker, overlay.clone(), Arc::clone(&kit.clock)));
+        let heard = overlay.clone();
+        let map = Arc::new(WorldMap::new(
+            Arc::clone(&view),
+            Arc::new(move || heard.offers()),
+            Arc::clone(&kit.clock),
+            config.group.remove_after.as_micros() as u64,
+        ));
+        let of_map = Arc::clone(&map);
+        let cells: CellsOfGroups = Arc::new(move || of_map.cells());
         let homes_args = HomesArgs {
             own: own.clone(),
             writers: storage.rounds,
             groups: groups.clone(),
             holders: overlay.clone(),
             overlay: overlay.clone(),
+            cells: Arc::clone(&cells),
             lost: losses.watch(),
+            keep: storage.keep,
             gauge: Arc::default(),
         };
         let homes_gauge = Arc::clone(&homes_args.gauge);
@@ -415,6 +441,9 @@ impl Node {
         let places_door = PlacesDoor::new(storage.reads.clone());
         links.serve(Service::Places, Arc::new(NeighbourDoor::new(own.clone(), places_door)));
         let places = groups.at(Service::Places);
+        let location_door = LocationDoor::new(storage.reads.clone());
+        links.serve(Service::Location, Arc::new(NeighbourDoor::new(own.clone(), location_door)));
+        let locations = groups.at(Service::Location);
         let (telling, standing) = watch::channel(TellerStanding::default());
         let losses_args = LossesArgs {
             book: Arc::clone(&losses),
@@ -431,6 +460,7 @@ impl Node {
             holders: overlay.clone(),
             groups,
             places,
+            locations,
             losses: LossDesk { book: Arc::clone(&losses), own, standing },
         });
         let overlay_args = overlay::OverlayArgs { run: overlay.clone() };
@@ -468,22 +498,22 @@ impl Node {
         }))
         .with(Box::new(StartFigures(Arc::clone(&starts))))
         .with(Box::new(HomesCollector(homes_gauge)))
+        .with(Box::new(SettlingCollector(Arc::clone(&settler_gauge))))
         .with(Box::new(PlaceFigures(Arc::clone(&gate.places))))
         .with(Box::new(NodeInfo {
             node_id: identity.node.to_string(),
             name: config.node.name.clone().unwrap_or_default(),
         }));
-        let map = Arc::new(WorldMap::new(
-            Arc::clone(&view),
-            Arc::clone(&network.known),
-            Arc::clone(&kit.clock),
-        ));
-        let of_map = Arc::clone(&map);
+        let SpatialConfig { margin, settle_after, settle_rate } = config.spatial;
+        let after_us = settle_after.as_micros() as u64;
         let settler_args = SettlerArgs {
+            options: SettlingOptions::new(margin, after_us, settle_rate as u64),
             store: store.clone(),
             view: Arc::clone(&view),
-            cells: Arc::new(move || of_map.cells()),
+            cells,
             move_home: storage.writes.mover(),
+            stood,
+            gauge: settler_gauge,
         };
         let (_, settler_spec) = worker::<SettlerActor>(&kit, "settler", "network", settler_args);
         let service = Arc::new(NodeService {
@@ -514,18 +544,12 @@ impl Node {
             started: kit.clock.monotonic(),
         });
 
-        let rest_args = ListenerArgs::default().with(
-            sockets.rest,
-            gate.clone(),
-            rest::edge(Arc::clone(&backend)),
-        );
-        let grpc_args = ListenerArgs::default()
-            .with(sockets.storage, gate, grpc::storage_edge(Arc::clone(&backend)))
-            .with(
-                sockets.peer,
-                gates.nodes,
-                grpc::peer_edge(Arc::clone(&backend), Some(links.clone())),
-            );
+        let rest_edge = rest::edge(Arc::clone(&backend));
+        let storage_edge = grpc::storage_edge(Arc::clone(&backend));
+        let peer_edge = grpc::peer_edge(Arc::clone(&backend), Some(links.clone()));
+        let rest_args = rest_edge.listen(ListenerArgs::default(), sockets.rest, gate.clone());
+        let grpc_args = storage_edge.listen(ListenerArgs::default(), sockets.storage, gate);
+        let grpc_args = peer_edge.listen(grpc_args, sockets.peer, gates.nodes);
         let (rest, rest_spec) = worker::<Listener>(&kit, "rest", "edge", rest_args);
         let (grpc, grpc_spec) = worker::<Listener>(&kit, "grpc", "edge", grpc_args);
         let of_group = vec![table_spec, ground.links_spec, starts_spec, membership_spec];
@@ -814,6 +838,7 @@ fn network_of(
         known: Arc::new(move |near| known.known(near)),
         state: Arc::new(move || {
             let links = links.readings();
+            let sum = |of: fn(&LinkFlow) -> u64| links.iter().map(|link| of(&link.sent)).sum();
             NetworkState {
                 overlay: state.state(),
                 names: links
@@ -823,6 +848,11 @@ fn network_of(
                 links: links.iter().filter(|link| link.up_since.is_some()).count() as u64,
                 intrusions: refused(),
                 changed: links.iter().map(|link| link.changed).sum(),
+                sent: LinkFlow {
+                    messages: sum(|sent| sent.messages),
+                    bytes: sum(|sent| sent.bytes),
+                    batches: sum(|sent| sent.batches),
+                },
             }
         }),
     }

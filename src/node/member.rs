@@ -80,6 +80,7 @@ pub fn membership(
         world: World { width: config.node.world.width, height: config.node.world.height },
         update_position_us: us(config.schedule.update_position),
         migration_cooldown_us: us(config.group.migration_cooldown),
+        margin: config.spatial.margin,
         ..MembershipConfig::with(config.node.max_peers as u32, settings)
     }
 }

@@ -18,6 +18,17 @@ use nomad_core::{
     },
 };
 
+/// What a [`Clock`] shows at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClockReading {
+    /// The monotonic time.
+    pub monotonic: MonotonicUs,
+    /// The wall clock's.
+    pub wall: UnixMs,
+    /// How that compares with those of the other members.
+    pub standing: ClockStanding,
+}
+
 /// A wall clock, which may jump, and a monotonic one, which does not.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the wall clock's time.
@@ -28,6 +39,12 @@ pub trait Clock: Send + Sync + 'static {
     /// Says how the wall clock compares with those of the other members.
     fn standing(&self) -> ClockStanding {
         ClockStanding::Alone
+    }
+
+    /// Returns all three at once.
+    fn reading(&self) -> ClockReading {
+        let (monotonic, wall, standing) = (self.monotonic(), self.wall(), self.standing());
+        ClockReading { monotonic, wall, standing }
     }
 
     /// Returns how far it may be off if it is right.
@@ -91,6 +108,14 @@ impl Clock for GroupClock {
 
     fn standing(&self) -> ClockStanding {
         self.comparison.load().judge(self.own.monotonic(), self.own.wall())
+    }
+
+    fn reading(&self) -> ClockReading {
+        let (monotonic, own) = (self.own.monotonic(), self.own.wall());
+        let comparison = self.comparison.load();
+        let (wall, standing) =
+            (comparison.corrected(monotonic, own), comparison.judge(monotonic, own));
+        ClockReading { monotonic, wall, standing }
     }
 
     fn skew(&self) -> Skew {

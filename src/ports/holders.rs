@@ -13,8 +13,8 @@ use nomad_core::{
     home::{
         holder::HolderPage,
         losses::LossWord,
-        message::{Entry, HolderAnswer, HolderRequest, Record, RecordCopy, Signed},
-        roster::Roster,
+        message::{Entry, HolderAnswer, HolderRequest, Record, RecordCopy, Signed, WordFault},
+        roster::{Keepers, Roster},
     },
     model::{node_id::NodeId, object::ObjectId},
 };
@@ -28,6 +28,12 @@ pub trait Holders: Send + Sync + 'static {
     /// [`HOLDERS`](nomad_core::home::message::HOLDERS) only if the network has fewer nodes. None: this node has met no other one yet.
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>>;
 
+    /// Tells whether so many holders of an object were replaced a moment ago that their answers decide nothing yet.
+    fn are_new(&self, id: &ObjectId) -> bool;
+
+    /// Returns who may have a copy of an object now.
+    fn keepers(&self, id: &ObjectId) -> BoxFuture<'static, Keepers>;
+
     /// Asks a holder, which may be this node. Whatever it does is durable before it answers.
     ///
     /// The error says, for people, why no answer has come in time. The request may have been carried out all the same.
@@ -37,6 +43,9 @@ pub trait Holders: Send + Sync + 'static {
         request: HolderRequest,
         limit: Duration,
     ) -> BoxFuture<'static, Result<HolderAnswer, String>>;
+
+    /// Takes note that what a holder has answered does not count. Whoever asks looks, for it takes long.
+    fn doubt(&self, node: NodeId, fault: WordFault);
 
     /// Watches which nodes there are, as far as this one knows.
     fn roster(&self) -> watch::Receiver<Arc<Roster>>;
@@ -52,8 +61,12 @@ pub struct HolderTraffic {
     pub asked: u64,
     /// Requests of others that it has answered.
     pub served: u64,
-    /// Those of them that it has refused: malformed, not signed, too old, or without room.
+    /// Those of them that it has refused, with or without a fault.
     pub refused: u64,
+    /// What was wrong with those, in the order of [`WordFault::ALL`].
+    pub false_requests: [u64; WordFault::ALL.len()],
+    /// The same of answers to this node.
+    pub false_answers: [u64; WordFault::ALL.len()],
     /// Bytes received.
     pub bytes_in: u64,
     /// Bytes sent.

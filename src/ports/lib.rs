@@ -13,6 +13,7 @@ pub mod peer_probe;
 pub mod peer_transport;
 pub mod rounds;
 pub mod start_keeper;
+pub mod turn;
 
 pub use clock::{Clock, GroupClock, SystemClock};
 pub use consensus::Consensus;
@@ -25,3 +26,4 @@ pub use peer_probe::PeerProbe;
 pub use peer_transport::{LinkAcceptor, LinkMaker, PeerHandler, PeerTransport};
 pub use rounds::Rounds;
 pub use start_keeper::StartKeeper;
+pub use turn::TaskTurn;

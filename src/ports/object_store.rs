@@ -19,7 +19,8 @@ use nomad_core::{
         time::{UnixMs, UnixSecs},
     },
     register::{Ancestry, Ballot, Register, ShardState, Value},
-    spatial::{SpatialAnswer, SpatialQuery},
+    spatial::{Density, SpatialAnswer, SpatialQuery},
+    world::{Extent, World},
 };
 pub use nomad_core::{
     listing::{ListingPage, ListingQuery},
@@ -445,6 +446,12 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Returns the next objects of the group that a question about places wants, of those that are kept here; `None` = it is not known yet
     /// where they stand, for the store was opened a moment ago.
     fn places(&self, query: &SpatialQuery, now: UnixMs) -> SpatialAnswer;
+
+    /// Returns in which squares of the world the objects stand that are kept here; `None` = that is not known yet.
+    fn extent(&self, world: World) -> Option<Extent>;
+
+    /// Counts the objects that are kept here by where they stand: about, if there are very many.
+    fn density(&self, world: World) -> Density;
 
     /// Returns a version that no version is above which this store has given, or was given in a register, in the outbox or
     /// as its watermark. What an answered job has brought is known after a restart.

@@ -9,8 +9,10 @@ pub use nomad_core::group::offer::FoundGroups;
 use nomad_core::{
     group::{
         deed::GroupDeed,
+        directory::HeardOffer,
         offer::{Offer, Seeker, Whereabouts},
     },
+    home::message::Entry,
     model::{node_id::NodeId, time::MonotonicUs},
     world::Position,
 };
@@ -64,10 +66,16 @@ pub trait Overlay: Send + Sync + 'static {
         enough: Box<dyn Fn(&FoundGroups) -> bool + Send>,
     ) -> BoxFuture<'static, FoundGroups>;
 
-    /// Returns the groups that this node has heard of lately, nearest first.
+    /// Returns all groups that this node has heard of lately.
+    fn offers(&self) -> Vec<HeardOffer>;
+
+    /// Returns the groups that this node has heard of lately, nearest first, as many as one answer names.
     fn known(&self, near: Position) -> Vec<Offer>;
 
-    /// Counts how often that has changed.
+    /// Returns the entries that stand for every object: those of the groups, this node's own too, that have not published all that they have.
+    fn unpublished(&self) -> Vec<Entry>;
+
+    /// Counts how often these groups have changed.
     fn heard(&self) -> watch::Receiver<u64>;
 
     /// Returns how the network looks from here.

@@ -30,6 +30,8 @@ pub enum Service {
     Home = 7,
     /// Which objects of other groups are near a point or in an area. For all nodes of the network.
     Places = 8,
+    /// Which members keep an object of their group. For all nodes of the network.
+    Location = 9,
 }
 
 impl Service {
@@ -44,6 +46,7 @@ impl Service {
             Self::Listing,
             Self::Home,
             Self::Places,
+            Self::Location,
         ];
         all.into_iter().find(|service| *service as u32 == number)
     }

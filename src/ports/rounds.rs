@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 
 use nomad_core::{
-    home::GroupName,
+    home::{GroupName, message::Entry},
     model::{
         object::{ObjectId, Version},
         time::MonotonicUs,
@@ -28,7 +28,8 @@ pub trait Rounds: Send + Sync + 'static {
     /// 12). `None` = it does not promise anything now.
     fn watermark(&self) -> BoxFuture<'static, Option<Version>>;
 
-    /// Has an object that lives in this group live in another one from now on. False: it does not yet, or that is not known.
+    /// Has an object that lives in this group, or is on its way from here, live in another one from now on. False: it does not yet, or that
+    /// is not known.
     fn give_away(
         &self,
         id: ObjectId,
@@ -39,4 +40,7 @@ pub trait Rounds: Send + Sync + 'static {
 
     /// Has somebody see to objects of which other groups have still to hear. Those that it does not come to are found again.
     fn settle(&self, ids: Vec<ObjectId>);
+
+    /// Has somebody find out whether an object of this group has another home too (home rule 18).
+    fn compare(&self, id: ObjectId, with: Entry);
 }

@@ -21,7 +21,7 @@ use nomad_core::{
 pub const BATCH_MAX: usize = 1_000;
 
 /// How many objects of a batch are worked on at once, so that one client does not take the node.
-const AT_ONCE: usize = 32;
+const AT_ONCE: usize = 128;
 
 /// One operation of a batch, on an object of the group.
 #[derive(Debug, Clone, PartialEq, Eq)]

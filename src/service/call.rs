@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Assurance, NodeService, Reach, ServiceError, Whence, writes::WriteEnd};
+use super::{Assurance, NodeService, Reach, ServiceError, Source, Whence, writes::WriteEnd};
 use nomad_actors::{
     Context,
     ledger::LedgerMsg,
@@ -32,6 +32,9 @@ use nomad_core::{
 
 /// Behind the names of all that a group keeps for itself, and before those of objects.
 const HIDDEN_END: &str = "\u{1f}";
+
+/// How long the home of an object is asked where that stands, if a published copy is at hand.
+const HOME_LIMIT: Duration = Duration::from_secs(1);
 
 /// Where a request comes in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,6 +188,28 @@ impl ServiceCall {
         let ((object, whence), reach) = self.fetch(tier, id, mode).await?;
         (self.reach, self.whence) = (reach, whence);
         Ok(object)
+    }
+
+    /// Reads an object to see where it stands. What its home has published has the position of that time: so the home itself is asked, if it
+    /// answers soon.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn get_placed(
+        &mut self,
+        id: &ObjectId,
+        mode: Option<RetrievalMode>,
+    ) -> Result<Option<Object>, ServiceError> {
+        let found = self.get(Tier::Group, id, mode).await?;
+        if self.whence.as_ref().is_none_or(|whence| whence.source != Source::Overlay) {
+            return Ok(found);
+        }
+        let asked = self.read(id, RetrievalMode::Safe);
+        let Ok(Ok((Some(object), whence))) = tokio::time::timeout(HOME_LIMIT, asked).await else {
+            return Ok(found);
+        };
+        self.whence = whence;
+        Ok(Some(self.service.reads.with_own_move(object)?))
     }
 
     /// Reads an object, and says where it comes from and whose disks have what that tells.

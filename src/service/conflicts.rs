@@ -19,6 +19,7 @@ use super::{HomePath, ServiceCall, ServiceError};
 use nomad_actors::{
     Address, Context, Kit, codec,
     group_view::GroupView,
+    homes::{ForkedObject, KeepForked},
     local_read::{self, Fetched},
     outbox::{Drain, OutboxMsg, PendingMerge},
 };
@@ -176,6 +177,23 @@ impl CarryingDrain {
         }
     }
 
+    /// Returns how what has to go of an object with two homes is kept (home rule 18).
+    pub(super) fn keeper(&self) -> KeepForked {
+        let drain = self.clone();
+        Arc::new(move |ForkedObject { id, value, stays, home }| {
+            let drain = drain.clone();
+            Box::pin(async move {
+                let sides = ((drain.group(), &value), (home, &stays));
+                let noted = drain.note(Context::default(), &id, sides, LossCause::Forked).await;
+                noted
+                    .inspect_err(
+                        |reason| tracing::debug!(%id, reason, "a home that has to end waits"),
+                    )
+                    .is_ok()
+            })
+        })
+    }
+
     fn group(&self) -> Arc<str> {
         self.view.load().group().map_or("", |table| &*table.name).into()
     }
@@ -203,7 +221,7 @@ impl CarryingDrain {
         let is_kept = self.has_room(value.len_bytes()).await;
         if is_kept {
             if let Value::Live(object) = value {
-                self.keep(cx, Object { id: key.value(), ..object.clone() }, now).await?;
+                self.keep(cx, object.clone().renamed(key.value()), now).await?;
             }
             let text = codec::encode(VERSION, &conflict)?;
             let told = Object {

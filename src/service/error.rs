@@ -17,6 +17,7 @@ use nomad_core::{
         position::SpotError,
     },
     outbox::OutboxRefusal,
+    spatial::ASKED_GROUPS_MAX,
     world::PositionError,
 };
 use nomad_ports::object_store::StoreError;
@@ -51,6 +52,18 @@ pub enum ServiceError {
     /// The object may live in another group, and that could not be told or done.
     #[error(transparent)]
     Home(#[from] HomeRefusal),
+    /// These groups may have objects that were asked for by their places.
+    #[error(
+        "not everything can be found, since these groups do not answer: {0}; try again in a moment, or ask for what can be found \
+         (partial=allow)"
+    )]
+    SilentGroups(String),
+    /// More groups may have such objects than are asked.
+    #[error(
+        "more than {ASKED_GROUPS_MAX} groups may have such objects, and so many are asked; ask for a smaller area in the mode fast, or for what \
+         can be found (partial=allow)"
+    )]
+    ManyGroups,
     /// A group cannot be declared lost.
     #[error(transparent)]
     Loss(#[from] LossRefusal),
@@ -142,8 +155,10 @@ impl ServiceError {
             Self::Home(refusal) => match refusal {
                 HomeRefusal::Busy => Kind::Busy,
                 HomeRefusal::Malformed { .. } => Kind::Defect,
+                HomeRefusal::NoSuchGroup { .. } => Kind::Missing,
                 HomeRefusal::Silent { .. }
                 | HomeRefusal::FewHolders { .. }
+                | HomeRefusal::NewHolders
                 | HomeRefusal::Late
                 | HomeRefusal::Crowded
                 | HomeRefusal::Unwanted { .. }
@@ -173,7 +188,10 @@ impl ServiceError {
                 | StoreError::Engine(_)
                 | StoreError::Replicated { .. } => Kind::Defect,
             },
-            Self::Ask(AskError::Gone { .. }) | Self::Clock(_) => Kind::Unavailable,
+            Self::Ask(AskError::Gone { .. })
+            | Self::Clock(_)
+            | Self::SilentGroups(_)
+            | Self::ManyGroups => Kind::Unavailable,
             Self::Ask(AskError::DeadlinePassed { .. }) | Self::Silent(_) => Kind::OutcomeUnknown,
             Self::Control(error) => of_control(error),
         }

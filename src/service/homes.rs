@@ -1,9 +1,11 @@
 //! The way to objects wherever they live. The register of the node's own group is asked first: an object that lives here costs
-//! nothing more. Where it says that the object lives elsewhere, or where there is none, its home is found and does what is wanted.
+//! nothing more. Where it says that the object lives elsewhere, or where there is none, its home is found and does what is wanted. An
+//! object that was found elsewhere last is asked for there at once.
 //!
 //! A group that knows of no other one never comes further than its own register.
 
 mod adopt;
+mod far_objects;
 mod location;
 mod records;
 
@@ -13,9 +15,10 @@ use futures::FutureExt as _;
 
 pub use self::{
     adopt::{GroupLoss, LossRefusal},
-    location::{HolderPlace, HolderWord, Location, ReplicaPlace},
+    location::{HolderPlace, HolderWord, Location, LocationDoor},
 };
 
+use self::far_objects::FarObjects;
 use super::{ServiceError, Source, Whence};
 use nomad_actors::{
     Address, Context, group_view::GroupView, homes::HomesMsg, losses::LossDesk,
@@ -27,7 +30,11 @@ use nomad_core::{
         GroupName, Tenure,
         request::{HomeOrder, HomeRefusal},
     },
-    model::object::ObjectId,
+    model::{
+        change::{Change, WriteRefusal},
+        object::{Object, ObjectId},
+        position::ObjectPosition,
+    },
     outbox::{self, MergeEnd},
     register::{RegisterOutcome, Value},
 };
@@ -43,6 +50,8 @@ pub struct Beyond {
     pub groups: GroupAsker,
     /// The same for questions about places.
     pub places: GroupAsker,
+    /// The same for questions about who keeps an object.
+    pub locations: GroupAsker,
     /// The way to declare one of them lost.
     pub losses: LossDesk,
 }
@@ -54,6 +63,8 @@ pub struct HomePath {
     view: GroupView,
     /// Set once, when the node has its network.
     beyond: Arc<OnceLock<Beyond>>,
+    /// What is known of objects that are not kept here.
+    pub(super) far: FarObjects,
 }
 
 /// What has come of an order, and where.
@@ -62,7 +73,8 @@ pub type HomeEnded = (RegisterOutcome, Option<Whence>);
 impl HomePath {
     /// Makes the way. What is beyond the group may be set later.
     pub fn new(writers: Writers, view: GroupView, beyond: Arc<OnceLock<Beyond>>) -> Self {
-        Self { writers, view, beyond }
+        let far = FarObjects::new(writers.clock());
+        Self { writers, view, beyond, far }
     }
 
     /// Returns the way to other groups, once the node has its network.
@@ -114,13 +126,14 @@ impl HomePath {
         order: HomeOrder,
     ) -> Result<HomeEnded, ServiceError> {
         let open = self.open_group(id).map(|group| (group, order.clone()));
-        let Some(here) = order.for_register() else {
-            return self.run_beyond(from, cx, id, order, None).await;
+        let is_beyond = open.as_ref().is_some_and(|(group, _)| self.far.is_beyond(id, group));
+        let Some(here) = order.for_register().filter(|_| !is_beyond) else {
+            return Box::pin(self.run_beyond(from, cx, id, order, None)).await;
         };
         let ended = self.writers.run(from, cx, id, here).await?;
         match (ended, open) {
             (RegisterOutcome::Elsewhere(tenure), Some((_, order))) => {
-                self.run_beyond(from, cx, id, order, Some(tenure)).await
+                Box::pin(self.run_beyond(from, cx, id, order, Some(tenure))).await
             }
             (RegisterOutcome::NoQuorum { .. }, Some((group, _)))
                 if !self.view.load().has_majority =>
@@ -135,7 +148,7 @@ impl HomePath {
         }
     }
 
-    /// Has the home carry an order out which is not this group, or not yet. `tenure`: what the register here has said.
+    /// Has the home carry an order out which is not this group, or not yet. `tenure`: what the register here has said, if it was asked.
     async fn run_beyond(
         &self,
         from: &Arc<str>,
@@ -145,13 +158,29 @@ impl HomePath {
         tenure: Option<Box<Tenure>>,
     ) -> Result<HomeEnded, ServiceError> {
         let Some(beyond) = self.beyond.get() else { return Err(HomeRefusal::NotReady.into()) };
+        let leaves_it = match &order {
+            HomeOrder::Change(change) => !change.is_delete(),
+            HomeOrder::Merge(value) => value.object().is_some(),
+            HomeOrder::Carry(_) | HomeOrder::Read | HomeOrder::Move { .. } => true,
+        };
         let make = |reply| HomesMsg::Begin { id: id.clone(), order, tenure, reply };
         let end = beyond.homes.ask(from, cx, make).await?;
         let here = self.open_group(id);
+        match (&end.home, &end.ended) {
+            (Some(home), Ok(ended)) if leaves_it && !is_missing(ended) => {
+                self.far.lives_in(id, Arc::clone(home));
+            }
+            _ => self.far.forget(id),
+        }
         let source = if end.home == here { Source::Group } else { Source::Home };
         let whence = Whence { home: end.home, source, adopted: end.adopted };
         Ok((end.ended?, Some(whence)))
     }
+}
+
+/// Tells whether an order has ended in that there is no such object.
+fn is_missing(ended: &RegisterOutcome) -> bool {
+    matches!(ended, RegisterOutcome::Read(None) | RegisterOutcome::Refused(WriteRefusal::Missing))
 }
 
 impl HomePath {
@@ -170,13 +199,38 @@ impl HomePath {
             None => (id, HomeOrder::Merge(value)),
         };
         match (self.run(&"outbox".into(), cx, id, order).await, kept) {
-            (Ok((ended, _)), _) => Ok(MergeEnd::from(ended)),
+            (Ok((ended, whence)), kept) => {
+                let end = MergeEnd::from(ended);
+                if !matches!(end, MergeEnd::Done) {
+                    return Ok(end);
+                }
+                let beyond = whence.filter(|whence| whence.source == Source::Home);
+                let home = beyond.and_then(|whence| whence.home);
+                if let Some((id, Change::Move { spot, version: Some(version) })) = moved {
+                    self.far.moved(&id, ObjectPosition::new(&id, spot, version));
+                } else if let (Some(Value::Live(object)), Some(home)) = (kept, home) {
+                    self.far.see(&object, home);
+                }
+                Ok(end)
+            }
             (Err(ServiceError::Home(HomeRefusal::Outdated)), Some(value)) => Err(value),
             (Err(error), _) => {
                 tracing::debug!(%id, %error, "a fast write waits for the object's home");
                 Ok(MergeEnd::NoQuorum)
             }
         }
+    }
+
+    /// Returns an object of another group, without its value, if it was there a moment ago.
+    pub(super) fn there_beyond(&self, id: &ObjectId) -> Option<Object> {
+        let own = self.open_group(id)?;
+        self.far.there(id).filter(|_| self.far.is_beyond(id, &own))
+    }
+
+    /// Tells whether a group has ended (home rule 19).
+    pub(super) fn has_ended(&self, group: &str) -> bool {
+        let Some(beyond) = self.beyond.get() else { return false };
+        beyond.losses.book.watch().borrow().has_ended(group)
     }
 
     /// Tells whether a group was declared lost.

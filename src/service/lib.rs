@@ -17,8 +17,8 @@ mod error;
 mod homes;
 mod named_writes;
 mod options;
-mod own_writes;
 mod places;
+mod read_bounds;
 mod reads;
 #[cfg(test)]
 mod tests;
@@ -36,14 +36,14 @@ pub use self::{
     conflicts::{ConflictCounts, ConflictPage},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
     homes::{
-        Beyond, GroupLoss, HolderPlace, HolderWord, HomePath, Location, LossRefusal, ReplicaPlace,
+        Beyond, GroupLoss, HolderPlace, HolderWord, HomePath, Location, LocationDoor, LossRefusal,
     },
     options::{ReadOptions, WriteOptions},
-    places::{PlacesAnswer, PlacesDoor},
+    places::{Densities, PlacesAnswer, PlacesDoor},
     reads::ReadPath,
     whence::{Source, Whence},
     wiring::{Storage, StorageArgs, StorageFigures},
-    world::{KnownGroups, WorldMap},
+    world::{HeardOffers, KnownGroup, KnownWorld, WorldMap},
     writes::WritePath,
 };
 use durations::Operations;

@@ -1,5 +1,4 @@
-//! Places over all groups: asks each group that this node knows of, and makes one page of what they say. An object that is on its way from
-//! one group to another counts once.
+//! Places over all groups: asks those that may have something there, and makes one page of what they say.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -9,18 +8,26 @@ use futures::{
 };
 
 use super::{Reach, ReadPath, ServiceCall, ServiceError};
-use nomad_actors::{Context, neighbours::NeighbourService};
+use nomad_actors::{
+    Context,
+    neighbours::{NeighbourService, NoReply},
+};
 use nomad_core::{
     group::{RetrievalMode, replication},
-    home::{GroupName, request::HomeRefusal},
-    model::{object::ObjectId, trace::TraceContext},
-    spatial::{PLACED_MAX, PlacedObject, PlacesQuestion, PlacesWord, Rank, SpatialQuery},
+    home::GroupName,
+    model::{time::MonotonicUs, trace::TraceContext},
+    spatial::{
+        Density, FoundInGroups, GroupSearch, GroupState, PLACED_MAX, PlacedObject, PlacesQuestion,
+        PlacesReply, PlacesWord, Rank, SpatialQuery,
+    },
 };
 
-/// The most groups that one question goes to. Of more, the answer says that it has not everything.
-const GROUPS_MAX: usize = 64;
 /// The longest that another group is waited for.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// The same in the mode fast for a group that was silent a moment ago, or offers itself no more.
+const GONE_LIMIT: Duration = Duration::from_millis(250);
+/// The most other groups whose objects are counted.
+const COUNTED_GROUPS_MAX: usize = 64;
 
 /// Objects found by their places.
 #[derive(Debug, Clone, PartialEq)]
@@ -33,7 +40,13 @@ pub struct PlacesAnswer {
     pub is_complete: bool,
     /// The groups that were asked, and how they have answered.
     pub groups: Vec<(Arc<str>, &'static str)>,
+    /// How long ago the group was heard of that has been silent for longest. Who is asked is chosen by what the groups have said of
+    /// themselves.
+    pub directory_age_ms: u64,
 }
+
+/// How many objects of each group stand where.
+pub type Densities = BTreeMap<GroupName, Density>;
 
 /// Where other groups' questions about places come in.
 pub struct PlacesDoor {
@@ -50,22 +63,31 @@ impl PlacesDoor {
 
 impl NeighbourService for PlacesDoor {
     type Question = PlacesQuestion;
-    type Answer = PlacesWord;
+    type Answer = PlacesReply;
 
     fn serve(
         &self,
         _: GroupName,
         trace: TraceContext,
-        PlacesQuestion { query, is_safe }: PlacesQuestion,
-    ) -> BoxFuture<'static, Result<PlacesWord, String>> {
+        question: PlacesQuestion,
+    ) -> BoxFuture<'static, Result<PlacesReply, String>> {
         let (reads, from) = (self.reads.clone(), Arc::clone(&self.from));
-        let query = SpatialQuery { limit: query.limit.min(PLACED_MAX), ..query };
-        let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
         async move {
             let deadline = Some(reads.until_us(ANSWER_LIMIT.as_micros() as u64));
-            let found = reads.places(&from, Context { trace, deadline }, query, mode).await;
+            let cx = Context { trace, deadline };
+            let (query, is_safe) = match question {
+                PlacesQuestion::Find { query, is_safe } => (query, is_safe),
+                PlacesQuestion::Count => {
+                    let counted = reads.density(&from, cx).await;
+                    return counted.map(PlacesReply::Counted).map_err(|error| error.to_string());
+                }
+            };
+            let query = SpatialQuery { limit: query.limit.min(PLACED_MAX), ..query };
+            let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
+            let found = reads.places(&from, cx, query, mode).await;
             let found = found.map_err(|error| error.to_string())?;
-            Ok(PlacesWord { page: found.page, is_complete: found.missing.is_none() })
+            let is_complete = found.missing.is_none();
+            Ok(PlacesReply::Found(PlacesWord { page: found.page, is_complete }))
         }
         .boxed()
     }
@@ -85,143 +107,119 @@ impl ServiceCall {
     ) -> Result<PlacesAnswer, ServiceError> {
         let service = Arc::clone(&self.service);
         query.limit = query.limit.min(service.limits.page_size).min(PLACED_MAX);
-        let (mode, home, is_open): (_, GroupName, _) = {
+        let (mode, home, is_open, world): (_, GroupName, _, _) = {
             let view = service.view.load();
             replication::serves(&view)?;
             let home = view.group().map_or("", |table| &*table.name).into();
-            (mode.unwrap_or(view.settings.retrieval_mode), home, view.is_open())
+            let mode = mode.unwrap_or(view.settings.retrieval_mode);
+            (mode, home, view.is_open(), view.world)
         };
         let is_safe = mode == RetrievalMode::Safe;
-        let others = if is_open { service.map.others(&home) } else { Vec::new() };
-        let is_crowded = others.len() > GROUPS_MAX;
-        let question = PlacesQuestion { query: query.clone(), is_safe };
-        let far = others.into_iter().take(GROUPS_MAX).map(async |group| {
-            let word = self.ask_group(&group, &question).await;
-            (group, word)
-        });
-        let near = service.reads.places(self.from, self.cx, query.clone(), mode);
-        let (near, far) = futures::join!(near, join_all(far));
+        let known = if is_open { service.map.known() } else { Arc::default() };
+        let others: Vec<_> =
+            known.groups.iter().filter(|(group, _)| !self.has_ended(group)).collect();
+        let reaches = others.iter().map(|(group, known)| (Arc::clone(group), known.reach));
+        let mut search = GroupSearch::new(query.clone(), world, reaches, is_safe);
+        let question = PlacesQuestion::Find { query: query.clone(), is_safe };
+        let now = service.kit.clock.monotonic();
+        let until = now.plus_us(ANSWER_LIMIT.as_micros() as u64);
+        let until = self.cx.deadline.map_or(until, |deadline| deadline.min(until));
+        let ask = async |groups: Vec<GroupName>| {
+            let asked = groups.into_iter().map(async |group| {
+                let is_lost = known.groups.get(&group).is_some_and(|known| !known.is_offered);
+                let is_gone = !is_safe && (is_lost || service.map.was_silent(&group));
+                let soon = service.reads.until_us(GONE_LIMIT.as_micros() as u64);
+                let until = if is_gone { until.min(soon) } else { until };
+                let said = match self.ask_group(&group, &question, until).await {
+                    Ok(PlacesReply::Found(word)) => Ok(word),
+                    Ok(PlacesReply::Counted(_)) => Err(GroupState::Unreachable),
+                    Err(_) if is_lost => Err(GroupState::Lost),
+                    Err(state) => Err(state),
+                };
+                service.map.note_silence(&group, said.is_err());
+                (group, said)
+            });
+            join_all(asked).await
+        };
+        let first = search.next_groups();
+        let near = service.reads.places(self.from, self.cx, query, mode);
+        let (near, mut said) = futures::join!(near, ask(first));
         let near = near?;
         let mut missing = near.missing;
-        let mut merge = GroupMerge::new(query);
-        merge.take(home, PlacesWord { page: near.page, is_complete: missing.is_none() });
-        for (group, word) in far {
-            if !word.as_ref().is_some_and(|word| word.is_complete) {
-                missing.get_or_insert(HomeRefusal::Silent { group: Arc::clone(&group) }.into());
+        let word = PlacesWord { page: near.page, is_complete: missing.is_none() };
+        search.take(home, Ok(word));
+        loop {
+            said.into_iter().for_each(|(group, word)| search.take(group, word));
+            let next = search.next_groups();
+            if next.is_empty() {
+                break;
             }
-            match word {
-                Some(word) => merge.take(group, word),
-                None => merge.groups.push((group, "unreachable")),
-            }
+            said = ask(next).await;
         }
-        let is_complete = missing.is_none() && !is_crowded;
+        let silent = search.silent().map(|group| &**group).collect::<Vec<_>>().join(", ");
+        if !silent.is_empty() {
+            missing.get_or_insert(ServiceError::SilentGroups(silent));
+        } else if search.is_crowded() {
+            missing.get_or_insert(ServiceError::ManyGroups);
+        }
         if let Some(missing) = missing.filter(|_| !partial.unwrap_or(!is_safe)) {
             return Err(missing);
         }
+        let FoundInGroups { items, next, is_complete, groups } = search.end();
         self.reach = if is_safe && is_complete { Reach::Quorum } else { Reach::Local };
-        Ok(PlacesAnswer { is_complete, ..merge.answer() })
+        let groups = groups.into_iter().map(|(group, state)| (group, state.as_str())).collect();
+        let ages = others.iter().map(|(_, known)| now.since(known.heard_at));
+        let directory_age_ms = ages.max().unwrap_or(0) / 1_000;
+        Ok(PlacesAnswer { items, next, is_complete, groups, directory_age_ms })
     }
 
-    /// Asks another group. `None` = it does not answer in time.
-    async fn ask_group(&self, group: &GroupName, question: &PlacesQuestion) -> Option<PlacesWord> {
-        let until = self.service.kit.clock.monotonic().plus_us(ANSWER_LIMIT.as_micros() as u64);
-        let deadline = Some(self.cx.deadline.map_or(until, |deadline| deadline.min(until)));
-        let asker = self.service.writes.homes.other_places()?;
-        let word: PlacesWord =
-            asker.ask(Context { deadline, ..self.cx }, group, question).await.ok()?;
-        // What another group says is not trusted: with less than this a client would go on paging for ever.
-        let query = &question.query;
-        let is_behind = |rank: &Rank| query.after.as_ref().is_none_or(|after| rank > after);
-        let ranks = word.page.items.iter().map(|placed| query.rank(placed));
-        let is_sound = word.page.items.len() <= query.limit
-            && ranks.chain(word.page.next.clone()).all(|rank| is_behind(&rank));
-        is_sound.then_some(word)
-    }
-}
-
-/// Several groups' pages on their way to one.
-struct GroupMerge {
-    query: SpatialQuery,
-    until: Option<Rank>,
-    found: BTreeMap<ObjectId, (GroupName, PlacedObject)>,
-    groups: Vec<(GroupName, &'static str)>,
-}
-
-impl GroupMerge {
-    fn new(query: SpatialQuery) -> Self {
-        Self { query, until: None, found: BTreeMap::new(), groups: Vec::new() }
-    }
-
-    fn take(&mut self, group: GroupName, PlacesWord { page, is_complete }: PlacesWord) {
-        let stamp = |placed: &PlacedObject| (placed.moved, placed.version);
-        for placed in page.items {
-            let held = self.found.get(&placed.id);
-            if held.is_none_or(|(_, held)| stamp(held) < stamp(&placed)) {
-                self.found.insert(placed.id.clone(), (Arc::clone(&group), placed));
-            }
-        }
-        self.until = [self.until.take(), page.next].into_iter().flatten().min();
-        self.groups.push((group, if is_complete { "answered" } else { "partial" }));
-    }
-
-    fn answer(self) -> PlacesAnswer {
-        let Self { query, until, found, groups } = self;
-        let ranked =
-            found.into_values().map(|(home, placed)| (query.rank(&placed), (home, placed)));
-        let is_known = |rank: &Rank| until.as_ref().is_none_or(|until| rank <= until);
-        let mut ranked: BTreeMap<_, _> = ranked.filter(|(rank, _)| is_known(rank)).collect();
-        let mut next = until.clone();
-        if let Some(first_over) = ranked.keys().nth(query.limit).cloned() {
-            ranked.split_off(&first_over);
-            next = ranked.last_key_value().map(|(rank, _)| rank.clone());
-        }
-        let items = ranked.into_values().collect();
-        PlacesAnswer { items, next, is_complete: true, groups }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use nomad_core::{model::object::Version, spatial::SpatialPage, world::Position};
-
-    fn placed(id: &str, x: f64, time: u64) -> PlacedObject {
-        PlacedObject {
-            id: ObjectId::parse(id).unwrap(),
-            at: Position { x, y: 0.0 },
-            z: None,
-            moved: Version { time, node: 1 },
-            version: Version::default(),
-            expires_at: None,
-        }
-    }
-
-    /// Each group knows its objects up to some distance: beyond the least of them nobody knows what comes first.
-    #[test]
-    fn pages_of_groups_become_one_up_to_where_all_are_known() {
-        let query = SpatialQuery {
-            from: Some(Position::default()),
-            area: None,
-            prefix: String::new(),
-            heights: (None, None),
-            after: None,
-            limit: 3,
+    /// Counts the objects of each group by where they stand: about, as long as they move. Groups that do not answer are left out.
+    ///
+    /// # Errors
+    /// When not even this node can answer.
+    pub async fn densities(&mut self) -> Result<Arc<Densities>, ServiceError> {
+        let service = Arc::clone(&self.service);
+        let (home, is_open): (GroupName, _) = {
+            let view = service.view.load();
+            replication::serves(&view)?;
+            (view.group().map_or("", |table| &*table.name).into(), view.is_open())
         };
-        let mut merge = GroupMerge::new(query.clone());
-        let near = vec![placed("a", 1.0, 1), placed("moving", 2.0, 5), placed("b", 4.0, 1)];
-        let next = near.last().map(|last| query.rank(last));
-        let page = SpatialPage { items: near, next };
-        merge.take("one".into(), PlacesWord { page, is_complete: true });
-        let far = vec![placed("moving", 1.5, 4), placed("c", 3.0, 1), placed("d", 5.0, 1)];
-        merge.take(
-            "two".into(),
-            PlacesWord { page: SpatialPage { items: far, next: None }, is_complete: false },
-        );
-        let answer = merge.answer();
-        let ids: Vec<_> =
-            answer.items.iter().map(|(home, placed)| (&**home, placed.id.as_str())).collect();
-        assert_eq!(ids, [("one", "a"), ("one", "moving"), ("two", "c")]);
-        assert_eq!(answer.next.unwrap().distance(), 3.0);
-        assert_eq!(answer.groups, [("one".into(), "answered"), ("two".into(), "partial")]);
+        if let Some(counted) = service.map.counted() {
+            return Ok(counted);
+        }
+        let known = if is_open { service.map.known() } else { Arc::default() };
+        let until = service.reads.until_us(ANSWER_LIMIT.as_micros() as u64);
+        let asked = known.groups.keys().take(COUNTED_GROUPS_MAX).map(async |group| {
+            match self.ask_group(group, &PlacesQuestion::Count, until).await {
+                Ok(PlacesReply::Counted(density)) => Some((Arc::clone(group), density)),
+                _ => None,
+            }
+        });
+        let near = service.reads.density(self.from, self.cx);
+        let (near, far) = futures::join!(near, join_all(asked));
+        let own = (home, near?);
+        let all = Arc::new(far.into_iter().flatten().chain([own]).collect());
+        service.map.note_counted(&all);
+        Ok(all)
+    }
+
+    /// Tells whether a group has ended, and has nothing any more.
+    fn has_ended(&self, group: &str) -> bool {
+        self.service.writes.homes.has_ended(group)
+    }
+
+    /// Asks another group.
+    async fn ask_group(
+        &self,
+        group: &GroupName,
+        question: &PlacesQuestion,
+        until: MonotonicUs,
+    ) -> Result<PlacesReply, GroupState> {
+        let asker = self.service.writes.homes.other_places().ok_or(GroupState::Unreachable)?;
+        let cx = Context { deadline: Some(until), ..self.cx };
+        asker.ask(cx, group, question).await.map_err(|silence| match silence {
+            NoReply::Unheard(_) => GroupState::Unreachable,
+            NoReply::Unanswered(_) => GroupState::Timeout,
+        })
     }
 }

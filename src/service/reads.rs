@@ -3,6 +3,7 @@
 //!
 //! What this node can answer at once is read on the caller's own task, as a step of the `replica_reader`: a mailbox in between
 //! would cost more than the read. Only what has to wait, or reads much, goes through the mailbox. No read waits for the writer.
+//! What most reads do not need is boxed: the future of a request is copied from one room to the next, with room for all of its ways.
 
 mod far_read;
 mod group_list;
@@ -16,7 +17,7 @@ use std::{
 };
 
 use self::group_read::{AbsenceQuorum, Hedge};
-use super::{HomePath, ServiceError, Source, Whence, own_writes::OwnWrites};
+use super::{HomePath, ServiceError, Source, Whence, read_bounds::ReadBounds};
 use nomad_actors::{
     Address, AskError, Context, Kit,
     group_view::GroupView,
@@ -28,6 +29,7 @@ use nomad_core::{
     model::{
         change::Written,
         object::{Object, ObjectId, Tier, Version},
+        position::ObjectPosition,
     },
     register::Value,
 };
@@ -47,7 +49,7 @@ pub struct ReadPath {
     homes: HomePath,
     hedge: Arc<Hedge>,
     hedges: Arc<AtomicU64>,
-    own_writes: OwnWrites,
+    bounds: ReadBounds,
 }
 
 impl ReadPath {
@@ -58,8 +60,8 @@ impl ReadPath {
         store: Arc<dyn ObjectStore>,
         (view, transport, homes): (GroupView, Arc<dyn PeerTransport>, HomePath),
     ) -> Self {
-        let (hedge, hedges, own_writes) = Default::default();
-        Self { actor, store, kit, view, transport, homes, hedge, hedges, own_writes }
+        let (hedge, hedges, bounds) = Default::default();
+        Self { actor, store, kit, view, transport, homes, hedge, hedges, bounds }
     }
 
     /// Notes a fast write of this node, which its later reads are to show. `seen` is the version that was there before.
@@ -67,7 +69,7 @@ impl ReadPath {
         let view = self.view.load();
         // What lives elsewhere is on no disk here once it has got there.
         if view.is_open() || !self.keeps(id, &view) {
-            self.own_writes.note(id, written, seen);
+            self.bounds.note(id, written, seen);
         }
     }
 
@@ -102,7 +104,7 @@ impl ReadPath {
         };
         let is_local = tier == Tier::Overlay || (is_alone && home.is_none());
         if mode == RetrievalMode::Safe && !is_local {
-            return self.read_safe(from, cx, id).await;
+            return Box::pin(self.read_safe(from, cx, id)).await;
         }
         let read = LocalRead { tier, id, mode };
         let fetched = match read.at_once(&self.kit, &self.actor, &*self.store, (from, cx)) {
@@ -112,24 +114,31 @@ impl ReadPath {
                 self.actor.ask(from, cx, make).await??
             }
             Err(StoreError::Damaged { .. }) if tier == Tier::Group => {
-                return self.read_elsewhere(from, cx, id).await;
+                return Box::pin(self.read_elsewhere(from, cx, id)).await;
             }
             answer => answer?,
         };
         let mut whence = home.map(|home| Whence::of(Some(home), Source::Local));
         let fetched = match fetched {
             Fetched::Nothing | Fetched::Away(_) if whence.is_some() => {
-                let found = self.find_beyond(from, cx, id, &fetched, mode).await?;
+                let found = Box::pin(self.find_beyond(from, cx, id, mode)).await?;
                 whence = found.1;
-                found.0
+                match found.0 {
+                    Fetched::Live(object) => Fetched::Live(self.with_own_move(object)?),
+                    found => found,
+                }
             }
             Fetched::Nothing if !is_local => {
                 let view = self.view.load_full();
-                if mode == RetrievalMode::Parallel {
-                    self.read_parallel(cx, id, &view).await?
+                let found = if mode == RetrievalMode::Parallel {
+                    Box::pin(self.read_parallel(cx, id, &view)).await?
                 } else {
-                    self.read_near(cx, id, &view, AbsenceQuorum::All).await?
+                    Box::pin(self.read_near(cx, id, &view, AbsenceQuorum::All)).await?
+                };
+                if let Some(version) = found.version().filter(|_| self.keeps(id, &view)) {
+                    self.bounds.note_shown(id, version);
                 }
+                found
             }
             fetched => fetched,
         };
@@ -158,19 +167,42 @@ impl ReadPath {
             if matches!(fetched, Fetched::Live(_) | Fetched::Gone(_)) {
                 return Ok(fetched.into_value());
             }
-            let found = self.find_beyond(from, cx, id, &fetched, RetrievalMode::Fast).await?;
-            return Ok(found.0.into_value());
+            // Whoever writes an object of another group again and again need not look for it each time.
+            if !is_certain && let Some(object) = self.homes.there_beyond(id) {
+                return Ok(Value::Live(self.with_own_move(object)?));
+            }
+            let found = Box::pin(self.find_beyond(from, cx, id, RetrievalMode::Fast)).await?;
+            let (found, whence) = found;
+            let Fetched::Live(object) = found else { return Ok(found.into_value()) };
+            let object = self.with_own_move(object)?;
+            if let Some(home) = whence.and_then(|whence| whence.home) {
+                self.homes.far.see(&object, home);
+            }
+            return Ok(Value::Live(object));
         }
-        let is_replica = self.keeps(id, &view);
-        if fetched != Fetched::Nothing || (is_replica && !is_certain) {
+        if fetched != Fetched::Nothing {
             return Ok(fetched.into_value());
         }
-        let read = self.read_near(cx, id, &view, AbsenceQuorum::Majority);
-        if !is_replica {
+        let is_replica = self.keeps(id, &view);
+        // It has shown a reader what it does not have.
+        let lags = is_replica && self.bounds.bound(id).is_some();
+        if is_replica && !lags && !is_certain {
+            return Ok(Value::Absent);
+        }
+        let enough = if lags { AbsenceQuorum::All } else { AbsenceQuorum::Majority };
+        let read = Box::pin(self.read_near(cx, id, &view, enough));
+        if !is_replica || lags {
             return Ok(read.await?.into_value());
         }
         // It may decide by itself when the others are slow.
         let read = tokio::time::timeout(CONFIRM_LIMIT, read).await;
         Ok(read.unwrap_or(Ok(Fetched::Nothing))?.into_value())
+    }
+
+    /// Puts an object that is not kept here to where this node has moved it: what others have may be older.
+    pub(super) fn with_own_move(&self, object: Object) -> Result<Object, StoreError> {
+        let waiting = self.store.outbox_move(&object.id)?.map(Box::new);
+        let moved = ObjectPosition::newer(waiting, self.homes.far.position(&object.id));
+        Ok(Object { position: ObjectPosition::newer(object.position, moved), ..object })
     }
 }

@@ -6,6 +6,7 @@ use super::{HomePath, ReadPath, ServiceError};
 use nomad_actors::replica_writer::ReplicaDoor;
 use nomad_core::{
     group::{RetrievalMode, replication::NotDone, view::Liveness},
+    home::request::HomeRefusal,
     listing::ListingQuery,
     model::{
         change::Written,
@@ -35,13 +36,29 @@ mod test_group;
 #[expect(dead_code, reason = "the actors' tests use all of it")]
 mod test_kit;
 
-/// The way of a member to read. There are no workers to run safe reads.
-fn reads(member: &Member) -> ReadPath {
+/// The way of a member to the homes of objects. There are no workers, and no other groups.
+fn homes(member: &Member) -> HomePath {
     let writers =
         nomad_actors::replica_writer::Writers::new(Vec::new(), Arc::clone(&member.kit.clock));
-    let homes = HomePath::new(writers, Arc::clone(&member.view), Arc::default());
-    let of_group = (Arc::clone(&member.view), member.links.clone() as _, homes);
+    HomePath::new(writers, Arc::clone(&member.view), Arc::default())
+}
+
+/// The way of a member to read.
+fn reads(member: &Member) -> ReadPath {
+    let of_group = (Arc::clone(&member.view), member.links.clone() as _, homes(member));
     ReadPath::new(member.kit.clone(), member.reader.clone(), member.store.clone(), of_group)
+}
+
+/// A node can leave its group while it looks for an object in others. It must not say then that there is none.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_left_its_group_does_not_take_an_object_to_be_absent() {
+    let group = Group::start(3, 3).await;
+    let member = group.member(1);
+    let (cx, now) = (member.context(1_000), member.kit.clock.wall());
+    // No member of a group that knows of others, as after its end.
+    let looked = homes(member).look(&group.from, cx, &object("a"), now, |_| true).await;
+    assert!(matches!(looked, Err(ServiceError::Home(HomeRefusal::NotReady))));
+    group.stop().await;
 }
 
 /// All that a member lists, page by page.
@@ -271,5 +288,22 @@ async fn a_node_that_keeps_nothing_of_an_object_reads_no_older_than_its_own_writ
     let fast = RetrievalMode::Fast;
     let read = reads.get(&group.from, cx, Tier::Group, &object("a"), fast).await.unwrap();
     assert_eq!(read.0.map(|object| object.version), Some(other));
+    group.stop().await;
+}
+
+/// A client read an object at a replica that lagged, and could then create it there.
+#[tokio::test(start_paused = true)]
+async fn a_replica_decides_fast_writes_by_what_it_has_shown() {
+    let group = Group::start(3, 3).await;
+    serve_reads(&group);
+    let member = group.member(1);
+    for (name, at, mode) in [("a", 2, RetrievalMode::Fast), ("b", 3, RetrievalMode::Parallel)] {
+        let version = group.write_at(&[node(at)], name, None);
+        let (reads, cx, id) = (reads(member), member.context(5_000), object(name));
+        let seen = async || reads.seen_from_here(&group.from, cx, &id, false).await.unwrap();
+        assert_eq!(seen().await, Value::Absent, "it asks nobody");
+        reads.get(&group.from, cx, Tier::Group, &id, mode).await.unwrap();
+        assert_eq!(seen().await.version(), Some(version), "{mode:?}");
+    }
     group.stop().await;
 }

@@ -18,7 +18,7 @@ use nomad_actors::{
     expiry::{ExpiryActor, ExpiryArgs},
     gate::MemberGate,
     group_view::GroupView,
-    homes::HomesMsg,
+    homes::{HomesMsg, KeepForked},
     ledger::{self, LedgerActor, LedgerArgs, LedgerDoor, LedgerGauge, LedgerMsg},
     local_store::{LocalStore, LocalStoreArgs, LocalStoreMsg},
     outbox::{ActiveMerges, OutboxActor, OutboxArgs, OutboxGauge, OutboxMsg},
@@ -36,7 +36,8 @@ use nomad_actors::{
 };
 use nomad_core::{
     home::{
-        GroupName, HomeEpoch,
+        GroupName,
+        message::Entry,
         request::{GroupAnswer, GroupRequest, HomeOrder},
     },
     model::{
@@ -108,6 +109,8 @@ pub struct Storage {
     pub gate: MemberGate,
     /// The way to the registers of the group.
     pub rounds: Writers,
+    /// The way to the lost-and-found for what had two homes.
+    pub keep: KeepForked,
     /// What is beyond the group. To be set once, where there is anything.
     pub beyond: Arc<OnceLock<Beyond>>,
 }
@@ -154,6 +157,7 @@ impl Storage {
         };
         let (ledger, ledger_spec) = worker::<LedgerActor>(kit, "ledger", supervisor, ledger_args);
 
+        let holds = ledger::holds_listener(ledger.clone());
         let outbox_set_later = Arc::<OnceLock<Address<OutboxMsg>>>::default();
         let shards = (0..SHARDS).map(|shard| {
             let args = ReplicaWriterArgs {
@@ -166,7 +170,7 @@ impl Storage {
                 endings: Arc::clone(&endings),
                 outbox: Arc::clone(&outbox_set_later),
                 left_behind: Arc::clone(&args.left_behind),
-                holds: ledger::holds_listener(ledger.clone()),
+                holds: Arc::clone(&holds),
                 given: Arc::default(),
                 gauge: Arc::clone(&figures.rounds),
             };
@@ -189,6 +193,7 @@ impl Storage {
             homes.clone(),
             (Arc::clone(&outbox_set_later), Arc::clone(&figures.conflicts)),
         );
+        let keep = drain.keeper();
         let outbox_args = OutboxArgs {
             store: Arc::clone(store),
             drain: Arc::new(drain),
@@ -246,6 +251,7 @@ impl Storage {
             homes,
             outbox,
             reads: reads.clone(),
+            repair: Arc::clone(&figures.repair),
             named: NamedWrites::default(),
         };
         Self {
@@ -262,6 +268,7 @@ impl Storage {
             gate,
             rounds: writers,
             upkeep,
+            keep,
             beyond,
         }
     }
@@ -319,17 +326,9 @@ impl Rounds for GroupRounds {
         let Some((beyond, from)) = self.beyond.get().zip(own) else {
             return std::future::ready(false).boxed();
         };
-        let (homes, groups) = (beyond.homes.clone(), beyond.groups.clone());
-        let sender = Arc::clone(&self.from);
+        let (homes, sender) = (beyond.homes.clone(), Arc::clone(&self.from));
         Box::pin(async move {
             let cx = Context { trace, deadline: Some(deadline) };
-            let look = GroupRequest::Stand { id: id.clone(), refuse: HomeEpoch::NONE };
-            let there = groups.ask::<_, GroupAnswer>(cx, &to, &look).await;
-            if matches!(&there, Ok(GroupAnswer::Stands(there)) if there.is_home) {
-                // Each of the two groups was alone once, and has such an object. The members take theirs along, so that nothing is
-                // overwritten in silence.
-                return true;
-            }
             let request =
                 Box::new(GroupRequest::Run { id, order: HomeOrder::Move { to }, name: None });
             let asked = homes.ask(&sender, cx, |reply| HomesMsg::Asked { from, request, reply });
@@ -342,6 +341,13 @@ impl Rounds for GroupRounds {
     fn settle(&self, ids: Vec<ObjectId>) {
         if let Some(beyond) = self.beyond.get() {
             beyond.homes.tell(&self.from, Context::default(), HomesMsg::Unsettled { ids });
+        }
+    }
+
+    fn compare(&self, id: ObjectId, with: Entry) {
+        if let Some(beyond) = self.beyond.get() {
+            let rival = HomesMsg::Rival { id, home: with };
+            beyond.homes.tell(&self.from, Context::default(), rival);
         }
     }
 }

@@ -7,9 +7,15 @@ use super::{
     HomePath, ReadPath, ServiceError, Source, Whence,
     named_writes::{NamedWriteState, NamedWrites},
 };
-use nomad_actors::{Address, Context, group_view::GroupView, outbox::OutboxMsg, settler::MoveHome};
+use nomad_actors::{
+    Address, Context, group_view::GroupView, outbox::OutboxMsg, repair_sweeper::RepairGauge,
+    settler::MoveHome,
+};
 use nomad_core::{
-    group::{StorageMode, replication::NotDone},
+    group::{
+        StorageMode,
+        replication::{self, NotDone},
+    },
     home::request::HomeOrder,
     model::{
         change::{Change, Condition, WriteRefusal, Written},
@@ -35,6 +41,8 @@ pub struct WritePath {
     pub(super) outbox: Address<OutboxMsg>,
     /// How to see what is there.
     pub(super) reads: ReadPath,
+    /// Whether this node's replicas have what the others have.
+    pub(super) repair: Arc<RepairGauge>,
     /// The writes that clients gave a name.
     pub(super) named: NamedWrites,
 }
@@ -71,7 +79,8 @@ impl WritePath {
         if mode == StorageMode::Safe || is_alone {
             return self.write_safe(from, cx, id, change).await;
         }
-        self.write_fast(from, cx, id, change).await
+        // Boxed: it is some kilobytes, which every future around it would copy.
+        Box::pin(self.write_fast(from, cx, id, change)).await
     }
 
     async fn write_safe(
@@ -101,7 +110,7 @@ impl WritePath {
         let seen = match self.see(from, cx, id, &change).await {
             // This node's copy does not read back: a round knows what the others have, and mends it.
             Err(ServiceError::Store(StoreError::Damaged { .. })) => {
-                return self.write_safe(from, cx, id, change).await;
+                return Box::pin(self.write_safe(from, cx, id, change)).await;
             }
             seen => seen?,
         };
@@ -129,18 +138,57 @@ impl WritePath {
         id: &ObjectId,
         change: &Change,
     ) -> Result<Value, ServiceError> {
-        // Only of a write under no condition it does not matter whether the object is there.
-        let any = Condition::Any;
-        let is_certain = !matches!(change, Change::Write { condition, .. } if *condition == any);
-        match self.reads.seen_from_here(from, cx, id, is_certain).await {
+        let is_certain = match change {
+            Change::Write { condition: Condition::Any, .. } => false,
+            // A replica that is known to lack nothing knows by itself whether an object is there.
+            Change::Write { condition: Condition::Absent, .. } => !self.repair.read().is_current,
+            _ => true,
+        };
+        // Whoever moves an object again and again need not look for it each time.
+        if change.is_move()
+            && let Some(object) = self.homes.far.there(id)
+        {
+            return Ok(Value::Live(object));
+        }
+        let seen = self.reads.seen_from_here(from, cx, id, is_certain).await;
+        let needs_one = change.check(None).is_err();
+        match seen {
             // Fast writes go on when none of the replicas can be seen: what would create the object here is kept as the
             // newest of it. What needs one to be there cannot be decided.
             Err(ServiceError::NotDone(NotDone::NoReplica { .. }) | ServiceError::Home(_))
-                if change.check(None).is_ok() =>
+                if !needs_one =>
             {
                 Ok(Value::Absent)
             }
+            Ok(seen) if needs_one && seen.object().is_none() => {
+                Box::pin(self.make_sure(from, cx, id, seen)).await
+            }
             seen => seen,
+        }
+    }
+
+    /// Asks the home of an object of which nothing was found but that it has gone, if at all: in a network of several groups that can be wrong
+    /// while it changes its home, or nodes their groups.
+    async fn make_sure(
+        &self,
+        from: &Arc<str>,
+        cx: Context,
+        id: &ObjectId,
+        seen: Value,
+    ) -> Result<Value, ServiceError> {
+        let is_open = {
+            let view = self.view.load();
+            replication::serves(&view)?;
+            view.is_open()
+        };
+        if !is_open || id.is_hidden() {
+            return Ok(seen);
+        }
+        match self.homes.run(from, cx, id, HomeOrder::Read).await {
+            Ok((ended, _)) => Ok(ended.read()?.map_or(seen, Value::Live)),
+            // Somebody knows that it was deleted.
+            Err(_) if seen != Value::Absent => Ok(seen),
+            Err(error) => Err(error),
         }
     }
 }

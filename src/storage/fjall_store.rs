@@ -38,7 +38,8 @@ use nomad_core::{
         time::{UnixMs, UnixSecs},
     },
     register::{Ancestry, Register, ShardState, Value},
-    spatial::{SpatialAnswer, SpatialQuery},
+    spatial::{Density, SpatialAnswer, SpatialQuery},
+    world::{Extent, World},
 };
 use nomad_ports::{
     HolderBook, ObjectStore,
@@ -304,6 +305,14 @@ impl ObjectStore for FjallStore {
 
     fn places(&self, query: &SpatialQuery, now: UnixMs) -> SpatialAnswer {
         self.shared.places.page(query, self.shared.latest_ms(now))
+    }
+
+    fn extent(&self, world: World) -> Option<Extent> {
+        self.shared.places.extent(world)
+    }
+
+    fn density(&self, world: World) -> Density {
+        self.shared.places.density(world)
     }
 
     fn latest_version(&self) -> Version {

@@ -22,7 +22,8 @@ use nomad_core::{
         time::{UnixMs, UnixSecs},
     },
     register::{Ancestry, Register, ShardState, Value},
-    spatial::{SpatialAnswer, SpatialQuery},
+    spatial::{Density, SpatialAnswer, SpatialQuery},
+    world::{Extent, World},
 };
 use nomad_ports::{
     Clock, HolderBook, ObjectStore,
@@ -234,6 +235,14 @@ impl ObjectStore for MemoryStore {
         let mut state = self.state();
         let now = state.latest(now);
         state.places.page(query, now)
+    }
+
+    fn extent(&self, world: World) -> Option<Extent> {
+        self.state().places.extent(world)
+    }
+
+    fn density(&self, world: World) -> Density {
+        self.state().places.density(world)
     }
 
     fn latest_version(&self) -> Version {

@@ -107,6 +107,21 @@ impl RecordedValue {
             | Self::Damaged { version } => Some(*version),
         }
     }
+
+    fn placed(&self, id: &ObjectId) -> Option<PlacedObject> {
+        let Self::Live { version, expires_at, position: Some(position), .. } = self else {
+            return None;
+        };
+        let spot = position.spot.as_ref()?;
+        Some(PlacedObject {
+            id: id.clone(),
+            at: spot.at,
+            z: spot.z,
+            moved: position.version,
+            version: *version,
+            expires_at: *expires_at,
+        })
+    }
 }
 
 impl RegisterRecord {
@@ -158,19 +173,7 @@ impl RegisterRecord {
 
     /// Returns where the object stands, if it does.
     pub fn placed(&self, id: &ObjectId) -> Option<PlacedObject> {
-        let RecordedValue::Live { version, expires_at, position: Some(position), .. } = &self.held
-        else {
-            return None;
-        };
-        let spot = position.spot.as_ref()?;
-        Some(PlacedObject {
-            id: id.clone(),
-            at: spot.at,
-            z: spot.z,
-            moved: position.version,
-            version: *version,
-            expires_at: *expires_at,
-        })
+        self.held.placed(id)
     }
 
     /// Returns the version of the last move.
@@ -263,50 +266,23 @@ impl RegisterRecord {
     /// # Errors
     /// Names the object and what is wrong with its record.
     pub fn decode(id: &ObjectId, record: &[u8]) -> Result<Self, StoreError> {
-        let (kind, rest, parts) = match record.split_last_chunk::<CHECK_BYTES>() {
-            Some((
-                &[format @ (REGISTER_FORMAT | REGISTER_FORMAT_PLACED), kind, ref rest @ ..],
-                check,
-            )) => {
-                let said = record.get(..record.len() - CHECK_BYTES).unwrap_or_default();
-                if xxh3_64(said) != u64::from_be_bytes(*check) {
-                    return Err(damaged(id, "its register is not what was written"));
-                }
-                (kind, rest, (true, format == REGISTER_FORMAT_PLACED))
-            }
-            _ => {
-                let (kind, rest) = kind_of(id, record)?;
-                (kind, rest, (false, false))
-            }
-        };
+        let (kind, rest, parts) = open_register(id, record)?;
         Self::parse(kind, rest, parts)
             .ok_or_else(|| damaged(id, &format!("{} bytes for kind {kind}", record.len())))
     }
 
-    fn parse(kind: u8, rest: &[u8], (has_sums, has_position): (bool, bool)) -> Option<Self> {
+    /// Reads alone where the object of a record stands: what has led there takes longer. `None` = nowhere, or it does not read back.
+    pub fn read_place(id: &ObjectId, record: &[u8]) -> Option<PlacedObject> {
+        let (kind, mut rest, parts) = open_register(id, record).ok()?;
+        take_ballot(&mut rest).and_then(|_| take_ballot(&mut rest))?;
+        take_held(kind, &mut rest, parts)?.placed(id)
+    }
+
+    fn parse(kind: u8, rest: &[u8], parts: RecordParts) -> Option<Self> {
         let mut rest = rest;
         let promised = take_ballot(&mut rest)?;
         let accepted = take_ballot(&mut rest)?;
-        let held = match kind & !(HAS_PAST | HAS_ANCESTRY) {
-            KIND_ABSENT => RecordedValue::Absent,
-            KIND_LIVE => {
-                let version = take_version(&mut rest)?;
-                let at = UnixSecs(take_number(&mut rest)?);
-                let checksum = if has_sums { take_number(&mut rest)? } else { 0 };
-                let checksum = Checksum::from_number(checksum);
-                let expires_at = (at.0 != 0).then_some(at);
-                let mut position = None;
-                if has_position {
-                    let (held, behind) = take_position(rest)?;
-                    (position, rest) = (Some(held), behind);
-                }
-                RecordedValue::Live { version, expires_at, checksum, position }
-            }
-            KIND_TOMBSTONE => RecordedValue::Tombstone { version: take_version(&mut rest)? },
-            KIND_LOST => RecordedValue::Lost { version: take_version(&mut rest)? },
-            KIND_DAMAGED => RecordedValue::Damaged { version: take_version(&mut rest)? },
-            _ => return None,
-        };
+        let held = take_held(kind, &mut rest, parts)?;
         let past = match (kind & HAS_PAST, kind & HAS_ANCESTRY) {
             (0, 0) => rest.is_empty().then(Past::default)?,
             (0, _) => return None,
@@ -352,6 +328,64 @@ impl RegisterRecord {
         let value = Value::Damaged(self.held.version().unwrap_or_default());
         Register { promised, accepted, value, past }
     }
+}
+
+/// What a record has that earlier ones did not have.
+#[derive(Debug, Clone, Copy)]
+struct RecordParts {
+    has_sums: bool,
+    has_position: bool,
+}
+
+/// Checks a register's record. Returns its kind, and what is behind its header.
+fn open_register<'a>(
+    id: &ObjectId,
+    record: &'a [u8],
+) -> Result<(u8, &'a [u8], RecordParts), StoreError> {
+    let Some((said, check)) = record.split_last_chunk::<CHECK_BYTES>() else {
+        return open_unchecked(id, record);
+    };
+    let &[format @ (REGISTER_FORMAT | REGISTER_FORMAT_PLACED), kind, ref rest @ ..] = said else {
+        return open_unchecked(id, record);
+    };
+    if xxh3_64(said) != u64::from_be_bytes(*check) {
+        return Err(damaged(id, "its register is not what was written"));
+    }
+    let has_position = format == REGISTER_FORMAT_PLACED;
+    Ok((kind, rest, RecordParts { has_sums: true, has_position }))
+}
+
+/// The same of an earlier program's record, which has no sum.
+fn open_unchecked<'a>(
+    id: &ObjectId,
+    record: &'a [u8],
+) -> Result<(u8, &'a [u8], RecordParts), StoreError> {
+    let (kind, rest) = kind_of(id, record)?;
+    Ok((kind, rest, RecordParts { has_sums: false, has_position: false }))
+}
+
+/// Takes what a register holds.
+fn take_held(kind: u8, rest: &mut &[u8], parts: RecordParts) -> Option<RecordedValue> {
+    Some(match kind & !(HAS_PAST | HAS_ANCESTRY) {
+        KIND_ABSENT => RecordedValue::Absent,
+        KIND_LIVE => {
+            let version = take_version(rest)?;
+            let at = UnixSecs(take_number(rest)?);
+            let checksum = if parts.has_sums { take_number(rest)? } else { 0 };
+            let checksum = Checksum::from_number(checksum);
+            let expires_at = (at.0 != 0).then_some(at);
+            let mut position = None;
+            if parts.has_position {
+                let (held, behind) = take_position(rest)?;
+                (position, *rest) = (Some(held), behind);
+            }
+            RecordedValue::Live { version, expires_at, checksum, position }
+        }
+        KIND_TOMBSTONE => RecordedValue::Tombstone { version: take_version(rest)? },
+        KIND_LOST => RecordedValue::Lost { version: take_version(rest)? },
+        KIND_DAMAGED => RecordedValue::Damaged { version: take_version(rest)? },
+        _ => return None,
+    })
 }
 
 /// Returns the head of a register that cannot be read.

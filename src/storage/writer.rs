@@ -9,7 +9,7 @@ use std::{
     sync::{
         Arc,
         atomic::Ordering::Relaxed,
-        mpsc::{Receiver, RecvTimeoutError, TryRecvError},
+        mpsc::{Receiver, RecvTimeoutError},
     },
     thread::{self, JoinHandle},
     time::Duration,
@@ -28,15 +28,18 @@ use super::{
     starts,
     table::RecordSnapshot,
 };
-use nomad_core::model::{
-    durability::Durability,
-    hlc::HybridClock,
-    pause,
-    time::{MonotonicUs, UnixMs},
+use nomad_core::{
+    model::{
+        durability::Durability,
+        hlc::HybridClock,
+        pause,
+        time::{MonotonicUs, UnixMs},
+    },
+    register::Register,
 };
 use nomad_ports::{
     holders::bytes_of,
-    object_store::{StoreError, StoreHealth, StoreJob},
+    object_store::{OutboxChange, StoreError, StoreHealth, StoreJob},
 };
 
 /// The most jobs, and the most bytes of values, in one batch.
@@ -45,6 +48,8 @@ const BATCH_BYTES_MAX: usize = 16 << 20;
 /// The first and the longest pause between attempts to recover; it doubles from the one to the other.
 const RECOVERY_PAUSE_US: u64 = 250_000;
 const RECOVERY_PAUSE_US_MAX: u64 = 8_000_000;
+/// How long a batch that nobody waits for is held open for one that somebody waits for.
+const RIDE_PAUSE_US: u64 = 2_000;
 /// What a record costs beside the bytes of its value.
 const RECORD_BYTES: usize = 128;
 /// How long what is known of other nodes waits for a batch that takes it along.
@@ -106,7 +111,10 @@ impl Writer {
         let _on_panic = OnPanic(Arc::clone(&self.shared));
         loop {
             match jobs.recv_timeout(self.pause()) {
-                Ok(first) => self.on_batch(gather(first, jobs)),
+                Ok(first) => {
+                    let batch = self.gather(first, jobs);
+                    self.on_batch(batch);
+                }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
@@ -156,6 +164,27 @@ impl Writer {
 
     fn is_read_only(&self) -> bool {
         matches!(*self.shared.health.read(), StoreHealth::ReadOnly { .. })
+    }
+
+    /// Takes the jobs that wait behind the first one, within the limits of a batch. What nobody waits for has no fsync of its own if it
+    /// can ride with what comes next.
+    fn gather(&self, first: QueuedJob, jobs: &Receiver<QueuedJob>) -> Vec<QueuedJob> {
+        let clock = &self.shared.options.clock;
+        let until = clock.monotonic().plus_us(RIDE_PAUSE_US);
+        let (mut bytes, mut rides) = (value_bytes(&first.job), can_ride(&first.job));
+        let mut batch = vec![first];
+        while batch.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
+            let pause_us = if rides { until.since(clock.monotonic()) } else { 0 };
+            let next = match pause_us {
+                0 => jobs.try_recv().ok(),
+                pause_us => jobs.recv_timeout(Duration::from_micros(pause_us)).ok(),
+            };
+            let Some(queued) = next else { break };
+            bytes += value_bytes(&queued.job);
+            rides &= can_ride(&queued.job);
+            batch.push(queued);
+        }
+        batch
     }
 
     fn on_batch(&mut self, batch: Vec<QueuedJob>) {
@@ -419,20 +448,23 @@ impl Writer {
     }
 }
 
-/// Takes the jobs that wait behind the first one, within the limits of a batch.
-fn gather(first: QueuedJob, jobs: &Receiver<QueuedJob>) -> Vec<QueuedJob> {
-    let mut bytes = value_bytes(&first.job);
-    let mut batch = vec![first];
-    while batch.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
-        match jobs.try_recv() {
-            Ok(queued) => {
-                bytes += value_bytes(&queued.job);
-                batch.push(queued);
-            }
-            Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
+/// Tells whether no client waits for a job: an entry of the outbox that is done with, which is merged once more if it stays, or a
+/// replica's copy of a fast write, which another disk has.
+fn can_ride(job: &StoreJob) -> bool {
+    match job {
+        StoreJob::Outbox(job) => {
+            let OutboxChange { put, carried, remove: _, watermark } = &job.change;
+            put.is_empty() && carried.is_empty() && watermark.is_none()
         }
+        StoreJob::Registers(job) => {
+            let is_fast = |register: &Option<Register>| {
+                let version = register.as_ref().and_then(|register| register.value.version());
+                version.is_some_and(HybridClock::is_fast)
+            };
+            !job.wipe && job.state.is_none() && job.writes.iter().all(|(_, it)| is_fast(it))
+        }
+        _ => false,
     }
-    batch
 }
 
 /// What a job adds to the journal, roughly.

@@ -4,17 +4,31 @@ use std::{thread, time::Duration};
 
 use crate::support::{ANSWER_LIMIT, http::Http, within};
 use nomad::{
-    Condition, Config, ErrorKind, Node, Reach, ReadOptions, StartOptions, StorageMode, WriteOptions,
+    Condition, Config, ErrorKind, Node, Position, Reach, ReadOptions, SpatialQuery, Spot,
+    StartOptions, StorageMode, WriteOptions,
 };
 
 #[path = "../../examples/embedded_network.rs"]
 mod embedded_network;
+#[path = "../../examples/walkers.rs"]
+mod walkers;
+
+/// Runs the main function of an example.
+fn runs(main: fn() -> anyhow::Result<()>, limit: Duration) {
+    let (done, ended) = std::sync::mpsc::channel();
+    thread::spawn(move || done.send(main()));
+    ended.recv_timeout(limit).expect("it ends in time").unwrap();
+}
 
 #[test]
 fn the_example_of_an_embedded_network_runs() {
-    let (done, ended) = std::sync::mpsc::channel();
-    thread::spawn(move || done.send(embedded_network::main()));
-    ended.recv_timeout(ANSWER_LIMIT).expect("it ends in time").unwrap();
+    runs(embedded_network::main, ANSWER_LIMIT);
+}
+
+#[test]
+fn the_example_of_players_that_walk_runs() {
+    // The players walk for ten seconds, and longer where the machine has more to do.
+    runs(walkers::main, 2 * ANSWER_LIMIT);
 }
 
 async fn start(dir: &tempfile::TempDir) -> Node {
@@ -66,6 +80,33 @@ async fn a_program_that_embeds_a_node_can_do_what_clients_can() {
     let large = node.put("item:3", large, WriteOptions::default()).await.unwrap_err();
     assert_eq!(large.kind(), ErrorKind::TooLarge);
     assert!(node.status().ready);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_that_embeds_a_node_can_ask_who_is_near() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(&dir).await;
+    let at = |x| Position { x, y: 1.0 };
+    for (id, x) in [("far", 9.0), ("near", 2.0), ("nearest", 1.5)] {
+        let spot = Some(Spot::of(at(x)));
+        node.put(id, "x", WriteOptions { spot, ..WriteOptions::safe() }).await.unwrap();
+    }
+    let mut query = SpatialQuery::near(at(1.0), 2);
+    let mut names = Vec::new();
+    loop {
+        let found = node.find_places(query.clone(), ReadOptions::safe()).await.unwrap();
+        assert!(found.is_complete);
+        names.extend(found.items.iter().map(|(_, placed)| placed.id.as_str().to_owned()));
+        query.after = found.next;
+        if query.after.is_none() {
+            break;
+        }
+    }
+    assert_eq!(names, ["nearest", "near", "far"]);
+    let outside = SpatialQuery::near(at(11.0), 2);
+    let refused = node.find_places(outside, ReadOptions::fast()).await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Invalid);
     node.stop().await;
 }
 

@@ -34,7 +34,7 @@ use crate::support::{
 /// The version of the messages about the log, as `src/consensus/codec.rs` has it.
 const LOG_VERSION: u8 = 4;
 /// The version of the messages about registers, as `src/actors/replica_writer/wire.rs` has it.
-const REGISTERS_VERSION: u8 = 6;
+const REGISTERS_VERSION: u8 = 7;
 const OBJECTS: usize = 20;
 
 /// The number of a node in the log, under a claim.

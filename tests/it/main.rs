@@ -35,6 +35,8 @@ mod groups_dev;
 mod groups_founding;
 mod hostile;
 mod network;
+mod network_lies;
+mod network_sizes;
 mod offers;
 mod operating;
 mod otlp;

@@ -7,7 +7,7 @@ use futures::{
     future::join_all,
     stream::{self, FuturesUnordered},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::{
     cluster::{Cluster, Role, SETTLE, View},
@@ -16,15 +16,21 @@ use crate::support::{
     say, started, unique,
 };
 
-const GROUPS: usize = 3;
-const MEMBERS: usize = 2;
+pub const GROUPS: usize = 3;
+pub const MEMBERS: usize = 2;
 
 /// Three groups of two, each of which knows of the others. Node `2 * n` and the one behind it are one group.
-async fn network() -> Cluster {
-    let mut cluster = Cluster::new().env("NODE_MAXPEERS", MEMBERS);
-    for _ in 0..GROUPS {
-        cluster.add(Role::Peer).await;
-        cluster.add(Role::Peer).await;
+pub async fn network() -> Cluster {
+    network_of(GROUPS, MEMBERS).await
+}
+
+/// The same with so many groups of so many members.
+async fn network_of(groups: usize, members: usize) -> Cluster {
+    let mut cluster = Cluster::new().env("NODE_MAXPEERS", members);
+    for _ in 0..groups {
+        for _ in 0..members {
+            cluster.add(Role::Peer).await;
+        }
         cluster.groups(SETTLE).await;
     }
     cluster
@@ -39,31 +45,59 @@ async fn network() -> Cluster {
     cluster
 }
 
+/// How long a request may be refused in a network that works: a group that exists on paper alone is passed over after half a minute.
+pub const PASSED_OVER: Duration = Duration::from_secs(90);
+
 /// One client of each group.
-fn clients(cluster: &Cluster) -> Vec<Http> {
+pub fn clients(cluster: &Cluster) -> Vec<Http> {
     (0..GROUPS).map(|group| cluster.node(group * MEMBERS).http()).collect()
 }
 
-fn at(id: &str) -> String {
+pub fn at(id: &str) -> String {
     format!("/nomad/v1/objects/{}", segment(id))
 }
 
-async fn put(http: &Http, id: &str, value: &str, mode: &str, condition: &[(&str, &str)]) -> Answer {
-    let mut call = http.call("PUT", &at(id)).header("nomad-mode", mode).body(value.to_owned());
+/// Puts a value, under these conditions.
+pub async fn put(
+    http: &Http,
+    id: &str,
+    value: impl AsRef<[u8]>,
+    mode: &str,
+    condition: &[(&str, &str)],
+) -> Answer {
+    let body = value.as_ref().to_vec();
+    let mut call = http.call("PUT", &at(id)).header("nomad-mode", mode).body(body);
     for (name, text) in condition {
         call = call.header(name, text);
     }
     call.send().await
 }
 
-async fn get(http: &Http, id: &str, mode: &str) -> Answer {
+/// The same until it is known what has become of it: whoever was not told finds out by the same request.
+pub async fn put_surely(
+    http: &Http,
+    id: &str,
+    value: impl AsRef<[u8]>,
+    mode: &str,
+    condition: (&str, &str),
+) -> Answer {
+    let name = format!("{:032x}", rand::random::<u128>() | 1);
+    let conditions = [condition, ("nomad-request-id", &name)];
+    eventually(&format!("{id} is written, or not"), PASSED_OVER, async || {
+        let answer = put(http, id, &value, mode, &conditions).await;
+        (![429, 503, 504].contains(&answer.status)).then_some(answer)
+    })
+    .await
+}
+
+pub async fn get(http: &Http, id: &str, mode: &str) -> Answer {
     http.call("GET", &at(id)).header("nomad-mode", mode).send().await
 }
 
 /// Waits until every group reads this value, or nothing, in both modes.
-async fn reads_everywhere(clients: &[Http], id: &str, value: Option<&str>) {
+pub async fn reads_everywhere(clients: &[Http], id: &str, value: Option<&str>) {
     for mode in ["safe", "fast"] {
-        eventually(&format!("{id} is {value:?} everywhere, {mode}"), SETTLE, async || {
+        eventually(&format!("{id} is {value:?} everywhere, {mode}"), PASSED_OVER, async || {
             let said = join_all(clients.iter().map(|http| get(http, id, mode))).await;
             let is_it = |answer: &Answer| match value {
                 Some(value) => answer.status == 200 && answer.body == value.as_bytes(),
@@ -73,6 +107,17 @@ async fn reads_everywhere(clients: &[Http], id: &str, value: Option<&str>) {
         })
         .await;
     }
+}
+
+/// Waits until all five holders of an object have a copy.
+async fn published(http: &Http, id: &str) {
+    eventually("all five have a copy", SETTLE, async || {
+        let location = http.get(&format!("{}/location", at(id))).await.ok();
+        let holders = location["holders"].as_array()?;
+        let has_copy = |holder: &Value| holder["record"].is_object();
+        (holders.len() == 5 && holders.iter().all(has_copy)).then_some(())
+    })
+    .await;
 }
 
 /// Goal: an object has one home, whichever node it is put, read, changed and deleted through.
@@ -101,6 +146,17 @@ async fn any_node_reads_and_writes_any_object() {
             reads_everywhere(&clients, &id, None).await;
         }
     }
+    // Whoever writes an object again and again looks for it once.
+    let (id, far) = (unique("again"), &clients[1]);
+    put(&clients[0], &id, "0", "safe", &[]).await.expect(201);
+    put(far, &id, "1", "fast", &[]).await.expect(204);
+    let asked = far.figure("nomad_overlay_asked_total").await;
+    for turn in 2..100 {
+        put(far, &id, turn.to_string(), "fast", &[]).await.expect(204);
+    }
+    let asked = far.figure("nomad_overlay_asked_total").await - asked;
+    assert!(asked < 100, "holders were asked {asked} times");
+    reads_everywhere(&clients, &id, Some("99")).await;
     let missing = unique("missing");
     for http in &clients {
         get(http, &missing, "safe").await.expect(404);
@@ -118,17 +174,11 @@ async fn an_id_is_unique_in_the_whole_network() {
     let all = ids.iter().map(async |id| {
         let puts = clients.iter().enumerate().map(async |(group, http)| {
             let value = group.to_string();
-            // Who was not told what became of it finds out by the same request.
-            let name = format!("{:032x}", rand::random::<u128>() | 1);
-            loop {
-                let condition = [("if-none-match", "*"), ("nomad-request-id", name.as_str())];
-                let answer = put(http, id, &value, "safe", &condition).await;
-                match answer.status {
-                    201 => return Some(value),
-                    412 => return None,
-                    503 | 504 | 429 => tokio::time::sleep(Duration::from_millis(50)).await,
-                    _ => panic!("{id}: {}", answer.text()),
-                }
+            let answer = put_surely(http, id, &value, "safe", ("if-none-match", "*")).await;
+            match answer.status {
+                201 => Some(value),
+                412 => None,
+                _ => panic!("{id}: {}", answer.text()),
             }
         });
         let won: Vec<_> = join_all(puts).await.into_iter().flatten().collect();
@@ -158,21 +208,12 @@ async fn a_counter_loses_nothing_while_its_object_moves() {
             }
             let next = read.text().parse::<usize>().unwrap() + 1;
             let version = read.header("etag").to_owned();
-            // A name, so that an unknown outcome is found out by the same request.
-            let name = format!("{:032x}", rand::random::<u128>() | 1);
-            loop {
-                let condition = [("if-match", version.as_str()), ("nomad-request-id", &name)];
-                let answer = put(http, &id, &next.to_string(), "safe", &condition).await;
-                match answer.status {
-                    204 => done += 1,
-                    412 => {}
-                    503 | 504 | 429 => {
-                        tokio::time::sleep(Duration::from_millis(20)).await;
-                        continue;
-                    }
-                    _ => panic!("{}", answer.text()),
-                }
-                break;
+            let condition = ("if-match", version.as_str());
+            let answer = put_surely(http, &id, next.to_string(), "safe", condition).await;
+            match answer.status {
+                204 => done += 1,
+                412 => {}
+                _ => panic!("{}", answer.text()),
             }
         }
     });
@@ -196,8 +237,37 @@ async fn a_counter_loses_nothing_while_its_object_moves() {
     assert_eq!(homes, GROUPS);
     let counted = (TURNS * GROUPS).to_string();
     reads_everywhere(&clients, &id, Some(&counted)).await;
-    let location = clients[1].get(&format!("{}/location", at(&id))).await.ok();
-    assert!(location["home"]["group"].is_string(), "{location}");
+    for http in &clients {
+        let location = http.get(&format!("{}/location", at(&id))).await.ok();
+        assert!(location["home"]["group"].is_string(), "{location}");
+        // Whichever node is asked: those that keep it are members of its home.
+        assert_eq!(location["replicas"].as_array().unwrap().len(), MEMBERS, "{location}");
+    }
+}
+
+/// Goal: the metrics show the way of an object: its claim, a look-up, its move, and a request that follows it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn claims_look_ups_moves_and_redirects_are_counted() {
+    let cluster = network().await;
+    let (clients, id) = (clients(&cluster), unique("counted"));
+    let [first, reader, second] = [&clients[0], &clients[1], &clients[2]];
+    let count = async |http: &Http, name| http.figure(&format!("nomad_homes_{name}_total")).await;
+    let reaches = async |http: &Http, name, least| {
+        eventually(name, SETTLE, async || (count(http, name).await >= least).then_some(())).await;
+    };
+    put_surely(first, &id, "one", "safe", ("if-none-match", "*")).await.expect(201);
+    reaches(first, "claims_granted", 1).await;
+    reads_everywhere(&clients, &id, Some("one")).await;
+    reaches(reader, "look_ups", 1).await;
+    // The holders, then the home.
+    reaches(reader, "look_up_hops", 2).await;
+    assert_eq!((count(reader, "redirects").await, count(first, "moves").await), (0, 0));
+    let to = json!({ "group": cluster.view(2 * MEMBERS).await.unwrap().group });
+    first.post(&format!("{}/home", at(&id)), &to).await.expect(204);
+    reaches(first, "moves", 1).await;
+    reads_everywhere(&clients, &id, Some("one")).await;
+    reaches(reader, "redirects", 1).await;
+    assert_eq!((count(reader, "claims_granted").await, count(second, "moves").await), (0, 0));
 }
 
 /// Says that a group is lost, or asks what would be left of it.
@@ -308,6 +378,59 @@ async fn a_lost_group_is_taken_over_and_undoes_nothing_when_it_comes_back() {
     reads_everywhere(&all, &deleted, None).await;
     reads_everywhere(&all, &late, Some("three")).await;
     reads_everywhere(&all, &stays, Some("one")).await;
+}
+
+/// Goal: when most of the network has gone at once, all that lived there is still read in mode fast, at once. Of the five nodes that have
+/// copies of an object, one or two are left.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_lived_in_most_of_the_network_is_read_at_once_when_that_has_gone() {
+    const OBJECTS: usize = 40;
+    /// Long for a read, and short for a time-out of a home.
+    const LIMIT: Duration = Duration::from_secs(2);
+    let mut cluster = network().await;
+    let clients = clients(&cluster);
+    let (left, gone) = clients.split_first().unwrap();
+    let ids: Vec<_> = (0..OBJECTS).map(|_| unique("left")).collect();
+    for (id, http) in ids.iter().zip(gone.iter().cycle()) {
+        put(http, id, id, "safe", &[]).await.expect(201);
+    }
+    join_all(ids.iter().map(|id| published(left, id))).await;
+    for number in MEMBERS..GROUPS * MEMBERS {
+        cluster.kill_9(number);
+    }
+    let mut longest = Duration::ZERO;
+    for door in 0..MEMBERS {
+        let http = cluster.node(door).http();
+        for id in &ids {
+            let start = started();
+            assert_eq!(get(&http, id, "fast").await.expect(200).text(), *id);
+            longest = longest.max(start.elapsed());
+        }
+        // Silence does not say that there is nothing.
+        get(&http, &unique("missing"), "fast").await.expect(503);
+    }
+    say(&format!("{OBJECTS} objects are read by two nodes; the slowest read took {longest:?}"));
+    assert!(longest < LIMIT, "{longest:?}");
+}
+
+/// Goal: other groups hear of a change though the member that made it is killed before it has published it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_changes_of_a_killed_member_are_published() {
+    let mut cluster = network_of(2, 3).await;
+    let (here, there) = (cluster.node(1).http(), cluster.node(3).http());
+    let [changed, deleted] = ["changed", "deleted"].map(unique);
+    for id in [&changed, &deleted] {
+        put_surely(&here, id, "one", "safe", ("if-none-match", "*")).await.expect(201);
+        published(&there, id).await;
+    }
+    put_surely(&here, &changed, "two", "safe", ("if-match", "*")).await.expect(204);
+    here.call("DELETE", &at(&deleted)).header("nomad-mode", "safe").send().await.expect(204);
+    cluster.kill_9(1);
+    eventually("the copies say what was done last", SETTLE, async || {
+        let is_changed = get(&there, &changed, "fast").await.body == "two";
+        (is_changed && get(&there, &deleted, "fast").await.status == 404).then_some(())
+    })
+    .await;
 }
 
 /// Goal: a move ends though the node that carries it is killed in the middle, and nobody asks for the object.
@@ -450,4 +573,44 @@ async fn a_group_that_ends_gives_its_objects_away() {
         get(&other, id, "safe").await.expect(404);
         put(&other, id, "new", "safe", &[("if-none-match", "*")]).await.expect(201);
     }
+}
+
+/// Goal: where two groups that did not know of each other have the same id, one object stays, for both, and the other one is kept in the
+/// lost-and-found.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_two_objects_with_one_id_one_stays_when_their_groups_meet() {
+    let mut cluster = Cluster::new().env("NODE_MAXPEERS", 1);
+    let apart = [cluster.builder_without_bootstrap(), cluster.builder_without_bootstrap()];
+    cluster.add_all(apart).await;
+    let clients = [0, 1].map(|node| cluster.node(node).http());
+    let (both, alike) = (unique("both"), unique("alike"));
+    for (http, value) in clients.iter().zip(["left", "right"]) {
+        put(http, &both, value, "safe", &[]).await.expect(201);
+        put(http, &alike, "same", "safe", &[]).await.expect(201);
+    }
+    // A third node knows both, and so they hear of each other.
+    let third = cluster.builder_without_bootstrap();
+    let [first, second] = [0, 1].map(|node| cluster.node(node).overlay());
+    cluster.add_all([third.arg("--bootstrap").arg(&first).arg("--bootstrap").arg(&second)]).await;
+    let (value, home) = eventually("both read the same object", SETTLE * 2, async || {
+        let said = join_all(clients.iter().map(|http| get(http, &both, "safe"))).await;
+        let is_one = said.iter().all(|answer| answer.status == 200 && answer.body == said[0].body);
+        is_one.then(|| (said[0].text(), said[0].header("nomad-home").to_owned()))
+    })
+    .await;
+    reads_everywhere(&clients, &alike, Some("same")).await;
+    let lost = eventually("the other one is kept", SETTLE, async || {
+        let lists = clients.iter().map(|http| http.call("GET", "/nomad/v1/lost").send());
+        let lists: Vec<_> = join_all(lists).await.iter().map(Answer::json).collect();
+        let items: Vec<_> =
+            lists.iter().filter_map(|list| list["items"].as_array()).flatten().cloned().collect();
+        (!items.is_empty()).then_some(items)
+    })
+    .await;
+    assert_eq!(lost.len(), 1, "{lost:?}");
+    assert_eq!(
+        (&lost[0]["id"], &lost[0]["cause"]),
+        (&json!(both), &json!("forked")),
+        "{value} stays at {home}"
+    );
 }

@@ -401,6 +401,7 @@ async fn what_two_groups_had_both_changed_is_kept_when_they_become_one() {
             // Members that have just started may not have found each other yet.
             let what = format!("{id} is put at node {number}");
             let call = || http.call("PUT", &path).header("nomad-mode", "safe");
+            let call = || call().header("nomad-position", "1,2");
             let put = async || call().body(value.to_owned()).send().await.status < 300;
             cluster.eventually(&what, SETTLE, async || put().await.then_some(())).await;
         }

@@ -66,6 +66,19 @@ async fn nodes_walk_from_the_group_of_one_cell_to_that_of_another() {
     };
     cluster.eventually("the object has moved", SETTLE, lives_there).await;
 
+    // Whoever has moved it finds it there, though it lives elsewhere, and others are told by its home.
+    let position = "/nomad/v1/objects/goes/position";
+    for x in [8.6, 8.7, 8.8] {
+        goes.put(position, &json!({ "x": x, "y": 5.0 })).await.expect(204);
+        assert_eq!(goes.get(position).await.ok()["x"], x);
+    }
+    let other = cluster.node(3).http();
+    let is_told = async || {
+        let answer = other.get(position).await;
+        (answer.status == 200 && answer.json()["x"] == 8.8).then_some(())
+    };
+    cluster.eventually("other nodes know where it stands", SETTLE, is_told).await;
+
     // The group there is full now.
     walk(&cluster, 3, 8.0).await;
     let away = json!({ "cell": right.group, "full": true });

@@ -392,3 +392,54 @@ async fn an_idle_member_costs_little() {
     }
     cluster.agree(0..5, SETTLE).await;
 }
+
+/// Goal: a network of several groups falls in two halves that do not hear each other. No id is created on both sides, where it would have two
+/// homes for ever.
+/// Method: three nodes on each side of a trunk, in groups of three. Packets that are lost look like silence, which each connection finds out
+/// in a time of its own; so the cut lasts until all of them have.
+#[tokio::test]
+async fn two_halves_of_a_network_never_create_the_same_object() {
+    let test = "two_halves_of_a_network_never_create_the_same_object";
+    let Some(lab) = Lab::new(test) else { return };
+    let (left, right) = (lab.switch("left"), lab.switch("right"));
+    let trunk = lab.trunk(&left, &right);
+    let mut hosts: Vec<_> = [1, 2, 3].map(|number| lab.host(&left, number)).into();
+    hosts.extend([4, 5, 6].map(|number| lab.host(&right, number)));
+    let mut cluster = Cluster::new().env("NODE_MAXPEERS", 3);
+    let builders: Vec<_> =
+        hosts.iter().map(|host| on(host, by_mdns(&cluster, Role::Peer))).collect();
+    for half in builders.chunks(3) {
+        cluster.add_all(half.iter().cloned()).await;
+        cluster.groups(SETTLE).await;
+    }
+    let create = async |side: usize, id: &str| {
+        let http = cluster.node(side * 3).http();
+        let put = http.call("PUT", &format!("/nomad/v1/objects/{id}"));
+        let put = put.header("nomad-mode", "safe").header("if-none-match", "*").body("x");
+        put.try_send().await.is_ok_and(|answer| answer.status == 201)
+    };
+    cluster
+        .eventually("objects are created on both sides", SETTLE * 2, async || {
+            let ids = [0, 1].map(|side| format!("before:{side}:{:x}", rand::random::<u64>()));
+            (create(0, &ids[0]).await && create(1, &ids[1]).await).then_some(())
+        })
+        .await;
+    trunk.cut();
+    let (cut, mut tried) = (started(), 0);
+    while cut.elapsed() < Duration::from_secs(100) {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        let id = format!("halves:{tried}");
+        let made = (create(0, &id).await, create(1, &id).await);
+        assert_ne!(made, (true, true), "{id} was created on both sides after {:?}", cut.elapsed());
+        tried += 1;
+    }
+    trunk.heal();
+    let healed = started();
+    cluster
+        .eventually("objects are created again", SETTLE * 4, async || {
+            let id = format!("after:{:x}", rand::random::<u64>());
+            create(0, &id).await.then_some(())
+        })
+        .await;
+    say(&format!("{tried} ids; created again {:?} after the healing", healed.elapsed()));
+}

@@ -1,149 +1,41 @@
 #!/usr/bin/env python3
-"""A network of several groups on one machine, as real processes: what the tests of `cargo test` are too small for.
+"""A network of several groups on one machine, as real processes.
 
   cargo build --release
-  tests/network/run.py [--nodes 20] [--group 5] [--objects 10000] [STEP ...]
+  tests/network/run.py [--nodes 20] [--group 5] [STEP ...]
 
-Steps: life, claims, counter, loss. Without one all are run, in this order. Each prints what it did, and ends the run with an
-error where a promise was broken. The nodes' logs stay in the directory that is printed first if that happens.
+README.md beside this file says what each step does, and how long it takes. Each prints what it did, and ends the run with an error where a
+promise was broken.
 """
 
-import argparse
-import http.client
 import json
 import os
 import random
-import shutil
-import signal
-import socket
-import subprocess
 import sys
-import tempfile
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-BUSY = (429, 503, 504)
+sys.path += [str(Path(__file__).parent.parent / "support")]
+
+from churn import churn
+from figures import figures
+from lies import lies
+from nodes import Network, check, main, named, percentiles, persist, until
+from second import second
 
 
-def free_port():
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return one.getsockname()[1]
-
-
-class Node:
-    """One process, and a client of it for each thread."""
-
-    def __init__(self, number, directory, binary, members, known):
-        self.number, self.rest = number, free_port()
-        self.overlay = free_port()
-        self.local = threading.local()
-        env = dict(
-            os.environ,
-            NODE_PORTS_REST=str(self.rest), NODE_PORTS_OVERLAY=str(self.overlay),
-            NODE_PORTS_PEER=str(free_port()), NODE_PORTS_STORAGE=str(free_port()),
-            NODE_MAXPEERS=str(members), NODE_LISTEN="127.0.0.1", BOOTSTRAP_MDNS="false",
-            BOOTSTRAP_DISCOVERYWINDOW="1s", NETWORK_NAME=f"run-{os.getpid()}", LOG_FORMAT="json",
-        )
-        command = [binary, "start", "--data-dir", f"{directory}/{number}"]
-        for other in known:
-            command += ["--bootstrap", f"127.0.0.1:{other.overlay}"]
-        self.command, self.env, self.log = command, env, f"{directory}/{number}.log"
-        self.start()
+class Groups(Network):
+    churn, lies, figures, second = churn, lies, figures, second
 
     def start(self):
-        log = open(self.log, "ab")
-        self.process = subprocess.Popen(self.command, env=self.env, stdout=log, stderr=log)
-
-    def ask(self, method, path, body=None, headers=None):
-        """Returns status, headers and body; status 0 = no answer."""
-        try:
-            if getattr(self.local, "link", None) is None:
-                self.local.link = http.client.HTTPConnection("127.0.0.1", self.rest, timeout=15)
-            self.local.link.request(method, path, body, headers or {})
-            answer = self.local.link.getresponse()
-            return answer.status, {k.lower(): v for k, v in answer.getheaders()}, answer.read()
-        except (OSError, http.client.HTTPException):
-            self.local.link = None
-            return 0, {}, b""
-
-    def object(self, method, name, body=None, mode="safe", **headers):
-        headers = {key.replace("_", "-"): value for key, value in headers.items()}
-        return self.ask(method, f"/nomad/v1/objects/{name}", body, {"nomad-mode": mode, **headers})
-
-    def status(self):
-        code, _, body = self.ask("GET", "/nomad/v1/status")
-        return json.loads(body) if code == 200 else {}
-
-
-def until(what, seconds, probe):
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        found = probe()
-        if found:
-            return found
-        time.sleep(0.1)
-    raise SystemExit(f"FAILED: {what}: not within {seconds} s")
-
-
-def check(is_so, what):
-    if not is_so:
-        raise SystemExit(f"FAILED: {what}")
-
-
-def persist(ask, ends=(200, 201, 204, 404, 412)):
-    """Asks until there is an answer that tells what became of it."""
-    while True:
-        answer = ask()
-        if answer[0] in ends:
-            return answer
-        check(answer[0] in BUSY + (0,), f"{answer[0]}: {answer[2]!r}")
-        time.sleep(0.02)
-
-
-def named():
-    """A name, so that a write that is tried again is done once."""
-    return f"{random.getrandbits(127) + 1:032x}"
-
-
-def percentiles(times):
-    times = sorted(times)
-    return ", ".join(f"p{p} {times[len(times) * p // 100] * 1000:.1f} ms" for p in (50, 95, 99))
-
-
-class Run:
-    def __init__(self, args):
-        self.args, self.nodes = args, []
-        self.directory = tempfile.mkdtemp(prefix="nomad-network-")
-        self.pool = ThreadPoolExecutor(32)
-        print(f"logs and data: {self.directory}", flush=True)
-
-    def start(self):
-        for number in range(self.args.nodes):
-            known = self.nodes[:2]
-            node = Node(number, self.directory, self.args.binary, self.args.group, known)
-            self.nodes.append(node)
-            until(f"node {number} is ready", 60, lambda: node.status().get("ready"))
-        wanted = -(-self.args.nodes // self.args.group)
-        def settled():
-            states = [node.status() for node in self.nodes]
-            groups = {state.get("group") for state in states}
-            is_open = all(state.get("open") and not state.get("change") for state in states)
-            return groups if is_open and len(groups) >= wanted and None not in groups else None
-        self.groups = sorted(until("open groups", 120, settled))
-        print(f"{len(self.nodes)} nodes in {len(self.groups)} groups", flush=True)
-
-    def of_group(self, group):
-        return [node for node in self.nodes if node.status().get("group") == group]
-
-    def all(self, work, items):
-        """Does the work for all items, 32 at a time, and returns what it gives and how long each took."""
-        def timed(item):
-            start = time.monotonic()
-            return work(item), time.monotonic() - start
-        done = list(self.pool.map(timed, items))
-        return [one for one, _ in done], [took for _, took in done]
+        # Of a member that is gone for good the others make a new copy once it is removed: where they come and go, that must not take minutes.
+        self.env = {"NODE_MAXPEERS": self.args.group, "GROUP_REMOVEAFTER": "5s" if "churn" in self.args.steps else "300s"}
+        start = time.monotonic()
+        for _ in range(self.args.nodes):
+            self.add()
+        self.settle(-(-self.args.nodes // self.args.group))
+        print(f"{len(self.nodes)} nodes in {len(self.groups)} groups after {time.monotonic() - start:.0f} s", flush=True)
 
     def life(self):
         """Objects put through random nodes are read from random nodes, changed and deleted."""
@@ -178,7 +70,8 @@ class Run:
 
     def claims(self):
         """Ids that are created at once through all groups have one winner each."""
-        doors = [self.of_group(group)[0] for group in self.groups]
+        # A group may have gone over to another one since the start.
+        doors = [members[0] for members in map(self.of_group, self.groups) if members]
         def claim(job):
             i, door = job
             name = named()
@@ -197,13 +90,18 @@ class Run:
         """A counter by If-Match through all groups loses nothing while its object moves each second."""
         doors = [self.of_group(group)[0] for group in self.groups]
         persist(lambda: doors[0].object("PUT", "counter", "0"))
-        over = threading.Event()
-        moves = [0]
+        over, moves, refused = threading.Event(), [], {}
         def move():
             while not over.wait(1):
-                body = json.dumps({"group": random.choice(self.groups)})
+                home = persist(lambda: doors[0].object("GET", "counter"))[1].get("nomad-home")
+                body = json.dumps({"group": random.choice([group for group in self.groups if group != home])})
+                start = time.monotonic()
                 code, _, _ = doors[0].ask("POST", "/nomad/v1/objects/counter/home", body, {"content-type": "application/json"})
-                moves[0] += code == 204
+                if code == 204:
+                    moves.append(time.monotonic() - start)
+                else:
+                    refused[code] = refused.get(code, 0) + 1
+        tries = [0]
         def count(door):
             done = 0
             while done < self.args.turns:
@@ -211,24 +109,30 @@ class Run:
                 name, new = named(), str(int(value) + 1)
                 write = lambda: door.object("PUT", "counter", new, if_match=headers["etag"], nomad_request_id=name)
                 done += persist(write)[0] == 204
+                tries[0] += 1
         mover = threading.Thread(target=move)
         mover.start()
-        self.all(count, doors)
-        over.set()
-        mover.join()
+        start = time.monotonic()
+        try:
+            self.all(count, doors)
+        finally:
+            over.set()
+            mover.join()
+        took = time.monotonic() - start
         total = int(persist(lambda: doors[-1].object("GET", "counter"))[2])
         check(total == self.args.turns * len(doors), f"the counter is {total}, not {self.args.turns * len(doors)}")
-        print(f"counted to {total} while the object moved {moves[0]} times", flush=True)
+        print(f"counted to {total} in {took:.0f} s and {tries[0]} tries, while the object moved {len(moves)} times: {percentiles(moves)}")
+        print(f"moves that were refused, by status: {refused or 'none'}", flush=True)
 
     def loss(self):
         """A killed group is read at once, changed again once it is declared lost, and undoes nothing when it comes back."""
         group = self.groups[-1]
         lost = self.of_group(group)
         names = [f"lost:{i}" for i in range(500)]
-        _ = self.all(lambda name: persist(lambda: lost[0].object("PUT", name, name)), names)
+        self.all(lambda name: persist(lambda: lost[0].object("PUT", name, name)), names)
         time.sleep(10)
         for node in lost:
-            node.process.kill()
+            node.kill()
         left = [node for node in self.nodes if node not in lost]
         read = lambda name: random.choice(left).object("GET", name, mode="fast")
         found, times = self.all(read, names)
@@ -259,35 +163,16 @@ class Run:
         check(not wrong, f"after the killed nodes came back, {len(wrong)} objects are wrong: {wrong[:5]}")
         print("the killed nodes are back in other groups, and have undone nothing", flush=True)
 
-    def stop(self):
-        for node in self.nodes:
-            if node.process.poll() is None:
-                node.process.send_signal(signal.SIGTERM)
-        for node in self.nodes:
-            node.process.wait(30)
 
-
-def main():
-    steps = ["life", "claims", "counter", "loss"]
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--nodes", type=int, default=20)
-    parser.add_argument("--group", type=int, default=5, help="the most members of a group")
-    parser.add_argument("--objects", type=int, default=10_000)
-    parser.add_argument("--claims", type=int, default=500, help="ids that are created through all groups at once")
-    parser.add_argument("--turns", type=int, default=100, help="how often each group counts")
-    parser.add_argument("--binary", default="target/release/nomad")
-    parser.add_argument("steps", nargs="*", choices=steps + [[]], metavar="STEP")
-    args = parser.parse_args()
-    run = Run(args)
-    try:
-        run.start()
-        for step in args.steps or steps:
-            print(f"--- {step}: {getattr(run, step).__doc__}", flush=True)
-            getattr(run, step)()
-    finally:
-        run.stop()
-    shutil.rmtree(run.directory)
-
+OPTIONS = [
+    ("nodes", 20, "how many nodes"),
+    ("group", 5, "the most members of a group"),
+    ("objects", 10_000, "how many objects `life` and `figures` put; `churn` puts a fifth of that, `second` ten times as many"),
+    ("claims", 500, "ids that `claims` creates through all groups at once"),
+    ("turns", 1_000, "how often each group counts in `counter`"),
+    ("minutes", 10.0, "how long `churn` goes on"),
+    ("samples", 200, "requests for each cell of the table of `figures`"),
+]
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main(Groups, __doc__, ["life", "claims", "counter", "loss"], OPTIONS, ["churn", "lies", "figures", "second"])

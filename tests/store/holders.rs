@@ -121,7 +121,9 @@ fn without_room_values_are_refused_and_claims_are_not() {
     let ids = [id("a"), id("b"), id("c")];
     let answers = ids.clone().map(|id| test_store.hold(publish(&id, 5, value(), START)));
     assert_eq!(answers[..2], [HolderAnswer::Done, HolderAnswer::Done]);
-    assert!(matches!(&answers[2], HolderAnswer::Refused { reason } if reason.contains("10000")));
+    assert!(
+        matches!(&answers[2], HolderAnswer::Refused { reason, .. } if reason.contains("10000"))
+    );
     assert_eq!(test_store.hold(claim(&id("d"), 1, "x")), HolderAnswer::Granted);
     // What others hold makes room.
     test_store.tidy(vec![ids[0].clone()], true);

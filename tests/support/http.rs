@@ -62,8 +62,9 @@ impl Http {
     pub async fn figure(&self, name: &str) -> u64 {
         let metrics = self.get("/metrics").await.page(200).text();
         let line = metrics.lines().find(|line| line.starts_with(name) && !line.starts_with('#'));
-        let value = line.and_then(|line| line.split(' ').nth(1)).and_then(|text| text.parse().ok());
-        value.unwrap_or_else(|| panic!("no {name} in {metrics}"))
+        let text = line.and_then(|line| line.split(' ').nth(1));
+        let value: Option<f64> = text.and_then(|text| text.parse().ok());
+        value.unwrap_or_else(|| panic!("no {name} in {metrics}")) as u64
     }
 
     /// Starts a request. `path` must be percent-encoded already.

@@ -1,6 +1,7 @@
 //! What the black-box tests share: real node processes, HTTP and gRPC clients, raw connections for malformed requests,
 //! command line runs, and load that records every acknowledgement. Nothing here uses the node's code: only its wire
-//! contract and its command line. The one exception is the hostile node, which opens links as a node does.
+//! contract and its command line. The exceptions are the hostile nodes, which open links and speak
+//! in the overlay as a node does.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -17,6 +18,7 @@ pub mod history;
 pub mod hostile;
 pub mod http;
 pub mod json;
+pub mod liar;
 pub mod load;
 pub mod netns;
 pub mod node;

@@ -101,6 +101,12 @@ impl<'a> Sim<'a> {
         for k in 0..keys() { self.act(t, |nd, e, o| { nd.abort_scrub(k); nd.retry(k, e, o) }); }
         self.nodes[t].cache.clear();
     }
+    /// Ends the words of those that this process has no link to.
+    fn end_words(&mut self, t: usize) {
+        if !self.r.life.words_end || self.life[t].out || !self.up(t) { return; }
+        let reached = (0..self.slots()).filter(|&i| i == t || self.up(i) && !self.life[i].out && !self.apart(t, i)).fold(0, |set, i| set | 1 << self.id(i));
+        if self.life[t].end_words(reached) { self.abandon(t); }
+    }
     /// Another one has taken note of this start, and says which configuration it has.
     fn noted(&mut self, n: usize, by: usize) {
         let (id, epoch) = (self.id(by), self.nodes[n].epoch);
@@ -203,7 +209,7 @@ impl<'a> Sim<'a> {
         let x = self.rng.below(1000);
         let n = self.rng.below(self.slots());
         if self.story.as_ref().is_some_and(|s| s.1 <= self.t) || x >= 990 { let s = self.story.take(); self.story = s; self.story(); }
-        if x < 60 { let m = self.rng.below(self.slots()); self.meet(n, m); }
+        if x < 60 { let m = self.rng.below(self.slots()); self.meet(n, m); let n = n.min(self.slots() - 1); self.end_words(n); }
         else if x < 130 { if n < POOL && self.faulty >> n & 1 == 0 && !self.life[n].out {
             let c = (Node { rounds: vec![], cache: vec![], scan: None, seen: 0, ..self.nodes[n].clone() }, self.life[n].kept.clone());
             self.snaps[n].push(c); if self.snaps[n].len() > 4 { let i = self.rng.below(4); self.snaps[n].remove(i); } } }
@@ -514,7 +520,7 @@ impl<'a> Sim<'a> {
     fn poll_all(&mut self) { for n in 0..self.slots() { if n < self.slots() && self.dead >> n & 1 == 0 { let h = self.hist.len() as u16; self.act(n, |nd, e, o| nd.adopt(h, e, o)); } } }
     fn settle(&mut self) -> bool {
         for _ in 0..60 {
-            if self.lives { for a in 0..self.slots() { if a < self.slots() { self.act(a, |nd, e, o| nd.kick(e, o)); } for b in 0..a { if a < self.slots() { self.meet(a, b) } } } if let Some(id) = self.twin { if self.frozen[id] == u64::MAX { if self.all_admitted(POOL) { self.swap(); self.st.taken += 1; self.frozen[POOL] = 0; } else { self.out(POOL); self.frozen[id] = 0; } } } for i in 0..POOL { if self.frozen[i] == u64::MAX && self.twin.is_none() { self.frozen[i] = 0 } } }
+            if self.lives { for a in 0..self.slots() { if a < self.slots() { self.act(a, |nd, e, o| nd.kick(e, o)); } for b in 0..a { if a < self.slots() { self.meet(a, b) } } } for n in 0..self.slots() { self.end_words(n); } if let Some(id) = self.twin { if self.frozen[id] == u64::MAX { if self.all_admitted(POOL) { self.swap(); self.st.taken += 1; self.frozen[POOL] = 0; } else { self.out(POOL); self.frozen[id] = 0; } } } for i in 0..POOL { if self.frozen[i] == u64::MAX && self.twin.is_none() { self.frozen[i] = 0 } } }
             self.poll_all();
             self.drain();
             match self.cur() { Cfg::Stable(a) => if self.force && a & self.dead != 0 { self.source() }, _ => self.source() }

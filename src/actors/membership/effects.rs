@@ -94,6 +94,15 @@ fn log(report: &MembershipReport) {
                 "`node.world` is not the size of the group's world, which counts: correct it"
             );
         }
+        MembershipReport::WorldBeside { group, theirs, own } => {
+            warn!(
+                group, %theirs, %own,
+                "a group of this network stands in a world of another size: give both the same `node.world`, or another `network.name`"
+            );
+        }
+        MembershipReport::Migrated { group } => {
+            info!(group, "the node has moved to the group of the cell that it stands in");
+        }
         MembershipReport::Looks => {
             info!("waiting to hear of a group; without one this node founds its own");
         }
@@ -222,6 +231,7 @@ impl MembershipActor {
                         }
                     }
                     MembershipReport::Removed { group, .. } => self.args.endings.went_on(group),
+                    MembershipReport::Migrated { .. } => self.args.view.count_migration(),
                     _ => {}
                 }
                 log(&report);

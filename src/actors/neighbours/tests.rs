@@ -7,11 +7,13 @@ use libp2p_identity::ed25519::{Keypair, SecretKey};
 use nomad_core::{
     group::{
         deed::{GroupDeed, certificate},
+        directory::HeardOffer,
         membership::name_of,
         offer::{Offer, Seeker, Whereabouts},
         table::{Seat, TableCommand},
         view::{Founder, View},
     },
+    home::message::Entry,
     model::trace::TraceContext,
     world::Position,
 };
@@ -71,7 +73,15 @@ impl Overlay for Fake {
         futures::future::ready(found).boxed()
     }
 
+    fn offers(&self) -> Vec<HeardOffer> {
+        Vec::new()
+    }
+
     fn known(&self, _: Position) -> Vec<Offer> {
+        Vec::new()
+    }
+
+    fn unpublished(&self) -> Vec<Entry> {
         Vec::new()
     }
 

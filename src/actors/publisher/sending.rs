@@ -1,16 +1,15 @@
 //! What the publisher sends: records of the group's objects, and what this node holds to nodes that hold from now on.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 
 use super::PublisherArgs;
 use nomad_core::{
     home::{
-        GroupName, HomeEpoch, HomeStep, Stance, Standing,
-        message::{HolderAnswer, HolderRequest, ObjectEntry, Signed},
-        publisher::{Legacy, record_of},
-        roster::needed_of,
+        GroupName, HomeEpoch, HomeStep, Stance,
+        message::{HolderAnswer, HolderRequest, ObjectEntry, Record, Signed},
+        publisher::{Farewell, Legacy, PublicationEnd, record_of},
     },
     model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
     register::{RegisterOrder, RegisterOutcome},
@@ -35,7 +34,7 @@ impl PublisherArgs {
         let RegisterOutcome::Stands(standing) = looked else { return (0, false) };
         let heir = self.own.view.load().group().and_then(|table| table.closing.clone());
         if let Some(heir) = heir {
-            return (0, self.give_away(clock, id, &standing, heir.into()).await);
+            return (0, self.give_away(clock, id, Farewell::of(&standing), heir.into()).await);
         }
         if matches!(standing.tenure.stance, Stance::Sealed { .. }) {
             // On its way it is nobody's to publish, and its holders may not know of it yet.
@@ -48,18 +47,45 @@ impl PublisherArgs {
         else {
             return (0, true);
         };
-        let entry = ObjectEntry { id: id.clone(), entry: record.entry.clone() };
-        let signed = Signed::new(entry, &deed).zip(Signed::new(record, &deed));
-        let Some((entry, record)) = signed else { return (0, false) };
-        let request = HolderRequest::Publish { entry, record: Box::new(record) };
-        let nodes = self.holders.closest(id).await;
-        let answers = self.tell_all(&nodes, &request).await;
-        // Whoever names a later home has what is newer.
-        let is_there = |(_, answer): &(NodeId, HolderAnswer)| {
-            matches!(answer, HolderAnswer::Done | HolderAnswer::Known { .. })
+        let (home, shorter) = (record.entry.clone(), record.without_value());
+        let request = |record: Record| {
+            let entry = ObjectEntry { id: id.clone(), entry: record.entry.clone() };
+            let (entry, record) = Signed::new(entry, &deed).zip(Signed::new(record, &deed))?;
+            Some(HolderRequest::Publish { entry, record: Box::new(record) })
         };
-        let held = answers.iter().filter(|answer| is_there(answer)).count();
-        (self.cost(&nodes, &request), held >= needed_of(nodes.len()))
+        let Some(whole) = request(record) else { return (0, false) };
+        let (holders, reserves) = (self.holders.closest(id).await, self.reserves(id));
+        let nodes = [&holders[..], &reserves].concat();
+        let (mut answers, mut bytes) =
+            (self.tell_all(&nodes, &whole).await, self.cost(&nodes, &whole));
+        // Whoever has no room for the value remembers where it is.
+        let is_refused =
+            |(_, answer): &(_, _)| matches!(answer, HolderAnswer::Refused { fault: None, .. });
+        let full: Vec<_> =
+            answers.iter().filter(|answer| is_refused(answer)).map(|(node, _)| *node).collect();
+        if !full.is_empty()
+            && let Some(shorter) = shorter.and_then(request)
+        {
+            answers.retain(|answer| !is_refused(answer));
+            answers.extend(self.tell_all(&full, &shorter).await);
+            bytes += self.cost(&full, &shorter);
+        }
+        // A reserve that is away is not waited for: claims ask the holders alone.
+        let answers = answers.iter().filter(|(node, _)| holders.contains(node));
+        let answers = answers.map(|(_, answer)| answer);
+        let PublicationEnd { is_done, rival } = PublicationEnd::of(&home, holders.len(), answers);
+        if let Some(rival) = rival {
+            self.rounds.compare(id.clone(), rival);
+        }
+        (bytes, is_done)
+    }
+
+    /// Returns who is to have a copy of an object besides its holders, for these may all go with this group.
+    fn reserves(&self, id: &ObjectId) -> Vec<NodeId> {
+        let (view, roster) = (self.own.view.load(), self.holders.roster());
+        let roster = Arc::clone(&roster.borrow());
+        let is_member = |node: &NodeId| view.members().any(|member| member.node == *node);
+        roster.reserves(id, is_member)
     }
 
     /// Gives an object away, for the group ends (home rule 19). Returns whether nothing is left to be done about it.
@@ -67,23 +93,20 @@ impl PublisherArgs {
         &self,
         clock: &dyn Clock,
         id: &ObjectId,
-        Standing { value, tenure, .. }: &Standing,
+        left: Farewell,
         heir: GroupName,
     ) -> bool {
-        let is_sealed = matches!(tenure.stance, Stance::Sealed { .. });
-        // What no replica can read any more is lost wherever the group goes.
-        let is_here = (is_sealed || tenure.is_home(value)) && value.is_whole();
-        if is_here {
+        if left.is_here {
             let deadline = clock.monotonic().plus_us(GIVE_US);
             let gone = self.rounds.give_away(id.clone(), heir, TraceContext::default(), deadline);
             if !gone.await {
                 return false;
             }
         }
-        if !tenure.receipts.is_empty() {
+        if left.is_owed {
             self.rounds.settle(vec![id.clone()]);
         }
-        tenure.receipts.is_empty()
+        !left.is_owed
     }
 
     /// Hands over what this node holds of an object. Returns what is left to be done, and the bytes that it took.
@@ -111,7 +134,7 @@ impl PublisherArgs {
     ) -> Vec<(NodeId, HolderAnswer)> {
         let tell = async |node: NodeId| {
             let answer = self.holders.ask(node, request.clone(), HOLDER_LIMIT).await;
-            if let Err(reason) | Ok(HolderAnswer::Refused { reason }) = &answer {
+            if let Err(reason) | Ok(HolderAnswer::Refused { reason, .. }) = &answer {
                 tracing::debug!(holder = %node, object = ?request.id(), reason, "a holder does not take it");
             }
             Some((node, answer.ok()?))

@@ -21,8 +21,8 @@ use nomad_core::{
     home::{
         GroupName, Standing, Tenure,
         holder::{HolderPage, answer},
-        message::{HolderAnswer, HolderRequest, RecordCopy},
-        roster::holders_among,
+        message::{Entry, HolderAnswer, HolderRequest, RecordCopy, WordFault},
+        roster::{Keepers, holders_among},
     },
     model::{
         node_id::NodeId,
@@ -89,6 +89,14 @@ impl Holders for Network {
         std::future::ready(self.holders_of(id)).boxed()
     }
 
+    fn are_new(&self, _: &ObjectId) -> bool {
+        false
+    }
+
+    fn keepers(&self, _: &ObjectId) -> BoxFuture<'static, Keepers> {
+        unreachable!("who publishes reads nothing")
+    }
+
     fn ask(
         &self,
         node: NodeId,
@@ -108,6 +116,10 @@ impl Holders for Network {
             Ok(answer)
         };
         std::future::ready(answered).boxed()
+    }
+
+    fn doubt(&self, node: NodeId, fault: WordFault) {
+        panic!("{node}: {fault}");
     }
 
     fn roster(&self) -> watch::Receiver<Arc<Roster>> {
@@ -162,6 +174,8 @@ impl Rounds for Registers {
     }
 
     fn settle(&self, _: Vec<ObjectId>) {}
+
+    fn compare(&self, _: ObjectId, _: Entry) {}
 }
 
 struct Bench {

@@ -32,8 +32,8 @@ pub struct Surveyed {
 pub(super) enum SurveyWaiter {
     /// This node's own repair.
     Core(Ticket),
-    /// Another member, which compares.
-    Member { from: NodeId, root: Sum, reply: Reply<RepairAnswer> },
+    /// Another member, which compares. It asked at this time.
+    Member { from: NodeId, asked: MonotonicUs, root: Sum, reply: Reply<RepairAnswer> },
 }
 
 /// The passes.
@@ -119,8 +119,12 @@ impl RepairSweeper {
                 let event = RepairNews::Event(RepairEvent::Surveyed(ticket, survey));
                 self.driver.tell(cx, event);
             }
-            SurveyWaiter::Member { from, root, reply } => {
+            SurveyWaiter::Member { from, asked, root, reply } => {
                 let shared = survey.ok().and_then(|mut survey| survey.shared.remove(&from));
+                if shared.as_ref().is_some_and(|digest| digest.root() == root) {
+                    let event = RepairEvent::Matched(from, asked);
+                    self.driver.tell(cx, RepairNews::Event(event));
+                }
                 reply.send(match shared {
                     None => RepairAnswer::Later,
                     Some(digest) if digest.root() == root => RepairAnswer::Equal,

@@ -24,7 +24,7 @@ use nomad_core::{
 use nomad_ports::PeerHandler;
 
 /// The version of the encoding of these questions.
-pub const LISTING_VERSION: u8 = 3;
+pub const LISTING_VERSION: u8 = 4;
 /// The longest that another member waits for an answer.
 const ASK_LIMIT: Duration = Duration::from_secs(2);
 /// The most bytes of a question: the most ids, each as long as one may be, with a little around them.
@@ -77,6 +77,7 @@ impl PeerHandler for ListingDoor {
         let question = self.question(from, &body);
         let deadline = self.kit.clock.monotonic().plus_us(ASK_LIMIT.as_micros() as u64);
         let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
+        let world = self.view.load().world;
         Box::pin(async move {
             let cx = Context { trace, deadline: Some(deadline) };
             let answer = match question? {
@@ -97,6 +98,11 @@ impl PeerHandler for ListingDoor {
                     let make = |reply| ReplicaReaderMsg::Places { query, reply };
                     let found = actor.ask(&name, cx, make).await;
                     found.map(|found| found.map(ListingAnswer::Places))
+                }
+                ListingRequest::Density { .. } => {
+                    let make = |reply| ReplicaReaderMsg::Density { world, reply };
+                    let counted = actor.ask(&name, cx, make).await;
+                    counted.map(|counted| counted.map(ListingAnswer::Density))
                 }
             };
             let answer = answer.map_err(|error| error.to_string())?;

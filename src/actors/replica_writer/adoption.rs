@@ -20,7 +20,7 @@ use nomad_core::{
     },
     register::{
         Ballot, Home, RegisterEvent, RegisterFate, RegisterOptions, RegisterOutcome, Registers,
-        ShardState, fate, is_forced,
+        ShardState, fate, in_turn, is_forced,
     },
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
@@ -145,7 +145,7 @@ impl ReplicaWriter {
                 shard = self.args.shard,
                 group, "the registers of an earlier membership are removed"
             );
-            return self.keep(cx, ShardCommit::Wipe, true, None, Vec::new());
+            return self.keep(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
         }
         let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
         let (from, trace) = (Arc::clone(cx.me.name()), cx.cx.trace);
@@ -169,7 +169,7 @@ impl ReplicaWriter {
             shard = self.args.shard,
             count, "objects of an earlier membership wait to be merged into the group"
         );
-        self.keep(cx, ShardCommit::Wipe, true, None, Vec::new());
+        self.keep(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
     }
 
     fn look_again(&mut self, cx: &WriterCx<'_>) {
@@ -235,7 +235,7 @@ impl ReplicaWriter {
         }
         let writes = purge.into_iter().map(|id| (id, None)).collect();
         let adoption = ShardCommit::Adoption(state.configuration.epoch, rescan);
-        self.keep(cx, adoption, false, Some(state), writes);
+        self.keep(cx, adoption, Vec::new(), Some(state), writes);
     }
 
     pub(super) fn on_adopted(&mut self, cx: &WriterCx<'_>, epoch: u64, rescan: Vec<ObjectId>) {
@@ -292,6 +292,7 @@ fn list(
             }
         }
         if is_last {
+            let rescan = in_turn(this, rescan, &configuration);
             return Ok(AdoptionPlan { state, purge, rescan, forced });
         }
     }

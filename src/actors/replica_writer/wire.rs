@@ -6,14 +6,18 @@ use bytes::Bytes;
 use nomad_core::register::{RegisterMessage, SHARDS, shard_of};
 
 /// The version of the encoding.
-const VERSION: u8 = 6;
+const VERSION: u8 = 7;
+/// What most messages have beside their value. Room for it is taken at once: to grow to it would cost more than all the rest.
+const REST_BYTES: usize = 256;
 
 /// Encodes a message of a shard.
 ///
 /// # Errors
 /// When it cannot be written, which is a defect of its type.
 pub fn encode(shard: u8, message: &RegisterMessage) -> Result<Bytes, String> {
-    let bytes = postcard::to_extend(message, vec![VERSION, shard]);
+    let mut bytes = Vec::with_capacity(REST_BYTES + message.body.value_bytes());
+    bytes.extend_from_slice(&[VERSION, shard]);
+    let bytes = postcard::to_extend(message, bytes);
     bytes.map(Bytes::from).map_err(|error| error.to_string())
 }
 
@@ -48,7 +52,11 @@ mod tests {
     fn a_message_reads_back_and_a_damaged_one_is_refused() {
         let id = ObjectId::parse("a").unwrap();
         let shard = shard_of(&id);
-        let body = Body::Prepare { id, ballot: Ballot { epoch: 3, counter: 9, node: 7 } };
+        let body = Body::Prepare {
+            id,
+            ballot: Ballot { epoch: 3, counter: 9, node: 7 },
+            held: Ballot::NONE,
+        };
         let message = RegisterMessage { group: "group-x".into(), epoch: 3, body };
         let bytes = encode(shard, &message).unwrap();
         assert_eq!(decode(&bytes), Ok((shard, message)));

@@ -47,6 +47,11 @@ impl Writers {
         Self { workers: workers.into(), clock, publications: Publications::default() }
     }
 
+    /// Returns the clock that the deadlines of requests are counted on.
+    pub fn clock(&self) -> &Arc<dyn Clock> {
+        &self.clock
+    }
+
     /// Returns the way to whoever is told of changes.
     pub fn publications(&self) -> &Publications {
         &self.publications

@@ -27,6 +27,7 @@ pub struct Published {
     joins: AtomicU64,
     removals: AtomicU64,
     leader_changes: AtomicU64,
+    migrations: AtomicU64,
 }
 
 /// What has changed since the start.
@@ -38,6 +39,8 @@ pub struct ViewCounts {
     pub removals: u64,
     /// Times that the group got a super-peer which it did not have before.
     pub leader_changes: u64,
+    /// Times that this node moved to the group of the cell that it stood in.
+    pub migrations: u64,
 }
 
 impl Published {
@@ -49,6 +52,7 @@ impl Published {
             joins: AtomicU64::new(0),
             removals: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),
+            migrations: AtomicU64::new(0),
         })
     }
 
@@ -83,7 +87,13 @@ impl Published {
             joins: self.joins.load(Relaxed),
             removals: self.removals.load(Relaxed),
             leader_changes: self.leader_changes.load(Relaxed),
+            migrations: self.migrations.load(Relaxed),
         }
+    }
+
+    /// Counts a move of this node to the group of its cell.
+    pub fn count_migration(&self) {
+        self.migrations.fetch_add(1, Relaxed);
     }
 
     fn tell(&self, change: &ViewChange, view: &View) {

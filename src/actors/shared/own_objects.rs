@@ -33,13 +33,28 @@ pub fn own_page(
     view: &View,
     after: Option<ObjectId>,
 ) -> Result<(Vec<RegisterHead>, Option<ObjectId>), StoreError> {
+    if view.group().is_none() {
+        return Ok((Vec::new(), None));
+    }
+    page_of(store, after, |head| is_own(view, &head.id))
+}
+
+/// The same for any choice of the registers that this node keeps.
+///
+/// # Errors
+/// When the store cannot read them.
+pub fn page_of(
+    store: &dyn ObjectStore,
+    after: Option<ObjectId>,
+    is_wanted: impl Fn(&RegisterHead) -> bool,
+) -> Result<(Vec<RegisterHead>, Option<ObjectId>), StoreError> {
     let mut shard = after.as_ref().map_or(0, shard_of);
     let mut last = after;
-    while shard < SHARDS && view.group().is_some() {
+    while shard < SHARDS {
         let heads = store.registers(shard, last.as_ref(), PAGE)?;
         last = heads.last().map(|head| head.id.clone());
         if last.is_some() {
-            return Ok((heads.into_iter().filter(|head| is_own(view, &head.id)).collect(), last));
+            return Ok((heads.into_iter().filter(is_wanted).collect(), last));
         }
         shard += 1;
     }

@@ -29,7 +29,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 
-use std::{convert::Infallible, future::Future, sync::Arc, time::Duration};
+use std::{convert::Infallible, future::Future, net::TcpListener, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, request::Parts};
@@ -55,7 +55,7 @@ use super::{
     body::{BoxError, LimitedBody},
     brought::{self, REQUEST_ID},
     error::{ApiError, ErrorCode},
-    listener::{Edge, HttpProtocol},
+    listener::{Edge, Gate, HttpProtocol, ListenerArgs},
 };
 use nomad_core::model::trace::TraceId;
 use nomad_ports::LinkAcceptor;
@@ -175,6 +175,12 @@ impl Servers {
 }
 
 impl GrpcEdge {
+    /// Has it answer on a socket. See [`ListenerArgs::with`].
+    #[inline(never)]
+    pub fn listen(self, args: ListenerArgs, socket: Arc<TcpListener>, gate: Gate) -> ListenerArgs {
+        args.with(socket, gate, self)
+    }
+
     fn new(backend: Arc<Backend>, routes: &'static [Route], links: Option<FrameAcceptor>) -> Self {
         let mut names: Vec<_> = routes.iter().map(Route::service).collect();
         names.sort_unstable();

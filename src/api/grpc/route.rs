@@ -61,7 +61,7 @@ pub fn find<'a>(routes: &'a [Route], path: &str) -> Option<&'a Route> {
 }
 
 /// The paths of the storage listener, the busy ones first.
-pub static STORAGE: [Route; 22] = [
+pub static STORAGE: [Route; 23] = [
     route("/grpc.groupstorage.GroupStorageService/get", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/put", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/update", Server::GroupStorage),
@@ -75,6 +75,7 @@ pub static STORAGE: [Route; 22] = [
     route("/nomad.spatial.v1.SpatialService/Nearby", Server::Spatial),
     route("/nomad.spatial.v1.SpatialService/Within", Server::Spatial),
     route("/nomad.spatial.v1.SpatialService/SetPosition", Server::Spatial),
+    route("/nomad.spatial.v1.SpatialService/GetWorld", Server::Spatial),
     route("/grpc.groupstorage.GroupStorageService/list", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/addToGroupLedger", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/removePeerGroupLedger", Server::GroupStorage),

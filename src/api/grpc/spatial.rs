@@ -10,6 +10,8 @@ use super::{
 use crate::{
     error::ApiError,
     spatial::{self, AskedPlaces, FoundPlace},
+    status::PositionStatus,
+    world::{self, CellStatus, LostGroupStatus, PlacedNode, WorldStatus},
 };
 use nomad_core::{
     model::{
@@ -19,8 +21,9 @@ use nomad_core::{
     world::{Bounds, Circle, Position, Shape},
 };
 use nomad_proto::spatial::{
-    Area, Filter, Group, Item, NearbyRequest, QueryResponse, SetPositionRequest,
-    SetPositionResponse, WithinRequest, area, spatial_service_server::SpatialService,
+    Area, Cell, Corner, Filter, GetWorldRequest, Group, Item, LostGroup, NearbyRequest, Node,
+    QueryResponse, SetPositionRequest, SetPositionResponse, WithinRequest, World, area,
+    spatial_service_server::SpatialService,
 };
 
 answers! {
@@ -29,6 +32,7 @@ answers! {
         within(request: WithinRequest) -> QueryResponse = within(held, request);
         set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version } =
             set_position(held, request);
+        get_world(request: GetWorldRequest) -> World = get_world(held, request);
     } {}
 }
 
@@ -101,6 +105,7 @@ async fn find(
         next: found.next.unwrap_or_default(),
         complete: found.is_complete,
         groups: found.groups.into_iter().map(group).collect(),
+        directory_age_ms: found.directory_age_ms,
     })
 }
 
@@ -117,5 +122,50 @@ async fn set_position(
         Ok(Written::Kept { version, .. }) => Ok((true, version.to_string())),
         Ok(Written::Removed) | Err(WriteRefusal::Missing) => Ok((false, String::new())),
         Err(refusal) => Err(refusal.into()),
+    }
+}
+
+async fn get_world(held: &mut GrpcCall, _: GetWorldRequest) -> Result<World, ApiError> {
+    let WorldStatus { world, node_id, group, cells, lost } = world::look(&mut held.call).await;
+    let lost = lost.into_iter().map(|LostGroupStatus { group, site, silent_ms }| LostGroup {
+        group,
+        site: Some(corner(&site)),
+        silent_ms,
+    });
+    Ok(World {
+        width: world.width,
+        height: world.height,
+        node_id,
+        group: group.unwrap_or_default(),
+        cells: cells.into_iter().map(cell).collect(),
+        lost: lost.collect(),
+    })
+}
+
+fn corner(at: &PositionStatus) -> Corner {
+    Corner { x: at.x, y: at.y }
+}
+
+fn cell(cell: CellStatus) -> Cell {
+    let CellStatus { group, super_peer, members, capacity, site, corners, neighbours, nodes } =
+        cell;
+    let node = |node: PlacedNode| Node {
+        node_id: node.node_id,
+        name: node.name.unwrap_or_default(),
+        role: node.role.to_owned(),
+        state: node.state.to_owned(),
+        position: Some(corner(&node.position)),
+        cell: node.cell.unwrap_or_default(),
+    };
+    Cell {
+        group,
+        super_peer: super_peer.unwrap_or_default(),
+        members,
+        capacity,
+        site: Some(corner(&site)),
+        corners: corners.iter().map(corner).collect(),
+        neighbours,
+        answers: nodes.is_some(),
+        nodes: nodes.into_iter().flatten().map(node).collect(),
     }
 }

@@ -4,6 +4,7 @@
 mod control;
 mod health;
 mod malformed;
+mod spatial;
 mod storage;
 mod test_links;
 mod wire;

@@ -2,7 +2,6 @@
 
 use std::{borrow::Cow, fmt};
 
-use http::{HeaderValue, header};
 use serde::{
     Deserialize, Deserializer, Serialize,
     de::{Error as _, SeqAccess, Visitor},
@@ -268,17 +267,8 @@ async fn answer(call: &mut Call, ask: &RestRequest) -> RestResult {
     let asked = read(&body, is_lines)?.iter().map(AskedOperation::read).collect();
     let results = batch::run(call, asked, mode).await?;
     let shown = results.iter().map(ShownResult::of);
-    if !is_lines {
-        return Ok(problem::ok(&BatchResults { results: shown.collect() }));
-    }
-    let mut lines = Vec::new();
-    for result in shown {
-        // Writing into memory does not fail.
-        let _ = serde_json::to_writer(&mut lines, &result);
-        lines.push(b'\n');
-    }
-    let mut response = Response::new(lines.into());
-    let kind = HeaderValue::from_static("application/x-ndjson");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    Ok(response)
+    Ok(match is_lines {
+        true => problem::lines(shown),
+        false => problem::ok(&BatchResults { results: shown.collect() }),
+    })
 }

@@ -98,21 +98,6 @@ impl ConflictItem {
     }
 }
 
-/// Lists the objects that two groups had both changed when they became one.
-///
-/// The newer version stays. The other one is kept for seven days.
-#[utoipa::path(
-    get, path = "/nomad/v1/conflicts", operation_id = "listConflicts", tag = "objects",
-    params(
-        ("limit" = Option<u32>, Query, description = "The most conflicts of the page, 100 by default", minimum = 1, maximum = 100),
-        ("cursor" = Option<String>, Query, description = "The `next` of the page before", max_length = 100, pattern = "^[0-9a-f-]*$"),
-    ),
-    responses((status = 200, description = "A page", body = ConflictList), BadInput)
-)]
-pub async fn conflicts(ask: RestRequest) -> Response {
-    ask.answer(page).await
-}
-
 /// Lists the values that had to go because others stay.
 ///
 /// Two groups that became one had both changed an object; a group that was declared lost has come back; a fast write was more than a day
@@ -129,36 +114,11 @@ pub async fn lost(ask: RestRequest) -> Response {
     ask.answer(page).await
 }
 
-/// Reads a value that had to go. To have it back, put it under the object's id.
-#[utoipa::path(
-    get, path = "/nomad/v1/lost/{key}", operation_id = "getLost", tag = "objects",
-    params(("key" = String, Path, description = "The entry's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
-    responses(
-        (status = 200, description = "The value, of the media type that was put with it", body = inline(RawBytes), content_type = "application/octet-stream",
-         headers(("ETag" = String, description = "The version that has lost, in quotes"), ("Last-Modified" = String))),
-        (status = 204, description = "What has lost is a deletion"),
-        BadInput, Missing
-    )
-)]
-pub async fn get_lost(call: &mut Call, ask: &RestRequest) -> RestResult {
-    get(call, ask).await
-}
-
-/// Removes a value that had to go.
-#[utoipa::path(
-    delete, path = "/nomad/v1/lost/{key}", operation_id = "dropLost", tag = "objects",
-    params(("key" = String, Path, description = "The entry's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
-    responses((status = 204, description = "It is removed"), BadInput, Missing)
-)]
-pub async fn drop_lost(call: &mut Call, ask: &RestRequest) -> RestResult {
-    delete(call, ask).await
-}
-
 /// Answers all methods of an entry's URL.
 pub async fn lost_one(ask: RestRequest) -> Response {
     ask.answer(async |call, ask| match *ask.method() {
-        Method::DELETE => drop_lost(call, ask).await,
-        _ => get_lost(call, ask).await,
+        Method::DELETE => delete(call, ask).await,
+        _ => get(call, ask).await,
     })
     .await
 }
@@ -173,19 +133,10 @@ async fn page(call: &mut Call, ask: &RestRequest) -> RestResult {
     Ok(problem::ok(&ConflictList { items, next: page.next.map(|key| key.as_str().to_owned()) }))
 }
 
-/// Answers all methods of a conflict's URL.
-pub async fn conflict(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| match *ask.method() {
-        Method::DELETE => delete(call, ask).await,
-        _ => get(call, ask).await,
-    })
-    .await
-}
-
-/// Reads the value that has lost. To have it back, put it under the object's id.
+/// Reads a value that had to go. To have it back, put it under the object's id.
 #[utoipa::path(
-    get, path = "/nomad/v1/conflicts/{key}", operation_id = "getConflict", tag = "objects",
-    params(("key" = String, Path, description = "The conflict's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
+    get, path = "/nomad/v1/lost/{key}", operation_id = "getLost", tag = "objects",
+    params(("key" = String, Path, description = "The entry's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses(
         (status = 200, description = "The value, of the media type that was put with it", body = inline(RawBytes), content_type = "application/octet-stream",
          headers(("ETag" = String, description = "The version that has lost, in quotes"), ("Last-Modified" = String))),
@@ -204,10 +155,10 @@ pub async fn get(call: &mut Call, ask: &RestRequest) -> RestResult {
     }
 }
 
-/// Removes a conflict, with the value that has lost.
+/// Removes a value that had to go.
 #[utoipa::path(
-    delete, path = "/nomad/v1/conflicts/{key}", operation_id = "deleteConflict", tag = "objects",
-    params(("key" = String, Path, description = "The conflict's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
+    delete, path = "/nomad/v1/lost/{key}", operation_id = "dropLost", tag = "objects",
+    params(("key" = String, Path, description = "The entry's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses((status = 204, description = "It is removed"), BadInput, Missing)
 )]
 pub async fn delete(call: &mut Call, ask: &RestRequest) -> RestResult {
@@ -235,3 +186,42 @@ fn missing(key: &ConflictKey) -> ApiError {
     );
     ApiError::new(ErrorCode::NotFound, detail)
 }
+
+// ---- the earlier name ----
+
+/// Lists the objects that two groups had both changed when they became one.
+///
+/// The newer version stays. The other one is kept for seven days.
+#[utoipa::path(
+    get, path = "/nomad/v1/conflicts", operation_id = "listConflicts", tag = "objects",
+    params(
+        ("limit" = Option<u32>, Query, description = "The most conflicts of the page, 100 by default", minimum = 1, maximum = 100),
+        ("cursor" = Option<String>, Query, description = "The `next` of the page before", max_length = 100, pattern = "^[0-9a-f-]*$"),
+    ),
+    responses((status = 200, description = "A page", body = ConflictList), BadInput)
+)]
+#[expect(dead_code, reason = "for the document alone: one function answers both names")]
+pub fn conflicts() {}
+
+/// Reads the value that has lost. To have it back, put it under the object's id.
+#[utoipa::path(
+    get, path = "/nomad/v1/conflicts/{key}", operation_id = "getConflict", tag = "objects",
+    params(("key" = String, Path, description = "The conflict's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
+    responses(
+        (status = 200, description = "The value, of the media type that was put with it", body = inline(RawBytes), content_type = "application/octet-stream",
+         headers(("ETag" = String, description = "The version that has lost, in quotes"), ("Last-Modified" = String))),
+        (status = 204, description = "What has lost is a deletion"),
+        BadInput, Missing
+    )
+)]
+#[expect(dead_code, reason = "for the document alone: one function answers both names")]
+pub fn get_conflict() {}
+
+/// Removes a conflict, with the value that has lost.
+#[utoipa::path(
+    delete, path = "/nomad/v1/conflicts/{key}", operation_id = "deleteConflict", tag = "objects",
+    params(("key" = String, Path, description = "The conflict's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
+    responses((status = 204, description = "It is removed"), BadInput, Missing)
+)]
+#[expect(dead_code, reason = "for the document alone: one function answers both names")]
+pub fn delete_conflict() {}

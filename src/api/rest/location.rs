@@ -21,10 +21,11 @@ use nomad_core::{
     home::{
         HomeEpoch,
         message::{Entry, Record, RecordCopy},
+        neighbour::ReplicaPlace,
     },
     model::{node_id::NodeId, object::Version},
 };
-use nomad_service::{HolderPlace, Location, ReplicaPlace};
+use nomad_service::{HolderPlace, Location};
 
 pub static LOCATION: RouteRow = RouteRow::get(&["GET /nomad/v1/objects/{id}/location"]);
 pub static HOME: RouteRow = RouteRow::post(&["POST /nomad/v1/objects/{id}/home"], BodyKind::Small);
@@ -77,7 +78,7 @@ pub struct ReplicaItem {
     /// The member.
     #[schema(value_type = String)]
     node_id: AsText<NodeId>,
-    /// `alive`, `suspect` or `dead`.
+    /// `alive`, `suspect` or `dead`, as the member of its group sees it that was asked.
     state: &'static str,
     /// The version of its copy; null = it has none, or does not answer.
     #[schema(value_type = Option<String>)]

@@ -40,10 +40,10 @@ mod tests;
 mod trace;
 mod world;
 
-use std::{convert::Infallible, error::Error, future::Future, sync::Arc};
+use std::{convert::Infallible, error::Error, future::Future, net::TcpListener, sync::Arc};
 
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use http::{Method, Request, StatusCode, header};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -59,7 +59,7 @@ use super::{
     body::LimitedBody,
     brought,
     error::{ApiError, ErrorCode},
-    listener::{Edge, HttpProtocol},
+    listener::{Edge, Gate, HttpProtocol, ListenerArgs},
 };
 use nomad_core::model::{
     node_id::NodeId,
@@ -166,6 +166,12 @@ impl Edge for RestEdge {
 }
 
 impl RestEdge {
+    /// Has it answer on a socket. See [`ListenerArgs::with`].
+    #[inline(never)]
+    pub fn listen(self, args: ListenerArgs, socket: Arc<TcpListener>, gate: Gate) -> ListenerArgs {
+        args.with(socket, gate, self)
+    }
+
     /// Answers a request, whatever its body comes from, and lets the pages read the answer that may.
     async fn answer<B>(&self, request: Request<B>) -> Response
     where
@@ -247,8 +253,8 @@ fn others(b: &RestContext) -> Routes {
         route(b, &positions::POSITIONS, positions::positions),
         route(b, &nearby::NEARBY, nearby::nearby),
         route(b, &nearby::WITHIN, nearby::within),
-        route(b, &conflicts::CONFLICTS, conflicts::conflicts),
-        route(b, &conflicts::CONFLICT, conflicts::conflict),
+        route(b, &conflicts::CONFLICTS, conflicts::lost),
+        route(b, &conflicts::CONFLICT, conflicts::lost_one),
         route(b, &conflicts::LOST, conflicts::lost),
         route(b, &conflicts::LOST_ONE, conflicts::lost_one),
         route(b, &about::STATUS, about::status),
@@ -259,6 +265,7 @@ fn others(b: &RestContext) -> Routes {
         route(b, &log_level::LOG_LEVEL, log_level::level),
         route(b, &repair::REPAIR, repair::repair),
         route(b, &world::WORLD, world::world),
+        route(b, &world::DENSITY, world::density),
         route(b, &world::POSITION, world::position),
     ]);
     let storage = first_of([
@@ -324,7 +331,15 @@ where
     F: Fn(RestRequest) -> A + Clone + Send + Sync + 'static,
     A: Future<Output = Response> + Send + 'static,
 {
-    with(shared, row, handler).boxed()
+    any_route(shared, row, Arc::new(move |ask| handler(ask).boxed()))
+}
+
+/// A handler of any type.
+type AnyHandler = Arc<dyn Fn(RestRequest) -> BoxFuture<'static, Response> + Send + Sync>;
+
+/// Not generic, so that the program has these filters once, and not once for each route.
+fn any_route(shared: &RestContext, row: &'static RouteRow, handler: AnyHandler) -> Routes {
+    with(shared, row, move |ask| handler(ask)).boxed()
 }
 
 /// Path, then method, then query and body, then the handler.
@@ -341,7 +356,7 @@ where
     row::at(row).and(row::only(row)).and(row::query()).and(warp::body::stream()).then(
         move |at: At, head: RequestHead, query: String, parts| {
             let (shared, handler) = (shared.clone(), handler.clone());
-            async move {
+            let answer = async move {
                 if let Err(error) = row.check_query(&query) {
                     let trace = brought::trace(&head.headers);
                     return refuse(&shared, head.call, trace, error);
@@ -352,7 +367,9 @@ where
                     ask.read(row.body, parts).await;
                 }
                 handler(ask).await
-            }
+            };
+            // Each filter around it would copy it, some kilobytes.
+            answer.boxed()
         },
     )
 }

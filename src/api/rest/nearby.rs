@@ -40,6 +40,7 @@ const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
 
 /// A page of objects with their places.
 #[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct PlacePage<'a> {
     /// The objects, nearest first; those of an area by id.
     items: Vec<PlaceItem<'a>>,
@@ -47,8 +48,11 @@ pub struct PlacePage<'a> {
     next: Option<String>,
     /// Whether every object that was asked for could be found. At rest such an answer is exact.
     complete: bool,
-    /// The groups that were asked.
+    /// The groups that were asked: those that may have something there.
     groups: Vec<AskedGroup<'a>>,
+    /// Who is asked is chosen by what the groups say of themselves. So many milliseconds ago the group was heard of that has been silent for
+    /// longest; 0 = there is no other one. Usually less than 20,000.
+    directory_age_ms: u64,
 }
 
 /// An object with its place.
@@ -82,7 +86,7 @@ pub struct PlaceItem<'a> {
 pub struct AskedGroup<'a> {
     /// Its name.
     name: &'a str,
-    /// `answered`, `partial` (too few of its members have), or `unreachable`.
+    /// `answered`, `partial` (too few of its members have), `timeout`, `unreachable`, or `lost` (it is gone from the network too).
     state: &'static str,
 }
 
@@ -289,6 +293,7 @@ impl<'a> PlacePage<'a> {
             next: found.next.clone(),
             complete: found.is_complete,
             groups: found.groups.iter().map(group).collect(),
+            directory_age_ms: found.directory_age_ms,
         }
     }
 }

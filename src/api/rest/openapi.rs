@@ -1,7 +1,11 @@
 //! The OpenAPI document, generated from the handlers, and the Swagger UI that shows it.
 
-use std::sync::{Arc, LazyLock};
+use std::{
+    io::Read as _,
+    sync::{Arc, LazyLock},
+};
 
+use flate2::read::GzDecoder;
 use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 use utoipa::{
@@ -45,15 +49,15 @@ pub static ROOT: RouteRow = RouteRow::get(&["GET /"]).with_any_query();
         objects::put, objects::get, objects::head, objects::delete, listing::objects, batch::batch,
         location::location, location::move_home, positions::get, positions::put, positions::delete, positions::positions,
         nearby::nearby, nearby::within_box, nearby::within,
-        conflicts::conflicts, conflicts::get, conflicts::delete,
-        conflicts::lost, conflicts::get_lost, conflicts::drop_lost, adopt::adopt,
+        conflicts::conflicts, conflicts::get_conflict, conflicts::delete_conflict,
+        conflicts::lost, conflicts::get, conflicts::delete, adopt::adopt,
         storage::put, storage::get, storage::update, storage::update_by_post, storage::delete,
         about::storage_health, listing::peer_ledger, listing::object_ledger,
         storage::fast_put, storage::safe_put, storage::fast_get, storage::parallel_get, storage::safe_get,
         storage::overlay_put, storage::overlay_get,
         settings::storage, settings::retrieval, settings::migration, settings::replication_factor,
         about::status, about::groups, about::group, leave::leave, log_level::get, log_level::set, repair::repair,
-        world::world, world::get_position, world::set_position, about::healthz, about::readyz, about::metrics,
+        world::world, world::density, world::get_position, world::set_position, about::healthz, about::readyz, about::metrics,
         actors::actors, actors::kill, trace::find, trace::start, trace::stop, trace::capture,
         document,
     ),
@@ -144,11 +148,29 @@ fn file(ask: &RestRequest) -> RestResult {
         let detail = format!("the Swagger UI has no file {:?}", shorten(&name));
         ApiError::new(ErrorCode::NotFound, detail)
     })?;
-    let mut response = Response::new(file.bytes.into_owned().into());
+    let accepted = ask.headers().get(header::ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
+    let takes_gzip = accepted.is_some_and(|it| it.split(',').any(|it| it.trim() == "gzip"));
+    let mut response = match file.gzpipped && !takes_gzip {
+        true => Response::new(unpack(&file.bytes)?.into()),
+        false => Response::new(file.bytes.into_owned().into()),
+    };
+    let headers = response.headers_mut();
     if let Ok(kind) = HeaderValue::try_from(file.content_type) {
-        response.headers_mut().insert(header::CONTENT_TYPE, kind);
+        headers.insert(header::CONTENT_TYPE, kind);
+    }
+    headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
+    if file.gzpipped && takes_gzip {
+        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
     Ok(response)
+}
+
+/// Unpacks a file of the program for a client that does not say that it can.
+fn unpack(packed: &[u8]) -> Result<Vec<u8>, ApiError> {
+    let mut bytes = Vec::new();
+    let read = GzDecoder::new(packed).read_to_end(&mut bytes);
+    read.map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
+    Ok(bytes)
 }
 
 /// Sends a browser to the Swagger UI.

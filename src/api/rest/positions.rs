@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{Method, StatusCode};
 use serde::Serialize;
 use utoipa::ToSchema;
 use warp::reply::Response;
@@ -140,7 +140,7 @@ pub async fn position(ask: RestRequest) -> Response {
 )]
 pub async fn get(call: &mut Call, ask: &RestRequest) -> RestResult {
     let (id, mode) = (ask.id()?, ask.retrieval_mode()?);
-    let object = call.get(Tier::Group, &id, mode).await?.ok_or_else(|| missing(&id))?;
+    let object = call.get_placed(&id, mode).await?.ok_or_else(|| missing(&id))?;
     let nowhere = || {
         let detail = format!("object {:?} has no position; PUT one here", id.as_str());
         ApiError::new(ErrorCode::NotFound, detail)
@@ -228,17 +228,8 @@ async fn move_many(call: &mut Call, ask: &RestRequest) -> RestResult {
         code: result.error.as_ref().map(|error| error.code.as_str()),
         detail: result.error.as_ref().map(|error| &*error.detail),
     });
-    if !is_lines {
-        return Ok(problem::ok(&MoveResults { results: shown.collect() }));
-    }
-    let mut lines = Vec::new();
-    for result in shown {
-        // Writing into memory does not fail.
-        let _ = serde_json::to_writer(&mut lines, &result);
-        lines.push(b'\n');
-    }
-    let mut response = Response::new(lines.into());
-    let kind = HeaderValue::from_static("application/x-ndjson");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    Ok(response)
+    Ok(match is_lines {
+        true => problem::lines(shown),
+        false => problem::ok(&MoveResults { results: shown.collect() }),
+    })
 }

@@ -93,6 +93,20 @@ pub fn ok(value: &impl Serialize) -> Response {
     json(StatusCode::OK, value)
 }
 
+/// Answers 200 with a line of JSON for each value.
+pub fn lines(values: impl Iterator<Item = impl Serialize>) -> Response {
+    let mut text = Vec::new();
+    for value in values {
+        // Writing into memory does not fail.
+        let _ = serde_json::to_writer(&mut text, &value);
+        text.push(b'\n');
+    }
+    let mut response = Response::new(text.into());
+    let kind = HeaderValue::from_static("application/x-ndjson");
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    response
+}
+
 /// Answers without a body.
 pub fn empty(status: StatusCode) -> Response {
     let mut response = Response::default();

@@ -1,6 +1,6 @@
 //! The world: the groups' cells, who stands where, and the page that draws them. Also where this node stands.
 
-use std::{collections::BTreeMap, sync::LazyLock};
+use std::sync::LazyLock;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{HeaderValue, header};
@@ -16,15 +16,17 @@ use super::{
     problem,
     row::{BodyKind, RouteRow},
 };
-use crate::{backend::Call, error::ApiError, status::PositionStatus};
-use nomad_core::{
-    group::{control::ControlRequest, offer::Offer, view::View},
-    home::{GroupName, neighbour::MemberPlace},
-    model::node_id::NodeId,
-    world::{Cell, Cells},
+use crate::{
+    backend::Call,
+    error::ApiError,
+    status::PositionStatus,
+    world::{WorldStatus, look},
 };
+use nomad_core::{group::control::ControlRequest, home::GroupName, spatial::Density};
 
 pub static WORLD: RouteRow = RouteRow::get(&["GET /nomad/v1/world"]);
+pub static DENSITY: RouteRow =
+    RouteRow::get(&["GET /nomad/v1/world/density"]).with_query(&["cells"]);
 pub static POSITION: RouteRow = RouteRow::new(
     "GET, HEAD, PUT",
     &["GET /nomad/v1/position", "PUT /nomad/v1/position"],
@@ -51,91 +53,28 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// The world as this node knows it.
+/// How many objects stand where. The numbers are good as long as nothing moves; while things do, and of very many objects, they are about
+/// right.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-#[schema(as = World)]
-pub struct WorldStatus {
-    /// Its sides.
-    world: WorldSides,
-    /// The id of this node.
-    node_id: String,
-    /// The group of this node; null while it has none.
-    group: Option<String>,
-    /// The cells, by the names of their groups.
-    cells: Vec<CellStatus>,
+pub struct DensityStatus {
+    /// How many squares there are along each side of the world.
+    cells: u16,
+    /// The most objects that a page of `within` has: for those who want to see each of them.
+    page_size: usize,
+    /// The groups that have answered.
+    groups: Vec<GroupDensity>,
 }
 
-/// The sides of the world. It begins at (0, 0).
+/// How many objects that live in a group stand where.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct WorldSides {
-    /// In x.
-    width: f64,
-    /// In y.
-    height: f64,
-}
-
-/// What belongs to one group: all that is nearer to its site than to the others.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Cell)]
-pub struct CellStatus {
+pub struct GroupDensity {
     /// The group.
     group: String,
-    /// The id of its super-peer; null during an election.
-    super_peer: Option<String>,
-    /// How many members it has.
-    members: u32,
-    /// How many it may have.
-    capacity: u32,
-    /// Where it stands.
-    site: PositionStatus,
-    /// The corners of the cell, anticlockwise; none if another group stands in the same place and comes first by name.
-    corners: Vec<PositionStatus>,
-    /// The groups whose cells have a side in common with this one.
-    neighbours: Vec<String>,
-    /// Its members; null if none of them answers.
-    nodes: Option<Vec<PlacedNode>>,
-}
-
-/// A node and its place.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct PlacedNode {
-    /// Its id.
-    node_id: String,
-    /// What people call it, as far as this node knows; null = nothing.
-    name: Option<String>,
-    /// `peer` or `super-peer`.
-    role: &'static str,
-    /// `alive`, `suspect`, `dead` or `leaving`.
-    state: &'static str,
-    /// Where it stands.
-    position: PositionStatus,
-    /// The group in whose cell that is, if it is another one; else null.
-    cell: Option<String>,
-}
-
-/// What is known of a group beside its cell.
-#[derive(Default)]
-struct GroupFacts {
-    super_peer: Option<NodeId>,
-    members: u32,
-    capacity: u32,
-}
-
-impl GroupFacts {
-    fn all(view: &View, offers: Vec<Offer>) -> BTreeMap<String, Self> {
-        let offered = offers.into_iter().map(|offer| {
-            let Offer { group, super_peer, members, capacity, .. } = offer;
-            (group, Self { super_peer: Some(super_peer), members, capacity })
-        });
-        let own = view.group().map(|table| {
-            let (super_peer, members) = (view.super_peer, table.count());
-            (table.name.clone(), Self { super_peer, members, capacity: table.capacity })
-        });
-        offered.chain(own).collect()
-    }
+    /// All that stand somewhere.
+    objects: u64,
+    /// Squares in which there are any, each as its number and how many. They are numbered row by row from the bottom, from the left.
+    squares: Vec<[u32; 2]>,
 }
 
 /// Shows the world as this node knows it: the cell of each group, and where its members stand.
@@ -147,63 +86,35 @@ impl GroupFacts {
     responses((status = 200, description = "The world", body = WorldStatus))
 )]
 pub async fn world(ask: RestRequest) -> Response {
-    ask.answer(async |call, _| Ok(problem::ok(&known(call).await))).await
+    ask.answer(async |call, _| Ok(problem::ok(&look(call).await))).await
 }
 
-async fn known(call: &mut Call) -> WorldStatus {
-    let backend = call.backend();
-    let view = backend.service.view.load_full();
-    let cells = backend.service.map.cells();
-    let mut facts = GroupFacts::all(&view, (backend.network.known)(view.this.position));
-    let mut names = (backend.network.state)().names;
-    names.extend(backend.config.node.name.clone().map(|name| (view.this.node, name)));
-    let own = view.group().map(|table| table.name.clone());
-    let groups = cells.all().iter().map(|cell| GroupName::from(cell.site.group.as_str()));
-    let others: Vec<_> = groups.filter(|group| Some(&**group) != own.as_deref()).collect();
-    let mut places = call.members_of(&others).await;
-    if let Some(own) = &own {
-        places.insert(own.as_str().into(), view.places());
-    }
-    let shown = |cell: &Cell| {
-        let group = cell.site.group.as_str();
-        let GroupFacts { super_peer, members, capacity } = facts.remove(group).unwrap_or_default();
-        let placed = |place: &MemberPlace| PlacedNode::of(place, group, &cells, &names);
-        CellStatus {
-            group: group.to_owned(),
-            super_peer: super_peer.map(|node| node.to_string()),
-            members,
-            capacity,
-            site: PositionStatus::of(cell.site.at),
-            corners: cell.corners.iter().copied().map(PositionStatus::of).collect(),
-            neighbours: cell.neighbours.clone(),
-            nodes: places.get(group).map(|places| places.iter().map(placed).collect()),
+/// Counts the objects by where they stand, on a grid: for maps.
+#[utoipa::path(
+    get, path = "/nomad/v1/world/density", operation_id = "worldDensity", tag = "node",
+    params(
+        ("cells" = Option<u16>, Query, description = "How many squares there are along each side of the world: 1, 2, 4, 8, 16, 32 or 64; absent = 64", minimum = 1, maximum = 64)
+    ),
+    responses((status = 200, description = "How many objects stand where", body = DensityStatus), BadInput, Unready)
+)]
+pub async fn density(ask: RestRequest) -> Response {
+    ask.answer(async |call, ask| {
+        let side = ask.query_number("cells", 1..=64)?.unwrap_or(64);
+        if !side.is_power_of_two() {
+            let detail = format!("cells is {side}, but must be 1, 2, 4, 8, 16, 32 or 64");
+            return Err(ApiError::invalid("cells", detail));
         }
-    };
-    WorldStatus {
-        world: WorldSides { width: view.world.width, height: view.world.height },
-        node_id: view.this.node.to_string(),
-        group: own,
-        cells: cells.all().iter().map(shown).collect(),
-    }
-}
-
-impl PlacedNode {
-    fn of(
-        place: &MemberPlace,
-        group: &str,
-        cells: &Cells,
-        names: &BTreeMap<NodeId, String>,
-    ) -> Self {
-        let cell = cells.owner(place.position).map(|site| &site.group);
-        Self {
-            node_id: place.node.to_string(),
-            name: names.get(&place.node).cloned(),
-            role: if place.leads { "super-peer" } else { "peer" },
-            state: if place.is_leaving { "leaving" } else { place.liveness.as_str() },
-            position: PositionStatus::of(place.position),
-            cell: cell.filter(|cell| *cell != group).cloned(),
-        }
-    }
+        let (side, page_size) = (side as u16, call.backend().config.limits.page_size);
+        let counted = call.densities().await?;
+        let group = |(group, density): (&GroupName, &Density)| GroupDensity {
+            group: group.as_ref().to_owned(),
+            objects: density.total(),
+            squares: density.squares(side).into_iter().map(|(at, n)| [at.into(), n]).collect(),
+        };
+        let groups = counted.iter().map(group).collect();
+        Ok(problem::ok(&DensityStatus { cells: side, page_size, groups }))
+    })
+    .await
 }
 
 /// Answers all methods.

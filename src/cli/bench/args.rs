@@ -33,6 +33,8 @@ Examples:
       gRPC, 90 % get and 10 % put, as fast as the answers come
   nomad bench --protocol rest --mix put=1 --value-size 1KiB --concurrency 16
       durable creates over REST
+  nomad bench --preload --mix move=9,nearby=1 --world 100x100
+      objects that move in a world of that size, and questions who is near
   nomad bench --preload --rate 2000 --duration 1m --output json
       latency at 2000 requests per second, as JSON";
 
@@ -196,13 +198,17 @@ mod tests {
         let examples = EXAMPLES.lines().filter_map(|line| line.trim().strip_prefix("nomad bench "));
         let parsed: Vec<_> =
             examples.map(|line| parse(&line.split(' ').collect::<Vec<_>>()).unwrap()).collect();
-        assert_eq!(parsed.len(), 3);
+        assert_eq!(parsed.len(), 4);
     }
 
     #[test]
     fn a_bad_value_is_named_by_the_parser() {
         for (flag, value, part) in [
-            ("--mix", "read=1", "the operations are get, put, update, delete"),
+            (
+                "--mix",
+                "read=1",
+                "the operations are get, put, update, delete, move, nearby, within",
+            ),
             ("--value-size", "1 kB", "KiB, MiB or GiB"),
             ("--duration", "10", "unit"),
             ("--protocol", "soap", "rest, grpc"),

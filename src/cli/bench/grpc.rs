@@ -22,7 +22,11 @@ use nomad_proto::{
         DeleteObjectRequest, GetObjectRequest, PutObjectRequest, UpdateObjectRequest,
         group_storage_service_client::GroupStorageServiceClient,
     },
-    models::GameObjectGrpc,
+    models::{GameObjectGrpc, Position},
+    spatial::{
+        self, Area, NearbyRequest, SetPositionRequest, WithinRequest, area,
+        spatial_service_client::SpatialServiceClient,
+    },
 };
 
 /// Room in a message for everything but the value.
@@ -41,23 +45,24 @@ pub(super) async fn connect_all(
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(plan.timeout)
         .tcp_nodelay(true);
-    let mut clients: Vec<GroupStorageServiceClient<Channel>> = Vec::new();
+    let mut clients = Vec::new();
     for _ in 0..plan.connection_count() {
         let channel = endpoint.connect().await.map_err(|error| refuse(causes(&error)))?;
         let limit_bytes = plan.value_size_bytes + MESSAGE_EXTRA_BYTES;
-        clients.push(
-            GroupStorageServiceClient::new(channel)
-                .max_decoding_message_size(limit_bytes)
-                .max_encoding_message_size(limit_bytes),
-        );
+        let spatial = SpatialServiceClient::new(channel.clone());
+        let client = GroupStorageServiceClient::new(channel)
+            .max_decoding_message_size(limit_bytes)
+            .max_encoding_message_size(limit_bytes);
+        clients.push(GrpcClient { client, spatial, mode: plan.mode });
     }
-    let workers = clients.iter().cycle().take(plan.concurrency);
-    Ok(workers.map(|client| GrpcClient { client: client.clone(), mode: plan.mode }).collect())
+    Ok(clients.iter().cycle().take(plan.concurrency).cloned().collect())
 }
 
 /// One worker's client.
+#[derive(Clone)]
 pub(super) struct GrpcClient {
     client: GroupStorageServiceClient<Channel>,
+    spatial: SpatialServiceClient<Channel>,
     mode: Option<Mode>,
 }
 
@@ -75,9 +80,12 @@ impl GrpcClient {
 impl Client for GrpcClient {
     async fn call(&mut self, op: &BenchOperation) -> Result<OpReply, OpFailure> {
         let id = || op.key.clone();
+        let place = || op.at.map(|(x, y)| Position { x, y, z: None });
         let object = || {
-            Some(GameObjectGrpc { id: id(), value: op.value.clone(), ..GameObjectGrpc::default() })
+            let (value, position) = (op.value.clone(), place());
+            Some(GameObjectGrpc { id: id(), value, position, ..GameObjectGrpc::default() })
         };
+        let (x, y) = op.at.unwrap_or_default();
         let (is_done, value_bytes) = match op.kind {
             OpKind::Get => {
                 let request = self.request(op.kind, GetObjectRequest { id: id() });
@@ -99,6 +107,28 @@ impl Client for GrpcClient {
                 let request = self.request(op.kind, message);
                 let answer = self.client.delete(request).await.map_err(failure)?;
                 (answer.into_inner().result, 0)
+            }
+            OpKind::Move => {
+                let (position, detail) = (place(), Default::default());
+                let message = SetPositionRequest { id: id(), position, detail };
+                let request = self.request(op.kind, message);
+                let answer = self.spatial.set_position(request).await.map_err(failure)?;
+                (answer.into_inner().result, 0)
+            }
+            OpKind::Nearby => {
+                let message = NearbyRequest { x, y, limit: 10, ..NearbyRequest::default() };
+                let request = self.request(op.kind, message);
+                self.spatial.nearby(request).await.map_err(failure)?;
+                (true, 0)
+            }
+            OpKind::Within => {
+                let (max_x, max_y) = (x + op.size.0, y + op.size.1);
+                let shape = area::Shape::Box(spatial::Box { min_x: x, min_y: y, max_x, max_y });
+                let area = Some(Area { shape: Some(shape) });
+                let message = WithinRequest { area, ..WithinRequest::default() };
+                let request = self.request(op.kind, message);
+                self.spatial.within(request).await.map_err(failure)?;
+                (true, 0)
             }
         };
         if is_done { Ok(OpReply { value_bytes }) } else { Err(OpFailure::refused(op)) }

@@ -20,11 +20,25 @@ pub enum OpKind {
     Update,
     /// Removes an object that this run has put.
     Delete,
+    /// Moves an object of the preloaded key space to a random place.
+    Move,
+    /// Asks for the ten objects nearest to a random point.
+    Nearby,
+    /// Asks for the objects in a hundredth of the world.
+    Within,
 }
 
 impl OpKind {
     /// Every operation, in the order of reports.
-    pub const ALL: [OpKind; 4] = [OpKind::Get, OpKind::Put, OpKind::Update, OpKind::Delete];
+    pub const ALL: [OpKind; 7] = [
+        OpKind::Get,
+        OpKind::Put,
+        OpKind::Update,
+        OpKind::Delete,
+        OpKind::Move,
+        OpKind::Nearby,
+        OpKind::Within,
+    ];
 
     /// The operation's name in a mix and in a report.
     pub fn name(self) -> &'static str {
@@ -33,6 +47,9 @@ impl OpKind {
             OpKind::Put => "put",
             OpKind::Update => "update",
             OpKind::Delete => "delete",
+            OpKind::Move => "move",
+            OpKind::Nearby => "nearby",
+            OpKind::Within => "within",
         }
     }
 }
@@ -48,13 +65,27 @@ pub struct Mix {
     pub update: u32,
     /// Weight of delete.
     pub delete: u32,
+    /// Weight of move.
+    pub moves: u32,
+    /// Weight of nearby.
+    pub nearby: u32,
+    /// Weight of within.
+    pub within: u32,
 }
 
 impl Mix {
+    /// Nothing.
+    pub const NONE: Mix =
+        Mix { get: 0, put: 0, update: 0, delete: 0, moves: 0, nearby: 0, within: 0 };
     /// Reads only.
-    pub const GETS: Mix = Mix { get: 1, put: 0, update: 0, delete: 0 };
+    pub const GETS: Mix = Mix { get: 1, ..Mix::NONE };
     /// Creates only.
-    pub const PUTS: Mix = Mix { get: 0, put: 1, update: 0, delete: 0 };
+    pub const PUTS: Mix = Mix { put: 1, ..Mix::NONE };
+
+    /// Whether objects have to stand somewhere.
+    pub fn needs_places(&self) -> bool {
+        self.moves > 0 || self.nearby > 0 || self.within > 0
+    }
 
     /// Weight of one operation.
     pub fn weight(&self, kind: OpKind) -> u32 {
@@ -63,6 +94,9 @@ impl Mix {
             OpKind::Put => self.put,
             OpKind::Update => self.update,
             OpKind::Delete => self.delete,
+            OpKind::Move => self.moves,
+            OpKind::Nearby => self.nearby,
+            OpKind::Within => self.within,
         }
     }
 
@@ -91,6 +125,9 @@ impl Mix {
             OpKind::Put => self.put = weight,
             OpKind::Update => self.update = weight,
             OpKind::Delete => self.delete = weight,
+            OpKind::Move => self.moves = weight,
+            OpKind::Nearby => self.nearby = weight,
+            OpKind::Within => self.within = weight,
         }
     }
 
@@ -112,7 +149,7 @@ impl FromStr for Mix {
     type Err = PlanProblem;
 
     fn from_str(text: &str) -> Result<Mix, PlanProblem> {
-        let mut mix = Mix { get: 0, put: 0, update: 0, delete: 0 };
+        let mut mix = Mix::NONE;
         let mut seen = Vec::new();
         for entry in text.split(',') {
             let bad_entry = || PlanProblem::MixEntry(entry.to_owned());
@@ -149,7 +186,8 @@ mod tests {
 
     #[test]
     fn a_mix_reads_back_as_it_prints() {
-        for text in ["get=90,put=10", "put=1", "get=7,put=2,update=3,delete=1"] {
+        let all = "get=7,put=2,update=3,delete=1,move=4,nearby=5,within=6";
+        for text in ["get=90,put=10", "put=1", all] {
             assert_eq!(text.parse::<Mix>().unwrap().to_string(), text);
         }
         assert_eq!(" put = 1 , get = 2 ".parse::<Mix>().unwrap().to_string(), "get=2,put=1");

@@ -37,7 +37,7 @@ impl Mode {
     pub(super) fn for_operation(self, kind: OpKind) -> &'static str {
         match (self, kind) {
             (Mode::Fast, _) => "fast",
-            (Mode::Parallel, OpKind::Get) => "parallel",
+            (Mode::Parallel, OpKind::Get | OpKind::Nearby | OpKind::Within) => "parallel",
             (Mode::Safe | Mode::Parallel, _) => "safe",
         }
     }
@@ -50,9 +50,12 @@ pub struct BenchPlan {
     // Which flags name it depends on the protocol: see `BenchArgs::plan`.
     #[arg(skip = BenchTarget::Grpc { storage: StorageAddress(String::new()) })]
     pub target: BenchTarget,
-    /// Weights of get, put, update and delete.
+    /// Weights of get, put, update, delete, move, nearby and within.
     #[arg(long, default_value = "get=90,put=10", value_name = "OP=WEIGHT,..")]
     pub mix: Mix,
+    /// The sides of the node's world, in which objects stand that are moved or looked for.
+    #[arg(long, default_value = "10x10", value_parser = world_sides, value_name = "WIDTHxHEIGHT")]
+    pub world: (f64, f64),
     /// Size of each written value: bytes, or with a unit KiB, MiB or GiB.
     #[arg(long = "value-size", default_value = "100B", value_parser = value_size, value_name = "SIZE")]
     pub value_size_bytes: usize,
@@ -89,6 +92,13 @@ pub struct BenchPlan {
     /// Decides keys, values and the order of operations.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+}
+
+fn world_sides(text: &str) -> Result<(f64, f64), String> {
+    let side =
+        |text: &str| text.trim().parse::<f64>().ok().filter(|side| *side > 0.0 && *side <= 1e9);
+    let sides = text.split_once('x').and_then(|(width, height)| side(width).zip(side(height)));
+    sides.ok_or_else(|| "it is not WIDTHxHEIGHT, such as 10x10".to_owned())
 }
 
 fn value_size(text: &str) -> Result<usize, UnitError> {
@@ -215,7 +225,7 @@ mod tests {
             timeout: Duration::ZERO,
             rate: Some(f64::NAN),
             key_prefix: "a\nb".to_owned(),
-            mix: Mix { get: 0, put: 0, update: 0, delete: 0 },
+            mix: Mix::NONE,
             ..grpc_plan()
         };
         assert_eq!(problems(&plan).len(), 10, "{:?}", problems(&plan));

@@ -9,7 +9,7 @@ pub enum PlanProblem {
     #[error("mix entry {0:?} is not NAME=WEIGHT, such as get=90")]
     MixEntry(String),
     /// A mix names an operation that does not exist.
-    #[error("mix names {0:?}; the operations are get, put, update, delete")]
+    #[error("mix names {0:?}; the operations are get, put, update, delete, move, nearby, within")]
     MixOperation(String),
     /// A mix names an operation twice.
     #[error("mix names {0:?} twice")]

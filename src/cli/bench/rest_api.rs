@@ -41,6 +41,14 @@ pub(super) struct RestApi {
 struct JsonObject<'a> {
     id: &'a str,
     value: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<JsonPlace>,
+}
+
+#[derive(Clone, Copy, Serialize)]
+struct JsonPlace {
+    x: f64,
+    y: f64,
 }
 
 #[derive(Deserialize)]
@@ -71,9 +79,18 @@ impl RestApi {
             request = request.header("nomad-mode", mode);
         }
         let is_write = matches!(op.kind, OpKind::Put | OpKind::Update);
+        let place = op.at.filter(|_| is_write || op.kind == OpKind::Move);
+        let place = place.map(|(x, y)| JsonPlace { x, y });
         let body = match self.api {
+            _ if op.kind == OpKind::Move => {
+                request = request.header(CONTENT_TYPE, "application/json");
+                json(&place)?
+            }
             _ if !is_write => Bytes::new(),
             BenchApi::Objects => {
+                if let Some(JsonPlace { x, y }) = place {
+                    request = request.header("nomad-position", format!("{x},{y}"));
+                }
                 if op.kind == OpKind::Put {
                     request = request.header(IF_NONE_MATCH, "*");
                 }
@@ -82,9 +99,8 @@ impl RestApi {
             }
             BenchApi::Storage => {
                 request = request.header(CONTENT_TYPE, "application/json");
-                let object = JsonObject { id: &op.key, value: BASE64.encode(&op.value) };
-                let json = serde_json::to_vec(&object);
-                json.map_err(|error| OpFailure::answered(BAD_RESPONSE, error.to_string()))?.into()
+                let value = BASE64.encode(&op.value);
+                json(&JsonObject { id: &op.key, value, position: place })?
             }
         };
         let request = request.body(Full::new(body));
@@ -93,7 +109,14 @@ impl RestApi {
 
     fn line(&self, op: &BenchOperation) -> (Method, String) {
         let id = utf8_percent_encode(&op.key, ESCAPED);
+        let (x, y) = op.at.unwrap_or_default();
         let (method, path) = match (self.api, op.kind) {
+            (_, OpKind::Move) => (Method::PUT, format!("v1/objects/{id}/position")),
+            (_, OpKind::Nearby) => (Method::GET, format!("v1/nearby?x={x}&y={y}&limit=10")),
+            (_, OpKind::Within) => {
+                let (right, upper) = (x + op.size.0, y + op.size.1);
+                (Method::GET, format!("v1/within?bbox={x},{y},{right},{upper}"))
+            }
             (BenchApi::Objects, OpKind::Get) => (Method::GET, format!("v1/objects/{id}")),
             (BenchApi::Objects, OpKind::Delete) => (Method::DELETE, format!("v1/objects/{id}")),
             (BenchApi::Objects, _) => (Method::PUT, format!("v1/objects/{id}")),
@@ -116,6 +139,7 @@ impl RestApi {
             return Err(problem(status, body));
         }
         match (self.api, op.kind) {
+            (_, OpKind::Move | OpKind::Nearby | OpKind::Within) => Ok(OpReply { value_bytes: 0 }),
             (BenchApi::Objects, OpKind::Get) => Ok(OpReply { value_bytes: body.len() as u64 }),
             (BenchApi::Objects, _) => Ok(OpReply { value_bytes: 0 }),
             (BenchApi::Storage, OpKind::Get) => {
@@ -128,6 +152,11 @@ impl RestApi {
             },
         }
     }
+}
+
+fn json(body: &impl Serialize) -> Result<Bytes, OpFailure> {
+    let json = serde_json::to_vec(body);
+    json.map(Bytes::from).map_err(|error| OpFailure::answered(BAD_RESPONSE, error.to_string()))
 }
 
 fn parse<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, OpFailure> {

@@ -17,17 +17,24 @@ const REMEMBERED_MAX: usize = 1024;
 const POOL_EXTRA_BYTES: usize = 64 * 1024;
 
 /// One request to send.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct BenchOperation {
     /// What it does.
     pub kind: OpKind,
     /// The object's id.
     pub key: String,
-    /// The value to write; empty for get and delete.
+    /// The value to write; empty for what writes none.
     pub value: Bytes,
+    /// Where the object is to stand, or what is asked about.
+    pub at: Option<(f64, f64)>,
+    /// How far what is asked about reaches from there.
+    pub size: (f64, f64),
     /// The number of an object that this worker creates or deletes.
     own: u64,
 }
+
+/// How large a part of each side of the world `within` asks about.
+const ASKED_PART: f64 = 0.1;
 
 /// Random bytes that all values are cut from, so that no two values are alike and none is computed while measuring.
 #[derive(Debug, Clone)]
@@ -52,6 +59,7 @@ impl ValuePool {
 /// The operations of one worker.
 pub(super) struct Workload {
     mix: Mix,
+    world: (f64, f64),
     key_count: u64,
     shared_prefix: String,
     own_prefix: String,
@@ -67,6 +75,7 @@ impl Workload {
     pub(super) fn new(plan: &BenchPlan, values: ValuePool, run: &str, worker: usize) -> Workload {
         Workload {
             mix: plan.mix,
+            world: plan.world,
             key_count: plan.key_count,
             shared_prefix: plan.key_prefix.clone(),
             own_prefix: format!("{}:{run}:{worker}", plan.key_prefix),
@@ -81,14 +90,11 @@ impl Workload {
     pub(super) fn next(&mut self) -> BenchOperation {
         let ticket = self.rng.random_range(0..self.mix.total());
         match self.mix.pick(ticket) {
-            OpKind::Get => {
+            kind @ (OpKind::Get | OpKind::Update | OpKind::Move) => {
                 let index = self.rng.random_range(0..self.key_count);
-                self.operation(OpKind::Get, shared_key(&self.shared_prefix, index), 0)
+                self.operation(kind, shared_key(&self.shared_prefix, index), 0)
             }
-            OpKind::Update => {
-                let index = self.rng.random_range(0..self.key_count);
-                self.operation(OpKind::Update, shared_key(&self.shared_prefix, index), 0)
-            }
+            kind @ (OpKind::Nearby | OpKind::Within) => self.operation(kind, String::new(), 0),
             OpKind::Put => self.create(),
             OpKind::Delete => match self.deletable.pop_front() {
                 Some(own) => self.operation(OpKind::Delete, self.own_key(own), own),
@@ -125,9 +131,18 @@ impl Workload {
     fn operation(&mut self, kind: OpKind, key: String, own: u64) -> BenchOperation {
         let value = match kind {
             OpKind::Put | OpKind::Update => self.values.cut(self.rng.next_u64()),
-            OpKind::Get | OpKind::Delete => Bytes::new(),
+            _ => Bytes::new(),
         };
-        BenchOperation { kind, key, value, own }
+        let has_place = match kind {
+            OpKind::Get | OpKind::Delete => false,
+            OpKind::Put | OpKind::Update => self.mix.needs_places(),
+            OpKind::Move | OpKind::Nearby | OpKind::Within => true,
+        };
+        let (width, height) = self.world;
+        let at = has_place
+            .then(|| (self.rng.random_range(0.0..=width), self.rng.random_range(0.0..=height)));
+        let size = (ASKED_PART * width, ASKED_PART * height);
+        BenchOperation { kind, key, value, at, size, own }
     }
 }
 

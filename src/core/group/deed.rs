@@ -4,7 +4,7 @@
 //! The group's key in it is for whoever leads: to show to nodes outside that he speaks for the group. What they see of the deed is
 //! its [`GroupTitle`]; see [`seal`](super::seal).
 
-use std::fmt;
+use std::{cell::RefCell, collections::VecDeque, fmt};
 
 use libp2p_identity::ed25519::{Keypair, PublicKey, SecretKey};
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,15 @@ pub(crate) fn is_signed(key: &[u8; 32], text: &[u8], signature: &[u8]) -> bool {
     PublicKey::try_from_bytes(key).is_ok_and(|key| key.verify(text, signature))
 }
 
+/// How many titles a thread remembers.
+const TRUE_TITLES_MAX: usize = 64;
+
+thread_local! {
+    /// The titles that were found true last. One comes with every word of its group, and takes as long to check as the word. No answer depends
+    /// on what is here.
+    static TRUE_TITLES: RefCell<VecDeque<GroupTitle>> = const { RefCell::new(VecDeque::new()) };
+}
+
 /// What everybody may see of a deed: by which key a group speaks, and that its founder says so.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupTitle {
@@ -52,8 +61,21 @@ pub struct GroupTitle {
 impl GroupTitle {
     /// Tells whether the founder of the group of this name says that the key is the group's.
     pub fn is_of(&self, group: &str) -> bool {
-        name_of(&self.founder, self.claim) == group
-            && is_signed(self.founder.key(), &certificate(group, &self.key), &self.signature)
+        if name_of(&self.founder, self.claim) != group {
+            return false;
+        }
+        TRUE_TITLES.with_borrow_mut(|known| {
+            if known.contains(self) {
+                return true;
+            }
+            let is_true =
+                is_signed(self.founder.key(), &certificate(group, &self.key), &self.signature);
+            if is_true {
+                known.truncate(TRUE_TITLES_MAX - 1);
+                known.push_front(self.clone());
+            }
+            is_true
+        })
     }
 }
 

@@ -84,6 +84,21 @@ impl Said {
     }
 }
 
+/// An offer, and when it was heard last.
+#[derive(Debug, Clone, PartialEq)]
+pub struct HeardOffer {
+    /// The offer.
+    pub offer: Offer,
+    /// When.
+    pub heard_at: MonotonicUs,
+}
+
+impl AsRef<Offer> for HeardOffer {
+    fn as_ref(&self) -> &Offer {
+        &self.offer
+    }
+}
+
 /// The known offers.
 #[derive(Debug, Clone, Default)]
 pub struct Directory {
@@ -174,6 +189,16 @@ impl Directory {
         said.filter(move |said| said.counts(now)).filter_map(|said| said.offer.as_ref())
     }
 
+    /// Returns the offers that count now, one of each group.
+    pub fn heard(&self, now: MonotonicUs, sure: impl Fn(&Offer) -> bool) -> Vec<HeardOffer> {
+        let said = self.entries.values().map(|entry| &entry.last).filter(|said| said.counts(now));
+        let heard = said.filter_map(|said| {
+            let offer = said.offer.as_ref()?.offer.clone();
+            Some(HeardOffer { offer, heard_at: said.at })
+        });
+        merged(Position::default(), heard, sure, SUPER_PEERS_MAX)
+    }
+
     /// Returns the offers that count now, as [`merged`] has them.
     pub fn known(
         &self,
@@ -236,6 +261,8 @@ mod tests {
             is_published: false,
             epoch,
             seq,
+            world: crate::world::World { width: 10.0, height: 10.0 },
+            extent: None,
         }
     }
 

@@ -6,7 +6,7 @@ use thiserror::Error;
 use super::seal::OfferSeal;
 use crate::{
     model::{address, node_id::NodeId, text::shorten, time::UnixSecs},
-    world::Position,
+    world::{Extent, Position, World},
 };
 
 /// The most offers in one answer.
@@ -48,6 +48,10 @@ pub struct Offer {
     /// Grows with the announcements of this super-peer, also over its restarts; of two offers of one super-peer, and of
     /// two offers of an epoch, the greater one is the newer. The overlay sets it.
     pub seq: u64,
+    /// The world that its members stand in.
+    pub world: World,
+    /// Where its objects stand or did lately; `None` = perhaps anywhere. What has come to the group's own cell need not be in it yet.
+    pub extent: Option<Extent>,
 }
 
 /// What a super-peer says to the whole network.
@@ -97,6 +101,9 @@ pub enum OfferError {
         /// The refused y.
         y: f64,
     },
+    /// The world.
+    #[error("a world of {0} is none")]
+    World(World),
     /// The numbers.
     #[error(
         "{members} members of at most {capacity} are not what a group can have: 1 to {CAPACITY_MAX}"
@@ -141,6 +148,10 @@ impl Offer {
         let Position { x, y } = self.site;
         if !(0.0..=SIDE_MAX).contains(&x) || !(0.0..=SIDE_MAX).contains(&y) {
             return Err(OfferError::Site { x, y });
+        }
+        let World { width, height } = self.world;
+        if ![width, height].into_iter().all(|side| side > 0.0 && side <= SIDE_MAX) {
+            return Err(OfferError::World(self.world));
         }
         let Self { members, capacity, .. } = *self;
         if !(1..=CAPACITY_MAX).contains(&members) || capacity > CAPACITY_MAX {
@@ -247,10 +258,12 @@ mod tests {
             is_published: false,
             epoch: 3,
             seq: 1,
+            world: crate::world::World { width: 10.0, height: 10.0 },
+            extent: None,
         };
         assert_eq!(good.check(), Ok(()));
         assert_eq!(good.free(), 0);
-        let spoils: [Spoil; 14] = [
+        let spoils: [Spoil; 16] = [
             |offer| offer.group = String::new(),
             |offer| offer.group = "a b".into(),
             |offer| offer.group = "a".repeat(65),
@@ -263,6 +276,8 @@ mod tests {
             |offer| offer.site.x = f64::NAN,
             |offer| offer.site.y = f64::INFINITY,
             |offer| offer.site.y = -1.0,
+            |offer| offer.world.width = 0.0,
+            |offer| offer.world.height = f64::NAN,
             |offer| offer.members = 0,
             |offer| offer.capacity = 1025,
         ];

@@ -11,10 +11,10 @@ use super::{
     offer::Offer,
     settings::founded_name,
 };
-use crate::model::node_id::NodeId;
+use crate::{model::node_id::NodeId, world::Extent};
 
 /// What the signatures are for.
-const DOMAIN: &[u8] = b"nomad offer, version 2\0";
+const DOMAIN: &[u8] = b"nomad offer, version 3\0";
 
 /// The signatures of an offer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +123,8 @@ fn statement(offer: &Offer, start: u64) -> Vec<u8> {
         is_published,
         epoch,
         seq: _,
+        world,
+        extent,
     } = offer;
     let mut text = DOMAIN.to_vec();
     for part in [group.as_bytes(), super_peer.key(), peer.as_bytes()] {
@@ -139,8 +141,11 @@ fn statement(offer: &Offer, start: u64) -> Vec<u8> {
         (*is_published).into(),
         *epoch,
         start,
+        world.width.to_bits(),
+        world.height.to_bits(),
     ];
     text.extend(numbers.map(u64::to_be_bytes).concat());
+    text.extend(extent.iter().flat_map(Extent::to_bytes));
     text
 }
 
@@ -186,6 +191,8 @@ mod tests {
                 is_published: false,
                 epoch: 3,
                 seq: 1,
+                world: crate::world::World { width: 10.0, height: 10.0 },
+                extent: None,
             };
             SealedOffer::new(offer, 7, deed, |text| Some(self.0.sign(text)))
         }

@@ -184,7 +184,10 @@ struct Memory {
     /// When the start last changed, and when anything did.
     start_changed: u64,
     changed: u64,
-    has_seat: bool,
+    /// The claim under which it has a seat in the group.
+    seat: Option<u64>,
+    /// Whether it has said, over the link that stands, which starts it has on record.
+    has_spoken: bool,
 }
 
 impl Memory {
@@ -221,7 +224,8 @@ impl Starts {
             said: BTreeMap::new(),
             start_changed: 1,
             changed: 1,
-            has_seat: false,
+            seat: None,
+            has_spoken: false,
         };
         let others = known.into_iter().filter(|known| known.node != node);
         Self {
@@ -242,9 +246,11 @@ impl Starts {
     }
 
     /// Goes on under another claim. The new record is durable before this is called. Links that were made under the old claim
-    /// are closed: the others have to take note anew.
+    /// are closed: the others have to take note anew. The members of the last group stay on record: one of them that is put back may
+    /// ask this node, and must not find that it has forgotten.
     pub fn move_to(&mut self, claim: u64) {
         self.own = self.own.under(claim);
+        self.known.values_mut().for_each(|memory| memory.seat = None);
     }
 
     /// What this node says of itself, with the marks that are durable now.
@@ -310,7 +316,8 @@ impl Starts {
         let before = self.known.remove(&node);
         let memory = Memory {
             known,
-            has_seat: before.as_ref().is_some_and(|before| before.has_seat),
+            seat: before.as_ref().and_then(|before| before.seat),
+            has_spoken: false,
             start_changed: revision,
             changed: revision,
             said: before.as_ref().map(|before| before.said.clone()).unwrap_or_default(),
@@ -340,10 +347,14 @@ impl Starts {
 
     /// Hears what another member knows of others. Returns those that have a later start than was known here: answers of theirs
     /// that were counted may be of an older one, and what comes over their links does not count any more. The word of a member
-    /// ends with its start.
+    /// ends with its start, or with [`end_words`](Self::end_words).
     pub fn hear_of(&mut self, by: NodeId, others: &[KnownStart]) -> BTreeSet<NodeId> {
         let mut overtaken = BTreeSet::new();
         let this = self.node;
+        if let Some(speaker) = self.known.get_mut(&by) {
+            // Over a new link it says all that it knows, and that is this node at least.
+            speaker.has_spoken |= !others.is_empty();
+        }
         for said in others.iter().filter(|said| said.node != this) {
             let Some(memory) = self.known.get_mut(&said.node) else {
                 self.remember(*said);
@@ -366,16 +377,49 @@ impl Starts {
         overtaken
     }
 
-    /// Says who has a seat in the group now. Whoever had one and has lost it is forgotten: it comes back under another claim.
-    pub fn seat(&mut self, members: &BTreeSet<NodeId>) {
+    /// Ends the words of members that are out of reach, about each node of which a majority of the voters, the node itself with them, is
+    /// known to have no later start on record: so none has come in. Returns these members: what they have answered before that does
+    /// not count any more. Over the next link they say it all again.
+    pub fn end_words(
+        &mut self,
+        voters: &BTreeSet<NodeId>,
+        is_reached: impl Fn(NodeId) -> bool,
+    ) -> BTreeSet<NodeId> {
+        for (node, memory) in &mut self.known {
+            memory.has_spoken &= is_reached(*node);
+        }
+        let mut ended = BTreeSet::new();
+        if !self.known.values().any(Memory::is_overtaken) {
+            return ended;
+        }
+        let heard = self.known.iter().filter(|(_, memory)| memory.has_spoken);
+        let heard: BTreeSet<_> = heard.map(|(node, _)| *node).chain([self.node]).collect();
+        for (node, memory) in self.known.iter_mut().filter(|(_, memory)| memory.is_overtaken()) {
+            let order = memory.known.order();
+            memory.said.retain(|_, said| *said > order);
+            let knows_none = |voter: &&NodeId| {
+                *voter == node || (heard.contains(voter) && !memory.said.contains_key(voter))
+            };
+            if voters.iter().filter(knows_none).count() * 2 > voters.len() {
+                ended.extend(memory.said.keys().filter(|by| !heard.contains(by)));
+                memory.said.retain(|by, _| heard.contains(by));
+            }
+        }
+        ended
+    }
+
+    /// Says who has a seat in the group now, and under which claim. Whoever had one and has lost it is forgotten: it comes back under
+    /// another claim, which may be known already.
+    pub fn seat(&mut self, seats: &BTreeMap<NodeId, u64>) {
         let is_gone = |(node, memory): (&NodeId, &Memory)| {
-            (memory.has_seat && !members.contains(node)).then_some(*node)
+            let is_lost = memory.seat.is_some_and(|claim| claim >= memory.known.claim);
+            (is_lost && !seats.contains_key(node)).then_some(*node)
         };
         for node in self.known.iter().filter_map(is_gone).collect::<Vec<_>>() {
             self.forget(node);
         }
         for (node, memory) in &mut self.known {
-            memory.has_seat = members.contains(node);
+            memory.seat = seats.get(node).copied();
         }
     }
 
@@ -398,7 +442,7 @@ impl Starts {
 
     /// Makes room for a newcomer: of those without a seat, the one that has been silent for the longest time goes.
     fn forget_a_stranger(&mut self, newcomer: NodeId) {
-        let strangers = self.known.iter().filter(|(_, memory)| !memory.has_seat);
+        let strangers = self.known.iter().filter(|(_, memory)| memory.seat.is_none());
         if strangers.clone().count() > STRANGERS_MAX {
             let others = strangers.filter(|(node, _)| **node != newcomer);
             if let Some(node) =

@@ -527,6 +527,8 @@ mod tests {
             is_published: false,
             epoch: 1,
             seq: 1,
+            world: crate::world::World { width: 10.0, height: 10.0 },
+            extent: None,
         };
         let known = [offer("group-z", 1, 5.0), offer("group-a", 2, 5.0), offer("group-b", 3, 1.0)];
         let at = |x: f64| nearest(&view, &known, Position { x, y: 3.0 }).unwrap().group;

@@ -8,6 +8,7 @@ use super::{
     event::{HomeEffect, HomeEnd, HomeEvent, HomeOptions, HomeShelf},
     request::{GroupAnswer, GroupRequest, HomeOrder, HomeRefusal},
     serving,
+    silence::SilentGroups,
 };
 use crate::{
     home::Stance,
@@ -40,6 +41,27 @@ pub struct HomeDesk {
     /// Those that wait for that.
     unsettled: VecDeque<ObjectId>,
     known: KnownHomes,
+    silent: SilentGroups,
+    counts: ErrandCounts,
+}
+
+/// What the errands of a desk have done.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ErrandCounts {
+    /// Errands that had to ask the holders where their object lives (home rule 10), and have ended.
+    pub look_ups: u64,
+    /// How often these have waited for other nodes from then on: for the holders, or for a group.
+    pub look_up_hops: u64,
+    /// How long they took from then on.
+    pub look_up_us: u64,
+    /// Times that another group was taken for the home, and the object had gone on.
+    pub redirects: u64,
+    /// Claims that enough holders have granted.
+    pub claims_granted: u64,
+    /// Claims that they have not.
+    pub claims_denied: u64,
+    /// Objects that were taken to another group.
+    pub moves: u64,
 }
 
 /// Who waits for an errand.
@@ -61,22 +83,24 @@ enum For {
 /// Where objects were found last. It may be wrong: that costs one question more.
 #[derive(Debug, Default)]
 struct KnownHomes {
-    homes: BTreeMap<ObjectId, GroupName>,
+    /// Each with its place in the order.
+    homes: BTreeMap<ObjectId, (u64, GroupName)>,
     /// The oldest first.
-    order: VecDeque<ObjectId>,
+    order: BTreeMap<u64, ObjectId>,
+    last: u64,
 }
 
 impl KnownHomes {
     fn note(&mut self, id: &ObjectId, home: Option<GroupName>, most: usize) {
-        let Some(home) = home else {
-            self.homes.remove(id);
-            return;
-        };
-        if self.homes.insert(id.clone(), home).is_none() {
-            self.order.push_back(id.clone());
+        if let Some((place, _)) = self.homes.remove(id) {
+            self.order.remove(&place);
         }
+        let Some(home) = home else { return };
+        self.last += 1;
+        self.order.insert(self.last, id.clone());
+        self.homes.insert(id.clone(), (self.last, home));
         while self.order.len() > most {
-            self.order.pop_front().map(|oldest| self.homes.remove(&oldest));
+            self.order.pop_first().map(|(_, oldest)| self.homes.remove(&oldest));
         }
     }
 }
@@ -96,7 +120,20 @@ impl HomeDesk {
             carried: BTreeMap::new(),
             unsettled: VecDeque::new(),
             known: KnownHomes::default(),
+            silent: SilentGroups::default(),
+            counts: ErrandCounts::default(),
         }
+    }
+
+    /// Returns the same, which counts on from what earlier desks have done.
+    #[must_use]
+    pub fn counting_from(self, counts: ErrandCounts) -> Self {
+        Self { counts, ..self }
+    }
+
+    /// Returns what its errands have done.
+    pub fn counts(&self) -> ErrandCounts {
+        self.counts
     }
 
     /// Returns how many errands are under way.
@@ -119,11 +156,11 @@ impl Core for HomeDesk {
         let mut desk = DeskStep { desk: self, now, shelf, out: Vec::new() };
         match event {
             HomeEvent::Begin { op, id, order, name, tenure, deadline } => {
-                let known = desk.desk.known.homes.get(&id).cloned();
+                let known = desk.desk.known.homes.get(&id).map(|(_, home)| home.clone());
                 let errand = Errand::new(id, ErrandJob::Order(order), name, known, deadline);
                 desk.start(errand, Asker::Request(op), |errand, cx| match &tenure {
                     Some(tenure) => errand.go_on_from(cx, tenure),
-                    None => errand.begin(cx),
+                    None => errand.begin_there(cx),
                 });
             }
             HomeEvent::Abandon { op } => desk.abandon(op),
@@ -131,13 +168,19 @@ impl Core for HomeDesk {
                 desk.asked(op, &from, request, deadline);
             }
             HomeEvent::Unsettled { ids } => desk.desk.unsettled = ids.into(),
-            HomeEvent::HoldersFound { ticket, nodes } => desk.hear(ticket, Input::Holders(nodes)),
+            HomeEvent::Rival { id, home } if !desk.desk.options.faults().forks_go_on => {
+                desk.carry(&id, Carrying::compares(home));
+            }
+            HomeEvent::Kept { ticket, is_kept } => desk.hear(ticket, Input::Kept(is_kept)),
+            HomeEvent::HoldersFound { ticket, nodes, are_new } => {
+                desk.hear(ticket, Input::Holders { nodes, are_new });
+            }
             HomeEvent::HolderAnswered { ticket, answer } => {
                 desk.hear(ticket, Input::Holder(answer));
             }
             HomeEvent::GroupAnswered { ticket, answer } => desk.hear(ticket, Input::Group(answer)),
             HomeEvent::Ran { ticket, outcome } => desk.hear(ticket, Input::Own(outcome)),
-            HomeEvent::Tick => {}
+            HomeEvent::Rival { .. } | HomeEvent::Tick => {}
         }
         desk.run_timers();
         desk.go_on_unasked();
@@ -192,6 +235,8 @@ impl DeskStep<'_> {
             options: &desk.options,
             clock: &mut desk.clock,
             tickets: &mut desk.tickets,
+            silent: &mut desk.silent,
+            counts: &mut desk.counts,
             out: &mut self.out,
             asked: Vec::new(),
             besides: Vec::new(),
@@ -206,6 +251,7 @@ impl DeskStep<'_> {
                 desk.errands.insert(number, (errand, asker));
             }
             Some(end) => {
+                errand.count_look_up(self.now.monotonic, &mut desk.counts);
                 if let Asker::Request(op) | Asker::Group(op) = asker {
                     desk.requests.remove(&op);
                 }
@@ -287,7 +333,7 @@ impl DeskStep<'_> {
 
     fn see_to(&mut self, id: &ObjectId, job: ErrandJob) {
         match job {
-            ErrandJob::Carry(_) => self.carry(id),
+            ErrandJob::Carry(carrying) => self.carry(id, carrying),
             job => {
                 let deadline = self.now.monotonic.plus_us(self.desk.options.carry_us);
                 let errand = Errand::new(id.clone(), job, None, None, deadline);
@@ -301,19 +347,19 @@ impl DeskStep<'_> {
         while self.desk.carried.len() < UNASKED_MAX
             && let Some(id) = self.desk.unsettled.pop_front()
         {
-            self.carry(&id);
+            self.carry(&id, Carrying::default());
         }
     }
 
-    /// Sees to an object that is on its way from here, or has come from elsewhere, unless somebody does.
-    fn carry(&mut self, id: &ObjectId) {
+    /// Sees to an object that is on its way from here, has come from elsewhere, or lives elsewhere too, unless somebody does.
+    fn carry(&mut self, id: &ObjectId, carrying: Carrying) {
         let is_full = self.desk.errands.len() >= self.desk.options.in_hand_max;
         if is_full || self.desk.carried.contains_key(id) {
             return;
         }
         self.desk.carried.insert(id.clone(), self.desk.numbers + 1);
         let deadline = self.now.monotonic.plus_us(self.desk.options.carry_us);
-        let job = ErrandJob::Carry(Carrying::default());
+        let job = ErrandJob::Carry(carrying);
         let errand = Errand::new(id.clone(), job, None, None, deadline);
         self.start(errand, Asker::Nobody, Errand::begin);
     }
@@ -349,7 +395,7 @@ impl DeskStep<'_> {
             GroupRequest::Host { order, .. } => ErrandJob::Order(order),
             _ => return,
         };
-        let errand = Errand::new(id, job, name, None, deadline);
+        let errand = Errand::new(id, job, name, None, deadline).placed();
         self.start(errand, Asker::Group(op), Errand::begin);
     }
 
@@ -364,7 +410,7 @@ impl DeskStep<'_> {
         let answer = serving::answer(self.shelf, &self.desk.options.group, request, outcome);
         self.out.push(HomeEffect::Answer { op, answer });
         if is_on_its_way {
-            self.carry(request.id());
+            self.carry(request.id(), Carrying::default());
         }
     }
 }

@@ -15,7 +15,8 @@ use crate::{
         time::{MonotonicUs, UnixMs},
         trace::RequestName,
     },
-    register::{OpId, RegisterOrder, RegisterOutcome},
+    register::{OpId, RegisterOrder, RegisterOutcome, Value},
+    world::Position,
 };
 
 /// What happened.
@@ -58,12 +59,21 @@ pub enum HomeEvent {
         /// The objects.
         ids: Vec<ObjectId>,
     },
+    /// This group has published the object, and holders have named another home that they go by (home rule 18).
+    Rival {
+        /// The object.
+        id: ObjectId,
+        /// That home.
+        home: Entry,
+    },
     /// A [`HomeEffect::FindHolders`] has ended.
     HoldersFound {
         /// Its ticket.
         ticket: Ticket,
         /// The nodes, all different; none = they cannot be told now.
         nodes: Vec<NodeId>,
+        /// Whether so many of them have replaced others a moment ago that they alone would be enough.
+        are_new: bool,
     },
     /// A [`HomeEffect::AskHolder`] has ended.
     HolderAnswered {
@@ -85,6 +95,13 @@ pub enum HomeEvent {
         ticket: Ticket,
         /// How.
         outcome: RegisterOutcome,
+    },
+    /// A [`HomeEffect::Keep`] has ended.
+    Kept {
+        /// Its ticket.
+        ticket: Ticket,
+        /// Whether that is on disk.
+        is_kept: bool,
     },
     /// Time has passed.
     Tick,
@@ -143,6 +160,26 @@ pub enum HomeEffect {
         /// When it is given up.
         deadline: MonotonicUs,
     },
+    /// Put what this group has of an object into the lost-and-found, durably, then say [`HomeEvent::Kept`].
+    Keep {
+        /// Its ticket.
+        ticket: Ticket,
+        /// The object.
+        id: ObjectId,
+        /// What has to go.
+        value: Value,
+        /// What stays.
+        stays: Value,
+        /// The group that has it.
+        home: GroupName,
+    },
+    /// Say that the object lived in two groups, and that this one has ended being its home (home rule 18).
+    Yielded {
+        /// The object.
+        id: ObjectId,
+        /// The home that stays.
+        home: GroupName,
+    },
     /// Say that this group has taken an object over from a lost one.
     Adopted {
         /// The object.
@@ -195,6 +232,9 @@ pub trait HomeShelf {
     /// Returns the group where the objects of this node's group go, if that one ends.
     fn heir(&self) -> Option<GroupName>;
 
+    /// Returns the group to whose cell a place belongs, if that is not this node's and as far as it knows.
+    fn cell_of(&self, place: Position) -> Option<GroupName>;
+
     /// Returns the entries that stand for every object: those of the other groups that this node knows and that have not published all
     /// that they have.
     fn implied(&self) -> Vec<Entry>;
@@ -232,6 +272,8 @@ pub struct HomeOptions {
     pub pause_max_us: u64,
     /// For how long an object that is on its way is seen to at a time.
     pub carry_us: u64,
+    /// For how long a group has to be silent before the others go on as if it had nothing that it has not published.
+    pub patience_us: u64,
     /// Mistakes put in on purpose.
     #[cfg(test)]
     pub faults: HomeFaults,
@@ -249,6 +291,7 @@ impl HomeOptions {
             pause_us: 20_000,
             pause_max_us: 1_000_000,
             carry_us: 60_000_000,
+            patience_us: 30_000_000,
             #[cfg(test)]
             faults: HomeFaults::NONE,
         }

@@ -41,6 +41,10 @@ pub struct HomeFaults {
     pub merges_blindly: bool,
     /// Home rule 17: a fast write is born however old it is.
     pub merges_of_any_age: bool,
+    /// Home rule 18: a home goes on that another one goes before.
+    pub forks_go_on: bool,
+    /// Home rule 18: what it had is not kept.
+    pub forks_vanish: bool,
 }
 
 impl HomeFaults {
@@ -65,5 +69,7 @@ impl HomeFaults {
         entry_goes_with_record: false,
         merges_blindly: false,
         merges_of_any_age: false,
+        forks_go_on: false,
+        forks_vanish: false,
     };
 }

@@ -7,6 +7,7 @@ use super::{
     GroupName, HomeEpoch, HomeFaults,
     message::{
         ENTRIES_MAX, Entry, HolderAnswer, HolderRequest, NAMED_MAX, ObjectEntry, Record, Signed,
+        WordFault,
     },
 };
 use crate::model::{hlc, object::Version, time::UnixMs};
@@ -63,7 +64,7 @@ pub(crate) fn answer_with(
             next.take_over(now, entries, record.as_deref())
         }
         HolderRequest::Losses(_) | HolderRequest::Survey { .. } => {
-            refused("it is about no object".to_owned())
+            HolderAnswer::refused(WordFault::Malformed)
         }
     };
     let next = (next != *page).then_some(next);
@@ -153,9 +154,10 @@ impl HolderPage {
                 || (faults.compares_numbers && entry.epoch <= highest)
         };
         let is_free = known.iter().all(|entry| entry.epoch < claimed.epoch && is_dealt_with(entry));
-        let at = hlc::at(claimed.epoch.0);
-        let is_timely = !is_over(now, at, RECORD_MS) && is_near(now, claimed.epoch.0);
-        if !is_free || !is_timely || self.entries.len() >= ENTRIES_MAX {
+        if let Err(fault) = check_time(now, hlc::at(claimed.epoch.0)) {
+            return HolderAnswer::refused(fault);
+        }
+        if !is_free || self.entries.len() >= ENTRIES_MAX {
             return self.known(implied, false);
         }
         if faults.newest_entry_only {
@@ -173,26 +175,23 @@ impl HolderPage {
         record: &Signed<Record>,
     ) -> HolderAnswer {
         let word = &record.word;
-        if is_over(now, word.at, RECORD_MS) {
-            return refused(format!("the record of {} is too old", word.at));
+        if let Err(fault) = check_time(now, word.at) {
+            return HolderAnswer::refused(fault);
         }
-        if !is_near(now, word.version)
-            || !is_near(now, word.entry.epoch.0)
-            || word.at.0 > ahead(now)
-        {
-            return refused(format!("the record of {} is from the future", word.at));
+        if !is_near(now, word.version) || !is_near(now, word.entry.epoch.0) {
+            return HolderAnswer::refused(WordFault::Early);
         }
-        if let Some(held) = &self.record
-            && held.word.entry.epoch > word.entry.epoch
-        {
-            // There is a later home. Its predecessor should know.
-            return self.known(&[], false);
-        }
+        let other = self.record.as_ref().map(|held| &held.word.entry);
+        // There is a later home. Its predecessor should know, and so should each of two with the same number (home rule 18).
+        let is_other = |held: &Entry| {
+            *held > word.entry || (held.epoch == word.entry.epoch && held.group != word.entry.group)
+        };
+        let before = other.is_some_and(is_other).then(|| self.known(&[], true));
         self.take(entry, record);
-        HolderAnswer::Done
+        before.unwrap_or(HolderAnswer::Done)
     }
 
-    /// Takes in what another holder had. Entries only ever refuse: more of them are safe.
+    /// Takes in what another holder had. Entries only ever refuse: more of them are safe. But those from the future would refuse all claims.
     fn take_over(
         &mut self,
         now: UnixMs,
@@ -200,20 +199,30 @@ impl HolderPage {
         record: Option<&Signed<Record>>,
     ) -> HolderAnswer {
         let top = self.record.as_deref().map_or(HomeEpoch::NONE, |held| held.word.entry.epoch);
-        let mut all = self.clone();
+        let (mut all, mut fault) = (self.clone(), None);
         for entry in entries.iter().filter(|entry| entry.word.entry.epoch >= top) {
-            all.add(entry);
+            if is_near(now, entry.word.entry.epoch.0) {
+                all.add(entry);
+            } else {
+                fault = Some(WordFault::Early);
+            }
         }
-        if let Some(record) =
-            record.filter(|record| is_kept(now, &record.word) && is_near(now, record.word.version))
-        {
-            all.keep(record);
+        if let Some(record) = record {
+            let Record { entry, version, at, .. } = &record.word;
+            if !is_kept(now, &record.word) {
+                fault = Some(WordFault::Outdated);
+            } else if is_near(now, *version) && is_near(now, entry.epoch.0) && is_in_time(now, *at)
+            {
+                all.keep(record);
+            } else {
+                fault = Some(WordFault::Early);
+            }
         }
         if all.entries.len() > NAMED_MAX {
-            return refused(format!("there are more than {NAMED_MAX} entries of this object"));
+            return HolderAnswer::refused(WordFault::Oversized);
         }
         *self = all;
-        HolderAnswer::Done
+        fault.map_or(HolderAnswer::Done, HolderAnswer::refused)
     }
 
     fn take(&mut self, entry: &Signed<ObjectEntry>, record: &Signed<Record>) {
@@ -224,7 +233,6 @@ impl HolderPage {
 
     /// Keeps a record if it is newer. What is below it has ended.
     fn keep(&mut self, record: &Signed<Record>) -> bool {
-        let age = |record: &Record| (record.entry.epoch, record.version, record.at);
         if self.record.as_deref().is_some_and(|held| age(&held.word) >= age(&record.word)) {
             return false;
         }
@@ -239,6 +247,11 @@ impl HolderPage {
             self.entries.insert(place, entry.clone());
         }
     }
+}
+
+/// What makes a record newer than another one: its home first.
+fn age(record: &Record) -> (&Entry, Version, UnixMs) {
+    (&record.entry, record.version, record.at)
 }
 
 /// Tells whether a record may still be of use: to take an object over, or against an older fast write (home rule 16).
@@ -264,8 +277,13 @@ pub(super) fn is_near(now: UnixMs, version: Version) -> bool {
     hlc::at(version).0 <= ahead(now)
 }
 
-fn refused(reason: String) -> HolderAnswer {
-    HolderAnswer::Refused { reason }
+/// Checks that something was said today.
+fn check_time(now: UnixMs, at: UnixMs) -> Result<(), WordFault> {
+    match is_in_time(now, at) {
+        false => Err(WordFault::Early),
+        true if is_over(now, at, RECORD_MS) => Err(WordFault::Outdated),
+        true => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     GroupName,
-    holder::is_in_time,
-    message::{Signed, Statement},
+    holder::{HolderPage, is_in_time},
+    message::{HOLDERS, Signed, Statement},
     roster::Roster,
 };
 use crate::{
@@ -21,11 +21,12 @@ use crate::{
     machine::{Core, Now},
     model::{
         node_id::NodeId,
+        object::ObjectId,
         time::{MonotonicUs, UnixMs},
     },
 };
 
-/// The most lost groups that are known. Each message has at most [`TOLD_MAX`] of them.
+/// The most lost groups that are known, and the most that have ended. Each message has at most [`TOLD_MAX`] of them.
 pub const LOST_MAX: usize = 4_096;
 /// The most lost groups of which one message tells.
 pub const TOLD_MAX: usize = 256;
@@ -91,10 +92,42 @@ impl Signed<LossWord> {
     }
 }
 
+/// What a node has found out by itself about a group that is said to be lost. Any group can say that, so nobody acts on the word alone (home
+/// rule 11).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LossEvidence {
+    /// Seen from another group.
+    Outside {
+        /// Whether a majority of the group answers.
+        answers: bool,
+    },
+    /// Seen by a member of that group.
+    Inside {
+        /// Whether its majority is there.
+        has_majority: bool,
+        /// How many nodes of other groups hold it for lost.
+        agree: usize,
+        /// How many do not.
+        differ: usize,
+    },
+}
+
+impl LossEvidence {
+    /// Tells whether the word can be true. A member whose group has come back obeys what others have acted on meanwhile.
+    pub fn is_convincing(self) -> bool {
+        match self {
+            Self::Outside { answers } => !answers,
+            Self::Inside { has_majority, agree, differ } => {
+                !has_majority || (agree > 0 && agree >= differ)
+            }
+        }
+    }
+}
+
 /// The groups that are lost, each with who has said so.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LostGroups {
-    groups: BTreeMap<GroupName, Signed<LossWord>>, // invariant: at most LOST_MAX
+    groups: BTreeMap<GroupName, Signed<LossWord>>, // invariant: at most LOST_MAX of each kind
 }
 
 impl LostGroups {
@@ -114,6 +147,11 @@ impl LostGroups {
         self.groups.contains_key(group)
     }
 
+    /// Tells whether there is one that was declared lost.
+    pub fn has_losses(&self) -> bool {
+        self.words().any(|signed| !signed.word.is_end())
+    }
+
     /// Returns how many there are.
     pub fn len(&self) -> usize {
         self.groups.len()
@@ -130,19 +168,36 @@ impl LostGroups {
     }
 
     /// Takes in what was heard and checked. What was known before stays as it was. Returns what is new, or that there is no room for it.
+    ///
+    /// Anybody can found groups and end them: those that find no place are passed over, and take none from the lost ones.
     pub fn hear(&mut self, words: Vec<Signed<LossWord>>) -> Option<Vec<LossWord>> {
         let mut new = Vec::new();
+        let mut ended = self.words().filter(|signed| signed.word.is_end()).count();
         for signed in words {
-            if self.has(&signed.word.lost) {
+            if self.has(&signed.word.lost) || (signed.word.is_end() && ended >= LOST_MAX) {
                 continue;
             }
-            if self.len() >= LOST_MAX {
+            if signed.word.is_end() {
+                ended += 1;
+            } else if self.len() - ended >= LOST_MAX {
                 return None;
             }
             new.push(signed.word.clone());
             self.groups.insert(Arc::clone(&signed.word.lost), signed);
         }
         Some(new)
+    }
+
+    /// Tells whether a holder of an object sees to it that some group takes it over: its last home was lost, as far as this page says, and
+    /// the holder is among the `among` nearest ones.
+    pub fn is_orphan(
+        &self,
+        (id, page): (&ObjectId, &HolderPage),
+        (holder, among): (NodeId, usize),
+        roster: &Roster,
+    ) -> bool {
+        page.last_home().is_some_and(|home| self.since(&home.group).is_some())
+            && roster.holders(id).iter().take(among).any(|node| *node == holder)
     }
 }
 
@@ -172,9 +227,12 @@ pub enum TellerEvent {
 /// What is to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TellerEffect {
-    /// See to it that objects of lost groups are taken over: those of which this node is the nearest holder. Then say
-    /// [`TellerEvent::Looked`]. Nobody may ask for them before their copies are too old (home rules 12 and 16).
-    Adopt,
+    /// See to it that objects of lost groups are taken over ([`LostGroups::is_orphan`]), then say [`TellerEvent::Looked`]. Nobody may ask
+    /// for them before their copies are too old (home rules 12 and 16).
+    Adopt {
+        /// How many of the holders of an object see to it: the nearest one first, and the others if it is still not done.
+        among: usize,
+    },
     /// Tell this node of all lost groups, then say [`TellerEvent::Told`].
     Tell(NodeId),
 }
@@ -202,6 +260,8 @@ pub struct LossTeller {
     resting: BTreeMap<NodeId, MonotonicUs>,
     /// When it is looked next for objects of lost groups; `None` = it is being done, or there is no such group.
     look_at: Option<MonotonicUs>,
+    /// How often it was looked since there was a new one.
+    looks: usize,
 }
 
 impl LossTeller {
@@ -226,6 +286,7 @@ impl LossTeller {
                     self.resting.clear();
                     // First the others hear of it.
                     self.look_at = Some(now.plus_us(LOOK_SOON_US));
+                    self.looks = 0;
                 }
                 self.known = count;
             }
@@ -269,7 +330,10 @@ impl Core for LossTeller {
         let due = self.untold().filter(|node| !self.active.contains(node) && !rests(node));
         let due: Vec<_> = due.take(ACTIVE_MAX.saturating_sub(self.active.len())).collect();
         self.active.extend(&due);
-        let look = self.look_at.take_if(|at| *at <= now).map(|_| TellerEffect::Adopt);
+        let look = self.look_at.take_if(|at| *at <= now).map(|_| {
+            self.looks += 1;
+            TellerEffect::Adopt { among: self.looks.min(HOLDERS) }
+        });
         due.into_iter().map(TellerEffect::Tell).chain(look).collect()
     }
 
@@ -315,6 +379,18 @@ mod tests {
     }
 
     #[test]
+    fn a_group_that_lives_is_not_lost_whoever_says_so() {
+        let outside = |answers| LossEvidence::Outside { answers }.is_convincing();
+        assert!(outside(false) && !outside(true));
+        let inside = |has_majority, agree, differ| {
+            LossEvidence::Inside { has_majority, agree, differ }.is_convincing()
+        };
+        assert!(inside(false, 0, 9), "it cannot go on anyhow");
+        assert!(inside(true, 5, 1), "the others have taken its objects over while it was away");
+        assert!(!inside(true, 0, 0) && !inside(true, 1, 5));
+    }
+
+    #[test]
     fn a_group_that_has_ended_is_not_lost() {
         let (mut groups, own) = (LostGroups::default(), deed(1).group());
         let ended = word(&own, 1);
@@ -322,6 +398,21 @@ mod tests {
         groups.hear(vec![ended, word("group-x", 1)]);
         assert!(groups.has_ended(&own) && groups.has(&own) && groups.since(&own).is_none());
         assert!(!groups.has_ended("group-x") && groups.since("group-x").is_some());
+    }
+
+    #[test]
+    fn groups_that_have_ended_take_no_place_from_lost_ones() {
+        let unsigned = |lost: String, by: String| {
+            let (lost, by) = (lost.into(), by.into());
+            Signed::unsigned(LossWord { lost, by, node: node(1), at: NOW })
+        };
+        let ended = |n| unsigned(format!("ended-{n}"), format!("ended-{n}"));
+        let lost = |n| unsigned(format!("lost-{n}"), "by".to_owned());
+        let mut groups = LostGroups::default();
+        let new = groups.hear((0..LOST_MAX + 5).map(ended).collect()).unwrap();
+        assert_eq!(new.len(), LOST_MAX);
+        assert!(groups.hear((0..LOST_MAX).map(lost).collect()).is_some());
+        assert_eq!((groups.len(), groups.hear(vec![lost(LOST_MAX)])), (2 * LOST_MAX, None));
     }
 
     #[test]
@@ -354,10 +445,10 @@ mod tests {
         assert_eq!(step(4, told(3, Some(2))), []);
         assert_eq!(step(5, roster(&[3])), []);
         assert_eq!(step(6, roster(&[2, 3])), [tell(2)]);
-        assert_eq!(step(14, TellerEvent::Tick), [TellerEffect::Adopt]);
+        assert_eq!(step(14, TellerEvent::Tick), [TellerEffect::Adopt { among: 1 }]);
         assert_eq!(step(80, TellerEvent::Tick), [], "it is being done");
         assert_eq!(step(80, TellerEvent::Looked { left: Some(3) }), []);
-        assert_eq!(step(140, TellerEvent::Tick), [TellerEffect::Adopt]);
+        assert_eq!(step(140, TellerEvent::Tick), [TellerEffect::Adopt { among: 2 }]);
         assert_eq!(teller.standing(), TellerStanding { known: 2, under_way: 1, silent: 0 });
     }
 }

@@ -7,9 +7,12 @@
 use std::slice;
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
+use thiserror::Error;
 
 use super::{
     GroupName, HomeEpoch,
+    holder::is_near,
     losses::{LossWord, TOLD_MAX},
     survey::HomeSurvey,
 };
@@ -201,13 +204,42 @@ pub enum HolderAnswer {
     Granted,
     /// What was said is on disk, or was known.
     Done,
-    /// It was not taken: malformed, too old, too large, not signed, or there is no room. For people.
+    /// It was not taken, or not all of it.
     Refused {
-        /// Why.
+        /// What is wrong with it; `None` = this holder can take nothing now.
+        fault: Option<WordFault>,
+        /// Why, for people.
         reason: String,
     },
     /// So many objects of a group are known.
     Survey(HomeSurvey),
+}
+
+/// Why something that another node has said of objects does not count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, Error)]
+#[strum(serialize_all = "kebab-case")]
+pub enum WordFault {
+    /// It cannot be read, or contradicts itself.
+    #[error("it does not read, or its parts do not fit together")]
+    Malformed,
+    /// It is more than anybody has to say.
+    #[error("it is too long, or names too much")]
+    Oversized,
+    /// It was changed, or invented.
+    #[error("the group in whose name it is said has not said it")]
+    Unsigned,
+    /// Its time is ahead of this node's clock.
+    #[error("it is from the future")]
+    Early,
+    /// It was said so long ago that it may be over.
+    #[error("it is too old")]
+    Outdated,
+}
+
+impl WordFault {
+    /// All of them, in their order.
+    pub const ALL: [Self; 5] =
+        [Self::Malformed, Self::Oversized, Self::Unsigned, Self::Early, Self::Outdated];
 }
 
 impl HolderRequest {
@@ -228,34 +260,27 @@ impl HolderRequest {
     /// Checks forms, limits and signatures. It takes long: up to two signatures for each thing in it.
     ///
     /// # Errors
-    /// Says what is wrong, for people.
-    pub fn check(&self) -> Result<(), &'static str> {
+    /// Says what is wrong.
+    pub fn check(&self) -> Result<(), WordFault> {
         match self {
             // Each word is checked where it is kept.
             Self::Losses(words) if words.len() <= TOLD_MAX => return Ok(()),
-            Self::Losses(_) => return Err("it names too many groups"),
-            Self::Survey { group, among }
-                if is_group_name(group) && among.len() <= SURVEYED_MAX =>
-            {
-                return Ok(());
+            Self::Survey { group, among } if among.len() <= SURVEYED_MAX => {
+                return if is_group_name(group) { Ok(()) } else { Err(WordFault::Malformed) };
             }
-            Self::Survey { .. } => return Err("it names no group, or too many nodes"),
+            Self::Losses(_) | Self::Survey { .. } => return Err(WordFault::Oversized),
             _ => {}
         }
-        let id = self.id().ok_or("it names no object")?;
-        if id.is_hidden() {
-            return Err("the object belongs to one group alone");
-        }
+        // What is hidden belongs to one group alone.
+        let id = self.id().filter(|id| !id.is_hidden()).ok_or(WordFault::Malformed)?;
         match self {
             Self::Look { .. } => Ok(()),
-            Self::Claim { named, .. } if named.len() > NAMED_MAX => {
-                Err("it names too many entries")
-            }
+            Self::Claim { named, .. } if named.len() > NAMED_MAX => Err(WordFault::Oversized),
             Self::Claim { entry, .. } => check_all(id, slice::from_ref(entry), None),
             Self::Strike(refusal) if refusal.is_true() => Ok(()),
-            Self::Strike(_) => Err("the group has not said so"),
+            Self::Strike(_) => Err(WordFault::Unsigned),
             Self::Publish { entry, record } if entry.word.entry != record.word.entry => {
-                Err("the record is of another home")
+                Err(WordFault::Malformed)
             }
             Self::Publish { entry, record } => check_all(id, slice::from_ref(entry), Some(record)),
             Self::HandOver { entries, record } => check_all(id, entries, record.as_deref()),
@@ -265,16 +290,31 @@ impl HolderRequest {
 }
 
 impl HolderAnswer {
-    /// Checks what a holder says of an object: forms, limits and signatures.
+    /// Says that something does not count.
+    pub fn refused(fault: WordFault) -> Self {
+        Self::Refused { fault: Some(fault), reason: fault.to_string() }
+    }
+
+    /// Says that this holder can take nothing now.
+    pub fn unable(reason: impl Into<String>) -> Self {
+        Self::Refused { fault: None, reason: reason.into() }
+    }
+
+    /// Checks what a holder says of an object: forms, limits, times and signatures.
     ///
     /// # Errors
-    /// Says what is wrong, for people.
-    pub fn check(&self, id: &ObjectId) -> Result<(), &'static str> {
+    /// Says what is wrong.
+    pub fn check(&self, id: &ObjectId, now: UnixMs) -> Result<(), WordFault> {
         match self {
-            Self::Known { implied, .. } if implied.len() > NAMED_MAX => {
-                Err("it names too many entries")
+            Self::Known { implied, .. } if implied.len() > NAMED_MAX => Err(WordFault::Oversized),
+            Self::Known { entries, record, .. } => {
+                check_all(id, entries, record.as_deref())?;
+                let published = record.iter().map(|record| &record.word.entry);
+                let mut all = entries.iter().map(|entry| &entry.word.entry).chain(published);
+                // Nobody could go on from a number that is still to come.
+                let is_given = all.all(|entry| is_near(now, entry.epoch.0));
+                if is_given { Ok(()) } else { Err(WordFault::Early) }
             }
-            Self::Known { entries, record, .. } => check_all(id, entries, record.as_deref()),
             Self::Granted | Self::Done | Self::Refused { .. } | Self::Survey(_) => Ok(()),
         }
     }
@@ -285,20 +325,25 @@ fn check_all(
     id: &ObjectId,
     entries: &[Signed<ObjectEntry>],
     record: Option<&Signed<Record>>,
-) -> Result<(), &'static str> {
+) -> Result<(), WordFault> {
     if entries.len() > NAMED_MAX {
-        return Err("it has too many entries");
+        return Err(WordFault::Oversized);
     }
     if entries.iter().any(|entry| entry.word.id != *id) {
-        return Err("an entry is of another object");
+        return Err(WordFault::Malformed);
     }
-    if record.is_some_and(|record| !record.word.is_sound(id)) {
-        return Err("the record is of another object, or of another version of it");
+    record.map_or(Ok(()), |record| record.check(id))?;
+    if entries.iter().all(Signed::is_true) { Ok(()) } else { Err(WordFault::Unsigned) }
+}
+
+impl Signed<Record> {
+    /// Checks that it is a record of this object, and that its home has said it.
+    pub(super) fn check(&self, id: &ObjectId) -> Result<(), WordFault> {
+        if !self.word.is_sound(id) {
+            return Err(WordFault::Malformed);
+        }
+        if self.is_true() { Ok(()) } else { Err(WordFault::Unsigned) }
     }
-    if !entries.iter().all(Signed::is_true) || !record.is_none_or(Signed::is_true) {
-        return Err("the group has not said so");
-    }
-    Ok(())
 }
 
 impl Record {
@@ -307,8 +352,15 @@ impl Record {
         matches!(self.copy, RecordCopy::Whole(_))
     }
 
+    /// Returns it without the value. `None` = it has none.
+    pub fn without_value(&self) -> Option<Self> {
+        let RecordCopy::Whole(object) = &self.copy else { return None };
+        let copy = RecordCopy::Pointer { len_bytes: object.value.len() as u64 };
+        Some(Self { id: self.id.clone(), entry: self.entry.clone(), copy, ..*self })
+    }
+
     /// Tells whether it is a record of this object in which everything fits together.
-    pub(super) fn is_sound(&self, id: &ObjectId) -> bool {
+    fn is_sound(&self, id: &ObjectId) -> bool {
         let is_copy = match &self.copy {
             RecordCopy::Whole(object) => {
                 object.id == *id && object.version == self.version && object.is_intact()
@@ -357,10 +409,16 @@ impl Statement for Record {
                 let Expiry { secs, ms } = object.expires_at.unwrap_or_default();
                 let numbers = [object.creation_time.0, secs, ms.into(), object.last_modified.0];
                 let content_type = object.content_type.as_deref().unwrap_or_default();
-                more.push(2);
+                more.push(if object.position.is_some() { 3 } else { 2 });
                 more.extend(numbers.map(u64::to_be_bytes).concat());
-                more.extend((content_type.len() as u64).to_be_bytes());
-                more.extend(content_type.as_bytes());
+                let mut put = |part: &[u8]| {
+                    more.extend((part.len() as u64).to_be_bytes());
+                    more.extend(part);
+                };
+                put(content_type.as_bytes());
+                if let Some(position) = &object.position {
+                    put(&position.to_bytes());
+                }
                 // The value itself, not its checksum: that one is there against accidents alone.
                 more.extend(&object.value);
             }
@@ -389,7 +447,12 @@ pub(super) mod tests {
     use super::*;
     use crate::{
         group::{deed::certificate, membership::name_of},
-        model::node_id::NodeId,
+        model::{
+            node_id::NodeId,
+            position::{ObjectPosition, Spot},
+            time::UnixSecs,
+        },
+        world::Position,
     };
 
     /// The deed of a group that a test node has founded.
@@ -420,6 +483,11 @@ pub(super) mod tests {
         let mut changed = good.clone();
         changed.word.entry.epoch = HomeEpoch(Version { time: 9, node: 9 });
         assert!(claim(changed).check().is_err());
+        // A title that was found true vouches for no other key, however often it is tried.
+        let (other, signature) = theirs.sign(&good.word.text()).unwrap();
+        let title = GroupTitle { key: other.key, ..good.title.clone() };
+        let borrowed = Signed { word: good.word.clone(), title, signature };
+        assert!((0..2).all(|_| !borrowed.is_true()));
         let moved = Signed { title: entry(&theirs, "a").title, ..good };
         assert!(claim(moved).check().is_err());
     }
@@ -441,5 +509,37 @@ pub(super) mod tests {
         let mut older = record("a");
         older.word.version.time += 1;
         assert!(!publish(entry(&ours, "a"), older));
+    }
+
+    #[test]
+    fn a_holder_cannot_say_that_an_object_stands_elsewhere() {
+        let (ours, id) = (deed(1), ObjectId::parse("a").unwrap());
+        let at = |x| {
+            let spot = Spot::of(Position { x, y: 0.0 });
+            Some(Box::new(ObjectPosition::new(&id, Some(spot), Version { time: 7, node: 7 })))
+        };
+        let version = Version { time: 5, node: 5 };
+        let object = Object {
+            id: id.clone(),
+            value: "a".into(),
+            creation_time: UnixSecs(1),
+            expires_at: None,
+            last_modified: UnixSecs(1),
+            version,
+            content_type: None,
+            checksum: None,
+            position: at(1.0),
+        };
+        let copy = RecordCopy::Whole(object.sealed());
+        let entry = entry(&ours, "a").word.entry;
+        let record = Record { id: id.clone(), entry, version, copy, at: UnixMs(1) };
+        let record = Signed::new(record, &ours).unwrap();
+        assert!(record.is_true());
+        for elsewhere in [at(2.0), None] {
+            let mut moved = record.clone();
+            let RecordCopy::Whole(object) = &mut moved.word.copy else { unreachable!() };
+            object.position = elsewhere;
+            assert!(!moved.is_true());
+        }
     }
 }

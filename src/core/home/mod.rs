@@ -24,6 +24,7 @@ pub mod request;
 pub mod roster;
 mod serving;
 pub mod settling;
+mod silence;
 pub mod survey;
 pub mod tenure;
 

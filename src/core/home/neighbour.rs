@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     group::view::Liveness,
-    model::{node_id::NodeId, time::MonotonicUs},
+    model::{node_id::NodeId, object::Version, time::MonotonicUs},
     world::Position,
 };
 
@@ -77,6 +77,17 @@ pub struct MemberPlace {
     pub liveness: Liveness,
     /// Whether the group goes on without it.
     pub is_leaving: bool,
+}
+
+/// A member that keeps an object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaPlace {
+    /// The member.
+    pub node: NodeId,
+    /// How it looks to the member that tells it.
+    pub liveness: Liveness,
+    /// The version of what it has; `None` = nothing, or it does not answer.
+    pub version: Option<Version>,
 }
 
 /// What a node says to a member of another group. `Q` is what it wants there.

@@ -17,6 +17,7 @@ use crate::{
         trace::RequestName,
     },
     register::{Carried, Named, RegisterOrder, RegisterOutcome, Value},
+    world::Position,
 };
 
 /// The most requests that a moving object takes along. A register remembers fewer.
@@ -52,7 +53,8 @@ pub enum GroupRequest {
         /// What the client calls its request.
         name: Option<RequestName>,
     },
-    /// Do this wherever the object lives, and where there is none, have it born with you: my group ends (home rule 19). Answered with
+    /// Do this wherever the object lives, and where there is none, have it born with you: my group ends (home rule 19), or the object stands
+    /// in your cell. Answered with
     /// [`GroupAnswer::Ran`].
     Host {
         /// The object.
@@ -138,7 +140,8 @@ pub enum HomeRefusal {
     },
     /// It cannot be told without more of the nodes that know where it lives.
     #[error(
-        "only {answered} of the nodes that know where the object lives answer, and {needed} are needed; try again in a moment"
+        "only {answered} of the nodes that know where the object lives answer, and {needed} are needed; try again in a moment, or, if much \
+         of the network is gone, in five minutes"
     )]
     FewHolders {
         /// How many have answered.
@@ -173,6 +176,17 @@ pub enum HomeRefusal {
         /// How.
         reason: String,
     },
+    /// The group that is to have the object is not known.
+    #[error("no group {group} is known; `nomad world` lists those that there are")]
+    NoSuchGroup {
+        /// Its name.
+        group: GroupName,
+    },
+    /// The nodes that are to know where it lives have not been told yet.
+    #[error(
+        "most of the nodes that knew where the object lives have just gone, and others are taking over; try again in half a minute"
+    )]
+    NewHolders,
 }
 
 impl HomeOrder {
@@ -193,6 +207,16 @@ impl HomeOrder {
             Self::Carry(carried) => Some(&carried.value),
             _ => None,
         }
+    }
+
+    /// Returns where the object of a write is to stand.
+    pub(super) fn position(&self) -> Option<Position> {
+        let spot = match self {
+            Self::Change(change) => change.spot(),
+            Self::Merge(value) => value.object()?.position.as_ref()?.spot.as_ref(),
+            Self::Read | Self::Carry(_) | Self::Move { .. } => None,
+        };
+        spot.map(|spot| spot.at)
     }
 
     /// Tells whether it may be done twice without harm.

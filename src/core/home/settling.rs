@@ -3,17 +3,22 @@
 //! Nothing rests on it, since an object is found wherever it lives. So it is done slowly: only what was there at two looks goes, a few
 //! at a time, and the looks take a small part of the time at most.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use super::GroupName;
 use crate::{
     machine::{Core, Now},
     model::{object::ObjectId, time::MonotonicUs},
-    world::{Cells, Position},
+    world::{Cells, Extent, Position, RecentExtent},
 };
 
-/// How long an object stands in another cell at least, before it moves.
-const SETTLE_US: u64 = 5_000_000;
+/// The longest time from one look at all objects to the next, if these do not take long.
+const LOOK_US: u64 = 5_000_000;
+/// How often it is seen in which parts of the world objects stand.
+const MEASURE_US: u64 = 1_000_000;
 /// Between two looks at all objects there is so many times the time that the last one has taken.
 const PAUSE_TIMES: u64 = 50;
 /// The most objects that are remembered as standing elsewhere. The others are found again.
@@ -22,10 +27,26 @@ const STRAYS_MAX: usize = 10_000;
 const WAITING_MAX: usize = 1_000;
 /// The most objects that are moved at the same time.
 const HANDS_MAX: usize = 8;
-/// How soon after the last move another one begins: 200 in a second at most.
-const STEP_US: u64 = 5_000;
 /// How long nothing is moved to a group that did not take an object.
 const REST_US: u64 = 30_000_000;
+
+/// When objects move.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct SettlingOptions {
+    /// How much nearer the other group's site has to be, as a part of the way (`spatial.margin`).
+    pub margin: f64,
+    /// How long an object stands in another cell at least (`spatial.settleAfter`).
+    pub after_us: u64,
+    /// How soon after the last move another one begins: as `spatial.settleRate` has it.
+    pub step_us: u64,
+}
+
+impl SettlingOptions {
+    /// Makes the options of a configuration.
+    pub fn new(margin: f64, after_us: u64, rate: u64) -> Self {
+        Self { margin, after_us, step_us: 1_000_000 / rate.max(1) }
+    }
+}
 
 /// What has happened.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,6 +60,8 @@ pub enum SettlingEvent {
         /// Behind which object the next ones come; `None` = those were the last.
         next: Option<ObjectId>,
     },
+    /// It was seen in which parts of the world the objects stand that this node keeps; `None` = it is not known yet.
+    Measured(Option<Extent>),
     /// An object has moved, or has not.
     Moved {
         /// The object.
@@ -58,6 +81,15 @@ pub enum SettlingEffect {
         /// Behind which one they come.
         after: Option<ObjectId>,
     },
+    /// See in which parts of the world objects stand, then send `Measured`.
+    Measure,
+    /// Other groups are to know where objects of this group stand, or did lately.
+    Tell {
+        /// The group.
+        group: GroupName,
+        /// The parts of the world.
+        extent: Extent,
+    },
     /// Have an object live in another group, then send `Moved`.
     Move {
         /// The object.
@@ -73,7 +105,7 @@ pub struct SettlingShelf {
     /// This node's group, if it is open.
     pub group: Option<GroupName>,
     /// The cells.
-    pub cells: std::sync::Arc<Cells>,
+    pub cells: Arc<Cells>,
 }
 
 /// An object that stands in the cell of another group.
@@ -85,9 +117,10 @@ struct Stray {
     look: u64,
 }
 
-/// Sees to it that objects live where they stand.
-#[derive(Debug, Default)]
+/// Sees to it that objects live where they stand, and that others know where that is.
+#[derive(Debug)]
 pub struct Settling {
+    options: SettlingOptions,
     /// The number of the present look at all objects.
     look: u64,
     /// When the next part of it begins, or the next look.
@@ -103,6 +136,12 @@ pub struct Settling {
     in_hand: BTreeSet<ObjectId>,
     move_at: MonotonicUs,
     resting: BTreeMap<GroupName, MonotonicUs>,
+    measure_at: MonotonicUs,
+    is_measuring: bool,
+    stood: RecentExtent,
+    /// What was told last.
+    told: Option<(GroupName, Extent)>,
+    moved: u64,
 }
 
 impl Core for Settling {
@@ -116,12 +155,19 @@ impl Core for Settling {
         event: SettlingEvent,
         shelf: &SettlingShelf,
     ) -> Vec<SettlingEffect> {
-        let now = now.monotonic;
+        let (now, mut effects) = (now.monotonic, Vec::new());
         match event {
             SettlingEvent::Tick => {}
             SettlingEvent::Looked { placed, next } => self.on_looked(now, placed, next, shelf),
+            SettlingEvent::Measured(extent) => {
+                self.is_measuring = false;
+                let known = shelf.group.clone().zip(extent);
+                effects
+                    .extend(known.and_then(|(group, extent)| self.measured(now, group, &extent)));
+            }
             SettlingEvent::Moved { id, to, is_done } => {
                 self.in_hand.remove(&id);
+                self.moved += u64::from(is_done);
                 if !is_done {
                     self.resting.insert(to, now.plus_us(REST_US));
                 }
@@ -132,29 +178,92 @@ impl Core for Settling {
             self.strays.clear();
             self.waiting.clear();
         }
-        let mut effects = Vec::new();
         self.begin_moves(now, &mut effects);
-        let may_look = self.reads_since.is_none() && self.waiting.len() < WAITING_MAX;
-        if may_look && now >= self.look_at {
-            if shelf.group.is_some() && shelf.cells.all().len() > 1 {
+        let is_beside_others = shelf.group.is_some() && shelf.cells.all().len() > 1;
+        if self.may_look() && now >= self.look_at {
+            if is_beside_others {
                 self.reads_since = Some(now);
                 effects.push(SettlingEffect::Look { after: self.after.clone() });
             } else {
-                self.look_at = now.plus_us(SETTLE_US);
+                self.look_at = now.plus_us(LOOK_US);
             }
+        }
+        if !self.is_measuring && now >= self.measure_at {
+            self.is_measuring = is_beside_others;
+            self.measure_at = now.plus_us(if is_beside_others { MEASURE_US } else { LOOK_US });
+            effects.extend(is_beside_others.then_some(SettlingEffect::Measure));
         }
         effects
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
         let may_move = !self.waiting.is_empty() && self.in_hand.len() < HANDS_MAX;
-        let may_look = self.reads_since.is_none() && self.waiting.len() < WAITING_MAX;
         let moves = may_move.then_some(self.move_at);
-        moves.into_iter().chain(may_look.then_some(self.look_at)).min()
+        let looks = self.may_look().then_some(self.look_at);
+        let measures = (!self.is_measuring).then_some(self.measure_at);
+        [moves, looks, measures].into_iter().flatten().min()
     }
 }
 
+/// How it stands with the objects that this node looks after.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SettlingFigures {
+    /// How many stand in the cell of another group, as far as they are remembered.
+    pub strays: u64,
+    /// How many were moved to another group, since the node's start.
+    pub moved: u64,
+}
+
 impl Settling {
+    /// Begins.
+    pub fn new(options: SettlingOptions) -> Self {
+        Self {
+            options,
+            look: 0,
+            look_at: MonotonicUs::default(),
+            reads_since: None,
+            spent_us: 0,
+            after: None,
+            strays: BTreeMap::new(),
+            waiting: VecDeque::new(),
+            in_hand: BTreeSet::new(),
+            move_at: MonotonicUs::default(),
+            resting: BTreeMap::new(),
+            measure_at: MonotonicUs::default(),
+            is_measuring: false,
+            stood: RecentExtent::default(),
+            told: None,
+            moved: 0,
+        }
+    }
+
+    /// Returns how it stands.
+    pub fn figures(&self) -> SettlingFigures {
+        let strays = self.strays.len() + self.waiting.len() + self.in_hand.len();
+        SettlingFigures { strays: strays as u64, moved: self.moved }
+    }
+
+    fn may_look(&self) -> bool {
+        self.reads_since.is_none() && self.waiting.len() < WAITING_MAX
+    }
+
+    /// Says where objects of the group stand, if that is news.
+    fn measured(
+        &mut self,
+        now: MonotonicUs,
+        group: GroupName,
+        extent: &Extent,
+    ) -> Option<SettlingEffect> {
+        if self.told.as_ref().is_none_or(|(told, _)| *told != group) {
+            self.stood = RecentExtent::default();
+        }
+        let extent = self.stood.see(now, extent);
+        let told = Some((Arc::clone(&group), extent));
+        let is_news = self.told != told;
+        self.told = told;
+        is_news.then_some(SettlingEffect::Tell { group, extent })
+    }
+
     fn on_looked(
         &mut self,
         now: MonotonicUs,
@@ -175,13 +284,14 @@ impl Settling {
         let look = self.look;
         self.strays.retain(|_, stray| stray.look == look);
         self.look += 1;
-        self.look_at = now.plus_us(SETTLE_US.max(self.spent_us.saturating_mul(PAUSE_TIMES)));
+        let pause_us = LOOK_US.min(self.options.after_us);
+        self.look_at = now.plus_us(pause_us.max(self.spent_us.saturating_mul(PAUSE_TIMES)));
         self.spent_us = 0;
     }
 
     fn see(&mut self, now: MonotonicUs, id: ObjectId, at: Position, shelf: &SettlingShelf) {
         let own = shelf.group.as_deref();
-        let beyond = own.and_then(|own| shelf.cells.beyond(own, at));
+        let beyond = own.and_then(|own| shelf.cells.beyond(own, at, self.options.margin));
         let Some(beyond) = beyond.filter(|_| !self.in_hand.contains(&id)) else { return };
         let to: GroupName = beyond.group.as_str().into();
         if self.strays.len() >= STRAYS_MAX && !self.strays.contains_key(&id) {
@@ -192,7 +302,8 @@ impl Settling {
         stray.look = self.look;
         if stray.to != to {
             (stray.to, stray.since) = (to, now);
-        } else if now.since(stray.since) >= SETTLE_US && !self.resting.contains_key(&to) {
+        } else if now.since(stray.since) >= self.options.after_us && !self.resting.contains_key(&to)
+        {
             self.strays.remove(&id);
             self.waiting.push_back((id, to));
         }
@@ -203,7 +314,7 @@ impl Settling {
             let Some((id, to)) = self.waiting.pop_front() else { return };
             // It is found again once the group has rested.
             if !self.resting.contains_key(&to) && self.in_hand.insert(id.clone()) {
-                self.move_at = now.plus_us(STEP_US);
+                self.move_at = now.plus_us(self.options.step_us);
                 effects.push(SettlingEffect::Move { id, to });
             }
         }
@@ -212,12 +323,12 @@ impl Settling {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
-    use crate::world::{Site, World};
+    use crate::world::{Bounds, Site, World};
 
     const S: u64 = 1_000_000;
+    const OPTIONS: SettlingOptions =
+        SettlingOptions { margin: 0.1, after_us: 5 * S, step_us: 5_000 };
 
     fn shelf(group: Option<&str>) -> SettlingShelf {
         let site = |group: &str, x| Site { group: group.into(), at: Position { x, y: 0.0 } };
@@ -234,10 +345,17 @@ mod tests {
 
     impl Look {
         fn new() -> Self {
-            Self { core: Settling::default(), now: 100 }
+            Self { core: Settling::new(OPTIONS), now: 100 }
         }
 
+        /// Leaves out what is measured.
         fn step(&mut self, event: SettlingEvent) -> Vec<SettlingEffect> {
+            let mut effects = self.all(event);
+            effects.retain(|effect| *effect != SettlingEffect::Measure);
+            effects
+        }
+
+        fn all(&mut self, event: SettlingEvent) -> Vec<SettlingEffect> {
             self.core.step(Now::at(MonotonicUs(self.now * S)), event, &shelf(Some("own")))
         }
 
@@ -256,7 +374,7 @@ mod tests {
             }
             let moved = moves.into_iter().filter_map(|effect| match effect {
                 SettlingEffect::Move { id, to } => Some(format!("{id} to {to}")),
-                SettlingEffect::Look { .. } => None,
+                _ => None,
             });
             moved.collect()
         }
@@ -290,7 +408,7 @@ mod tests {
 
     #[test]
     fn a_group_that_is_alone_looks_at_nothing() {
-        let mut core = Settling::default();
+        let mut core = Settling::new(OPTIONS);
         let effects = core.step(Now::at(MonotonicUs(S)), SettlingEvent::Tick, &shelf(None));
         assert_eq!((effects.len(), core.next_due()), (0, Some(MonotonicUs(6 * S))));
     }
@@ -304,6 +422,27 @@ mod tests {
         let effects = look.step(SettlingEvent::Looked { placed: Vec::new(), next: next.clone() });
         assert_eq!(effects, [SettlingEffect::Look { after: next }], "it goes on at once");
         look.step(SettlingEvent::Looked { placed: Vec::new(), next: None });
-        assert_eq!(look.core.next_due(), Some(MonotonicUs((look.now + 100) * S)));
+        assert_eq!(look.core.look_at, MonotonicUs((look.now + 100) * S));
+    }
+
+    #[test]
+    fn others_hear_where_objects_stand_when_that_is_news() {
+        let extent = |x| {
+            let at = Position { x, y: 0.0 };
+            let world = World { width: 10.0, height: 10.0 };
+            Extent::around(world, &Bounds { min: at, max: at })
+        };
+        let (mut look, group) = (Look::new(), GroupName::from("own"));
+        let mut sees = |extent: Option<Extent>| {
+            look.now += 1;
+            assert!(look.all(SettlingEvent::Tick).contains(&SettlingEffect::Measure));
+            look.step(SettlingEvent::Measured(extent))
+        };
+        let tell = |extent| SettlingEffect::Tell { group: group.clone(), extent };
+        assert_eq!(sees(None), [], "the store was opened a moment ago");
+        assert_eq!(sees(Some(extent(1.1))), [tell(extent(1.1))]);
+        assert_eq!(sees(Some(extent(1.1))), []);
+        assert_eq!(sees(Some(extent(9.1))), [tell(extent(1.1).with(&extent(9.1)))]);
+        assert_eq!(sees(Some(extent(9.1))), []);
     }
 }

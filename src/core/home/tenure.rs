@@ -111,13 +111,24 @@ pub enum HomeStep {
         /// The number.
         epoch: HomeEpoch,
     },
-    /// The object lives elsewhere: it has arrived, or others have taken it over.
+    /// A sealed object lives elsewhere: it has arrived, or others have taken it over.
     Leave {
-        /// The number under which it was sealed or was here.
+        /// The number under which it was sealed.
         of: HomeEpoch,
         /// Where it lives.
         to: GroupName,
         /// Under which number.
+        next: HomeEpoch,
+    },
+    /// This home ends, for another one goes before it (home rule 18). Not if the object has changed since its value was kept.
+    Yield {
+        /// The number under which it was here.
+        of: HomeEpoch,
+        /// The version that was kept.
+        version: Version,
+        /// The other home.
+        to: GroupName,
+        /// Its number.
         next: HomeEpoch,
     },
     /// A sealed object stays after all, its claim granted (home rule 7).
@@ -208,6 +219,13 @@ impl Tenure {
         Self { epoch, top: epoch, receipts: self.receipts.clone(), ..Self::default() }
     }
 
+    /// Returns the tenure of a register whose object lives in another group from now on.
+    fn left(&self, to: &GroupName, next: HomeEpoch) -> Self {
+        let stance = Stance::Moved { to: Arc::clone(to), next };
+        let (top, receipts) = (self.top.max(next), self.receipts.clone());
+        Self { epoch: self.epoch, top, stance, receipts, adopted: None }
+    }
+
     /// Applies a step to a register with this tenure and value. `None` = nothing changes.
     pub fn step(&self, value: &Value, step: &HomeStep) -> Option<(Value, Self)> {
         let sealed_as = match &self.stance {
@@ -232,15 +250,15 @@ impl Tenure {
             HomeStep::Refuse { epoch } if !self.is_home(value) && *epoch > self.top => {
                 Some((value.clone(), Self { top: *epoch, ..self.clone() }))
             }
-            HomeStep::Leave { of, to, next } => {
-                let is_it = match sealed_as {
-                    Some(sealed) => sealed == *of,
-                    None => self.is_home(value) && self.epoch == *of && next > of,
-                };
-                let stance = Stance::Moved { to: Arc::clone(to), next: *next };
-                let (top, receipts) = (self.top.max(*next), self.receipts.clone());
-                let left = Self { epoch: self.epoch, top, stance, receipts, adopted: None };
-                is_it.then_some((Value::Absent, left))
+            HomeStep::Leave { of, to, next } if sealed_as == Some(*of) => {
+                Some((Value::Absent, self.left(to, *next)))
+            }
+            HomeStep::Yield { of, version, to, next }
+                if self.is_home(value)
+                    && self.epoch == *of
+                    && value.version() == Some(*version) =>
+            {
+                Some((Value::Absent, self.left(to, *next)))
             }
             HomeStep::Unseal { of, epoch } if sealed_as == Some(*of) && *epoch > self.top => {
                 let stays =
@@ -380,13 +398,15 @@ mod tests {
     }
 
     #[test]
-    fn a_home_that_was_passed_over_ends() {
-        let leave = |next| HomeStep::Leave {
+    fn a_home_that_was_passed_over_ends_once_its_value_is_kept() {
+        let end = |version| HomeStep::Yield {
             of: HomeEpoch::FIRST,
+            version: Version { time: version, node: 1 },
             to: "b".into(),
-            next: HomeEpoch(Version { time: next, node: 0 }),
+            next: HomeEpoch::FIRST,
         };
-        let (value, tenure) = walk(&gone(2), &[(leave(1), false), (leave(7), true)]);
+        // An older version was kept, and the object has changed since.
+        let (value, tenure) = walk(&gone(2), &[(end(1), false), (end(2), true)]);
         assert!(value == Value::Absent && matches!(tenure.stance, Stance::Moved { .. }));
     }
 }

@@ -176,9 +176,12 @@ impl Change {
         matches!(self, Self::Delete { .. })
     }
 
-    /// Tells whether it says from when on the object is absent.
-    pub fn sets_deadline(&self) -> bool {
-        matches!(self, Self::Write { content, .. } if content.expires_at.is_some())
+    /// Returns from when on the object is absent, if it says that.
+    pub fn expires_at(&self) -> Option<Expiry> {
+        match self {
+            Self::Write { content, .. } => content.expires_at,
+            Self::Delete { .. } | Self::Move { .. } => None,
+        }
     }
 
     /// Returns the condition under which it has an effect.

@@ -61,6 +61,11 @@ impl HybridClock {
         Self { lane: LANE_OUTBOX, ..Self::new(node, latest) }
     }
 
+    /// Tells whether a version was given to a fast write.
+    pub fn is_fast(version: Version) -> bool {
+        version.time & 1 == LANE_OUTBOX
+    }
+
     /// Gives the next version. A wall clock that was set back does not hold it back.
     pub fn tick(&mut self, now: UnixMs) -> Version {
         // A full counter carries into the milliseconds: the time runs ahead rather than repeats.
@@ -144,6 +149,7 @@ mod tests {
             for wall in walls {
                 let (first, second) = (rounds.tick(UnixMs(wall)), outbox.tick(UnixMs(wall)));
                 prop_assert!(given.insert(first) && given.insert(second));
+                prop_assert!(!HybridClock::is_fast(first) && HybridClock::is_fast(second));
                 rounds.observe(second);
                 outbox.observe(first);
             }

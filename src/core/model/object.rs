@@ -1,15 +1,12 @@
 //! What is kept: an object, its id, its version. Owns the rules of what a legal id is and when an object has expired.
 
-use std::{
-    borrow::Borrow,
-    fmt::{self, Write as _},
-    str::FromStr,
-    sync::Arc,
-};
+use std::{borrow::Borrow, fmt, str::FromStr, sync::Arc};
 
 use bytes::Bytes;
-use const_hex::Buffer;
-use serde::{Deserialize, Serialize};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{self, Visitor},
+};
 use thiserror::Error;
 
 use crate::model::{
@@ -21,8 +18,7 @@ use crate::model::{
 };
 
 /// An object's name: 1 to 1024 bytes of UTF-8 with no control characters. Cheap to clone.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct ObjectId(Arc<str>);
 
 /// Why a text is no object id.
@@ -82,7 +78,8 @@ impl ObjectId {
         if text.len() > Self::BYTES_MAX {
             return Err(ObjectIdError::TooLong { len_bytes: text.len() });
         }
-        let is_plain = text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+        // All bytes at once: to stop at the first one that is not would take longer.
+        let is_plain = text.bytes().fold(true, |so_far, byte| so_far & matches!(byte, b' '..=b'~'));
         let control = || text.char_indices().find(|(_, c)| c.is_control());
         if !is_plain && let Some((at, found)) = control() {
             return Err(ObjectIdError::ControlCharacter {
@@ -138,12 +135,19 @@ impl ObjectId {
     /// # Errors
     /// As [`parse_bytes`](Self::parse_bytes).
     pub fn read(bytes: &[u8]) -> Result<Self, ObjectIdError> {
-        if let Some(moved) = bytes.strip_prefix(Self::MOVE.as_bytes()) {
-            return Self::parse_bytes(moved).map(|id| id.of_move());
+        match std::str::from_utf8(bytes) {
+            Ok(text) => Self::read_text(text),
+            Err(_) => Self::parse_bytes(bytes),
         }
-        match bytes.strip_prefix(Self::HIDDEN.as_bytes()) {
-            Some(rest) => Self::parse_bytes(rest).map(|id| Self::hidden("", &id.0)),
-            None => Self::parse_bytes(bytes),
+    }
+
+    fn read_text(text: &str) -> Result<Self, ObjectIdError> {
+        if let Some(moved) = text.strip_prefix(Self::MOVE) {
+            return Self::parse(moved).map(|id| id.of_move());
+        }
+        match text.strip_prefix(Self::HIDDEN) {
+            Some(rest) => Self::parse(rest).map(|id| Self::hidden("", &id.0)),
+            None => Self::parse(text),
         }
     }
 
@@ -173,11 +177,24 @@ impl Borrow<str> for ObjectId {
     }
 }
 
-impl TryFrom<String> for ObjectId {
-    type Error = ObjectIdError;
+impl<'de> Deserialize<'de> for ObjectId {
+    /// Reads it where it lies: each message about an object names it once or twice.
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct IdVisitor;
 
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        Self::read(text.as_bytes())
+        impl Visitor<'_> for IdVisitor {
+            type Value = ObjectId;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("the id of an object")
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<ObjectId, E> {
+                ObjectId::read_text(text).map_err(E::custom)
+            }
+        }
+
+        from.deserialize_str(IdVisitor)
     }
 }
 
@@ -248,10 +265,15 @@ pub struct Version {
 pub struct VersionError(pub String);
 
 impl fmt::Display for Version {
+    /// Writes it in one piece: a string that grows with each part would cost more than the digits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(Buffer::<8>::new().format(&self.time.to_be_bytes()))?;
-        f.write_char('-')?;
-        f.write_str(Buffer::<8>::new().format(&self.node.to_be_bytes()))
+        let mut text = [b'-'; 33];
+        let (time, rest) = text.split_at_mut(16);
+        let node = rest.get_mut(1..).unwrap_or_default();
+        for (number, digits) in [(self.time, time), (self.node, node)] {
+            const_hex::encode_to_slice(number.to_be_bytes(), digits).map_err(|_| fmt::Error)?;
+        }
+        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -415,6 +437,14 @@ impl Object {
             && self.position.as_ref().is_none_or(|position| position.is_intact(&self.id))
     }
 
+    /// Returns the same under another id, without a checksum.
+    #[must_use]
+    pub fn renamed(self, id: ObjectId) -> Self {
+        let again = |held: Box<ObjectPosition>| ObjectPosition::new(&id, held.spot, held.version);
+        let position = self.position.map(|held| Box::new(again(held)));
+        Self { id, checksum: None, position, ..self }
+    }
+
     /// Returns the object as it is when it takes the place of one that is gone: it has none of the positions of that one.
     #[must_use]
     pub fn begun_anew(mut self) -> Self {
@@ -461,6 +491,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::{model::position::Spot, world::Position};
 
     #[test]
     fn an_id_has_1_to_1024_bytes_and_no_control_character() {
@@ -507,6 +538,27 @@ mod tests {
         object.position = Some(Box::new(ObjectPosition::new(&id, None, object.version)));
         let written = postcard::to_allocvec(&object).unwrap();
         assert_eq!(postcard::from_bytes::<Object>(&written).unwrap(), object);
+    }
+
+    #[test]
+    fn under_another_id_an_object_is_as_whole_as_before() {
+        let [id, other] = ["a", "b"].map(|id| ObjectId::parse(id).unwrap());
+        let version = Version { time: 3, node: 4 };
+        let spot = Some(Spot::of(Position { x: 1.0, y: 2.0 }));
+        let object = Object {
+            id: id.clone(),
+            value: Bytes::from_static(b"v"),
+            creation_time: UnixSecs(1),
+            expires_at: None,
+            last_modified: UnixSecs(2),
+            version,
+            content_type: None,
+            checksum: None,
+            position: Some(Box::new(ObjectPosition::new(&id, spot, version))),
+        };
+        let renamed = object.clone().sealed().renamed(other).sealed();
+        assert!(renamed.is_intact() && !Object { id, ..renamed.clone() }.is_intact());
+        assert_eq!(renamed.position.unwrap().spot, object.position.unwrap().spot);
     }
 
     #[test]

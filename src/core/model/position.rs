@@ -130,13 +130,24 @@ impl ObjectPosition {
     }
 
     fn sum(id: &ObjectId, spot: Option<&Spot>, version: Version) -> Checksum {
+        let (numbers, detail) = Self::parts(spot, version);
+        Checksum::over(&[id.as_str().as_bytes(), detail, &numbers])
+    }
+
+    /// Returns all that makes a position: its numbers, always as many bytes, and its detail.
+    fn parts(spot: Option<&Spot>, version: Version) -> (Vec<u8>, &[u8]) {
         let [x, y, z] = spot.map(Spot::numbers).unwrap_or_default();
         let marks = u64::from(spot.is_some()) | u64::from(z.is_some()) << 1;
         let numbers = [version.time, version.node, marks].into_iter();
         let numbers = numbers.chain([x, y, z].map(Option::unwrap_or_default));
-        let bytes: Vec<u8> = numbers.flat_map(u64::to_le_bytes).collect();
         let detail = spot.map(|spot| &spot.detail[..]).unwrap_or_default();
-        Checksum::over(&[id.as_str().as_bytes(), detail, &bytes])
+        (numbers.flat_map(u64::to_le_bytes).collect(), detail)
+    }
+
+    /// Returns it as bytes, for whoever signs it: no other position has the same.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let (numbers, detail) = Self::parts(self.spot.as_ref(), self.version);
+        [&numbers, detail].concat()
     }
 
     /// Tells whether it is what was written, and can have been.

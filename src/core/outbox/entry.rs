@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::{
-    model::{object::Version, time::MonotonicUs},
+    model::{object::Version, time::MonotonicUs, trace::TraceContext},
     register::Value,
 };
 
@@ -24,10 +24,16 @@ pub struct OutboxEntry {
     pub pending: VecDeque<Value>,
     /// The version that is being merged.
     pub merging: Option<Version>,
+    /// When that merge began.
+    pub begun: MonotonicUs,
     /// Whether it is done, and about to be removed.
     pub is_removing: bool,
     /// Of a move: whether a write of its object's value waited here too when the merge that runs began.
     pub is_behind: bool,
+    /// Of a move: since when its object is not there.
+    pub missing_since: Option<MonotonicUs>,
+    /// The request that has written it, until a merge of it begins.
+    pub trace: Option<TraceContext>,
     /// How many merges have failed in a row.
     pub attempts: u32,
     /// Its place among those that wait.
@@ -47,8 +53,11 @@ impl OutboxEntry {
             early: None,
             pending: VecDeque::new(),
             merging: None,
+            begun: MonotonicUs(0),
             is_removing: false,
             is_behind: false,
+            missing_since: None,
+            trace: None,
             attempts: 0,
             due: None,
             indexed: None,

@@ -8,6 +8,7 @@ use crate::{
     model::{
         change::{Change, WriteRefusal, Written},
         object::{ObjectId, Version},
+        trace::TraceContext,
     },
     register::{Ancestry, OpId, RegisterOutcome, Value},
 };
@@ -23,6 +24,8 @@ pub enum OutboxEvent {
         id: ObjectId,
         /// What is wanted.
         draft: Box<Draft>,
+        /// The request. The first merge of the write belongs to it too.
+        trace: TraceContext,
     },
     /// What this node kept of a group that is no more is to reach the next one. If something newer is here, that is.
     Carry {
@@ -204,6 +207,8 @@ pub enum OutboxEffect {
         id: ObjectId,
         /// The fast write.
         value: Value,
+        /// The request that it belongs to; `None` = it is tried again, or taken over from an earlier life.
+        trace: Option<TraceContext>,
     },
     /// Answer a request that came to nothing.
     Refuse {

@@ -38,6 +38,12 @@ const REMOVED_MAX: usize = 1_024;
 const HELD_MAX: usize = 1_024;
 /// After so many times that they could not be loaded, requests are refused until they are.
 const PATIENT_LOADS: u32 = 3;
+/// The most writes, and the most bytes of each, that are at hand until they are merged. Others are read back.
+const FRESH_MAX: usize = IN_FLIGHT_MAX;
+const FRESH_BYTES_MAX: usize = 16 << 10;
+/// How long a move waits for an object that is not there: another member may have it in its outbox, which has created it fast, or brings it
+/// along from an earlier group.
+const MISSING_US: u64 = 60_000_000;
 /// The first and the longest pause before a merge is tried again.
 const PAUSE_US: u64 = 100_000;
 const PAUSE_US_MAX: u64 = 30_000_000;
@@ -88,6 +94,11 @@ pub struct Outbox {
     oldest: BTreeSet<(Version, ObjectId)>,
     bytes: u64,
     in_flight: usize,
+    /// When merges began last, and how long others wait then to begin together.
+    begun: MonotonicUs,
+    gather_us: u64,
+    /// How long merges take, smoothed.
+    merge_us: u64,
     /// Nothing begins before this: the registers take nothing at the moment.
     paused_until: MonotonicUs,
     pauses: u32,
@@ -99,8 +110,8 @@ pub struct Outbox {
     /// The greatest watermark known to be durable.
     watermark: Version,
     discarding: Option<(Version, Vec<OpId>)>,
-    /// What has become durable in this step: its merge need not read it back.
-    fresh: Option<(ObjectId, Value)>,
+    /// What has become durable a moment ago: its merge need not read it back.
+    fresh: BTreeMap<ObjectId, Value>,
     drained: u64,
     retried: u64,
     discarded: u64,
@@ -122,7 +133,6 @@ impl Core for Outbox {
         self.take(now, event, shelf);
         self.discard();
         self.begin_merges(now, shelf);
-        self.fresh = None;
         self.begin_removal();
         self.end_discard();
         std::mem::take(&mut self.out)
@@ -133,7 +143,7 @@ impl Core for Outbox {
             LoadPhase::New => Some(MonotonicUs(0)),
             LoadPhase::Failed(at) => Some(at),
             LoadPhase::Ready if self.in_flight < IN_FLIGHT_MAX => {
-                self.due.first().map(|(at, _)| (*at).max(self.paused_until))
+                self.due.first().map(|(at, _)| (*at).max(self.next_merges()))
             }
             LoadPhase::Loading | LoadPhase::Ready => None,
         }
@@ -154,6 +164,9 @@ impl Outbox {
             oldest: BTreeSet::new(),
             bytes: 0,
             in_flight: 0,
+            begun: MonotonicUs(0),
+            gather_us: 0,
+            merge_us: 0,
             paused_until: MonotonicUs(0),
             pauses: 0,
             done: Vec::new(),
@@ -162,12 +175,19 @@ impl Outbox {
             last_ticket: Ticket::default(),
             watermark: Version::default(),
             discarding: None,
-            fresh: None,
+            fresh: BTreeMap::new(),
             drained: 0,
             retried: 0,
             discarded: 0,
             out: Vec::new(),
         }
+    }
+
+    /// Has merges begin together: while some are under way, others wait until those have ended, or until so long after they have
+    /// begun. Each replica can keep them with one fsync then.
+    #[must_use]
+    pub fn gathering(self, gather_us: u64) -> Self {
+        Self { gather_us, ..self }
     }
 
     /// Returns what the outbox holds and has done.
@@ -193,10 +213,19 @@ impl Outbox {
             {
                 self.hold(event);
             }
-            OutboxEvent::Put { op, id, draft } => match self.put(now, op, id, *draft, shelf) {
-                Ok(effect) => self.out.push(effect),
-                Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
-            },
+            OutboxEvent::Put { op, id, draft, trace } => {
+                match self.put(now, op, id, *draft, shelf) {
+                    Ok(effect) => {
+                        if let OutboxEffect::Keep { id, .. } = &effect
+                            && let Some(entry) = self.entries.get_mut(id)
+                        {
+                            entry.trace = Some(trace);
+                        }
+                        self.out.push(effect);
+                    }
+                    Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
+                }
+            }
             OutboxEvent::Carry { op, id, value, ancestry } => {
                 match self.carry(op, id, (*value, ancestry), shelf) {
                     Ok(effect) => self.out.push(effect),
@@ -232,7 +261,7 @@ impl Outbox {
         shelf: &dyn OutboxShelf,
     ) -> Result<OutboxEffect, OutboxRefusal> {
         let Draft { change, seen } = draft;
-        if change.sets_deadline() && !now.clock.is_confirmed() {
+        if change.expires_at().is_some() && !now.clock.is_confirmed() {
             return Err(OutboxRefusal::Clock);
         }
         let base = self.newest(&id, seen, shelf)?;
@@ -280,6 +309,7 @@ impl Outbox {
         entry.bytes = bytes;
         entry.pending.push_back(value.clone());
         let over = entry.stale;
+        self.fresh.remove(&id);
         self.settle(&id);
         let ticket = self.ticket(OutboxTask::Put(id.clone(), version));
         OutboxEffect::Keep { ticket, asked, id, value, ancestry, over }
@@ -340,7 +370,10 @@ impl Outbox {
         if is_durable {
             // An older one is no more what is kept, and with a newer one under way the disk may have that.
             let is_newest = entry.pending.is_empty() && entry.kept <= Some(version);
-            self.fresh = stored.filter(|_| is_newest).map(|value| (id.clone(), value));
+            let fresh = stored.filter(|_| is_newest && self.fresh.len() < FRESH_MAX);
+            if let Some(value) = fresh.filter(|value| value.len_bytes() <= FRESH_BYTES_MAX) {
+                self.fresh.insert(id.clone(), value);
+            }
             entry.kept = entry.kept.max(Some(version));
             entry.is_unsure = false;
             entry.stale = None;
@@ -349,7 +382,7 @@ impl Outbox {
             entry.kept = Some(entry.kept.map_or(version, |kept| kept.min(version)));
             entry.is_unsure = true;
         }
-        self.wait(id, now.monotonic);
+        self.wait(id, self.turn_of(id, now.monotonic));
     }
 
     // ---- merges ----
@@ -358,7 +391,10 @@ impl Outbox {
         if !matches!(self.phase, LoadPhase::Ready) {
             return;
         }
-        while self.in_flight < IN_FLIGHT_MAX && self.paused_until <= now.monotonic {
+        if self.next_merges() > now.monotonic {
+            return;
+        }
+        while self.in_flight < IN_FLIGHT_MAX {
             let Some((at, _)) = self.due.first() else { return };
             if *at > now.monotonic {
                 return;
@@ -366,7 +402,14 @@ impl Outbox {
             let Some((_, id)) = self.due.pop_first() else { return };
             let merge = self.begin_merge(now, id, shelf);
             self.out.extend(merge);
+            self.begun = now.monotonic;
         }
+    }
+
+    /// Returns when merges may begin.
+    fn next_merges(&self) -> MonotonicUs {
+        let gathered = self.begun.plus_us(if self.in_flight > 0 { self.gather_us } else { 0 });
+        self.paused_until.max(gathered)
     }
 
     fn begin_merge(
@@ -379,8 +422,8 @@ impl Outbox {
         let entry = self.entries.get_mut(&id)?;
         entry.due = None;
         entry.is_behind = is_behind;
-        let fresh = self.fresh.take_if(|(fresh, _)| *fresh == id);
-        let value = match fresh.map_or_else(|| shelf.entry(&id), |(_, value)| Ok(Some(value))) {
+        let fresh = self.fresh.remove(&id);
+        let value = match fresh.map_or_else(|| shelf.entry(&id), |value| Ok(Some(value))) {
             Ok(value) => value,
             Err(_) => {
                 entry.attempts += 1;
@@ -398,6 +441,8 @@ impl Outbox {
             return Some(self.renew(now, id, value.clone(), here));
         }
         entry.merging = entry.kept;
+        entry.begun = now.monotonic;
+        let trace = entry.trace.take();
         if entry.pending.is_empty() {
             let bytes = entry_bytes(&id, value.as_ref().map_or(0, Value::len_bytes));
             self.bytes = self.bytes - entry.bytes + bytes;
@@ -406,7 +451,7 @@ impl Outbox {
         self.settle(&id);
         let value = value?;
         self.in_flight += 1;
-        Some(OutboxEffect::Merge { id, value })
+        Some(OutboxEffect::Merge { id, value, trace })
     }
 
     /// Gives an entry a new version, above what is there. Its old one is from when this node's clock was wrong, and no quorum takes
@@ -429,15 +474,21 @@ impl Outbox {
     }
 
     fn on_merged(&mut self, now: Now, id: &ObjectId, end: MergeEnd) {
-        let is_behind = self.is_behind_its_object(id);
+        let (is_behind, turn) = (self.is_behind_its_object(id), self.turn_of(id, now.monotonic));
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(version) = entry.merging.take() else { return };
         self.in_flight -= 1;
-        let mut at = now.monotonic;
+        self.merge_us = (7 * self.merge_us + now.monotonic.since(entry.begun)) / 8;
+        let mut at = turn;
         let end = match end {
-            // The write that creates the object comes after it. Else the object was deleted, and its moves end with it.
+            // The write that creates the object comes after it.
             MergeEnd::Missing if is_behind || entry.is_behind => MergeEnd::NoQuorum,
-            MergeEnd::Missing => MergeEnd::Done,
+            // So it does from another member. Else the object was deleted, and its moves end with it.
+            MergeEnd::Missing => {
+                let since = *entry.missing_since.get_or_insert(now.monotonic);
+                let is_gone = now.monotonic.since(since) >= MISSING_US;
+                if is_gone { MergeEnd::Done } else { MergeEnd::NoQuorum }
+            }
             end => end,
         };
         match end {
@@ -445,6 +496,7 @@ impl Outbox {
                 self.drained += 1;
                 self.pauses = 0;
                 entry.attempts = 0;
+                entry.missing_since = None;
                 if entry.kept == Some(version) {
                     entry.is_removing = true;
                     self.done.push((id.clone(), version));
@@ -499,9 +551,10 @@ impl Outbox {
     fn on_removed(&mut self, now: Now, entries: Vec<(ObjectId, Version)>, is_durable: bool) {
         self.is_removing = false;
         for (id, version) in entries {
+            let turn = self.turn_of(&id, now.monotonic);
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             entry.is_removing = false;
-            let mut at = now.monotonic;
+            let mut at = turn;
             if is_durable && !entry.is_unsure && entry.kept == Some(version) {
                 entry.kept = None;
             } else if !is_durable {
@@ -554,6 +607,7 @@ impl Outbox {
             None => {
                 self.bytes -= entry.bytes;
                 self.entries.remove(id);
+                self.fresh.remove(id);
             }
         }
     }

@@ -1,5 +1,8 @@
 //! Fast moves in the outbox. A move is an entry of its own beside the one for the object's value, under a name of its own: so it is
 //! small however large the object is, and neither waits for the other.
+//!
+//! Of an object that moves all the time the last position alone matters. So its moves wait a little for the next ones: the longer, the
+//! longer merges take. Where there is much to do, fewer of them are merged; where there is little, nobody sees the difference.
 
 use bytes::Bytes;
 
@@ -9,10 +12,14 @@ use crate::{
         change::Change,
         object::{Object, ObjectId, Version},
         position::{ObjectPosition, Spot},
-        time::UnixSecs,
+        time::{MonotonicUs, UnixSecs},
     },
     register::Value,
 };
+
+/// How many times as long as a merge takes a move waits before its own, and the most.
+const WAIT_TIMES: u64 = 4;
+const WAIT_US_MAX: u64 = 500_000;
 
 /// Makes the entry of a move: an object without a value.
 pub(super) fn entry(name: &ObjectId, spot: Option<Spot>, version: Version, now: UnixSecs) -> Value {
@@ -39,6 +46,12 @@ pub fn as_move(name: &ObjectId, value: &Value) -> Option<(ObjectId, Change)> {
 }
 
 impl Outbox {
+    /// Returns when the merge of an entry may begin that is kept by now.
+    pub(super) fn turn_of(&self, name: &ObjectId, now: MonotonicUs) -> MonotonicUs {
+        let is_move = name.moved().is_some();
+        now.plus_us(if is_move { (WAIT_TIMES * self.merge_us).min(WAIT_US_MAX) } else { 0 })
+    }
+
     /// Tells whether the object that an entry moves may not be there yet because the write that creates it waits here too.
     pub(super) fn is_behind_its_object(&self, name: &ObjectId) -> bool {
         name.moved().is_some_and(|id| self.entries.contains_key(&id))

@@ -21,6 +21,9 @@ use crate::model::{
 /// any.
 const COUNTER_LEAD_MAX: u64 = 1 << 48;
 
+/// The most objects of which is remembered that the store has nothing of them.
+const UNKNOWN_MAX: usize = 64;
+
 /// Tells whether a value comes from another group: its version was given there.
 fn is_brought(held: Option<&Register>, past: &Past) -> bool {
     let here = held.and_then(|held| held.past.tenure()).map(|tenure| tenure.epoch);
@@ -43,8 +46,14 @@ impl Registers {
         if let Some((newest, _)) = self.keeping.newest(id) {
             return Ok(newest.cloned());
         }
+        if self.unknown.contains(id) {
+            return Ok(None);
+        }
         let mut kept = step.shelf.register(id).map_err(|_| self.counts.unread += 1)?;
         let Some(register) = kept.as_mut().filter(|kept| kept.value.is_damaged()) else {
+            if kept.is_none() {
+                self.remember_unknown(id);
+            }
             return Ok(kept);
         };
         self.counts.damaged += 1;
@@ -60,6 +69,21 @@ impl Registers {
         Ok(kept)
     }
 
+    /// Remembers that the store has nothing of an object: the round that creates it looks there again, when this node is asked itself
+    /// and when it writes.
+    fn remember_unknown(&mut self, id: &ObjectId) {
+        if self.unknown.len() >= UNKNOWN_MAX {
+            self.unknown.clear();
+        }
+        self.unknown.insert(id.clone());
+    }
+
+    /// Writes an object in this step; `None` deletes it.
+    pub(super) fn write(&mut self, id: &ObjectId, register: Option<Register>) -> Ticket {
+        self.unknown.remove(id);
+        self.keeping.write(id, register)
+    }
+
     pub(super) fn floor(&self) -> Ballot {
         self.state.as_ref().map_or(Ballot::NONE, |state| state.floor)
     }
@@ -72,7 +96,7 @@ impl Registers {
         }
     }
 
-    fn promised(&self, id: &ObjectId, held: Option<&Register>) -> Ballot {
+    pub(super) fn promised(&self, id: &ObjectId, held: Option<&Register>) -> Ballot {
         let kept = held.map_or(self.floor(), |held| held.promised);
         kept.max(self.promises.of(id))
     }
@@ -85,8 +109,12 @@ impl Registers {
         body: Body,
         trace: TraceContext,
     ) {
+        let mut known = Ballot::NONE;
         let answer = match body {
-            Body::Prepare { id, ballot } => self.serve_prepare(step, id, ballot),
+            Body::Prepare { id, ballot, held } => {
+                known = held;
+                self.serve_prepare(step, id, ballot)
+            }
             Body::Accept { id, ballot, value, past } => {
                 self.serve_accept(step, id, ballot, (value, past))
             }
@@ -107,7 +135,7 @@ impl Registers {
         let after = if from == self.home.node {
             After::Reply(body)
         } else {
-            After::Say { to: from, message: self.message(body), trace }
+            After::Say { to: from, message: self.message(self.spare(known, body)), trace }
         };
         self.after(ticket, after);
     }
@@ -140,7 +168,7 @@ impl Registers {
                 return Some((promise, self.keeping.pending(&id)));
             }
             let register = Register { promised: ballot, ..register };
-            return Some((promise, Some(self.keeping.write(&id, Some(register)))));
+            return Some((promise, Some(self.write(&id, Some(register)))));
         }
         // The same question again: its answer was lost. Nothing was accepted since, or the promise would be a higher one.
         if is_said && ballot == promised && *accepted < ballot {
@@ -181,7 +209,7 @@ impl Registers {
         }
         self.promises.forget(&id);
         let register = self.accepting(ballot, value, past);
-        let ticket = self.keeping.write(&id, Some(register));
+        let ticket = self.write(&id, Some(register));
         Some((accepted, Some(ticket)))
     }
 
@@ -239,7 +267,7 @@ impl Registers {
             self.is_state_news = true;
         }
         self.promises.forget(id);
-        self.keeping.write(id, None);
+        self.write(id, None);
     }
 
     /// Sets a new ceiling of promises when rounds come near it, together with what this step writes.

@@ -131,7 +131,7 @@ impl Registers {
     /// A request of this node was not sent: what had to be durable before was refused.
     fn on_unsent(&mut self, step: StepContext<'_>, to: NodeId, body: Body, reason: &str) {
         match body {
-            Body::Prepare { id, ballot } => {
+            Body::Prepare { id, ballot, .. } => {
                 self.on_declined(step, to, &id, (ballot, Declined::Promise), reason.to_owned());
             }
             Body::Accept { id, ballot, .. } | Body::Move { id, ballot, .. } => {

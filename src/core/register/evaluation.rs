@@ -16,6 +16,23 @@ use crate::{
     },
 };
 
+/// The time by which a task is evaluated.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TaskTime {
+    /// By this clock versions are given.
+    pub now: UnixMs,
+    pub skew: Skew,
+    /// What is over by this clock has ended: it is the earliest of those that were asked (rule 21).
+    pub earliest: UnixMs,
+}
+
+impl TaskTime {
+    /// By the clock of this node alone.
+    pub fn own(step: StepContext<'_>) -> Self {
+        Self { now: step.now.wall, skew: step.now.skew, earliest: step.now.wall }
+    }
+}
+
 /// What a task does.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Evaluation {
@@ -61,7 +78,7 @@ impl Registers {
     /// Evaluates a task at a time. An object that is there has not expired: [`remains`](Self::remains) has seen to that.
     pub(super) fn evaluate(
         &mut self,
-        (now, skew): (UnixMs, Skew),
+        time: TaskTime,
         id: &ObjectId,
         task: &RoundTask,
         (found, past): (&Value, &Past),
@@ -72,9 +89,7 @@ impl Registers {
             return Evaluation::of_none(*op, RegisterOutcome::Elsewhere(Box::new(tenure)));
         }
         match task {
-            RoundTask::Changes(changes) => {
-                self.evaluate_changes((now, skew), id, changes, (found, past))
-            }
+            RoundTask::Changes(changes) => self.evaluate_changes(time, id, changes, (found, past)),
             RoundTask::Merge(op, value) => {
                 // It may be the very one that is lost, and still be in an outbox.
                 let is_lost_one =
@@ -87,7 +102,9 @@ impl Registers {
                 let value = joined.differs_from(found).then_some(joined);
                 Evaluation { value, tenure, ..Evaluation::default() }
             }
-            RoundTask::Carry(op, carried) => self.carried(now, *op, carried, (found, past)),
+            RoundTask::Carry(op, carried) => {
+                self.carried(time.earliest, *op, carried, (found, past))
+            }
             RoundTask::Home(op, step) => self.take_step(*op, step, (found, past)),
             RoundTask::Expire
             | RoundTask::Identity
@@ -100,11 +117,12 @@ impl Registers {
     /// Applies changes one after the other. No read sees the values in between: that is as if no read came in between.
     fn evaluate_changes(
         &mut self,
-        (now, skew): (UnixMs, Skew),
+        time: TaskTime,
         id: &ObjectId,
         changes: &[(OpId, Change)],
         (found, past): (&Value, &Past),
     ) -> Evaluation {
+        let TaskTime { now, skew, earliest } = time;
         let mut verdict = Evaluation::default();
         for (op, change) in changes {
             let birth = self.birth_for(*op);
@@ -122,7 +140,7 @@ impl Registers {
             let value = verdict.value.as_ref().unwrap_or(found);
             // What a change before this one has written may have waited for longer than it was to live.
             let current = match &verdict.value {
-                Some(written) => written.live(now),
+                Some(written) => written.live(earliest),
                 None => found.object(),
             };
             // What nobody has any more can be written anew, and deleted. No condition can be checked against it.

@@ -76,7 +76,7 @@ pub enum RegisterEvent {
         /// Its epoch.
         epoch: u64,
         /// In a joint configuration: the objects with an accepted ballot for which
-        /// [`is_rescanned`](super::is_rescanned) says yes, sorted.
+        /// [`is_rescanned`](super::is_rescanned) says yes, best [in turn](super::in_turn).
         rescan: Vec<ObjectId>,
     },
     /// This node's start has something to forget, and takes part in an object only once enough of the others have taken note of
@@ -85,8 +85,8 @@ pub enum RegisterEvent {
         /// All who have taken note.
         nodes: BTreeSet<NodeId>,
     },
-    /// Another member has another start than the one whose answers have come so far (rule 19). What comes next from it is of the
-    /// one that counts.
+    /// What another member has answered so far does not count any more: it has another start, or is out of reach and its word about
+    /// the starts of others has ended (rule 19). What comes next from it counts.
     Overtaken {
         /// The member.
         node: NodeId,
@@ -195,6 +195,9 @@ pub enum RegisterEffect {
         state: Option<ShardState>,
         /// Registers; `None` = deleted.
         writes: Vec<(ObjectId, Option<Register>)>,
+        /// The requests that end with it, and how. Whoever waits for one may be told as soon as it is durable; the
+        /// [`RegisterEffect::End`] comes all the same.
+        ends: Vec<(OpId, RegisterOutcome)>,
     },
     /// Adopt this configuration durably: keep `state`, and in a stable configuration delete with it, all or nothing, every
     /// register that this node does not [`keep`](super::keeps) under it; then say [`RegisterEvent::Adopted`]. Before that nothing else is

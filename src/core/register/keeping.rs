@@ -137,8 +137,13 @@ impl Keeping {
         }
         let register = |id: &ObjectId| self.unkept.get(id).and_then(|held| held.register.clone());
         let writes = kept.ids.iter().map(|id| (id.clone(), register(id))).collect();
+        let end = |after: &After| match after {
+            After::End { op, ended } => Some((*op, ended.clone())),
+            After::Say { .. } | After::Reply(_) => None,
+        };
+        let ends = kept.after.iter().filter_map(end).collect();
         self.outstanding.push_back(kept);
-        Some(RegisterEffect::Keep { ticket, state, writes })
+        Some(RegisterEffect::Keep { ticket, state, writes, ends })
     }
 
     /// Takes the next ticket, up to `ticket`, as durable.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::{
-    Ballot, Carried, OpId, Past, RegisterOutcome, Value, moving::Base, placement::Places,
+    Ballot, Body, Carried, OpId, Past, RegisterOutcome, Value, moving::Base, placement::Places,
     placement::ReplicaSet,
 };
 use crate::{
@@ -82,6 +82,8 @@ pub(super) struct Round {
     pub phase: RoundPhase,
     /// What the value of its second phase was made from, if that was accepted under a ballot.
     pub base: Option<Base>,
+    /// The replicas that were not asked for their promise yet.
+    pub spared: Places,
     /// The replicas that got all of a move since it was sent last (rule 24).
     pub told_whole: Places,
     /// Every ballot under which an effect was offered (rule 6).
@@ -186,6 +188,8 @@ pub(super) struct Query {
     pub number: u64,
     pub readers: Vec<OpId>,
     pub set: ReplicaSet,
+    /// The replicas that were not asked yet.
+    pub spared: Places,
     pub answered: Places,
     /// The answers, by their ballots.
     pub answers: Vec<(Ballot, ReadAnswer, Places)>,
@@ -289,6 +293,7 @@ impl Round {
             set,
             phase: RoundPhase::Parked,
             base: None,
+            spared: Places::default(),
             told_whole: Places::default(),
             offers: Vec::new(),
             is_judged: false,
@@ -301,6 +306,12 @@ impl Round {
             trace: TraceContext::default(),
             declined_for: String::new(),
         }
+    }
+
+    /// Returns what its first phase asks.
+    pub fn question(&self, id: &ObjectId) -> Body {
+        let held = self.base.as_ref().map_or(Ballot::NONE, |base| base.ballot);
+        Body::Prepare { id: id.clone(), ballot: self.ballot, held }
     }
 
     /// Stops it until it begins again. What was offered stays in mind.

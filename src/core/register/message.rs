@@ -37,6 +37,8 @@ pub enum Body {
         id: ObjectId,
         /// The round.
         ballot: Ballot,
+        /// The ballot of what the sender has accepted itself, which need not be said again; or none.
+        held: Ballot,
     },
     /// The promise, with what was accepted before.
     Promise {
@@ -148,6 +150,17 @@ pub enum Body {
         /// The round.
         ballot: Ballot,
     },
+    /// A promise of who has accepted the same as the one that asks (rule 24).
+    Alike {
+        /// The object.
+        id: ObjectId,
+        /// The round.
+        ballot: Ballot,
+        /// As in a promise.
+        floor: Ballot,
+        /// As in a promise.
+        now: UnixMs,
+    },
 }
 
 /// What a replica does not take, because its store is full or fails.
@@ -178,7 +191,8 @@ impl Body {
             | Self::Declined { id, .. }
             | Self::Away { id, .. }
             | Self::Move { id, .. }
-            | Self::Baseless { id, .. } => id,
+            | Self::Baseless { id, .. }
+            | Self::Alike { id, .. } => id,
         }
     }
 
@@ -189,6 +203,11 @@ impl Body {
             Self::Reading { value, .. } => Some(value),
             _ => None,
         }
+    }
+
+    /// Returns the bytes of the value that it carries.
+    pub fn value_bytes(&self) -> usize {
+        self.value().map_or(0, Value::len_bytes)
     }
 
     /// Tells whether the value that it carries is the one that was written, as far as its checksum says.

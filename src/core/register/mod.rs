@@ -33,6 +33,7 @@ pub mod options;
 pub mod past;
 pub mod placement;
 mod promises;
+mod prompt;
 mod proposer;
 mod reading;
 mod ready;
@@ -55,7 +56,7 @@ pub use moving::MoveStep;
 pub use options::{Home, RegisterFaults, RegisterOptions};
 pub use past::{Named, Past};
 pub use placement::{
-    Places, RegisterFate, ReplicaSet, fate, is_forced, is_rescanned, keeps, replicas,
+    Places, RegisterFate, ReplicaSet, fate, in_turn, is_forced, is_rescanned, keeps, replicas,
 };
 pub use state::{Register, ShardState, Tombstone, Value};
 pub use status::ShardCounts;
@@ -110,11 +111,15 @@ pub struct Registers {
     ready: ReadyObjects,
     /// The members whose stores did not take something, and until when that is remembered.
     unwilling: BTreeMap<NodeId, MonotonicUs>,
+    prompt_to_read: prompt::PromptMembers,
+    prompt_to_promise: prompt::PromptMembers,
     counts: ShardCounts,
     /// The random numbers of this step.
     entropy: u64,
     /// What the local replica answers to this node's own rounds, in this step.
     local: VecDeque<Body>,
+    /// Some objects that the store has nothing of. Nobody else writes there.
+    unknown: BTreeSet<ObjectId>,
     /// The objects for which something may begin, in this step.
     again: BTreeSet<ObjectId>,
     out: Vec<RegisterEffect>,

@@ -1,10 +1,10 @@
-//! Moves in few bytes (rule 24): the second phase of a move says which value it builds on and where the object goes, not the value
-//! itself. Who does not have that value asks for all of it.
+//! Moves in few bytes (rule 24): what a replica has that the proposer has too is not sent. The first phase says that it is the same; the second
+//! one says which value it builds on and where the object goes. Who does not have that value asks for all of it.
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Ballot, Body, Named, Past, Registers, StepContext, Value,
+    Ballot, Body, Named, Past, Register, Registers, StepContext, Value,
     acceptor::ReplicaAnswer,
     keeping::After,
     line::{Round, RoundPhase},
@@ -68,6 +68,44 @@ impl MoveStep {
 }
 
 impl Registers {
+    /// Returns what a round may build on without being told: what this node has accepted itself.
+    pub(super) fn base_of(held: Option<Register>) -> Option<Base> {
+        let Register { accepted: ballot, value, past, .. } = held?;
+        // What was kept without a register has one ballot for all values.
+        let is_known = ballot.epoch > 0 && matches!(value, Value::Live(_));
+        is_known.then_some(Base { ballot, value, past })
+    }
+
+    /// Leaves out of a promise what the proposer has said that it has.
+    pub(super) fn spare(&self, held: Ballot, answer: Body) -> Body {
+        match answer {
+            Body::Promise { id, ballot, accepted, value: Value::Live(_), floor, now, .. }
+                if held != Ballot::NONE
+                    && (accepted == held || self.options.faults().alike_unseen) =>
+            {
+                Body::Alike { id, ballot, floor, now }
+            }
+            answer => answer,
+        }
+    }
+
+    /// A replica has promised, and has accepted the same as this node.
+    pub(super) fn on_alike(&mut self, step: StepContext<'_>, from: NodeId, body: Body) {
+        let Body::Alike { id, ballot, floor, now } = body else { return };
+        let round = self.lines.get(&id).and_then(|line| line.round.as_ref());
+        let round = round.filter(|round| round.ballot == ballot);
+        let Some(Base { ballot: accepted, value, past }) =
+            round.and_then(|round| round.base.clone())
+        else {
+            return;
+        };
+        self.on_promise(
+            step,
+            from,
+            Body::Promise { id, ballot, accepted, value, past, floor, now },
+        );
+    }
+
     /// Returns the message for the second phase of a round that only moves its object.
     pub(super) fn brief(&self, id: &ObjectId, round: &Round) -> Option<Body> {
         let RoundPhase::Accept { value, past, .. } = &round.phase else { return None };

@@ -43,7 +43,8 @@ pub struct RegisterOptions {
     pub resend_us: u64,
     /// The longest time between two times of sending.
     pub resend_max_us: u64,
-    /// How long a read waits for the last replicas when a quorum has answered and does not agree.
+    /// How long a read waits for the last replicas when a quorum has answered and does not agree, and a read or a create for those that it has asked
+    /// first before it asks the others.
     pub patience_us: u64,
     /// How long what is for all replicas, such as a repair, waits for the last ones when a quorum has it.
     pub straggle_us: u64,
@@ -175,6 +176,8 @@ pub struct RegisterFaults {
     pub versions_of_any_time: bool,
     /// Rule 24: a move is applied to whatever was accepted.
     pub moves_any_base: bool,
+    /// Rule 24: a replica says that it has the same as the proposer without looking.
+    pub alike_unseen: bool,
     /// Home rule 4: what is sealed is read and changed.
     pub sealed_serves: bool,
     /// Home rule 3: an object arrives, or is born, whatever the register has had before.
@@ -229,6 +232,7 @@ impl RegisterFaults {
         any_deadline: false,
         versions_of_any_time: false,
         moves_any_base: false,
+        alike_unseen: false,
         sealed_serves: false,
         arrives_any_time: false,
         refusal_is_not_written: false,

@@ -45,6 +45,17 @@ pub fn is_rescanned(id: &ObjectId, configuration: &Configuration) -> bool {
     set.old.is_some_and(|old| old.left != set.new || old.left.count() < old.count)
 }
 
+/// Puts the objects of a rescan into the order in which a node takes them: first those whose first replica it is. Members begin with
+/// different ones then, and find the others settled when they come to them.
+pub fn in_turn(
+    node: NodeId,
+    mut ids: Vec<ObjectId>,
+    configuration: &Configuration,
+) -> Vec<ObjectId> {
+    ids.sort_by_cached_key(|id| ReplicaSet::of(id, configuration).place_of(node));
+    ids
+}
+
 /// Tells whether an object has lost the majority of its old replicas (rule 14).
 pub fn is_forced(id: &ObjectId, configuration: &Configuration) -> bool {
     configuration.is_forced() && ReplicaSet::of(id, configuration).is_forced()
@@ -435,6 +446,18 @@ mod tests {
         joint.members = nodes(1..=4);
         let moved = keeps(node(4), &id, &joint);
         assert_eq!(is_rescanned(&id, &joint), moved);
+    }
+
+    #[test]
+    fn members_begin_a_rescan_with_different_objects() {
+        let old = Some(Old { members: nodes(1..=3), replication_factor: 3, lost: nodes([]) });
+        let (epoch, members) = (2, nodes(2..=4));
+        let joint = Configuration { epoch, members, replication_factor: 3, old, open: None };
+        let ids: Vec<_> = (0..300).map(|n| id(&format!("object-{n}"))).collect();
+        let [one, another] = [2, 3].map(|n| in_turn(node(n), ids.clone(), &joint));
+        let first = |ids: &[ObjectId]| ids[..60].iter().cloned().collect::<BTreeSet<_>>();
+        assert!(first(&one).is_disjoint(&first(&another)));
+        assert_eq!(one.len(), ids.len());
     }
 
     #[test]

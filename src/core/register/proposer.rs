@@ -2,6 +2,7 @@
 
 use super::{
     Ballot, Body, OpId, Past, Register, RegisterOutcome, Registers, StepContext, Timer, Value,
+    evaluation::TaskTime,
     keeping::After,
     line::{OfferedValue, PrepareTally, Promised, ReadAnswer, Round, RoundPhase, RoundTask},
     message::COUNTER_MAX,
@@ -10,7 +11,10 @@ use super::{
 };
 use crate::{
     group::table::Configuration,
-    model::{node_id::NodeId, object::ObjectId, pause, time::MonotonicUs, trace::TraceContext},
+    model::{
+        change::Change, node_id::NodeId, object::ObjectId, pause, time::MonotonicUs,
+        trace::TraceContext,
+    },
 };
 
 /// How often the messages of one ballot are sent again before a new round begins, or a clean-up is given up.
@@ -88,10 +92,9 @@ impl Registers {
     /// clean-up is done another time.
     fn hurry(&mut self, step: StepContext<'_>, id: &ObjectId) {
         let line = self.lines.get_mut(id);
-        let Some(round) = line.and_then(|line| line.round.take_if(|round| round.is_for_all()))
-        else {
-            return;
-        };
+        let may_hurry =
+            |round: &mut Box<Round>| round.is_for_all() || matches!(round.task, RoundTask::Rescan);
+        let Some(round) = line.and_then(|line| line.round.take_if(may_hurry)) else { return };
         let (answered, _) = round.answers();
         let damage_counts = self.options.faults().damage_counts;
         match (&round.task, &round.phase) {
@@ -138,6 +141,9 @@ impl Registers {
             _ => self.ready.take(id),
         };
         let Some((ballot, value, mut past)) = ready else { return self.prepare(step, id, round) };
+        // It was accepted right before what is promised.
+        let base = Ballot { counter: ballot.counter.saturating_sub(1), ..ballot };
+        round.base = Some(Base { ballot: base, value: value.clone(), past: past.clone() });
         let is_here = round.set.place_of(self.home.node).is_some();
         // What was overtaken, or may find no quorum, is not offered: as long as nothing is, a failure is no unknown outcome. Only
         // a replica hears what others do.
@@ -155,10 +161,7 @@ impl Registers {
         if self.is_off_target(&round.task, (&value, &past)) {
             return self.complete(step, id, round, (&value, &past), Vec::new());
         }
-        // It was accepted right before what is promised.
-        let base = Ballot { counter: ballot.counter.saturating_sub(1), ..ballot };
-        round.base = Some(Base { ballot: base, value: value.clone(), past: past.clone() });
-        let time = (step.now.wall, step.now.skew);
+        let time = TaskTime::own(step);
         let mut verdict = self.evaluate(time, id, &round.task, (&value, &past));
         let results = std::mem::take(&mut verdict.results);
         match verdict.value.take() {
@@ -171,12 +174,16 @@ impl Registers {
         }
     }
 
-    /// Tells whether a round has to ask the clocks of a quorum, which its first phase does: the object seems to have expired (rule
-    /// 21), a fast write seems to be from the future, or this clock, which may be wrong, gives a version or has given that of a fast
+    /// Tells whether a round has to ask the clocks of a quorum, which its first phase does: the object seems to have expired, or what
+    /// the round itself writes, before its next change (rule 21); a fast write seems to be from the future, or this clock, which may be wrong, gives a version or has given that of a fast
     /// write (rule 23).
     fn wants_clocks(&self, step: StepContext<'_>, task: &RoundTask, value: &Value) -> bool {
         let faults = self.options.faults();
-        let is_over = value.object().is_some_and(|object| object.is_expired(step.now.wall));
+        let is_late = |(_, change): &(OpId, Change)| {
+            change.expires_at().is_some_and(|at| at.is_over(step.now.wall))
+        };
+        let is_over = value.object().is_some_and(|object| object.is_expired(step.now.wall))
+            || matches!(task, RoundTask::Changes(changes) if changes.iter().any(is_late));
         let has_version = matches!(task, RoundTask::Merge(..) | RoundTask::Changes(_));
         let is_unsure = has_version && !step.now.clock.is_confirmed();
         is_over && !faults.own_clock_ends
@@ -223,25 +230,49 @@ impl Registers {
                 round.readers.append(&mut line.beyond);
             }
         }
-        let Some(ballot) = self.new_ballot(step, id) else { return self.fail(id, &round) };
+        let held = self.register(step, id).ok();
+        let promised = held.as_ref().map(|held| self.promised(id, held.as_ref()));
+        let Some(ballot) = self.ballot_above(promised.unwrap_or_default()) else {
+            return self.fail(id, &round);
+        };
         round.ballot = ballot;
+        let (now, this) = (step.now.monotonic, self.home.node);
+        // Seldom does the write of an object that this replica has never heard of meet another round.
+        let is_new = matches!(round.task, RoundTask::Changes(_) | RoundTask::Merge(..))
+            && matches!(held, Some(None))
+            && self.promises.held(id) == Ballot::NONE
+            && round.set.place_of(this).is_some();
+        // Who keeps no copy knows what it has written last.
+        round.base = Self::base_of(held.flatten()).or(round.base.take());
         round.phase = RoundPhase::Prepare(PrepareTally::default());
         round.due = self.resend_at(step, 0);
-        let body = Body::Prepare { id: id.clone(), ballot };
-        self.ask_replicas(step, &round.set, &body, Places::default(), round.trace);
+        round.spared = match is_new {
+            true => self.prompt_to_promise.spared(now, this, &round.set),
+            false => Places::default(),
+        };
+        if !round.spared.is_none() {
+            round.due = now.plus_us(self.options.patience_us);
+        }
+        self.ask_replicas(step, &round.set, &round.question(id), round.spared, round.trace);
         self.put_round(id, round);
     }
 
-    /// Returns a ballot above all that this node knows; `None` = there is no higher one.
-    pub(super) fn new_ballot(&mut self, step: StepContext<'_>, id: &ObjectId) -> Option<Ballot> {
+    /// Those who were asked first have not all promised in time: asks the others.
+    fn prepare_spared(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
+        self.prompt_to_promise.clear();
+        let asked = round.set.all().without(std::mem::take(&mut round.spared));
+        round.due = self.resend_at(step, 0);
+        self.ask_replicas(step, &round.set, &round.question(id), asked, round.trace);
+        self.put_round(id, round);
+    }
+
+    /// Returns a ballot above all that this node knows, for an object of which this is promised here; `None` = there is no higher one.
+    fn ballot_above(&mut self, promised: Ballot) -> Option<Ballot> {
         let epoch = self.epoch()?;
         let faults = self.options.faults();
         let epoch = if faults.ballot_without_epoch { 0 } else { epoch };
-        if !faults.volatile_counter {
-            let promised = self.promised_here(step, id);
-            if promised.epoch == epoch {
-                self.numbers.pass_counter(promised.counter);
-            }
+        if !faults.volatile_counter && promised.epoch == epoch {
+            self.numbers.pass_counter(promised.counter);
         }
         let counter = self.numbers.counter() + 1;
         if counter >= COUNTER_MAX {
@@ -302,8 +333,12 @@ impl Registers {
             let promised = found.promised;
             if found.is_enough(&round.set, self.options.faults().damage_counts)
                 && !self.waits_for_all(step, &id, &mut round, promised)
+                && !self.waits_for_joiners(step, &id, &round)
                 && !self.waits_for_willing(step, &mut round)
             {
+                if round.spared.is_none() && !round.set.has_all(promised) {
+                    self.prompt_to_promise.note(step.now.monotonic, &round.set, promised);
+                }
                 return self.decide(step, &id, round);
             }
         }
@@ -336,6 +371,17 @@ impl Registers {
         }
         round.quorum_since.get_or_insert(step.now.monotonic);
         !(matches!(round.task, RoundTask::Repair) && self.is_wanted(id))
+    }
+
+    /// Tells whether a rescan that a quorum has answered waits a little for replicas that it reaches. Who has nothing of the object yet
+    /// gets it then: else the old replicas would find that they agree, and leave the new one to a later repair.
+    fn waits_for_joiners(&self, step: StepContext<'_>, id: &ObjectId, round: &Round) -> bool {
+        let (answered, refused) = round.answers();
+        let heard = answered.or(refused).or(round.declined());
+        let is_silent = |(place, node)| !heard.has(place) && step.shelf.reaches(node);
+        matches!(round.task, RoundTask::Rescan)
+            && !self.is_wanted(id)
+            && round.set.nodes().any(is_silent)
     }
 
     /// Tells whether something waits for the round of an object to end.
@@ -411,7 +457,8 @@ impl Registers {
         let remains = self.remains(step, &value, earliest).filter(|_| may_end && is_here);
         // Others would not take the version of a clock that is far ahead of all theirs.
         let elsewhere = found.latest_elsewhere.map(|latest| step.now.skew.after(latest, 1));
-        let time = (elsewhere.map_or(own, |most| own.min(most)), step.now.skew);
+        let now = elsewhere.map_or(own, |most| own.min(most));
+        let time = TaskTime { now, skew: step.now.skew, earliest };
         let mut verdict =
             self.evaluate(time, id, &round.task, (remains.as_ref().unwrap_or(&value), &past));
         let results = std::mem::take(&mut verdict.results);
@@ -546,6 +593,8 @@ impl Registers {
             return self.put_round(id, round);
         };
         if matches!(round.task, RoundTask::Clear(_)) {
+            // The floors rise, each to a height of its own: any replica may refuse the next new object.
+            self.prompt_to_promise.clear();
             let body = Body::Drop { id: id.clone(), ballot: round.ballot };
             self.ask_replicas(step, &round.set, &body, Places::default(), round.trace);
             let pending = self.keeping.pending(id);
@@ -640,7 +689,13 @@ impl Registers {
                 !is_own && (!round.set.decides(rest) || round.is_for_all())
             }
         };
-        if is_lost { self.back_off(step, id, round) } else { self.put_round(id, round) }
+        match round.phase {
+            _ if is_lost => self.back_off(step, id, round),
+            RoundPhase::Prepare(_) if !round.spared.is_none() => {
+                self.prepare_spared(step, id, round)
+            }
+            _ => self.put_round(id, round),
+        }
     }
 
     pub(super) fn back_off(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
@@ -689,15 +744,19 @@ impl Registers {
                 return;
             }
             RoundPhase::Parked => return self.prepare(step, id, round),
+            RoundPhase::Prepare(_) if !round.spared.is_none() => {
+                return self.prepare_spared(step, id, round);
+            }
             RoundPhase::Prepare(found)
-                if (matches!(round.task, RoundTask::Repair) || found.waits())
+                if (matches!(round.task, RoundTask::Repair | RoundTask::Rescan)
+                    || found.waits())
                     && found.is_enough(&round.set, self.options.faults().damage_counts) =>
             {
                 // The last ones were waited for long enough.
                 return self.decide(step, id, round);
             }
             _ if is_stuck => return self.back_off(step, id, round),
-            RoundPhase::Prepare(_) => Body::Prepare { id: id.clone(), ballot: round.ballot },
+            RoundPhase::Prepare(_) => round.question(id),
             RoundPhase::Accept { value, past, .. } => Body::Accept {
                 id: id.clone(),
                 ballot: round.ballot,
@@ -764,6 +823,7 @@ impl Registers {
                 self.fail(id, &round);
                 continue;
             };
+            let promised = self.promised(id, held.as_ref());
             let Register { accepted, mut value, mut past, .. } = held.unwrap_or_default();
             if let Value::Damaged(version) = value {
                 value = Value::Lost(version);
@@ -776,7 +836,7 @@ impl Registers {
                 let shown = self.reading(id, (remains.as_ref().unwrap_or(&value), &past));
                 self.answer_readers_after(self.keeping.pending(id), readers, &shown);
             }
-            self.serve_task_alone(step, id, (task, ops), (value, past));
+            self.serve_task_alone(step, id, (task, ops), (value, past, promised));
         }
         self.again.insert(id.clone());
     }
@@ -786,7 +846,7 @@ impl Registers {
         step: StepContext<'_>,
         id: &ObjectId,
         (task, ops): (RoundTask, Vec<OpId>),
-        (found, mut past): (Value, Past),
+        (found, mut past, promised): (Value, Past, Ballot),
     ) {
         // Where there are others to compare it with: else the own clock counts, whatever it shows.
         if step.now.clock.knows_time() && self.is_early(step, &task, &found) {
@@ -795,7 +855,7 @@ impl Registers {
         }
         let is_here = self.elsewhere(id, (&found, &past), None).is_none();
         let remains = self.remains(step, &found, step.now.wall).filter(|_| is_here);
-        let time = (step.now.wall, step.now.skew);
+        let time = TaskTime::own(step);
         let mut verdict =
             self.evaluate(time, id, &task, (remains.as_ref().unwrap_or(&found), &past));
         let done = task.outcome(&found);
@@ -805,7 +865,7 @@ impl Registers {
         let is_clear =
             matches!(task, RoundTask::Clear(_)) && !self.is_off_target(&task, (&found, &past));
         if value.is_some() || is_clear {
-            let Some(ballot) = self.new_ballot(step, id) else {
+            let Some(ballot) = self.ballot_above(promised) else {
                 return self.fail(id, &Round::new(task, ops, self.set_of(id)));
             };
             self.numbers.pass_counter(ballot.counter + 1);
@@ -814,7 +874,7 @@ impl Registers {
             let value = value.unwrap_or(found);
             verdict.note(&mut past, &value);
             let register = self.accepting(ballot, value, past);
-            self.keeping.write(id, Some(register));
+            self.write(id, Some(register));
             if is_clear {
                 self.serve_drop(step, id, ballot);
             }

@@ -1,7 +1,9 @@
-//! Reads: asks all replicas and returns what a quorum agrees on; if none does, a round settles it (rule 8).
+//! Reads: asks the replicas and returns what a quorum agrees on; if none does, a round settles it (rule 8).
 //!
 //! All reads of an object that came before a query has begun are answered by it; those that come while it runs wait for the
 //! next one. So a busy object costs one query at a time, however many read it.
+//!
+//! The question may go to one quorum first (`prompt.rs`).
 
 use super::{
     Ballot, Body, OpId, RegisterOutcome, Registers, StepContext, Ticket, Timer, Value,
@@ -23,23 +25,41 @@ impl Registers {
         // Its number comes from the durable counter: an answer to a question of an earlier run is never taken for one to this.
         let number = self.numbers.counter() + 1;
         self.numbers.pass_counter(number);
+        let spared = self.prompt_to_read.spared(step.now.monotonic, self.home.node, &set);
+        let due = match spared.is_none() {
+            true => self.resend_at(step, 0),
+            false => step.now.monotonic.plus_us(self.options.patience_us),
+        };
         let query = Query {
+            spared,
             number,
             readers,
             set,
             answered: Places::default(),
             answers: Vec::new(),
             resends: 0,
-            due: self.resend_at(step, 0),
+            due,
             trace,
         };
-        self.ask(step, id, &query);
+        self.ask(step, id, &query, spared);
         self.put_query(id, query);
     }
 
-    fn ask(&mut self, step: StepContext<'_>, id: &ObjectId, query: &Query) {
+    /// Those who were asked first differ, or are late: asks the others.
+    fn ask_spared(&mut self, step: StepContext<'_>, id: &ObjectId, mut query: Query) {
+        self.prompt_to_read.clear();
+        let asked = query.set.all().without(std::mem::take(&mut query.spared));
+        query.due = match query.set.sees(query.answered) {
+            true => step.now.monotonic.plus_us(self.options.patience_us),
+            false => self.resend_at(step, 0),
+        };
+        self.ask(step, id, &query, asked);
+        self.put_query(id, query);
+    }
+
+    fn ask(&mut self, step: StepContext<'_>, id: &ObjectId, query: &Query, except: Places) {
         let body = Body::Query { id: id.clone(), query: query.number };
-        self.ask_replicas(step, &query.set, &body, query.answered, query.trace);
+        self.ask_replicas(step, &query.set, &body, except, query.trace);
     }
 
     fn put_query(&mut self, id: &ObjectId, query: Query) {
@@ -86,6 +106,9 @@ impl Registers {
                 found = ReadAnswer::Here(remains);
             }
             self.counts.agreed += 1;
+            if query.spared.is_none() {
+                self.prompt_to_read.note(step.now.monotonic, &query.set, query.answered);
+            }
             if let Some(line) = self.lines.get_mut(&id) {
                 line.met = 0;
             }
@@ -93,6 +116,8 @@ impl Registers {
             self.again.insert(id);
         } else if query.is_split() {
             self.go_beyond(id, query);
+        } else if !query.spared.is_none() && query.set.sees(query.answered) {
+            self.ask_spared(step, &id, query);
         } else {
             if query.set.sees(query.answered) {
                 let patience = step.now.monotonic.plus_us(self.options.patience_us);
@@ -107,13 +132,15 @@ impl Registers {
         let Some(mut query) = self.take_query(id) else { return };
         if query.readers.is_empty() {
             self.again.insert(id.clone());
+        } else if !query.spared.is_none() {
+            self.ask_spared(step, id, query);
         } else if query.set.sees(query.answered) {
             self.go_beyond(id.clone(), query);
         } else {
             query.resends += 1;
             self.counts.resends += 1;
             query.due = self.resend_at(step, query.resends);
-            self.ask(step, id, &query);
+            self.ask(step, id, &query, query.answered);
             self.put_query(id, query);
         }
     }

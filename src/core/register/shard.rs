@@ -113,9 +113,12 @@ impl Registers {
             timers: BTreeSet::new(),
             ready: ReadyObjects::default(),
             unwilling: BTreeMap::new(),
+            prompt_to_read: Default::default(),
+            prompt_to_promise: Default::default(),
             counts: ShardCounts::default(),
             entropy: 0,
             local: VecDeque::new(),
+            unknown: BTreeSet::new(),
             again: BTreeSet::new(),
             out: Vec::new(),
         }
@@ -196,7 +199,7 @@ impl Registers {
             return Some(RegisterOutcome::Declined { reason });
         }
         if let RegisterOrder::Change(change) = order
-            && change.sets_deadline()
+            && change.expires_at().is_some()
             && !now.clock.is_confirmed()
             && !self.options.faults().any_deadline
         {
@@ -276,6 +279,7 @@ impl Registers {
     fn on_answer(&mut self, step: StepContext<'_>, from: NodeId, body: Body) {
         match body {
             Body::Promise { .. } => self.on_promise(step, from, body),
+            Body::Alike { .. } => self.on_alike(step, from, body),
             Body::Accepted { id, ballot } => self.on_accepted(step, from, &id, ballot),
             Body::Conflict { id, ballot, promised } => {
                 self.on_conflict(step, from, &id, (ballot, promised));

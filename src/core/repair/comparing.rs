@@ -13,7 +13,7 @@ use super::{
     sweeper::Due,
 };
 use crate::{
-    model::{node_id::NodeId, object::ObjectId, pause},
+    model::{node_id::NodeId, object::ObjectId, pause, time::MonotonicUs},
     register::RegisterOrder,
     repair::digest::{BucketSet, Digest},
 };
@@ -380,6 +380,14 @@ impl Sweeper {
         self.status.compared += 1;
         self.status.equal += u64::from(matches!(end, End::Equal));
         self.status.last_compared = Some(now.wall);
-        *due = Due { at: now.monotonic.plus_us(interval), failures: 0, is_ordered: false };
+        let at = now.monotonic.plus_us(interval);
+        *due = Due { at, failures: 0, is_ordered: false, is_known: true, ..*due };
+    }
+
+    /// Another member has found that this node has the same.
+    pub(super) fn on_matched(&mut self, with: NodeId, asked: MonotonicUs) {
+        if let Some(due) = self.due.get_mut(&with) {
+            due.is_known |= asked >= due.since;
+        }
     }
 }

@@ -25,6 +25,9 @@ const ROUND_BYTES: u64 = 256;
 /// What the sweeper has done since it was started, and what it is at.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RepairStatus {
+    /// Whether this node is known to have what the others have: all of them answer, each was compared with since it last did not,
+    /// and no difference is left.
+    pub is_current: bool,
     /// Since when it is at work; `None` = there is nothing to do.
     pub running_since: Option<UnixMs>,
     /// The member that it is comparing with.

@@ -8,7 +8,7 @@ use super::{
     burying::{Burials, ExpirySearch},
     comparing::Comparison,
     mending::DamageSearch,
-    running::RepairRounds,
+    running::{Reason, RepairRounds},
 };
 use crate::{
     machine::{Core, NoAnswer, Now, Ticket},
@@ -61,6 +61,8 @@ pub enum RepairEvent {
     Surveyed(Ticket, Result<Survey, NoAnswer>),
     /// What a question has brought.
     Answered(Ticket, Result<RepairAnswer, NoAnswer>),
+    /// Another member has compared itself with this node, and both have the same. It asked at this time.
+    Matched(NodeId, MonotonicUs),
     /// A part of what this node shares with another one.
     Walked(Ticket, Result<SharedPart, NoAnswer>),
     /// What this node has of some objects.
@@ -155,6 +157,10 @@ pub(super) struct Due {
     pub failures: u32,
     /// Whether somebody waits for it.
     pub is_ordered: bool,
+    /// Whether it was compared with since it last did not answer.
+    pub is_known: bool,
+    /// Since when it answers, and the replica sets are as they are.
+    pub since: MonotonicUs,
 }
 
 /// The sweeper of one node.
@@ -184,6 +190,7 @@ impl Core for Sweeper {
             RepairEvent::Viewed(view) => self.on_view(now, view),
             RepairEvent::Surveyed(ticket, survey) => self.on_surveyed(now, ticket, survey),
             RepairEvent::Answered(ticket, answer) => self.on_answered(now, ticket, answer),
+            RepairEvent::Matched(with, asked) => self.on_matched(with, asked),
             RepairEvent::Walked(ticket, part) => self.on_walked(now, ticket, part),
             RepairEvent::Looked(ticket, heads) => self.on_looked(now, ticket, heads),
             RepairEvent::Outlived(ticket, found) => self.on_outlived(now, ticket, found),
@@ -235,7 +242,11 @@ impl Sweeper {
         let found = self.comparison.as_ref().map_or(0, Comparison::candidates);
         let ordered =
             self.due.iter().filter(|(node, due)| due.is_ordered && self.alive.contains(node));
+        let is_known = |(node, due): (&NodeId, &Due)| due.is_known && self.alive.contains(node);
         RepairStatus {
+            is_current: self.scope.is_some()
+                && self.due.iter().all(is_known)
+                && self.running.count(Reason::Differs) == 0,
             ordered: ordered.count() as u64,
             left: (left + found) as u64,
             comparing: self.comparison.as_ref().map(|comparison| comparison.with),
@@ -263,7 +274,8 @@ impl Sweeper {
             None => (None, BTreeSet::new()),
         };
         let soon = now.monotonic.plus_us(self.options.soon_us);
-        let soon = Due { at: soon, failures: 0, is_ordered: false };
+        let since = now.monotonic;
+        let soon = Due { at: soon, failures: 0, is_ordered: false, is_known: false, since };
         if scope != self.scope {
             // What was under way is about other replica sets, or other members.
             self.comparison = None;
@@ -288,7 +300,8 @@ impl Sweeper {
                 // One of the two repairs both. The other one looks a little later whether it has.
                 let is_second = this.is_some_and(|this| this > *node);
                 let later = if is_second { SECOND_US.min(self.options.interval_us / 2) } else { 0 };
-                *due = Due { at: soon.at.plus_us(later), failures: 0, ..*due };
+                let at = soon.at.plus_us(later);
+                *due = Due { at, failures: 0, is_known: false, since, ..*due };
             }
         }
         self.alive = alive;

@@ -9,6 +9,7 @@ use crate::{
         change::{Change, Condition, Content, WriteRefusal, Written},
         object::{Object, ObjectId, Version},
         time::{Expiry, MonotonicUs, UnixMs, UnixSecs},
+        trace::TraceContext,
     },
     outbox::{
         Draft, Figures, IN_FLIGHT_MAX, Limits, LoadedEntry, MergeEnd, Outbox, OutboxEffect,
@@ -142,7 +143,7 @@ impl Node {
                     });
                     self.pages.push_back(page.collect());
                 }
-                OutboxEffect::Merge { id, value } => {
+                OutboxEffect::Merge { id, value, .. } => {
                     let again = self.merges.insert(id.clone(), value);
                     assert!(again.is_none(), "{id} is merged twice at a time");
                     assert!(self.merges.len() <= IN_FLIGHT_MAX);
@@ -166,7 +167,8 @@ impl Node {
     fn begin(&mut self, id: &str, change: Change, seen: Value) -> OpId {
         let op = self.op();
         let id = object(id);
-        self.step(OutboxEvent::Put { op, id, draft: Box::new(Draft { change, seen }) });
+        let (draft, trace) = (Box::new(Draft { change, seen }), TraceContext::default());
+        self.step(OutboxEvent::Put { op, id, draft, trace });
         op
     }
 
@@ -422,6 +424,77 @@ fn while_the_registers_take_nothing_all_wait_together() {
     assert_eq!(pause, PAUSE_US / 2);
     node.pass(pause);
     assert_eq!(node.merges.len(), 10);
+}
+
+#[test]
+fn merges_begin_together_and_one_that_hangs_holds_up_none() {
+    let mut node = Node::ready();
+    node.outbox = std::mem::replace(&mut node.outbox, Outbox::new(TAG, LIMITS)).gathering(5_000);
+    let versions: Vec<_> = ["a", "b", "c"].map(|id| node.put(id, "x")).into();
+    // Nothing is under way: the first one begins at once.
+    assert_eq!(node.merges.len(), 1);
+    node.end("a", MergeEnd::Done);
+    assert_eq!(node.merges.len(), 2, "the others begin together once it has ended");
+    assert_eq!(node.merges[&object("c")].version(), Some(versions[2]));
+    node.end("b", MergeEnd::Done);
+    node.put("d", "x");
+    let due = node.outbox.next_due().unwrap().since(node.now.monotonic);
+    assert_eq!(due, 5_000);
+    node.pass(due - 1);
+    assert_eq!(node.merges.len(), 1);
+    node.pass(1);
+    assert_eq!(node.merges.len(), 2);
+}
+
+/// An object moves each 50 ms, and a merge takes 100 ms: some of its positions are never merged, the last one is.
+#[test]
+fn the_longer_merges_take_the_fewer_moves_are_merged() {
+    let mut node = Node::ready();
+    let (seen, name) = (live("a", Version { time: 1, node: 1 }, None), object("a").of_move());
+    let (mut merged, mut takes) = (Vec::new(), 0);
+    let mut last = None;
+    for step in 0..120 {
+        if step < 100 {
+            let op = node.begin("a", Change::Move { spot: None, version: None }, seen.clone());
+            node.store_all();
+            let Ok(Written::Kept { version, .. }) = node.answers[&op] else { panic!() };
+            last = Some(version);
+        }
+        takes += usize::from(node.merges.contains_key(&name));
+        if takes == 2 {
+            takes = 0;
+            merged.push(node.merges.remove(&name).unwrap().version());
+            node.step(OutboxEvent::Merged { id: name.clone(), end: MergeEnd::Done });
+            node.store_all();
+        }
+        node.pass(50_000);
+    }
+    assert!((10..30).contains(&merged.len()), "{} merges", merged.len());
+    assert_eq!((merged.last(), node.outbox.figures().entries), (Some(&last), 0));
+}
+
+/// Another member has created the object fast, and its register does not know it yet. Or the group has ended long after the move, and other
+/// members bring the object along.
+#[test]
+fn a_move_waits_a_minute_for_an_object_that_is_not_there() {
+    let mut node = Node::ready();
+    let (seen, name) = (live("a", Version { time: 1, node: 1 }, None), object("a").of_move());
+    node.begin("a", Change::Move { spot: None, version: None }, seen);
+    node.store_all();
+    node.merges.remove(&name);
+    node.step(OutboxEvent::Merged { id: name.clone(), end: MergeEnd::NoQuorum });
+    node.pass(600_000_000);
+    let mut missing = 0;
+    while node.outbox.figures().entries > 0 {
+        if node.merges.remove(&name).is_some() {
+            missing += 1;
+            node.step(OutboxEvent::Merged { id: name.clone(), end: MergeEnd::Missing });
+        }
+        node.pass(100_000);
+        node.store_all();
+    }
+    let waited_ms = node.now.wall.0 - 1_700_000_600_000;
+    assert!((60_000..100_000).contains(&waited_ms), "{waited_ms} ms, {missing} times");
 }
 
 #[test]

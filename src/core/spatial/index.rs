@@ -1,21 +1,31 @@
 //! Where objects stand, by place: an R-tree over boxes in which they may move. A move within its box does not touch the tree.
 
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, BinaryHeap},
     ops::Bound,
 };
 
-use rstar::{AABB, Envelope as _, PointDistance, RTree, RTreeObject};
+use rstar::{
+    AABB, Envelope as _, PointDistance, RStarInsertionStrategy, RTree, RTreeObject, RTreeParams,
+};
 
-use super::{PlacedObject, Rank, SpatialPage, SpatialQuery};
+use super::{Density, PLACED_MAX, PlacedObject, SpatialPage, SpatialQuery};
 use crate::{
-    model::{object::ObjectId, time::UnixMs},
-    world::{Area, Bounds, Position},
+    model::{
+        object::{ObjectId, Version},
+        time::{UnixMs, UnixSecs},
+    },
+    world::{Area, Bounds, Extent, Position, Shape, World},
 };
 
 /// How many steps like the last one an object can make in any direction within its box.
 const STEPS: f64 = 4.0;
+
+/// The most objects that are looked at to count them.
+const COUNTED_MAX: usize = 100_000;
+
+/// How many steps by id are taken for each object that is wanted, before all in the area are looked through.
+const STEPS_MAX: usize = 16;
 
 /// The objects of a node, by place.
 #[derive(Debug, Default)]
@@ -23,15 +33,75 @@ pub struct PositionIndex {
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
     by_id: BTreeMap<ObjectId, u32>,
-    tree: RTree<Leaf>,
+    tree: RTree<Leaf, Wide>,
 }
 
+/// Nodes of the tree with more children than usual: of these there are fewer, which take less room.
+#[derive(Debug)]
+struct Wide;
+
+impl RTreeParams for Wide {
+    const MIN_SIZE: usize = 6;
+    const MAX_SIZE: usize = 16;
+    const REINSERTION_COUNT: usize = 4;
+    type DefaultInsertionStrategy = RStarInsertionStrategy;
+}
+
+/// An object. There may be millions, so that what most of them do not have stands elsewhere.
 #[derive(Debug)]
 struct Slot {
-    placed: PlacedObject,
+    id: ObjectId,
+    at: Position,
+    moved: Version,
+    beside: Option<Box<Beside>>,
+}
+
+/// What few objects have.
+#[derive(Debug, PartialEq)]
+struct Beside {
+    /// The version of the value. Else it is that of the position: the object was put there with it.
+    version: Version,
+    z: Option<f64>,
+    expires_at: Option<UnixSecs>,
+    walk: Walk,
+}
+
+/// How an object moves.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Walk {
+    /// Its box.
     bounds: AABB<[f64; 2]>,
     /// How far its last move went.
     step: f64,
+}
+
+impl Walk {
+    /// Of an object that stands there, and has not moved.
+    fn none(at: Position) -> Self {
+        Self { bounds: AABB::from_point([at.x, at.y]), step: 0.0 }
+    }
+}
+
+impl Slot {
+    fn new(placed: PlacedObject, walk: Walk) -> Self {
+        let PlacedObject { id, at, z, moved, version, expires_at } = placed;
+        let beside = Beside { version, z, expires_at, walk };
+        let plain = Beside { version: moved, z: None, expires_at: None, walk: Walk::none(at) };
+        Self { id, at, moved, beside: (beside != plain).then(|| Box::new(beside)) }
+    }
+
+    fn walk(&self) -> Walk {
+        self.beside.as_ref().map_or_else(|| Walk::none(self.at), |beside| beside.walk)
+    }
+
+    fn placed(&self) -> PlacedObject {
+        let Self { at, moved, .. } = *self;
+        let (version, z, expires_at) = match self.beside.as_deref() {
+            Some(beside) => (beside.version, beside.z, beside.expires_at),
+            None => (moved, None, None),
+        };
+        PlacedObject { id: self.id.clone(), at, z, moved, version, expires_at }
+    }
 }
 
 /// The box of an object.
@@ -66,20 +136,20 @@ fn position([x, y]: [f64; 2]) -> Position {
 }
 
 impl PositionIndex {
-    /// Makes one of many objects at once.
+    /// Makes one of many objects at once, each of which comes once.
     pub fn load(all: impl IntoIterator<Item = PlacedObject>) -> Self {
-        let mut index = Self::default();
-        let mut leaves = Vec::new();
-        for placed in all {
-            let slot = index.slots.len() as u32;
-            if index.by_id.insert(placed.id.clone(), slot).is_none() {
-                let bounds = AABB::from_point([placed.at.x, placed.at.y]);
-                leaves.push(Leaf { bounds, slot });
-                index.slots.push(Some(Slot { placed, bounds, step: 0.0 }));
-            }
-        }
-        index.tree = RTree::bulk_load(leaves);
-        index
+        let slot = |placed: PlacedObject| {
+            let walk = Walk::none(placed.at);
+            Some(Slot::new(placed, walk))
+        };
+        let mut slots: Vec<_> = all.into_iter().map(slot).collect();
+        slots.shrink_to_fit();
+        let held = || slots.iter().flatten().zip(0..);
+        let by_id: BTreeMap<_, _> = held().map(|(held, slot)| (held.id.clone(), slot)).collect();
+        debug_assert_eq!(by_id.len(), slots.len(), "an object came twice");
+        let leaves = held().map(|(held, slot)| Leaf { bounds: held.walk().bounds, slot }).collect();
+        let tree = RTree::bulk_load_with_params(leaves);
+        Self { slots, free: Vec::new(), by_id, tree }
     }
 
     /// Returns how many objects there are.
@@ -94,34 +164,30 @@ impl PositionIndex {
 
     /// Takes note of where an object stands now.
     pub fn put(&mut self, placed: PlacedObject) {
-        let at = [placed.at.x, placed.at.y];
+        let [x, y] = [placed.at.x, placed.at.y];
         let known = self.by_id.get(&placed.id).copied();
         let held = known.and_then(|slot| Some((slot, self.slots.get_mut(slot as usize)?)));
-        let Some((slot, Some(held))) = held else {
-            let bounds = AABB::from_point(at);
-            let new = Some(Slot { placed, bounds, step: 0.0 });
-            return self.add(new);
-        };
-        let step = held.placed.at.square_to(placed.at).sqrt();
-        held.placed = placed;
-        // One leap is no reason for a large box.
-        let reach = held.step.min(step) * STEPS;
-        held.step = step;
-        if held.bounds.contains_point(&at) {
-            return;
+        let Some((slot, Some(held))) = held else { return self.add(placed) };
+        let before = held.walk();
+        let mut walk = Walk { step: held.at.square_to(placed.at).sqrt(), ..before };
+        if !before.bounds.contains_point(&[x, y]) {
+            // One leap is no reason for a large box.
+            let reach = before.step.min(walk.step) * STEPS;
+            walk.bounds = AABB::from_corners([x - reach, y - reach], [x + reach, y + reach]);
         }
-        let [x, y] = at;
-        let bounds = AABB::from_corners([x - reach, y - reach], [x + reach, y + reach]);
-        let before = std::mem::replace(&mut held.bounds, bounds);
-        self.tree.remove(&Leaf { bounds: before, slot });
-        self.tree.insert(Leaf { bounds, slot });
+        *held = Slot::new(placed, walk);
+        if walk.bounds != before.bounds {
+            self.tree.remove(&Leaf { bounds: before.bounds, slot });
+            self.tree.insert(Leaf { bounds: walk.bounds, slot });
+        }
     }
 
-    fn add(&mut self, new: Option<Slot>) {
-        let Some(Slot { placed, bounds, .. }) = &new else { return };
+    fn add(&mut self, placed: PlacedObject) {
         let slot = self.free.pop().unwrap_or(self.slots.len() as u32);
         self.by_id.insert(placed.id.clone(), slot);
-        self.tree.insert(Leaf { bounds: *bounds, slot });
+        let walk = Walk::none(placed.at);
+        self.tree.insert(Leaf { bounds: walk.bounds, slot });
+        let new = Some(Slot::new(placed, walk));
         match self.slots.get_mut(slot as usize) {
             Some(free) => *free = new,
             None => self.slots.push(new),
@@ -132,70 +198,94 @@ impl PositionIndex {
     pub fn remove(&mut self, id: &ObjectId) {
         let Some(slot) = self.by_id.remove(id) else { return };
         if let Some(held) = self.slots.get_mut(slot as usize).and_then(Option::take) {
-            self.tree.remove(&Leaf { bounds: held.bounds, slot });
+            self.tree.remove(&Leaf { bounds: held.walk().bounds, slot });
             self.free.push(slot);
         }
+    }
+
+    /// Counts the objects by where they stand. Of very many it looks at some, and makes it out from these.
+    pub fn density(&self, world: World) -> Density {
+        let step = self.slots.len() / COUNTED_MAX + 1;
+        let held = self.slots.iter().step_by(step).flatten();
+        let mut density = Density::of(world, held.map(|held| held.at));
+        density.scale(step as f64);
+        density
+    }
+
+    /// Returns the squares of the world in which the objects stand, and perhaps some beside them.
+    pub fn extent(&self, world: World) -> Extent {
+        Extent::find(world, |Bounds { min, max }| {
+            let envelope = AABB::from_corners([min.x, min.y], [max.x, max.y]);
+            self.tree.locate_in_envelope_intersecting(envelope).next().is_some()
+        })
     }
 
     /// Returns the next objects that a question wants.
     pub fn page(&self, query: &SpatialQuery, now: UnixMs) -> SpatialPage {
         match (query.from, &query.area) {
             (Some(from), _) => self.nearest(query, from, now),
-            (None, Some(area)) => self.within(query, area, now),
-            (None, None) => self.walk(query, now),
+            // Where many are wanted the next ones are soon found by id; where few are, they are few to look through.
+            (None, Some(area)) => {
+                let walked = self.walk(query, now, query.limit.saturating_mul(STEPS_MAX));
+                walked.unwrap_or_else(|| self.within(query, area, now))
+            }
+            (None, None) => self.walk(query, now, usize::MAX).unwrap_or_default(),
         }
     }
 
-    fn at(&self, leaf: &Leaf) -> Option<&PlacedObject> {
-        self.slots.get(leaf.slot as usize)?.as_ref().map(|held| &held.placed)
+    fn at(&self, slot: u32) -> Option<&Slot> {
+        self.slots.get(slot as usize)?.as_ref()
     }
 
-    /// Walks outwards: what was met counts once no box is left that could have something nearer.
+    /// Walks outwards, until no box is left that could have something for the page.
     fn nearest(&self, query: &SpatialQuery, from: Position, now: UnixMs) -> SpatialPage {
-        let most = query.area.as_ref().map_or(f64::INFINITY, |area| far_side(area.bounds(), from));
-        let mut boxes =
-            self.tree.nearest_neighbor_iter_with_distance_2([from.x, from.y]).peekable();
-        let mut met: BinaryHeap<Reverse<(Rank, u32)>> = BinaryHeap::new();
-        let mut page = SpatialPage::default();
-        loop {
-            let next_box = boxes.peek().map(|(_, square)| *square).filter(|square| *square <= most);
-            let is_sure = met.peek().is_some_and(|Reverse((rank, _))| {
-                next_box.is_none_or(|square| rank.square() < square)
-            });
-            if is_sure {
-                let Some(Reverse((rank, slot))) = met.pop() else { return page };
-                if page.items.len() == query.limit {
-                    page.next = page.items.last().map(|last| query.rank(last));
-                    return page;
-                }
-                let held = self.slots.get(slot as usize).and_then(Option::as_ref);
-                debug_assert!(held.is_some(), "{} is in the tree alone", rank.id);
-                page.items.extend(held.map(|held| held.placed.clone()));
-                continue;
+        let mut most = query.area.as_ref().map_or(f64::INFINITY, |area| far_side(area, from));
+        let mut items = Vec::with_capacity(query.limit.min(PLACED_MAX) + 1);
+        // One more than there is room for says whether there are more.
+        let enough = query.limit.saturating_add(1);
+        let mut full = enough;
+        let keep_nearest = |items: &mut Vec<PlacedObject>| {
+            items.sort_unstable_by(|a, b| query.order(a).cmp(&query.order(b)));
+            items.truncate(enough);
+        };
+        for (leaf, square) in self.tree.nearest_neighbor_iter_with_distance_2([from.x, from.y]) {
+            if square > most {
+                break;
             }
-            let Some((leaf, _)) = boxes.next().filter(|_| next_box.is_some()) else { return page };
-            if let Some(placed) = self.at(leaf).filter(|placed| query.wants(placed, now)) {
-                let rank = query.rank(placed);
-                if query.after.as_ref().is_none_or(|after| rank > *after) {
-                    met.push(Reverse((rank, leaf.slot)));
-                }
+            let placed = self.at(leaf.slot).map(Slot::placed);
+            items.extend(placed.filter(|placed| query.wants(placed, now) && query.is_next(placed)));
+            if items.len() >= full {
+                keep_nearest(&mut items);
+                most = items.last().map_or(most, |last| from.square_to(last.at));
+                full = enough.saturating_mul(2);
             }
         }
+        keep_nearest(&mut items);
+        let has_more = items.len() > query.limit;
+        items.truncate(query.limit);
+        let next = items.last().filter(|_| has_more).map(|last| query.rank(last));
+        SpatialPage { items, next }
     }
 
-    /// Walks through all of them by id.
-    fn walk(&self, query: &SpatialQuery, now: UnixMs) -> SpatialPage {
+    /// Walks through them by id. `None` = so many steps were not enough for a page.
+    fn walk(&self, query: &SpatialQuery, now: UnixMs, steps: usize) -> Option<SpatialPage> {
         let start =
             query.after.as_ref().map_or(Bound::Unbounded, |after| Bound::Excluded(&after.id));
-        let slots = self
-            .by_id
-            .range::<ObjectId, _>((start, Bound::Unbounded))
-            .map(|(_, slot)| *slot as usize);
-        let held = slots.filter_map(|slot| self.slots.get(slot)?.as_ref());
-        let mut wanted = held.map(|held| &held.placed).filter(|placed| query.wants(placed, now));
-        let items: Vec<_> = wanted.by_ref().take(query.limit).cloned().collect();
-        let next = items.last().filter(|_| wanted.next().is_some()).map(|last| query.rank(last));
-        SpatialPage { items, next }
+        let mut page = SpatialPage::default();
+        let slots = self.by_id.range::<ObjectId, _>((start, Bound::Unbounded));
+        for (step, (_, slot)) in slots.enumerate() {
+            if step >= steps {
+                return None;
+            }
+            let placed = self.at(*slot).map(Slot::placed);
+            let Some(placed) = placed.filter(|placed| query.wants(placed, now)) else { continue };
+            if page.items.len() >= query.limit {
+                page.next = page.items.last().map(|last| query.rank(last));
+                break;
+            }
+            page.items.push(placed);
+        }
+        Some(page)
     }
 
     /// Looks through all that may be in the area, and keeps the lowest ids.
@@ -206,12 +296,12 @@ impl PositionIndex {
         // One more than there is room for: whether there are more.
         let mut lowest: BinaryHeap<(&ObjectId, u32)> = BinaryHeap::new();
         for leaf in all {
-            let Some(placed) = self.at(leaf) else { continue };
-            let is_behind = query.after.as_ref().is_none_or(|after| placed.id > after.id);
+            let Some(held) = self.at(leaf.slot) else { continue };
+            let is_behind = query.after.as_ref().is_none_or(|after| held.id > after.id);
             let is_low = lowest.len() <= query.limit
-                || lowest.peek().is_some_and(|(highest, _)| placed.id < **highest);
-            if is_behind && is_low && query.wants(placed, now) {
-                lowest.push((&placed.id, leaf.slot));
+                || lowest.peek().is_some_and(|(highest, _)| held.id < **highest);
+            if is_behind && is_low && query.wants(&held.placed(), now) {
+                lowest.push((&held.id, leaf.slot));
                 if lowest.len() > query.limit + 1 {
                     lowest.pop();
                 }
@@ -220,14 +310,22 @@ impl PositionIndex {
         let mut found = lowest.into_sorted_vec();
         let has_more = found.len() > query.limit;
         found.truncate(query.limit);
-        let slots = found.into_iter().filter_map(|(_, slot)| self.slots.get(slot as usize));
-        let items: Vec<_> = slots.flatten().map(|held| held.placed.clone()).collect();
+        let held = found.into_iter().filter_map(|(_, slot)| self.at(slot));
+        let items: Vec<_> = held.map(Slot::placed).collect();
         let next = items.last().filter(|_| has_more).map(|last| query.rank(last));
         SpatialPage { items, next }
     }
 }
 
-/// The square of the distance beyond which nothing is in these bounds.
-fn far_side(bounds: Bounds, from: Position) -> f64 {
-    bounds.corners().into_iter().map(|corner| corner.square_to(from)).fold(0.0, f64::max)
+/// The square of the distance beyond which nothing is in this area.
+fn far_side(area: &Area, from: Position) -> f64 {
+    match area.shape() {
+        Shape::Circle(circle) if circle.centre == from => circle.radius * circle.radius,
+        _ => area
+            .bounds()
+            .corners()
+            .into_iter()
+            .map(|corner| corner.square_to(from))
+            .fold(0.0, f64::max),
+    }
 }

@@ -3,13 +3,17 @@
 //! Invariants: the order is that of the distance, then of the ids; what a filter leaves out takes no place of the limit; a page goes on
 //! exactly behind the one before it.
 
+mod density;
+mod groups;
 mod index;
 mod merging;
 mod query;
 
+pub use density::Density;
+pub use groups::{ASKED_GROUPS_MAX, FoundInGroups, GroupSearch, GroupState};
 pub use index::PositionIndex;
 pub use merging::{SpatialMerge, shows_all_writes};
 pub use query::{
-    PLACED_MAX, PlacedObject, PlacesQuestion, PlacesWord, Rank, SpatialAnswer, SpatialPage,
-    SpatialQuery,
+    PLACED_MAX, PlacedObject, PlacesQuestion, PlacesReply, PlacesWord, Rank, SpatialAnswer,
+    SpatialPage, SpatialQuery,
 };

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::Density;
 use crate::{
     model::{
         object::{Object, ObjectId, Version},
@@ -95,6 +96,21 @@ pub struct SpatialQuery {
 }
 
 impl SpatialQuery {
+    /// Asks for the objects near a point, nearest first.
+    pub fn near(from: Position, limit: usize) -> Self {
+        Self { from: Some(from), ..Self::anywhere(limit) }
+    }
+
+    /// Asks for the objects in an area, in the order of their ids.
+    pub fn within(area: Area, limit: usize) -> Self {
+        Self { area: Some(area), ..Self::anywhere(limit) }
+    }
+
+    fn anywhere(limit: usize) -> Self {
+        let (prefix, heights) = (String::new(), (None, None));
+        Self { from: None, area: None, prefix, heights, after: None, limit }
+    }
+
     /// Returns a number that tells this question from others, wherever a page of it begins and however many objects it has.
     pub fn fingerprint(&self) -> u64 {
         let Self { from, area, prefix, heights, .. } = self;
@@ -103,7 +119,23 @@ impl SpatialQuery {
 
     /// Returns the place of an object in the order.
     pub fn rank(&self, placed: &PlacedObject) -> Rank {
-        Rank::new(self.from.map_or(0.0, |from| from.square_to(placed.at)), placed.id.clone())
+        let (square, id) = self.order(placed);
+        Rank { square, id: id.clone() }
+    }
+
+    /// The same only to compare it: the id is not copied.
+    pub(super) fn order<'a>(&self, placed: &'a PlacedObject) -> (u64, &'a ObjectId) {
+        (self.from.map_or(0.0, |from| from.square_to(placed.at)).abs().to_bits(), &placed.id)
+    }
+
+    /// Tells whether an object comes behind a place of the order.
+    pub(super) fn is_behind(&self, placed: &PlacedObject, rank: &Rank) -> bool {
+        self.order(placed) > (rank.square, &rank.id)
+    }
+
+    /// Tells whether an object comes behind the pages before.
+    pub(super) fn is_next(&self, placed: &PlacedObject) -> bool {
+        self.after.as_ref().is_none_or(|after| self.is_behind(placed, after))
     }
 
     /// Tells whether an object is wanted, wherever a page begins.
@@ -135,14 +167,28 @@ pub type SpatialAnswer = Option<SpatialPage>;
 
 /// What a group asks another one about places.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct PlacesQuestion {
-    /// Which objects are wanted.
-    pub query: SpatialQuery,
-    /// Whether every write counts that was acknowledged before.
-    pub is_safe: bool,
+pub enum PlacesQuestion {
+    /// Which of its objects are wanted. Answered with [`PlacesReply::Found`].
+    Find {
+        /// Which ones.
+        query: SpatialQuery,
+        /// Whether every write counts that was acknowledged before.
+        is_safe: bool,
+    },
+    /// How many of them stand where. Answered with [`PlacesReply::Counted`].
+    Count,
 }
 
 /// What it answers.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum PlacesReply {
+    /// The objects.
+    Found(PlacesWord),
+    /// About how many there are.
+    Counted(Density),
+}
+
+/// What a group has found.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlacesWord {
     /// The objects that live there.

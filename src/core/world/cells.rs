@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Area, Bounds, Position, World};
+use super::{Area, Bounds, Extent, Position, Shape, World};
 
 /// Sides shorter than this part of the world's longer side are corners in which several cells meet: rounding made them.
 const SHORT: f64 = 1e-12;
@@ -30,6 +30,16 @@ pub struct Cell {
     pub corners: Vec<Position>,
     /// The groups whose cells have a side in common with this one, by name.
     pub neighbours: Vec<String>,
+}
+
+impl Cell {
+    /// Returns the squares of the world that it touches.
+    pub fn extent(&self, world: World) -> Extent {
+        Extent::find(world, |square| {
+            let square = Area::new(Shape::Box(*square));
+            square.is_ok_and(|square| square.touches_polygon(&self.corners))
+        })
+    }
 }
 
 /// The cells of a world, by the names of their groups.
@@ -86,9 +96,9 @@ impl Cells {
     }
 
     /// Returns the group to which a point belongs, if it is another one and well nearer: see [`Position::is_well_nearer`].
-    pub fn beyond(&self, group: &str, of: Position) -> Option<&Site> {
+    pub fn beyond(&self, group: &str, of: Position, margin: f64) -> Option<&Site> {
         let own = &self.of(group)?.site;
-        self.owner(of).filter(|owner| of.is_well_nearer(owner.at, own.at))
+        self.owner(of).filter(|owner| of.is_well_nearer(owner.at, own.at, margin))
     }
 
     /// Returns all cells.
@@ -230,7 +240,7 @@ mod tests {
     use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
     use super::*;
-    use crate::world::{Circle, Shape};
+    use crate::world::Circle;
 
     fn at(x: f64, y: f64) -> Position {
         Position { x, y }

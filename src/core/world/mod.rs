@@ -1,19 +1,18 @@
-//! The virtual world: a rectangle from (0, 0) to (width, height), the positions inside it, the groups' cells, and areas that are
-//! asked about.
+//! The virtual world: a rectangle from (0, 0) to (width, height), the positions inside it, the groups' cells, areas that are asked
+//! about, and where the objects of a group stand.
 
 mod area;
 mod cells;
+mod extent;
 
 pub use area::{Area, AreaError, Bounds, Circle, Shape};
 pub use cells::{Cell, Cells, Site};
+pub use extent::{Extent, RecentExtent};
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-
-/// How much nearer another site has to be before something goes there: as a part of the way.
-const MARGIN: f64 = 0.1;
 
 /// A point of the world.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
@@ -30,10 +29,10 @@ impl Position {
         (self.x - other.x).powi(2) + (self.y - other.y).powi(2)
     }
 
-    /// Tells whether a site is nearer than another one by a tenth of the way. Only then does a node or an object go there: so nothing
-    /// swings that walks along a border.
-    pub fn is_well_nearer(self, site: Position, than: Position) -> bool {
-        self.square_to(site) < (1.0 - MARGIN).powi(2) * self.square_to(than)
+    /// Tells whether a site is nearer than another one by a part of the way (`spatial.margin`). Only then does a node or an object go
+    /// there: so nothing swings that walks along a border.
+    pub fn is_well_nearer(self, site: Position, than: Position, margin: f64) -> bool {
+        self.square_to(site) < (1.0 - margin).powi(2) * self.square_to(than)
     }
 }
 

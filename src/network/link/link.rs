@@ -288,6 +288,11 @@ impl Link {
         self.beats.lock().seen()
     }
 
+    /// Tells whether what is to be sent may wait for its turn, since more is likely to come.
+    pub(super) fn is_talkative(&self) -> bool {
+        self.outbox().is_talkative(self.clock.monotonic())
+    }
+
     pub(super) fn poll_batch(&self, cx: &Context<'_>) -> Poll<Option<Frames>> {
         let now = self.clock.monotonic();
         let mut outbox = self.outbox();

@@ -109,7 +109,11 @@ impl LinksInner {
             None => address.to_owned(),
         };
         match opened {
-            Ok(node) | Err(Failed::Crossed(node)) => Ok(node),
+            Ok(node) => Ok(node),
+            Err(Failed::Crossed(node)) => {
+                self.table.meet(node, address);
+                Ok(node)
+            }
             Err(Failed::Stranger(reason)) => {
                 self.log_stranger(&format!("the node at {address}"), &reason);
                 Err(LinkError::Stranger { to, reason })

@@ -161,8 +161,9 @@ impl Links {
     ///
     /// # Errors
     /// When no link stands.
-    pub async fn meet(&self, address: &str) -> Result<NodeId, LinkError> {
-        self.inner.open(address, None).await
+    pub fn meet<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, LinkError>> {
+        // Boxed: else the client of a link is compiled once more, in the room that awaits this.
+        Box::pin(self.inner.open(address, None))
     }
 
     /// Ends all links. They are made again, with new handshakes.

@@ -23,6 +23,9 @@ const OVERHEAD_BYTES: usize = 48;
 /// The most bytes of a message that goes first.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
+/// How soon after a batch notices wait for their turn: where much is said, more is said at once.
+const TALKATIVE_US: u64 = 100;
+
 /// The most refusals that may wait for a node that does not read them, before it is cut off.
 const REFUSALS_MAX: usize = 4_096;
 
@@ -93,6 +96,8 @@ pub(super) struct LinkQueue {
     refusal_count: usize,
     /// Wakes whoever sends; set while there is nothing to send.
     waker: Option<Waker>,
+    /// When the last batch left.
+    sent: MonotonicUs,
     ended: Option<Arc<str>>,
 }
 
@@ -171,6 +176,9 @@ impl LinkQueue {
             batch.frames.push(frame);
         }
         self.rest_is_next &= !took_rest;
+        if !batch.frames.is_empty() {
+            self.sent = now;
+        }
         batch
     }
 
@@ -222,6 +230,15 @@ impl LinkQueue {
             Some(old) => old.clone_from(waker),
             none => *none = Some(waker.clone()),
         }
+    }
+
+    /// Tells whether notices are to be sent, and others are likely to join them in a moment. What goes first does not wait for them, nor
+    /// do questions and answers.
+    pub(super) fn is_talkative(&self, now: MonotonicUs) -> bool {
+        let is_notice = |item: &Item| item.frame.kind() == Kind::Notice;
+        self.first.is_empty()
+            && self.rest.front().is_some_and(is_notice)
+            && now.since(self.sent) < TALKATIVE_US
     }
 
     /// Returns who is to be woken because there is something to send beside the queue.
@@ -303,6 +320,20 @@ mod tests {
         assert_eq!(sizes(&mut outbox, 1_000), [3_000]);
         assert_eq!(sizes(&mut outbox, 100_000), small(30));
         assert!(outbox.is_idle());
+    }
+
+    #[test]
+    fn only_what_follows_soon_waits_for_more() {
+        let (mut outbox, options) = (LinkQueue::default(), options());
+        let is_talkative = |outbox: &LinkQueue, us| outbox.is_talkative(NOW.plus_us(us));
+        outbox.tell(notice(Service::Replica, 1), &options).unwrap();
+        assert!(!is_talkative(&outbox, 0), "the first one goes at once");
+        assert_eq!(sizes(&mut outbox, 100), [1]);
+        assert!(!is_talkative(&outbox, 1), "there is nothing to send");
+        outbox.tell(notice(Service::Replica, 1), &options).unwrap();
+        assert!(is_talkative(&outbox, TALKATIVE_US - 1) && !is_talkative(&outbox, TALKATIVE_US));
+        outbox.tell(notice(Service::Log, 1), &options).unwrap();
+        assert!(!is_talkative(&outbox, 0), "the log does not wait");
     }
 
     #[test]

@@ -3,13 +3,14 @@
 use std::{
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use futures::Stream;
 use tokio::sync::mpsc;
 
 use super::link::{CLOSED, Link};
+use nomad_ports::TaskTurn;
 use nomad_proto::link::Frames;
 
 /// What a stream sends: the handshake's messages, then the link's.
@@ -24,13 +25,26 @@ pub(super) enum Out {
 pub(super) struct Outgoing {
     handshake: mpsc::Receiver<Out>,
     link: Option<Arc<Link>>,
+    turn: TaskTurn,
+    /// Whether everything had been sent when it was asked for more.
+    was_idle: bool,
 }
 
 impl Outgoing {
     /// Starts with a handshake, which takes its messages to the sender. They are few.
     pub(super) fn new() -> (mpsc::Sender<Out>, Self) {
         let (sender, handshake) = mpsc::channel(4);
-        (sender, Self { handshake, link: None })
+        (sender, Self { handshake, link: None, turn: TaskTurn::default(), was_idle: false })
+    }
+
+    /// Takes the next batch. Where much is said, the first message of one waits until the tasks that are ready have added theirs.
+    fn poll_batch(&mut self, link: &Link, cx: &Context<'_>) -> Poll<Option<Frames>> {
+        if self.was_idle && link.is_talkative() {
+            ready!(self.turn.poll(cx));
+        }
+        let batch = link.poll_batch(cx);
+        self.was_idle = batch.is_pending();
+        batch
     }
 }
 
@@ -38,14 +52,15 @@ impl Stream for Outgoing {
     type Item = Frames;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Frames>> {
-        if let Some(link) = &self.link {
-            return link.poll_batch(cx);
-        }
-        match std::task::ready!(self.handshake.poll_recv(cx)) {
-            None => Poll::Ready(None),
-            Some(Out::Message(frames)) => Poll::Ready(Some(*frames)),
-            Some(Out::Link(link)) => self.link.insert(link).poll_batch(cx),
-        }
+        let link = match &self.link {
+            Some(link) => Arc::clone(link),
+            None => match ready!(self.handshake.poll_recv(cx)) {
+                None => return Poll::Ready(None),
+                Some(Out::Message(frames)) => return Poll::Ready(Some(*frames)),
+                Some(Out::Link(link)) => Arc::clone(self.link.insert(link)),
+            },
+        };
+        self.poll_batch(&link, cx)
     }
 }
 

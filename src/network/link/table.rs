@@ -25,6 +25,8 @@ struct Peer {
     /// Where its link is to be opened, while one is to be kept.
     address: Option<String>,
     link: Option<Arc<Link>>,
+    /// Where it was found to be while this link stood, if that was opened by the node itself.
+    met_at: Option<String>,
     counters: Arc<Counters>,
     /// What was said of it last: whether its link is up.
     said: Option<bool>,
@@ -79,9 +81,16 @@ impl LinkTable {
         let peers = self.peers();
         let is_there = |peer: &&Peer| {
             let opened_to = peer.link.as_ref().and_then(|link| link.address.as_deref());
-            opened_to == Some(address) || peer.address.as_deref() == Some(address)
+            [opened_to, peer.address.as_deref(), peer.met_at.as_deref()].contains(&Some(address))
         };
         peers.values().filter(is_there).find_map(|peer| peer.link.clone())
+    }
+
+    /// Takes note that a node to which a link stands is at this address. Who asks there again needs no other link.
+    pub(super) fn meet(&self, node: NodeId, address: &str) {
+        if let Some(peer) = self.peers().get_mut(&node) {
+            peer.met_at = peer.link.is_some().then(|| address.to_owned());
+        }
     }
 
     /// Sets to which nodes links are to be kept, and where they are.
@@ -140,7 +149,7 @@ impl LinkTable {
             .entry(link.node)
             .or_insert_with(|| Peer { counters: Arc::clone(&link.counters), ..Peer::default() });
         peer.link = Some(Arc::clone(link));
-        peer.reason = None;
+        (peer.met_at, peer.reason) = (None, None);
         // The node may have become one to keep while the link was made.
         peer.counters = Arc::clone(&link.counters);
         peer.counters.links.fetch_add(1, Relaxed);
@@ -164,7 +173,7 @@ impl LinkTable {
         let mut peers = self.peers();
         let Some(peer) = peers.get_mut(&link.node) else { return };
         if peer.link.as_ref().is_some_and(|standing| Arc::ptr_eq(standing, link)) {
-            peer.link = None;
+            (peer.link, peer.met_at) = (None, None);
             self.show(&peers);
             self.say(&mut peers, link.node, Some(reason));
         }

@@ -29,11 +29,11 @@ use nomad_core::{
 };
 
 /// Grows with every change that older nodes do not understand.
-pub const PROTOCOL_VERSION: u32 = 3;
+pub const PROTOCOL_VERSION: u32 = 5;
 
 /// Two nodes that dial each other at the same moment have two connections for a while.
 const PER_PEER_MAX: u32 = 3;
-/// The most bytes of a question and of an answer, which holds 64 offers of at most 500 bytes, and as many seals of 700.
+/// The most bytes of a question and of an answer, which holds 64 offers of at most 700 bytes, and as many seals of 700.
 const QUESTION_BYTES_MAX: u64 = 1 << 10;
 const ANSWER_BYTES_MAX: u64 = 96 << 10;
 /// The most bytes of an announcement with its signature.

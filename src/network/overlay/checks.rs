@@ -123,6 +123,8 @@ mod tests {
             is_published: false,
             epoch: 1,
             seq: 1,
+            world: nomad_core::world::World { width: 10.0, height: 10.0 },
+            extent: None,
         };
         SealedOffer::new(offer, 7, None, |text| Some(key.sign(text)))
     }

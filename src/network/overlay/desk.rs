@@ -11,6 +11,7 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::{Libp2pOverlay, packets::PACKET_BYTES_MAX, shared::OverlayShared};
@@ -18,13 +19,14 @@ use nomad_core::{
     home::{
         holder::{self, HolderPage},
         losses::LossWord,
-        message::{Entry, HolderAnswer, HolderRequest, Signed},
-        roster::Roster,
+        message::{Entry, HolderAnswer, HolderRequest, Signed, WordFault},
+        roster::{Keepers, Presence, Roster},
         survey::HomeSurvey,
     },
     model::{
         node_id::NodeId,
         object::ObjectId,
+        sparing::Sparing,
         time::{MonotonicUs, UnixMs},
     },
 };
@@ -71,6 +73,8 @@ pub struct HolderDesk {
     pub called: Notify,
     /// The nodes that this one knows of; the running swarm writes it.
     pub roster: watch::Sender<Arc<Roster>>,
+    /// Who was there a moment ago, and who is not now.
+    pub presence: Mutex<Presence>,
     /// Whether these are all that matter; before that, nobody is named as a holder.
     pub has_learnt: watch::Sender<bool>,
     /// Who the holders are of objects that the network was asked for, and when that was.
@@ -82,6 +86,7 @@ pub struct HolderDesk {
     /// Held while the pages are counted for somebody: that takes long.
     survey: Mutex<()>,
     pub traffic: Traffic,
+    log: Mutex<Sparing>,
 }
 
 /// Counts what goes over the network.
@@ -92,6 +97,18 @@ pub struct Traffic {
     pub refused: AtomicU64,
     pub bytes_in: AtomicU64,
     pub bytes_out: AtomicU64,
+    false_requests: FaultCounts,
+    false_answers: FaultCounts,
+}
+
+/// How often each fault was found, in their order.
+type FaultCounts = [AtomicU64; WordFault::ALL.len()];
+
+/// What a node has said that does not count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FalseWord {
+    Request,
+    Answer,
 }
 
 impl HolderDesk {
@@ -100,16 +117,18 @@ impl HolderDesk {
             waiting: Mutex::default(),
             called: Notify::new(),
             roster: watch::Sender::new(Arc::new(Roster::new(me, []))),
+            presence: Mutex::default(),
             has_learnt: watch::Sender::new(false),
             found: Mutex::default(),
             book: OnceLock::new(),
             losses: OnceLock::new(),
             survey: Mutex::default(),
             traffic: Traffic::default(),
+            log: Mutex::default(),
         }
     }
 
-    fn call(&self, call: HolderCall) {
+    pub fn call(&self, call: HolderCall) {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= WAITING_MAX {
             waiting.retain(|call| !call.is_abandoned());
@@ -176,6 +195,24 @@ impl Holders for Libp2pOverlay {
         })
     }
 
+    fn are_new(&self, id: &ObjectId) -> bool {
+        let (now, desk) = (self.shared.clock.monotonic(), &self.shared.holders);
+        let roster = Arc::clone(&desk.roster.borrow());
+        desk.presence.lock().are_holders_new(now, id, &roster)
+    }
+
+    fn keepers(&self, id: &ObjectId) -> BoxFuture<'static, Keepers> {
+        let (shared, id, closest) = (Arc::clone(&self.shared), id.clone(), self.closest(id));
+        Box::pin(async move {
+            let nodes = closest.await;
+            let roster = Arc::clone(&shared.holders.roster.borrow());
+            if nodes.is_empty() || !roster.is_sure(&id) {
+                return Keepers { holders: nodes.len(), nodes, newcomers: Vec::new() };
+            }
+            shared.holders.presence.lock().keepers(shared.clock.monotonic(), &id, &roster)
+        })
+    }
+
     fn ask(
         &self,
         node: NodeId,
@@ -194,7 +231,14 @@ impl Holders for Libp2pOverlay {
             let (reply, answer) = oneshot::channel();
             shared.holders.call(HolderCall::Ask(node, packet, reply));
             let answer = answer.await.map_err(|_| "the overlay is busy, or was started again")?;
-            postcard::from_bytes(&answer?).map_err(|error| format!("it answers nonsense: {error}"))
+            let answer = answer?;
+            if answer.is_empty() {
+                return Err("it ended before it had answered".to_owned());
+            }
+            read(&answer).map_err(|fault| {
+                shared.doubt(node, FalseWord::Answer, fault);
+                fault.to_string()
+            })
         };
         Box::pin(async move {
             match tokio::time::timeout(limit, asked).await {
@@ -204,55 +248,81 @@ impl Holders for Libp2pOverlay {
         })
     }
 
+    fn doubt(&self, node: NodeId, fault: WordFault) {
+        self.shared.doubt(node, FalseWord::Answer, fault);
+    }
+
     fn roster(&self) -> watch::Receiver<Arc<Roster>> {
         self.shared.holders.roster.subscribe()
     }
 
     fn traffic(&self) -> HolderTraffic {
         let traffic = &self.shared.holders.traffic;
+        let read = |counts: &FaultCounts| counts.each_ref().map(|count| count.load(Relaxed));
         HolderTraffic {
             asked: traffic.asked.load(Relaxed),
             served: traffic.served.load(Relaxed),
             refused: traffic.refused.load(Relaxed),
             bytes_in: traffic.bytes_in.load(Relaxed),
             bytes_out: traffic.bytes_out.load(Relaxed),
+            false_requests: read(&traffic.false_requests),
+            false_answers: read(&traffic.false_answers),
         }
     }
 }
 
 impl OverlayShared {
     /// Answers another node that asks this one as a holder. What is said to it was written by anybody.
-    pub async fn serve_packet(self: Arc<Self>, packet: Vec<u8>) -> Vec<u8> {
-        let answer = match postcard::from_bytes(&packet) {
+    pub async fn serve_packet(self: Arc<Self>, from: NodeId, packet: Vec<u8>) -> Vec<u8> {
+        let answer = match read(&packet) {
             Ok(request) => self.serve(request).await,
-            Err(error) => refused(format!("the request does not read: {error}")),
+            Err(fault) => HolderAnswer::refused(fault),
         };
         self.holders.traffic.served.fetch_add(1, Relaxed);
-        if matches!(answer, HolderAnswer::Refused { .. }) {
+        if let HolderAnswer::Refused { fault, .. } = &answer {
             self.holders.traffic.refused.fetch_add(1, Relaxed);
+            fault.iter().for_each(|fault| self.doubt(from, FalseWord::Request, *fault));
         }
         // What has come as a message is none that is too long or has no form.
         postcard::to_allocvec(&answer).unwrap_or_default()
     }
 
+    /// Takes note that what a node has said does not count.
+    pub fn doubt(&self, node: NodeId, what: FalseWord, fault: WordFault) {
+        let traffic = &self.holders.traffic;
+        let counts = match what {
+            FalseWord::Request => &traffic.false_requests,
+            FalseWord::Answer => &traffic.false_answers,
+        };
+        if let Some(count) = counts.get(fault as usize) {
+            count.fetch_add(1, Relaxed);
+        }
+        let line = format!("{node} {what:?} {fault:?}");
+        if let Some(count) = self.holders.log.lock().count(self.clock.monotonic(), &line) {
+            tracing::warn!(%node, ?what, %fault, count, "what a node says about objects does not count");
+        }
+    }
+
     fn hear_losses(&self, words: Vec<Signed<LossWord>>) -> HolderAnswer {
         match self.holders.losses.get().map(|losses| losses.hear(words)) {
             Some(Ok(())) => HolderAnswer::Done,
-            Some(Err(reason)) => refused(reason),
-            None => refused("this node is starting".into()),
+            Some(Err(reason)) => HolderAnswer::unable(reason),
+            None => HolderAnswer::unable("this node is starting"),
         }
     }
 
     /// Counts the objects of a group of which this node is the nearest holder. One count at a time, and for a limited time.
     fn survey(&self, book: &dyn HolderBook, group: &str, roster: &Roster) -> HolderAnswer {
         let Some(_counting) = self.holders.survey.try_lock() else {
-            return refused("this node counts for somebody else; try again in a moment".into());
+            return HolderAnswer::unable(
+                "this node counts for somebody else; try again in a moment",
+            );
         };
         let (begun, mut survey, mut after) = (self.clock.monotonic(), HomeSurvey::default(), None);
         loop {
             let pages = match book.pages(after.as_ref(), SURVEY_PAGE) {
                 Ok(pages) => pages,
-                Err(error) => return refused(error.to_string()),
+                Err(error) => return HolderAnswer::unable(error.to_string()),
             };
             let Some((last, _)) = pages.last() else { return HolderAnswer::Survey(survey) };
             after = Some(last.clone());
@@ -270,15 +340,15 @@ impl OverlayShared {
     /// Answers as a holder.
     async fn serve(self: &Arc<Self>, request: HolderRequest) -> HolderAnswer {
         let Some(book) = self.holders.book.get().cloned() else {
-            return refused("this node is starting".into());
+            return HolderAnswer::unable("this node is starting");
         };
         let (now, implied) = (self.clock.wall(), self.unpublished());
         let (reply, answer) = oneshot::channel();
         let shared = Arc::clone(self);
         // Signatures take long, and so may the disk.
         let begun = tokio::task::spawn_blocking(move || {
-            if let Err(reason) = request.check() {
-                return Some(refused(reason.into()));
+            if let Err(fault) = request.check() {
+                return Some(HolderAnswer::refused(fault));
             }
             let request = match request {
                 HolderRequest::Losses(words) => return Some(shared.hear_losses(words)),
@@ -290,7 +360,9 @@ impl OverlayShared {
             };
             if let HolderRequest::Look { id, .. } = &request {
                 let looked = looked(&*book, now, id, &request, &implied);
-                return Some(looked.unwrap_or_else(|error| refused(error.to_string())));
+                return Some(
+                    looked.unwrap_or_else(|error| HolderAnswer::unable(error.to_string())),
+                );
             }
             let done = Box::new(move |answer| drop(reply.send(answer)));
             book.submit(StoreJob::Hold(HolderJob { request, implied, done }));
@@ -300,12 +372,20 @@ impl OverlayShared {
             Ok(Some(answer)) => answer,
             Ok(None) => match answer.await {
                 Ok(Ok(answer)) => answer,
-                Ok(Err(error)) => refused(error.to_string()),
-                Err(_) => refused("this node is stopping".into()),
+                Ok(Err(error)) => HolderAnswer::unable(error.to_string()),
+                Err(_) => HolderAnswer::unable("this node is stopping"),
             },
-            Err(error) => refused(error.to_string()),
+            Err(error) => HolderAnswer::unable(error.to_string()),
         }
     }
+}
+
+/// Reads a message of another node.
+fn read<T: DeserializeOwned>(packet: &[u8]) -> Result<T, WordFault> {
+    if packet.len() > PACKET_BYTES_MAX {
+        return Err(WordFault::Oversized);
+    }
+    postcard::from_bytes(packet).map_err(|_| WordFault::Malformed)
 }
 
 /// Reads are no work for the store's writer.
@@ -318,8 +398,4 @@ fn looked(
 ) -> Result<HolderAnswer, StoreError> {
     let page: HolderPage = book.page(id)?.unwrap_or_default();
     Ok(holder::answer(now, &page, request, implied).0)
-}
-
-fn refused(reason: String) -> HolderAnswer {
-    HolderAnswer::Refused { reason }
 }

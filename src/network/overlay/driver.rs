@@ -68,6 +68,8 @@ pub(super) struct OverlayPeer {
     pub close_at: Option<MonotonicUs>,
     pub window_start: MonotonicUs,
     pub questions_in_window: u32,
+    /// When it has last answered this node as a holder.
+    pub answered: MonotonicUs,
 }
 
 /// The run.

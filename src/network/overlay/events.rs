@@ -78,6 +78,7 @@ impl SwarmDriver {
             close_at: None,
             window_start: now,
             questions_in_window: 0,
+            answered: now,
         });
         self.is_back(&id);
         if let Some(index) = self.dials.remove(&connection) {

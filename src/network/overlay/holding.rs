@@ -19,7 +19,10 @@ use super::{
     events::node_of,
 };
 use nomad_core::{
-    home::roster::{Roster, holders_among},
+    home::{
+        message::HolderRequest,
+        roster::{Roster, holders_among, is_cut_off},
+    },
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
 };
 
@@ -32,14 +35,15 @@ const SERVED_MAX: usize = 512;
 const FOUND_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("8 is above 0");
 /// How long a node may be gone before others hold in its place (home rule 15): it may only be started again.
 const ABSENCE_US: u64 = 10_000_000;
-/// With more of them gone at once than this share, it is rather this node that is cut off: it names the same holders as before, so that no
-/// claim is granted on either side that the other one cannot know of. That ends when they stay away for long.
-const CUT_OFF_SHARE: usize = 3;
+/// How long a node that may be cut off itself names the same holders as before, so that no claim is granted on either side that the other
+/// one cannot know of.
 const CUT_OFF_US: u64 = 300_000_000;
+/// How long ago a node may have answered that counts as there. A silent one is found out by its connection only after a minute.
+const ANSWERED_US: u64 = 5_000_000;
 /// How long after its first contact a node only learns who is there, if its first search for neighbours does not end before. Until then it
 /// names no holders: those it knows of may be the wrong ones.
 const LEARNING_US: u64 = 5_000_000;
-/// How often it is looked whether it is back.
+/// How often it is looked whether it is back, and whether the others are there.
 const LOOK_PAUSE_US: u64 = 2_000_000;
 
 type HoldEvent = request_response::Event<Vec<u8>, Vec<u8>>;
@@ -58,6 +62,8 @@ pub(super) struct HolderTalks {
     /// Answers in the making.
     pub served: JoinSet<(ResponseChannel<Vec<u8>>, Vec<u8>)>,
     absent: BTreeMap<PeerId, Absent>,
+    /// When the others are asked again whether they are there.
+    next_call: MonotonicUs,
     /// Whether the routing table has changed since the roster was made.
     is_stale: bool,
     begun: Option<MonotonicUs>,
@@ -96,7 +102,10 @@ impl SwarmDriver {
                     self.on_asked(peer, request, channel);
                 }
                 request_response::Message::Response { request_id, response } => {
-                    let came = response.len() as u64;
+                    let (came, now) = (response.len() as u64, self.now());
+                    if let Some(peer) = self.peers.get_mut(&peer) {
+                        peer.answered = now;
+                    }
                     self.shared.holders.traffic.bytes_in.fetch_add(came, Relaxed);
                     self.end_ask(request_id, Ok(response));
                 }
@@ -113,13 +122,14 @@ impl SwarmDriver {
 
     fn on_asked(&mut self, id: PeerId, packet: Vec<u8>, channel: ResponseChannel<Vec<u8>>) {
         // One that is refused, or has not said who it is, gets no answer.
-        let is_ours = self.peers.get(&id).is_some_and(|peer| peer.node.is_some());
-        if !is_ours || self.holding.served.len() >= SERVED_MAX {
+        let Some(from) = self.peers.get(&id).and_then(|peer| peer.node) else { return };
+        if self.holding.served.len() >= SERVED_MAX {
             return;
         }
         self.shared.holders.traffic.bytes_in.fetch_add(packet.len() as u64, Relaxed);
         let shared = Arc::clone(&self.shared);
-        self.holding.served.spawn(async move { (channel, shared.serve_packet(packet).await) });
+        let served = async move { (channel, shared.serve_packet(from, packet).await) };
+        self.holding.served.spawn(served);
     }
 
     pub(super) fn on_served(&mut self, (channel, answer): (ResponseChannel<Vec<u8>>, Vec<u8>)) {
@@ -170,19 +180,34 @@ impl SwarmDriver {
             let since = self.now();
             let absent = Absent { since, next_look: since.plus_us(LOOK_PAUSE_US) };
             self.holding.absent.entry(peer).or_insert(absent);
+            self.tell_absent();
         }
     }
 
     pub(super) fn is_back(&mut self, peer: &PeerId) {
-        self.holding.absent.remove(peer);
+        if self.holding.absent.remove(peer).is_some() {
+            self.tell_absent();
+        }
+    }
+
+    /// Lets reads know who cannot be reached.
+    fn tell_absent(&self) {
+        let absent = self.holding.absent.keys().filter_map(node_of).collect();
+        self.shared.holders.presence.lock().miss(absent);
     }
 
     /// Looks for those who are absent, and goes on without those who stay away.
     pub(super) fn look_for_absent(&mut self, now: MonotonicUs) {
-        let mut gone = Vec::new();
-        let known = self.shared.holders.roster.borrow().count();
-        let is_cut_off = self.holding.absent.len() * CUT_OFF_SHARE > known;
+        if self.holding.absent.is_empty() {
+            return;
+        }
+        self.call_others(now);
+        let ours = self.peers.values().filter(|peer| peer.node.is_some());
+        let (there, silent): (Vec<_>, Vec<_>) =
+            ours.partition(|peer| now.since(peer.answered) < ANSWERED_US);
+        let is_cut_off = is_cut_off(there.len(), silent.len() + self.holding.absent.len());
         let absence_us = if is_cut_off { CUT_OFF_US } else { ABSENCE_US };
+        let mut gone = Vec::new();
         for (peer, absent) in &mut self.holding.absent {
             if now.since(absent.since) >= absence_us {
                 gone.push(*peer);
@@ -196,8 +221,21 @@ impl SwarmDriver {
             }
         }
         for peer in gone {
-            self.holding.absent.remove(&peer);
+            self.is_back(&peer);
             self.forget_route(&peer);
+        }
+    }
+
+    /// Asks all connected nodes for an answer: while some are gone, it matters whether the others are there.
+    fn call_others(&mut self, now: MonotonicUs) {
+        if now < self.holding.next_call {
+            return;
+        }
+        self.holding.next_call = now.plus_us(LOOK_PAUSE_US);
+        // To tell nothing is the shortest question.
+        let Ok(nothing) = postcard::to_allocvec(&HolderRequest::Losses(Vec::new())) else { return };
+        for peer in self.connected() {
+            self.swarm.behaviour_mut().hold.send_request(&peer, nothing.clone());
         }
     }
 
@@ -228,11 +266,16 @@ impl SwarmDriver {
         for bucket in kad.kbuckets() {
             nodes.extend(bucket.iter().filter_map(|entry| node_of(entry.node.key.preimage())));
         }
+        let (now, desk) = (self.now(), &self.shared.holders);
         let roster = Roster::new(self.shared.node, nodes);
-        self.shared.holders.roster.send_if_modified(|known| {
+        desk.roster.send_if_modified(|known| {
             let is_new = **known != roster;
             if is_new {
-                *known = Arc::new(roster);
+                let before = std::mem::replace(known, Arc::new(roster));
+                // The first ones are those that this node meets, not those that come.
+                if *desk.has_learnt.borrow() {
+                    desk.presence.lock().change(now, before, known);
+                }
             }
             is_new
         });

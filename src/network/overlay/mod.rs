@@ -50,9 +50,11 @@ use self::{
 use nomad_core::{
     group::{
         deed::GroupDeed,
+        directory::HeardOffer,
         directory::merged,
         offer::{OFFERS_MAX, Offer, OverlayAnswer, Seeker, Whereabouts},
     },
+    home::message::Entry,
     model::node_id::NodeId,
     world::Position,
 };
@@ -145,23 +147,27 @@ impl Libp2pOverlay {
     ///
     /// # Errors
     /// When the listener cannot be bound; the text names the address and the keys.
-    pub async fn bind(options: OverlayOptions) -> Result<Arc<Self>, OverlayError> {
-        let make = |reason: String| OverlayError::Make { reason };
-        let public = options.keypair.public().try_into_ed25519();
-        let public = public.map_err(|error| make(error.to_string()))?;
-        let node = NodeId::from_key(public.to_bytes());
-        let address = SocketAddr::new(options.listen, options.port);
-        // libp2p would share a port with another node of the same user, and each would get half of the connections.
-        let free = TcpListener::bind(address)
-            .and_then(|socket| socket.local_addr())
-            .map_err(|source| OverlayError::Bind { address, source })?;
-        let port = free.port();
-        let (key, clock) = (options.keypair.clone(), Arc::clone(&options.clock));
-        let shared = Arc::new(OverlayShared::new(node, key, clock));
-        let driver = SwarmDriver::start(&options, port, Arc::clone(&shared)).await.map_err(make)?;
-        let sources = driver.sources();
-        let first = Mutex::new(Some(driver));
-        Ok(Arc::new(Self { options, shared, port, sources, first }))
+    pub fn bind(options: OverlayOptions) -> BoxFuture<'static, Result<Arc<Self>, OverlayError>> {
+        // Boxed: else the swarm is compiled once more, in the room that awaits this.
+        Box::pin(async move {
+            let make = |reason: String| OverlayError::Make { reason };
+            let public = options.keypair.public().try_into_ed25519();
+            let public = public.map_err(|error| make(error.to_string()))?;
+            let node = NodeId::from_key(public.to_bytes());
+            let address = SocketAddr::new(options.listen, options.port);
+            // libp2p would share a port with another node of the same user, and each would get half of the connections.
+            let free = TcpListener::bind(address)
+                .and_then(|socket| socket.local_addr())
+                .map_err(|source| OverlayError::Bind { address, source })?;
+            let port = free.port();
+            let (key, clock) = (options.keypair.clone(), Arc::clone(&options.clock));
+            let shared = Arc::new(OverlayShared::new(node, key, clock));
+            let driver =
+                SwarmDriver::start(&options, port, Arc::clone(&shared)).await.map_err(make)?;
+            let sources = driver.sources();
+            let first = Mutex::new(Some(driver));
+            Ok(Arc::new(Self { options, shared, port, sources, first }))
+        })
     }
 
     /// Says what this node knows beside the overlay. Before the first run, or never.
@@ -235,8 +241,16 @@ impl Overlay for Libp2pOverlay {
         })
     }
 
+    fn offers(&self) -> Vec<HeardOffer> {
+        self.shared.offers()
+    }
+
     fn known(&self, near: Position) -> Vec<Offer> {
         self.shared.known(near)
+    }
+
+    fn unpublished(&self) -> Vec<Entry> {
+        self.shared.unpublished()
     }
 
     fn heard(&self) -> watch::Receiver<u64> {

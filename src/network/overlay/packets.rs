@@ -1,4 +1,5 @@
-//! Bytes as they are, one message for each half of a stream: what they mean is looked at elsewhere, so that the swarm never waits for it.
+//! Bytes as they are, one message for each half of a stream, with its length in front. What they mean is looked at elsewhere, so that the
+//! swarm never waits for it.
 
 use std::io;
 
@@ -40,7 +41,7 @@ impl request_response::Codec for Packets {
     where
         T: AsyncWrite + Unpin + Send,
     {
-        io.write_all(&packet).await
+        write(io, &packet).await
     }
 
     async fn write_response<T>(
@@ -52,16 +53,44 @@ impl request_response::Codec for Packets {
     where
         T: AsyncWrite + Unpin + Send,
     {
-        io.write_all(&packet).await
+        write(io, &packet).await
     }
 }
 
-/// Reads to the end of the half, and no more than a message may have.
+async fn write(io: &mut (impl AsyncWrite + Unpin + Send), packet: &[u8]) -> io::Result<()> {
+    let len = u32::try_from(packet.len()).map_err(io::Error::other)?;
+    io.write_all(&len.to_be_bytes()).await?;
+    io.write_all(packet).await
+}
+
+/// Reads a message. One that is cut off is an error of the stream, which says nothing against the node: it may have been killed. Of one that is
+/// too long so much is read that whoever looks at it sees that: an error here would be told to nobody.
 async fn read(io: &mut (impl AsyncRead + Unpin + Send)) -> io::Result<Vec<u8>> {
+    let mut len = [0; 4];
+    io.read_exact(&mut len).await?;
+    let len = u64::from(u32::from_be_bytes(len)).min(PACKET_BYTES_MAX as u64 + 1);
     let mut packet = Vec::new();
-    io.take(PACKET_BYTES_MAX as u64 + 1).read_to_end(&mut packet).await?;
-    if packet.len() > PACKET_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the message is too long"));
+    io.take(len).read_to_end(&mut packet).await?;
+    if (packet.len() as u64) < len { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(packet) }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::io::Cursor;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_message_that_is_cut_off_is_none() {
+        let mut sent = Vec::new();
+        write(&mut sent, b"a message").await.unwrap();
+        assert_eq!(read(&mut Cursor::new(&sent)).await.unwrap(), b"a message");
+        for len in 0..sent.len() {
+            let error = read(&mut Cursor::new(&sent[..len])).await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof, "{len}");
+        }
+        let (mut sent, long) = (Vec::new(), vec![1; 2 * PACKET_BYTES_MAX]);
+        write(&mut sent, &long).await.unwrap();
+        assert_eq!(read(&mut Cursor::new(&sent)).await.unwrap().len(), PACKET_BYTES_MAX + 1);
     }
-    Ok(packet)
 }

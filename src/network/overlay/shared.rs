@@ -16,7 +16,7 @@ use super::{behaviour::OverlayRequest, checks::OfferChecks, desk::HolderDesk};
 use nomad_core::{
     group::{
         deed::GroupDeed,
-        directory::{AnnounceOutcome, Directory, merged},
+        directory::{AnnounceOutcome, Directory, HeardOffer, merged},
         offer::{Announcement, OFFERS_MAX, Offer, OverlayAnswer, Seeker, Whereabouts},
         seal::{OfferSeal, SealedOffer},
     },
@@ -228,6 +228,11 @@ impl OverlayShared {
     /// Forgets what was not heard of for too long.
     pub fn expire(&self) {
         self.directory.lock().expire(self.clock.monotonic());
+    }
+
+    pub fn offers(&self) -> Vec<HeardOffer> {
+        let is_there = |offer: &Offer| self.has_met(offer.super_peer);
+        self.directory.lock().heard(self.clock.monotonic(), is_there)
     }
 
     pub fn known(&self, near: Position) -> Vec<Offer> {

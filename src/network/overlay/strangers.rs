@@ -100,11 +100,12 @@ mod tests {
 
     #[test]
     fn only_the_same_network_and_version_fit_and_the_text_names_both() {
-        assert_eq!(check("a", "nomad/a/3"), Ok(()));
-        let error = check("a", "nomad/b/3").unwrap_err();
+        let version = PROTOCOL_VERSION.to_string();
+        assert_eq!(check("a", &format!("nomad/a/{version}")), Ok(()));
+        let error = check("a", &format!("nomad/b/{version}")).unwrap_err();
         assert!(error.contains("\"a\"") && error.contains("\"b\""), "{error}");
         let error = check("a", "nomad/a/1").unwrap_err();
-        assert!(error.contains("\"1\"") && error.contains('3'), "{error}");
+        assert!(error.contains("\"1\"") && error.contains(&version), "{error}");
         for said in ["", "ipfs/0.1.0", "nomad/a", &"x".repeat(10_000)] {
             assert!(check("a", said).unwrap_err().len() < 300);
         }

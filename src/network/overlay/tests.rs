@@ -122,6 +122,8 @@ fn offer_of(founder: NodeId) -> Offer {
         is_published: false,
         epoch: 1,
         seq: 0,
+        world: nomad_core::world::World { width: 10.0, height: 10.0 },
+        extent: None,
     }
 }
 

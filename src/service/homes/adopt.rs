@@ -7,15 +7,14 @@ use thiserror::Error;
 
 use super::Beyond;
 use crate::{ServiceCall, ServiceError};
-use nomad_actors::Context;
+use nomad_actors::{Context, losses::answers};
 use nomad_core::{
     home::{
-        GroupName, HomeEpoch,
+        GroupName,
         message::{HolderAnswer, HolderRequest, SURVEYED_MAX},
-        request::{GroupAnswer, GroupRequest},
         survey::HomeSurvey,
     },
-    model::{object::ObjectId, time::UnixMs},
+    model::time::UnixMs,
 };
 
 /// How long the group has to answer before it is taken for silent.
@@ -102,7 +101,7 @@ impl ServiceCall {
         let deadline = self.cx.deadline.map_or(deadline, |own| own.min(deadline));
         let cx = Context { deadline: Some(deadline), ..self.cx };
         let (answers, (left, counted)) =
-            tokio::join!(answers(beyond, cx, group), survey(beyond, group));
+            tokio::join!(answers(&beyond.groups, cx, group), survey(beyond, group));
         if since.is_none() && answers {
             return Err(LossRefusal::Answers { group: Arc::clone(group) }.into());
         }
@@ -117,14 +116,6 @@ impl ServiceCall {
         let since = beyond.losses.book.watch().borrow().since(group);
         Ok(GroupLoss { since, left, counted, untold })
     }
-}
-
-/// Tells whether a majority of a group answers. A member alone cannot: then the group may be given up.
-async fn answers(beyond: &Beyond, cx: Context, group: &GroupName) -> bool {
-    let Ok(id) = ObjectId::parse("is-anybody-there") else { return false };
-    let question = GroupRequest::Stand { id, refuse: HomeEpoch::NONE };
-    let answer = beyond.groups.ask::<_, GroupAnswer>(cx, group, &question).await;
-    matches!(answer, Ok(GroupAnswer::Stands(_)))
 }
 
 /// Asks all nodes that answer what they have of a group's objects. Returns how many of how many have counted.

@@ -2,25 +2,30 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::join_all;
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, join_all},
+};
 
 use super::{Beyond, HomePath};
-use crate::{ServiceCall, ServiceError};
-use nomad_actors::Context;
+use crate::{ReadPath, ServiceCall, ServiceError};
+use nomad_actors::{Context, neighbours::NeighbourService};
 use nomad_core::{
     group::{
+        Settings,
         replication::{self, NotDone},
-        view::Liveness,
     },
     home::{
         GroupName, HomeEpoch, HomeStep, Stance, Tenure,
         message::{Entry, HolderAnswer, HolderRequest, Record},
+        neighbour::ReplicaPlace,
         request::{GroupAnswer, GroupRequest, HomeOrder, HomeRefusal},
     },
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
-        time::Expiry,
+        time::{Expiry, UnixMs},
+        trace::TraceContext,
     },
     register::{RegisterOrder, RegisterOutcome, Value},
 };
@@ -41,21 +46,10 @@ pub struct Location {
     pub version: Option<Version>,
     /// When it expires.
     pub expires_at: Option<Expiry>,
-    /// The members of this node's group that keep it, if it lives here.
+    /// The members of its home that keep it, as that group tells it.
     pub replicas: Vec<ReplicaPlace>,
     /// The nodes that know where it lives; none where there is one group alone.
     pub holders: Vec<HolderPlace>,
-}
-
-/// A replica.
-#[derive(Debug)]
-pub struct ReplicaPlace {
-    /// The member.
-    pub node: NodeId,
-    /// How it looks from here.
-    pub liveness: Liveness,
-    /// The version of what it has; `None` = nothing, or it does not answer.
-    pub version: Option<Version>,
 }
 
 /// A node that knows where an object lives.
@@ -86,11 +80,15 @@ impl ServiceCall {
         let view = self.service.view.load_full();
         replication::serves(&view)?;
         let (from, cx) = (Arc::clone(self.from), self.cx);
-        let mut location = self.service.writes.homes.locate(&from, cx, id).await?;
-        let own = view.group().map(|table| table.name.as_str());
-        if location.home.as_ref().is_some_and(|home| Some(&*home.group) == own) {
-            location.replicas = self.service.reads.replicas(cx, id).await;
-        }
+        let now = self.service.kit.clock.wall();
+        let mut location = self.service.writes.homes.locate(&from, cx, id, now).await?;
+        let Some(home) = location.home.as_ref().map(|home| &home.group) else {
+            return Ok(location);
+        };
+        location.replicas = match view.group().is_some_and(|table| *table.name == **home) {
+            true => self.service.reads.replicas(cx, id).await,
+            false => self.service.writes.homes.replicas(cx, home, id).await,
+        };
         Ok(location)
     }
 
@@ -113,7 +111,50 @@ impl ServiceCall {
     }
 }
 
+/// Where other groups ask which members keep an object.
+pub struct LocationDoor {
+    reads: ReadPath,
+}
+
+impl LocationDoor {
+    /// Opens the door to what this group has.
+    pub fn new(reads: ReadPath) -> Self {
+        Self { reads }
+    }
+}
+
+impl NeighbourService for LocationDoor {
+    type Question = ObjectId;
+    type Answer = Vec<ReplicaPlace>;
+
+    fn serve(
+        &self,
+        _: GroupName,
+        trace: TraceContext,
+        id: ObjectId,
+    ) -> BoxFuture<'static, Result<Vec<ReplicaPlace>, String>> {
+        let reads = self.reads.clone();
+        async move {
+            if id.is_hidden() {
+                return Err("the object belongs to one group alone".to_owned());
+            }
+            Ok(reads.replicas(Context { trace, deadline: None }, &id).await)
+        }
+        .boxed()
+    }
+}
+
 impl HomePath {
+    /// Asks an object's home which of its members keep it. None: it does not answer.
+    async fn replicas(&self, cx: Context, home: &GroupName, id: &ObjectId) -> Vec<ReplicaPlace> {
+        let Some(beyond) = self.beyond.get() else { return Vec::new() };
+        let told = beyond.locations.ask::<_, Vec<ReplicaPlace>>(cx, home, id).await;
+        let mut replicas = told.unwrap_or_default();
+        // A group that lies can say anything, but not more than there can be.
+        replicas.truncate(Settings::REPLICATION_FACTOR_MAX as usize);
+        replicas
+    }
+
     /// Looks whether a group is there, so that nothing is sent to one that is not.
     async fn check_target(
         &self,
@@ -122,14 +163,17 @@ impl HomePath {
         to: &GroupName,
     ) -> Result<(), HomeRefusal> {
         let (Some(own), Some(beyond)) = (self.open_group(id), self.beyond.get()) else {
-            return Err(HomeRefusal::Unwanted { group: Arc::clone(to) });
+            return Err(HomeRefusal::NoSuchGroup { group: Arc::clone(to) });
         };
         if own == *to {
             return Ok(());
         }
         let question = GroupRequest::Stand { id: id.clone(), refuse: HomeEpoch::NONE };
         let answer = beyond.groups.ask::<_, GroupAnswer>(cx, to, &question).await;
-        answer.map(|_| ()).map_err(|_| HomeRefusal::Silent { group: Arc::clone(to) })
+        answer.map(|_| ()).map_err(|_| match beyond.groups.knows(to) {
+            true => HomeRefusal::Silent { group: Arc::clone(to) },
+            false => HomeRefusal::NoSuchGroup { group: Arc::clone(to) },
+        })
     }
 
     async fn locate(
@@ -137,6 +181,7 @@ impl HomePath {
         from: &Arc<str>,
         cx: Context,
         id: &ObjectId,
+        now: UnixMs,
     ) -> Result<Location, ServiceError> {
         // A step that is never taken, and tells how the register stands.
         let look = RegisterOrder::Home(HomeStep::Refuse { epoch: HomeEpoch::NONE });
@@ -152,7 +197,7 @@ impl HomePath {
         let own: GroupName =
             self.view.load().group().map_or("", |table| table.name.as_str()).into();
         if let (Some(_), Some(beyond)) = (self.open_group(id), self.beyond.get()) {
-            location.holders = holders(beyond, id).await;
+            location.holders = holders(beyond, id, now).await;
         }
         if standing.tenure.is_home(&standing.value) {
             if matches!(standing.value, Value::Live(_)) {
@@ -216,12 +261,18 @@ fn note_way(group: &GroupName, tenure: &Tenure, location: &mut Location) {
 }
 
 /// Asks all holders of an object what they know.
-async fn holders(beyond: &Beyond, id: &ObjectId) -> Vec<HolderPlace> {
+async fn holders(beyond: &Beyond, id: &ObjectId, now: UnixMs) -> Vec<HolderPlace> {
     let nodes = beyond.holders.closest(id).await;
     let asked = nodes.into_iter().map(async |node| {
-        let request = HolderRequest::Look { id: id.clone(), with_value: false };
+        // Without the values, records would be missing that say no more than the entries.
+        let request = HolderRequest::Look { id: id.clone(), with_value: true };
         let answer = beyond.holders.ask(node, request, HOLDER_LIMIT).await;
-        let known = match answer.ok().filter(|answer| answer.check(id).is_ok()) {
+        let checked = answer.ok().filter(|answer| {
+            let fault = answer.check(id, now).err();
+            fault.iter().for_each(|fault| beyond.holders.doubt(node, *fault));
+            fault.is_none()
+        });
+        let known = match checked {
             Some(HolderAnswer::Known { entries, record, implied }) => {
                 let entries = entries.into_iter().map(|signed| signed.word.entry).chain(implied);
                 let record = record.map(|record| record.word);

@@ -14,16 +14,15 @@ use nomad_core::{group::RetrievalMode, model::object::ObjectId};
 type FarFound = Result<(Fetched, Option<Whence>), ServiceError>;
 
 impl ReadPath {
-    /// Looks for an object. `here` is what this node has of it.
+    /// Looks for an object of which this node has nothing, or knows only that it has gone: it may be back, and this node behind.
     pub(super) async fn find_beyond(
         &self,
         from: &Arc<str>,
         cx: Context,
         id: &ObjectId,
-        here: &Fetched,
         mode: RetrievalMode,
     ) -> FarFound {
-        let near = self.find_in_group(cx, id, here, mode);
+        let near = self.find_in_group(cx, id, mode);
         let far = self.find_far(from, cx, id);
         pin!(near, far);
         let hedge = self.hedge.pause();
@@ -54,11 +53,10 @@ impl ReadPath {
         &self,
         cx: Context,
         id: &ObjectId,
-        here: &Fetched,
         mode: RetrievalMode,
     ) -> Option<(Fetched, Option<Whence>)> {
         let view = self.view.load_full();
-        if view.is_alone() || matches!(here, Fetched::Away(_)) {
+        if view.is_alone() {
             return None;
         }
         let found = if mode == RetrievalMode::Parallel {
@@ -73,7 +71,7 @@ impl ReadPath {
 
     /// Asks those who keep copies for its home, and the home itself where they cannot tell.
     async fn find_far(&self, from: &Arc<str>, cx: Context, id: &ObjectId) -> FarFound {
-        let least = self.own_writes.bound(id);
+        let least = self.bounds.bound(id);
         let is_new_enough = |found: &Fetched| least.is_none_or(|least| least.is_met_by(found));
         let now = self.kit.clock.wall();
         self.homes.look(from, cx, id, now, is_new_enough).await

@@ -10,7 +10,7 @@ use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use tokio::time::sleep;
 
 use super::{ReadPath, quantile::Quantile};
-use crate::{ReplicaPlace, ServiceError, Whence};
+use crate::{ServiceError, Whence};
 use nomad_actors::{
     Context,
     local_read::{self, Fetched},
@@ -21,7 +21,7 @@ use nomad_core::{
         replication::NotDone,
         view::{Liveness, View},
     },
-    home::request::HomeOrder,
+    home::{neighbour::ReplicaPlace, request::HomeOrder},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId},
@@ -115,7 +115,7 @@ impl ReadPath {
         let mut waiting = others.into_iter();
         let mut asks = FuturesUnordered::new();
         let mut answered = usize::from(is_replica);
-        let least = self.own_writes.bound(id);
+        let least = self.bounds.bound(id);
         let mut newest = Fetched::Nothing;
         loop {
             if answered > 0 && answered >= enough {
@@ -161,7 +161,7 @@ impl ReadPath {
         let mut asks: FuturesUnordered<_> =
             others.into_iter().map(|node| self.fetch(cx.trace, node, id, until)).collect();
         let mut answered = usize::from(is_replica);
-        let least = self.own_writes.bound(id);
+        let least = self.bounds.bound(id);
         let mut newest = Fetched::Nothing;
         while let Some(answer) = asks.next().await {
             match answer {

@@ -3,17 +3,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, future::join_all, stream};
 
 use super::ReadPath;
 use crate::ServiceError;
-use nomad_actors::Context;
+use nomad_actors::{Context, replica_reader::ReplicaReaderMsg};
 use nomad_core::{
     group::{RetrievalMode, replication::NotDone},
     listing::{ListingAnswer, ListingRequest, covers},
     model::time::MonotonicUs,
     spatial::{
-        PLACED_MAX, PlacedObject, SpatialMerge, SpatialPage, SpatialQuery, shows_all_writes,
+        Density, PLACED_MAX, PlacedObject, SpatialMerge, SpatialPage, SpatialQuery,
+        shows_all_writes,
     },
 };
 
@@ -118,6 +119,37 @@ impl ReadPath {
         }
         drop(reads);
         Ok(PlacesFound { page: merge.page(), missing })
+    }
+
+    /// Counts the objects of the group by where they stand: about, as long as they move.
+    ///
+    /// # Errors
+    /// When not even this node can answer.
+    pub async fn density(&self, from: &Arc<str>, cx: Context) -> Result<Density, ServiceError> {
+        let view = self.view.load_full();
+        let Some(table) = view.group() else { return Err(NotDone::NotReady.into()) };
+        let (world, this) = (view.world, view.this.node);
+        let make = |reply| ReplicaReaderMsg::Density { world, reply };
+        let mut all = self.actor.ask(from, cx, make).await??;
+        let configuration = table.configuration();
+        if covers(configuration, &[this].into()) {
+            return Ok(all);
+        }
+        let question = ListingRequest::Density { group: table.name.clone() };
+        let others = table.seats.keys().filter(|node| **node != this);
+        let asked = others.map(|node| self.ask_member(cx, &view, *node, &question));
+        let mut answered = 1;
+        for (_, answer) in join_all(asked).await {
+            if let Some(ListingAnswer::Density(density)) = answer {
+                answered += 1;
+                all.add(&density);
+            }
+        }
+        // Each object was counted at each of its replicas that has answered.
+        let members = configuration.members.len().max(1);
+        let replicas = members.min(configuration.replication_factor as usize).max(1);
+        all.scale(members as f64 / (answered * replicas) as f64);
+        Ok(all)
     }
 
     /// Returns the time that is so much later than now.

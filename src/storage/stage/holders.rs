@@ -10,7 +10,7 @@ use crate::{
 use nomad_core::{
     home::{
         holder::{self, HolderPage},
-        message::{Entry, HolderAnswer, HolderRequest},
+        message::{Entry, HolderAnswer, HolderRequest, WordFault},
     },
     model::object::ObjectId,
 };
@@ -30,7 +30,7 @@ impl<T: RecordTable> BatchStage<'_, T> {
         implied: &[Entry],
     ) -> Result<HolderAnswer, StoreError> {
         let Some(id) = request.id() else {
-            return Ok(HolderAnswer::Refused { reason: "it names no object".into() });
+            return Ok(HolderAnswer::refused(WordFault::Malformed));
         };
         let (before, page) = self.held(id)?;
         let (answer, next) = holder::answer(self.now, &page, request, implied);
@@ -43,7 +43,7 @@ impl<T: RecordTable> BatchStage<'_, T> {
             let most = if has_value { most } else { most + most / ENTRIES_SHARE };
             if self.staged.facts.held.bytes + after.len() as u64 > most {
                 let reason = format!("this node keeps no more than {most} bytes for others");
-                return Ok(HolderAnswer::Refused { reason });
+                return Ok(HolderAnswer::unable(reason));
             }
         }
         self.set_held(id, before, after);

@@ -243,6 +243,8 @@ fn offer(group: &str, key: u8, x: f64) -> Offer {
         is_published: false,
         epoch: 7,
         seq: 1,
+        world: nomad_core::world::World { width: 10.0, height: 10.0 },
+        extent: None,
     }
 }
 

@@ -138,6 +138,8 @@ async fn groups_are_the_own_one_and_those_that_were_heard_of() {
         is_published: false,
         epoch: 11,
         seq: 1,
+        world: nomad_core::world::World { width: 10.0, height: 10.0 },
+        extent: None,
     };
     // What was heard of the own group is older than what the node knows of it.
     *client.node.known.lock().unwrap() = vec![offer("group-b"), offer("group-TestNode")];

@@ -19,7 +19,7 @@ use crate::{listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
 /// The rows that the OpenAPI document describes.
-pub(in crate::rest) static DOCUMENTED: [&RouteRow; 48] = [
+pub(in crate::rest) static DOCUMENTED: [&RouteRow; 49] = [
     &storage::GET,
     &super::objects::OBJECT,
     &storage::PUT,
@@ -50,6 +50,7 @@ pub(in crate::rest) static DOCUMENTED: [&RouteRow; 48] = [
     &super::log_level::LOG_LEVEL,
     &super::repair::REPAIR,
     &super::world::WORLD,
+    &super::world::DENSITY,
     &super::world::POSITION,
     &settings::STORAGE,
     &settings::RETRIEVAL,

@@ -212,6 +212,11 @@ async fn the_swagger_ui_is_served_with_our_document() {
     }
     let script = client.get("/swagger/swagger-initializer.js").await;
     assert!(String::from_utf8_lossy(&script.body).contains("/nomad/openapi.json"));
+    let style = "/swagger/swagger-ui.css";
+    let packed = client.send(&format!("GET {style}"), &[("accept-encoding", "gzip, br")], "").await;
+    assert_eq!(packed.header("content-encoding"), "gzip");
+    let plain = client.get(style).await;
+    assert!(plain.body.starts_with(b".swagger-ui") && plain.body.len() > 5 * packed.body.len());
     assert_eq!(client.get("/swagger/no-such-file").await.problem().0, 404);
     for page in ["/", "/swagger", "/nomad/swagger-ui"] {
         let said = client.get(page).await;

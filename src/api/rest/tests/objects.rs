@@ -74,7 +74,7 @@ async fn an_object_of_a_group_that_is_alone_lives_there_and_nowhere_else() {
     assert_eq!(location["holders"], json!([]), "{location}");
     let nowhere = client.get("/nomad/v1/objects/b/location").await.json();
     assert_eq!(nowhere["home"], json!(null), "{nowhere}");
-    for (to, status) in [("", 400), ("no name", 400), ("group-x", 503)] {
+    for (to, status) in [("", 400), ("no name", 400), ("group-x", 404)] {
         let moved = client.post("/nomad/v1/objects/a/home", &json!({ "group": to })).await;
         assert_eq!(moved.problem().0, status, "{to}");
     }

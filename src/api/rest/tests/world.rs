@@ -25,6 +25,8 @@ async fn the_world_shows_the_cells_and_who_stands_in_which() {
         is_published: false,
         epoch: 11,
         seq: 1,
+        world: nomad_core::world::World { width: 10.0, height: 10.0 },
+        extent: None,
     });
     // It stands at the origin, which is nearer to its own group.
     client.node.add_member(8);

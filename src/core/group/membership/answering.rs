@@ -165,7 +165,7 @@ impl Membership {
     }
 
     fn answer_health(&mut self, from: NodeId, health: HealthReport) -> MembershipAnswer {
-        let HealthReport { group, claim, epoch, reached, published } = health;
+        let HealthReport { group, claim, epoch, reached, published, extent } = health;
         let answer = self.as_leader_for(from, &group, claim);
         let Some(table) = self.table().cloned() else { return self.answer_for_other(&group) };
         let theirs = table.epoch();
@@ -191,6 +191,7 @@ impl Membership {
         self.hear(from);
         self.expect_report(from);
         self.note_published(from, published);
+        self.note_extent(from, extent);
         let this = self.node();
         let others = table.seats.keys().filter(|node| **node != this && **node != from);
         let others = others.copied().collect();

@@ -274,6 +274,20 @@ pub enum MembershipReport {
         /// This node's.
         node: World,
     },
+    /// Another group of this network stands in a world of another size.
+    WorldBeside {
+        /// The group.
+        group: String,
+        /// Its world.
+        theirs: World,
+        /// The one of this node's group.
+        own: World,
+    },
+    /// This node has moved to the group of the cell that it stands in.
+    Migrated {
+        /// The group.
+        group: String,
+    },
     /// This node still looks for a group.
     Looks,
     /// This node still waits for a place in a group.

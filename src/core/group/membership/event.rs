@@ -16,7 +16,7 @@ use crate::{
     home::losses::LostGroups,
     machine::Ticket,
     model::node_id::NodeId,
-    world::Position,
+    world::{Extent, Position},
 };
 
 /// Numbers a question from outside: another node's, or a client's. The shell draws them; one space for both.
@@ -102,6 +102,13 @@ pub enum MembershipEvent {
         group: String,
         /// The epoch.
         epoch: u64,
+    },
+    /// Objects that this node keeps of a group stand in these parts of the world, or did lately.
+    Stood {
+        /// The group.
+        group: String,
+        /// The parts.
+        extent: Extent,
     },
     /// A client wants something. Answered by [`MembershipEffect::Done`](super::MembershipEffect::Done).
     Ordered {

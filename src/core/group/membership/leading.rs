@@ -21,6 +21,7 @@ use crate::{
     },
     machine::Ticket,
     model::node_id::NodeId,
+    world::Extent,
 };
 
 /// How soon a failed write or arrangement is tried again.
@@ -65,6 +66,8 @@ pub(super) struct Lead {
     pub into: Option<Offer>,
     pub ending: GroupEnding,
     pub opening: GroupOpening,
+    /// Where the objects stand that each member keeps.
+    pub extents: BTreeMap<NodeId, Extent>,
 }
 
 impl Lead {
@@ -94,6 +97,7 @@ impl Lead {
             into: None,
             ending: GroupEnding::default(),
             opening: GroupOpening::default(),
+            extents: BTreeMap::new(),
         }
     }
 
@@ -215,6 +219,10 @@ impl Membership {
     /// A member has finished its rescan.
     pub(super) fn note_rescanned(&mut self, node: NodeId, epoch: u64) {
         let Some(table) = self.table().cloned() else { return };
+        if !self.can_do_without_leavers(&table) {
+            // It is said again until it is noted. Meanwhile others are to vote and to lead.
+            return;
+        }
         let is_present = table.epoch() == epoch && table.configuration().is_joint();
         let mut nodes = BTreeSet::from([node]);
         if self.config.faults().acknowledge_for_others {
@@ -225,6 +233,14 @@ impl Membership {
                 self.note((node, epoch), TableCommand::Acknowledge { node, epoch });
             }
         }
+    }
+
+    /// Tells whether the log has its majority without those whom the change under way removes. They go as soon as it has ended, this
+    /// node too if it leads although it is being removed.
+    fn can_do_without_leavers(&self, table: &GroupTable) -> bool {
+        let stays =
+            |node: &&NodeId| table.configuration().members.contains(*node) && self.is_alive(**node);
+        2 * self.log.voters.iter().filter(stays).count() > self.log.voters.len()
     }
 
     /// A member changes its description.
@@ -355,5 +371,40 @@ impl Membership {
             Some(Purpose::Mark) => self.on_marked(outcome.is_ok()),
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::membership::{
+        MembershipEvent,
+        test_bench::{Bench, GROUP, node, removal},
+    };
+
+    /// The super-peer has written that this node goes, and has died; then this node was elected.
+    #[test]
+    fn a_change_does_not_end_while_the_majority_of_the_log_would_go_with_it() {
+        let mut bench = Bench::of(2, &[1, 2, 3]);
+        bench.step(MembershipEvent::LinkUp(node(3)));
+        bench.log.voters = [node(2), node(3)].into();
+        bench.writes_with(&removal(2), false);
+        bench.led_by(2);
+        let epoch = bench.log.table.as_ref().unwrap().epoch();
+        let mut is_noted = || {
+            let question = MembershipRequest::Rescanned { group: GROUP.into(), claim: 3, epoch };
+            let effects = bench.asked(3, question);
+            let noted = TableCommand::Acknowledge { node: node(3), epoch };
+            let is_it = |effect: &MembershipEffect| matches!(effect, MembershipEffect::Propose { command, .. } if *command == noted);
+            let is_noted = effects.iter().any(is_it);
+            // The other member is back, and votes.
+            bench.step(MembershipEvent::LinkUp(node(1)));
+            bench.log.voters.insert(node(1));
+            let log = bench.log.clone();
+            bench.step(MembershipEvent::LogChanged(log));
+            is_noted
+        };
+        assert!(!is_noted(), "without this node the other one cannot go on");
+        assert!(is_noted(), "the two others can");
     }
 }

@@ -11,7 +11,7 @@ use super::event::{Denied, MembershipOrder};
 use crate::{
     group::{Member, deed::GroupDeed, offer::Offer, table::Seat},
     model::node_id::NodeId,
-    world::World,
+    world::{Extent, World},
 };
 
 /// A question or a demand.
@@ -131,6 +131,8 @@ pub struct HealthReport {
     pub reached: BTreeSet<NodeId>,
     /// Since which epoch the holders of objects know of all that the sender has to tell them.
     pub published: Option<u64>,
+    /// Where the objects stand that the sender keeps; `None` = it does not know yet.
+    pub extent: Option<Extent>,
 }
 
 /// What is answered.

@@ -38,6 +38,7 @@ mod pace;
 mod search;
 mod seated;
 mod shown;
+mod standing;
 #[cfg(test)]
 mod test_bench;
 #[cfg(test)]
@@ -92,6 +93,7 @@ use crate::{
         node_id::NodeId,
         time::{MonotonicUs, UnixSecs},
     },
+    world::{Extent, World},
 };
 
 /// How a member looks from here.
@@ -146,6 +148,10 @@ pub struct Membership {
     given_up: Vec<(NodeId, u64)>,
     /// Of which group, and since which epoch, the holders know all that this node has to tell them.
     published: Option<(String, u64)>,
+    /// Where the objects stand that this node keeps of which group.
+    stood: Option<(String, Extent)>,
+    /// The known groups that stand in another world.
+    other_worlds: BTreeMap<String, World>,
     /// What this node knows of its way through the cells.
     walk: CellWalk,
     /// The last group that did not take this node in, and why.
@@ -343,6 +349,8 @@ impl Membership {
             heard: Vec::new(),
             given_up: Vec::new(),
             published: None,
+            stood: None,
+            other_worlds: BTreeMap::new(),
             walk: CellWalk::default(),
             refused: None,
             order: None,
@@ -377,6 +385,7 @@ impl Membership {
             MembershipEvent::PublishedSince { group, epoch } => {
                 self.published = Some((group, epoch));
             }
+            MembershipEvent::Stood { group, extent } => self.on_stood(group, extent),
             MembershipEvent::Ordered { request, order } => self.on_ordered(request, order),
             MembershipEvent::MigrationSet(is_on) => self.set_migration(is_on),
             MembershipEvent::LeftBehind if self.is_seated() => self.on_removed(),

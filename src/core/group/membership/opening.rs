@@ -44,10 +44,13 @@ pub(super) struct GroupOpening {
     heirless_since: Option<Lived>,
 }
 
-/// Tells whether two groups can only stay two: neither has room for the other, or each has a dedicated super-peer.
+/// Tells whether two groups can only stay two: neither has room for the other, each has a dedicated super-peer, or
+/// they stand in different worlds.
 fn stay_apart(mine: &Offer, other: &Offer) -> bool {
     let fits = |a: &Offer, b: &Offer| a.members <= b.free();
-    (mine.permanent && other.permanent) || !(fits(mine, other) || fits(other, mine))
+    (mine.permanent && other.permanent)
+        || mine.world != other.world
+        || !(fits(mine, other) || fits(other, mine))
 }
 
 /// Returns what the floor of homes is to be, if it is to be raised (home rule 9). All registers are looked at then: so that is done once
@@ -63,6 +66,7 @@ fn next_floor(floor: HomeEpoch, now: UnixSecs) -> Option<HomeEpoch> {
 impl Membership {
     /// Hears which groups there are.
     pub(super) fn on_heard(&mut self, offers: &[Offer]) {
+        self.watch_worlds(offers);
         self.heard = offers.to_vec();
     }
 
@@ -311,7 +315,7 @@ mod tests {
         };
         let says = |bench: &mut Bench, published| {
             let (group, reached) = (GROUP.into(), [node(1)].into());
-            let report = HealthReport { group, claim: 2, epoch, reached, published };
+            let report = HealthReport { group, claim: 2, epoch, reached, published, extent: None };
             bench.asked(2, MembershipRequest::Health(report))
         };
         bench.step(MembershipEvent::PublishedSince { group: GROUP.into(), epoch });

@@ -43,6 +43,7 @@ pub(super) fn better<'a>(
         offer.group != mine.group
             && offer.super_peer != mine.super_peer
             && mine.members <= offer.free()
+            && mine.world == offer.world
             && (!strict || rank(offer) > rank(mine))
     };
     let best = |a: &&Offer, b: &&Offer| rank(a).cmp(&rank(b));

@@ -465,8 +465,8 @@ impl Membership {
                 reached.remove(node);
             }
         }
-        let published = self.published_since();
-        let health = HealthReport { group, claim, epoch, reached, published };
+        let (published, extent) = (self.published_since(), self.own_extent());
+        let health = HealthReport { group, claim, epoch, reached, published, extent };
         let at = self.pace.clock();
         self.ask(to, Purpose::Health { to, at }, MembershipRequest::Health(health));
     }
@@ -604,8 +604,12 @@ impl Membership {
         }
     }
 
-    /// Takes note of where a member is said to be, if that is news. The link finds out whether it is true.
+    /// Takes note of where a member is said to be, if that is news. The link finds out whether it is true. Where one stands already, it is
+    /// known: what is heard may be of a copy of the member that was put out.
     fn locate(&mut self, node: NodeId, peer: String) {
+        if self.watch.is_linked(node) {
+            return;
+        }
         let is_news = self.table().and_then(|table| table.seats.get(&node)).is_some_and(|seat| {
             seat.member.peer != peer && peer.len() <= MembershipRequest::TEXT_BYTES_MAX
         });

@@ -55,6 +55,8 @@ pub(super) fn offer() -> Offer {
         is_published: false,
         epoch: 3,
         seq: 1,
+        world: crate::world::World { width: 10.0, height: 10.0 },
+        extent: None,
     }
 }
 

@@ -53,6 +53,8 @@ fn offer(group: &str, super_peer: u8, members: u32) -> Offer {
         is_published: false,
         epoch: 3,
         seq: 1,
+        world: crate::world::World { width: 10.0, height: 10.0 },
+        extent: None,
     }
 }
 
@@ -190,6 +192,15 @@ impl Bench {
             Some(MembershipEffect::Reply { answer, .. }) => answer.clone(),
             _ => panic!("no reply"),
         }
+    }
+
+    /// Returns where the other members are, as this one knows.
+    fn links(&self) -> BTreeMap<NodeId, String> {
+        let links = self.out.iter().rev().find_map(|effect| match effect {
+            MembershipEffect::KeepLinks(links) => Some(links.clone()),
+            _ => None,
+        });
+        links.expect("links")
     }
 
     fn asked_addresses(&self) -> Vec<&str> {
@@ -363,14 +374,7 @@ fn a_new_super_peer_may_say_once_that_it_knows_of_no_majority() {
 #[test]
 fn members_tell_each_other_where_the_super_peer_is() {
     let mut bench = Bench::seated(2, &[1, 2, 3], false);
-    let links = |bench: &Bench| {
-        let links = bench.out.iter().rev().find_map(|effect| match effect {
-            MembershipEffect::KeepLinks(links) => Some(links.clone()),
-            _ => None,
-        });
-        links.unwrap()
-    };
-    assert_eq!(links(&bench)[&node(3)], "n3:1");
+    assert_eq!(bench.links()[&node(3)], "n3:1");
     bench.leader(Some(3));
     let question = MembershipRequest::Health(HealthReport {
         group: GROUP.into(),
@@ -378,6 +382,7 @@ fn members_tell_each_other_where_the_super_peer_is() {
         epoch: 3,
         reached: BTreeSet::new(),
         published: None,
+        extent: None,
     });
     bench.step(MembershipEvent::Asked { from: node(1), request: RequestId(1), question });
     let answer = bench.out.iter().rev().find_map(|effect| match effect {
@@ -400,7 +405,25 @@ fn members_tell_each_other_where_the_super_peer_is() {
         is_another
     });
     assert!(asked_another);
-    assert_eq!(links(&bench)[&node(3)], "n3:2");
+    assert_eq!(bench.links()[&node(3)], "n3:2");
+}
+
+/// Issue 14 (simulation, seed 6623107545214934067): a copy of a member had taken its place. The original said for a moment yet where it was,
+/// and the super-peer looked for the member there for ever.
+#[test]
+fn a_member_that_is_linked_is_not_looked_for_elsewhere() {
+    let mut bench = Bench::seated(2, &[1, 2, 3], false);
+    let place = Whereabouts { node: node(3), peer: "n3:9".into(), group: GROUP.into() };
+    let found = FoundGroups { whereabouts: vec![place], ..FoundGroups::default() };
+    bench.leader(None);
+    bench.wait(3 * S);
+    bench.step(MembershipEvent::LinkUp(node(3)));
+    bench.found(found.clone());
+    assert_eq!(bench.links()[&node(3)], "n3:1");
+    bench.step(MembershipEvent::LinkDown(node(3)));
+    bench.wait(15 * S);
+    bench.found(found);
+    assert_eq!(bench.links()[&node(3)], "n3:9");
 }
 
 /// Issue 3 (simulation, seed 10359302563005418271): one proposal that failed left a group that was to end neither open
@@ -450,6 +473,18 @@ fn a_new_dedicated_super_peer_gives_room_once_it_has_nobody_to_take_over() {
     assert_eq!(bench.asked_for_room(2, 3), refused);
     bench.wait(11 * S);
     assert!(matches!(bench.asked_for_room(2, 3), MembershipAnswer::Room(_)));
+}
+
+/// Where groups have cells, that of a dedicated super-peer stays, also when it is started again with nobody beside it.
+#[test]
+fn a_dedicated_super_peer_that_is_alone_keeps_its_cell() {
+    for has_cells in [false, true] {
+        let mut bench = Bench::seated(1, &[1], true);
+        bench.core.config.voronoi_grouping = has_cells;
+        bench.wait(S);
+        bench.finds(&[offer("group-other", 2, 3)]);
+        assert_eq!(bench.asked_addresses().is_empty(), has_cells);
+    }
 }
 
 /// What a member has kept is too old to go on from (rule 3): its claim is void, and it looks for a place under the next one

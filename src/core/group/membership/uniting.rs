@@ -1,5 +1,5 @@
 //! Makes few large groups from many small ones. A provisional super-peer takes its whole group to a better one that has
-//! room. A permanent super-peer that is still alone takes over the group of a provisional one.
+//! room. A permanent super-peer that is still alone takes over the group of a provisional one, unless groups have cells: then it keeps its own.
 //!
 //! Two groups never move to each other: the order of groups is strict, a group that asks for room gives none until it has
 //! its answer, and a group that gives room stays for a while.
@@ -73,6 +73,8 @@ impl Membership {
             is_published: table.is_published,
             epoch: table.epoch(),
             seq: 0,
+            world: self.world(),
+            extent: self.extent(table),
         }
     }
 
@@ -84,9 +86,13 @@ impl Membership {
         });
         let mut seats = table.seats.iter();
         let awaits_dedicated = seats.any(|(node, seat)| seat.permanent && self.is_alive(*node));
-        // A permanent one only while it is new and alone; one that has a dedicated member is about to give the lead up, unless
-        // that one is lost.
-        if self.permanent { is_alone && is_young && self.log.term <= 1 } else { !awaits_dedicated }
+        // A permanent one only while it is new and alone, and not where groups have cells: its own stays. One that has a dedicated member is
+        // about to give the lead up, unless that one is lost.
+        if self.permanent {
+            is_alone && is_young && self.log.term <= 1 && !self.config.voronoi_grouping
+        } else {
+            !awaits_dedicated
+        }
     }
 
     /// Goes on with the end of this group until it is written, for as long as the other one keeps the room.

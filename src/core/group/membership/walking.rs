@@ -4,7 +4,7 @@
 //! Nobody swings between two groups: the other site has to be nearer by a margin, at two looks in a row, and whoever has just come to a
 //! group stays for a while; for longer each time that it went away in vain.
 
-use super::{Denied, Lived, Membership, MembershipOrder, RequestId};
+use super::{Denied, Lived, Membership, MembershipOrder, MembershipReport, RequestId};
 use crate::group::{
     offer::Offer,
     table::{GroupTable, TableCommand},
@@ -65,12 +65,16 @@ impl Membership {
     /// This node has come to a group.
     pub(super) fn arrive(&mut self) {
         let now = self.pace.now();
-        let home = self.durable.home.as_ref();
-        let is_meant = self.walk.away.take().is_some_and(|away| Some(&away.cell) == home);
+        let home = self.durable.home.clone();
+        let meant =
+            self.walk.away.take().map(|away| away.cell).filter(|cell| Some(cell) == home.as_ref());
+        if let Some(group) = meant.clone() {
+            self.report(MembershipReport::Migrated { group });
+        }
         let walk = &mut self.walk;
-        if is_meant {
+        if meant.is_some() {
             walk.failures = 0;
-        } else if walk.left.is_some() && walk.left.as_ref() == home {
+        } else if walk.left.is_some() && walk.left == home {
             walk.failures = walk.failures.saturating_add(1);
         }
         (walk.left, walk.goes, walk.off_since) = (None, false, None);
@@ -88,8 +92,8 @@ impl Membership {
         let here = self.this.position;
         let way = |offer: &Offer| offer.site.square_to(here);
         let is_in = |offer: &&Offer| {
-            self.config.world.position(offer.site.x, offer.site.y).is_ok()
-                && here.is_well_nearer(offer.site, table.site)
+            let is_nearer = here.is_well_nearer(offer.site, table.site, self.config.margin);
+            offer.world == self.world() && is_nearer
         };
         let nearer = self.others().filter(is_in);
         nearer.min_by(|a, b| way(a).total_cmp(&way(b)).then_with(|| a.group.cmp(&b.group)))
@@ -133,10 +137,14 @@ impl Membership {
             // Another change comes first: the next look is soon enough.
             Ok(()) | Err(Denied::Busy | Denied::Table(_) | Denied::NotLeader { .. }) => {}
             Err(denied) => {
-                if let (Denied::NoPlace(_), Some(away)) = (denied, &mut self.walk.away) {
-                    away.is_full = true;
+                let is_full = matches!(denied, Denied::NoPlace(_));
+                if let Some(away) = &mut self.walk.away {
+                    away.is_full |= is_full;
                 }
-                self.walk.failures = self.walk.failures.saturating_add(1);
+                // A group that does not answer may be electing: that says nothing of the next time.
+                if is_full || denied == Denied::Refused {
+                    self.walk.failures = self.walk.failures.saturating_add(1);
+                }
                 self.stay();
             }
         }
@@ -267,6 +275,26 @@ mod tests {
         assert!(bench.core.away().is_some_and(|away| away.is_full));
         assert!(!wants_to_go(&bench.wait(110 * S)), "it waits for twice as long");
         assert!(wants_to_go(&bench.wait(30 * S)));
+    }
+
+    #[test]
+    fn a_group_that_does_not_answer_is_asked_again_as_soon_as_the_first_time() {
+        let mut bench = walker(2);
+        walks(&mut bench, 2, 8.0);
+        for _ in 0..5 {
+            let asked = bench.wait(90 * S);
+            let ticket = asked.iter().find_map(|effect| match effect {
+                MembershipEffect::AskNode {
+                    ticket,
+                    question: MembershipRequest::Order { .. },
+                    ..
+                } => Some(*ticket),
+                _ => None,
+            });
+            let answer = Ok(ordered(Err(Denied::NoAnswer(node(20)))));
+            let ticket = ticket.expect("it waits for longer each time");
+            bench.step(MembershipEvent::Answered { ticket, by: Some(node(1)), answer });
+        }
     }
 
     #[test]

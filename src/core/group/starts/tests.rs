@@ -113,6 +113,31 @@ fn what_a_member_has_said_ends_with_its_start() {
 }
 
 #[test]
+fn the_word_of_who_is_out_of_reach_ends_where_no_later_start_has_come_in() {
+    let mut other = that_knows(at(50));
+    let voters = (1..=5).map(node).collect();
+    for n in 3..=5 {
+        other.note(node(n), &starts(n).introduce(at(1)));
+    }
+    let said = KnownStart { node: node(1), claim: 1, start: 9, count: 1, marks: at(10) };
+    let of_this = KnownStart { node: node(2), ..said };
+    assert_eq!(other.hear_of(node(3), &[said]), BTreeSet::from([node(1)]));
+    let end = |other: &mut Starts, reached: &[NodeId]| {
+        other.end_words(&voters, |node| reached.contains(&node))
+    };
+    assert!(other.hear_of(node(4), &[of_this]).is_empty());
+    assert!(end(&mut other, &[node(3), node(4)]).is_empty(), "node 3 is there");
+    assert!(end(&mut other, &[]).is_empty(), "three may have taken note of the later one");
+    assert!(end(&mut other, &[node(4)]).is_empty(), "what node 4 knows now it has not said yet");
+    assert!(other.hear_of(node(4), &[of_this]).is_empty());
+    assert_eq!(end(&mut other, &[node(4)]), BTreeSet::from([node(3)]));
+    assert!(other.hear(node(1), 1, 1, at(51)));
+    // It is back, and says it again.
+    assert_eq!(other.hear_of(node(3), &[said]), BTreeSet::from([node(1)]));
+    assert!(!other.hear(node(1), 1, 1, at(52)));
+}
+
+#[test]
 fn marks_are_passed_on_for_the_start_on_record_alone() {
     let mut other = that_knows(at(50));
     let said = |start, marks| KnownStart { node: node(1), claim: 1, start, count: 0, marks };
@@ -147,7 +172,7 @@ fn a_note_counts_once_it_is_on_disk_and_each_change_is_written_once() {
 #[test]
 fn who_has_no_seat_any_more_is_forgotten_and_strangers_do_not_add_up() {
     let mut starts = that_knows(at(50));
-    starts.seat(&BTreeSet::from([node(1), node(2)]));
+    starts.seat(&BTreeMap::from([(node(1), 1), (node(2), 1)]));
     for n in 0..STRANGERS_MAX as u64 + 5 {
         let mut key = [9; 32];
         key[..8].copy_from_slice(&n.to_be_bytes());
@@ -155,12 +180,33 @@ fn who_has_no_seat_any_more_is_forgotten_and_strangers_do_not_add_up() {
     }
     assert_eq!(starts.known.len(), STRANGERS_MAX + 1);
     assert!(starts.on_record(node(1)).is_some());
-    starts.seat(&BTreeSet::from([node(2)]));
+    starts.seat(&BTreeMap::from([(node(2), 1)]));
     assert_eq!(starts.on_record(node(1)), None);
     let changes = starts.changes(0, ChangesOf::All);
     assert_eq!(changes.forgotten.len(), 6);
     starts.on_written(changes.revision);
     assert!(starts.changes(0, ChangesOf::All).forgotten.is_empty());
+}
+
+/// It was met under its next claim before this node's log has shown the end of the last one.
+#[test]
+fn the_end_of_a_seat_takes_nothing_from_a_later_claim() {
+    let mut starts = that_knows(at(50));
+    starts.seat(&BTreeMap::from([(node(1), 1)]));
+    starts.note(node(1), &OwnStarts::first(2, 7, at(0)).introduce(at(1)));
+    starts.seat(&BTreeMap::from([(node(2), 1)]));
+    assert_eq!(starts.on_record(node(1)).unwrap().start, 7);
+}
+
+#[test]
+fn who_goes_to_another_group_remembers_the_members_of_the_last_one() {
+    let mut starts = that_knows(at(50));
+    starts.seat(&BTreeMap::from([(node(1), 1), (node(2), 1)]));
+    starts.move_to(2);
+    starts.seat(&BTreeMap::from([(node(2), 2)]));
+    let old = OwnStarts::first(1, 1, Marks::default()).anew(9, at(49));
+    let verdict = judge(&starts, &old.introduce(at(60)));
+    assert!(matches!(verdict, StartVerdict::Refused(_, StartFlaw::Older)), "{verdict:?}");
 }
 
 #[test]

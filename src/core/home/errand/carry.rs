@@ -1,7 +1,9 @@
 //! Takes an object to another group (home rules 4, 7 and 8). Its register is sealed first: what comes then, any member can go on with.
 
 use super::{
-    Errand, ErrandContext, ErrandEnd, ErrandJob, ErrandStep, Input, as_answer, found::FoundCopy,
+    Errand, ErrandContext, ErrandEnd, ErrandJob, ErrandStep, Input, as_answer,
+    fork::{ForkStage, OtherHome},
+    found::FoundCopy,
 };
 use crate::{
     home::{
@@ -10,7 +12,7 @@ use crate::{
         request::{GroupAnswer, GroupRequest, HomeOrder, HomeRefusal, Parcel},
     },
     model::time::UnixMs,
-    register::{RegisterOrder, RegisterOutcome},
+    register::{RegisterOrder, RegisterOutcome, Value},
 };
 
 /// How often a group may refuse an object before nobody tries any more.
@@ -20,23 +22,27 @@ const REFUSALS_MAX: u32 = 8;
 #[derive(Debug, Clone, Default)]
 pub(in crate::home) struct Carrying {
     /// Where somebody wants it; `None` = it is enough that it is on its way no more.
-    wanted: Option<GroupName>,
+    pub(super) wanted: Option<GroupName>,
     /// Whether it has to be here at the begin. Else it is looked for.
     is_from_here: bool,
     /// What is on its way.
-    sealed: Option<Sealed>,
+    pub(super) sealed: Option<Sealed>,
     /// How often it was refused.
     refusals: u32,
     /// Whether the other group is there at all.
-    is_reached: bool,
+    pub(super) is_reached: bool,
+    /// What was here when the other group was asked.
+    pub(super) here: Option<Box<(Entry, Value)>>,
+    /// Set if nothing is to be moved: a home that holders go by, and of which it is to be found out whether it lives (home rule 18).
+    pub(super) rival: Option<Entry>,
 }
 
 /// What a sealed register says.
 #[derive(Debug, Clone)]
-struct Sealed {
-    to: GroupName,
+pub(super) struct Sealed {
+    pub to: GroupName,
     at: UnixMs,
-    parcel: Parcel,
+    pub parcel: Parcel,
 }
 
 /// What a move waits for.
@@ -52,12 +58,19 @@ pub(super) enum CarryStage {
     Leave { home: GroupName, next: HomeEpoch },
     /// The other group is to know that. The object may live in a third one by now.
     Release { home: GroupName },
+    /// There are two homes (home rule 18).
+    Fork(ForkStage),
 }
 
 impl Carrying {
     /// Takes an object that lives here to another group, for somebody.
     pub fn from_here(to: GroupName) -> Self {
         Self { wanted: Some(to), is_from_here: true, ..Self::default() }
+    }
+
+    /// Finds out whether an object that lives here has another home too.
+    pub fn compares(rival: Entry) -> Self {
+        Self { rival: Some(rival.clone()), ..Self::from_here(rival.group) }
     }
 
     /// Tells whether nobody should try any more to take the object there.
@@ -121,9 +134,9 @@ impl Errand {
                 self.sealed(cx, *standing)
             }
             (CarryStage::Reach, input) => match (as_answer(input)?, &mut self.job) {
-                (Ok(GroupAnswer::Stands(_)), ErrandJob::Carry(carrying)) => {
+                (Ok(GroupAnswer::Stands(there)), ErrandJob::Carry(carrying)) => {
                     carrying.is_reached = true;
-                    self.seal(cx)
+                    self.reached(cx, &there)
                 }
                 (_, ErrandJob::Carry(Carrying { wanted: Some(to), .. })) => {
                     let group = to.clone();
@@ -146,12 +159,14 @@ impl Errand {
             },
             (CarryStage::Leave { home, .. }, Input::Own(RegisterOutcome::Stands(standing))) => {
                 let has_left = matches!(&standing.tenure.stance, Stance::Moved { .. });
+                cx.counts.moves += u64::from(has_left);
                 if has_left { self.release(cx, home) } else { self.restart(cx) }
             }
             (CarryStage::Release { home }, input) => match as_answer(input)? {
                 Ok(_) => self.has_left(cx, home),
                 Err(_) => self.pause(cx, ErrandStep::Carry(CarryStage::Release { home })),
             },
+            (CarryStage::Fork(stage), input) => self.forked(cx, stage, input),
             // A round of the own register has failed.
             _ => self.restart(cx),
         }
@@ -164,7 +179,7 @@ impl Errand {
         stage: CarryStage,
     ) -> Option<ErrandEnd> {
         match stage {
-            CarryStage::Seal | CarryStage::Reach => self.seal(cx),
+            CarryStage::Seal | CarryStage::Reach | CarryStage::Fork(_) => self.seal(cx),
             CarryStage::Install => self.install(cx),
             CarryStage::Leave { home, next } => self.leave_to(cx, &home, next),
             CarryStage::Release { home } => self.release(cx, home),
@@ -190,10 +205,18 @@ impl Errand {
                     return Some(self.end(Some(own), Ok(RegisterOutcome::Done)));
                 }
                 let to = carrying.wanted.clone()?;
+                let entry = Entry { epoch: tenure.epoch, group: own.clone() };
+                let ended = carrying.rival.clone().filter(|_| cx.shelf.has_ended(&to));
+                if let Some(rival) = ended.filter(|rival| *rival > entry) {
+                    // What that group had was deleted, or lives elsewhere by now. The holders go by that.
+                    carrying.here = Some(Box::new((entry, value)));
+                    return self.make_sure(cx, rival, OtherHome::Forgotten);
+                }
                 if carrying.is_hopeless(cx, &to) {
                     return Some(self.end(Some(own), Err(HomeRefusal::Unwanted { group: to })));
                 }
                 if !carrying.is_reached {
+                    carrying.here = Some(Box::new((entry, value)));
                     let look = GroupRequest::Stand { id: self.id.clone(), refuse: HomeEpoch::NONE };
                     return self.ask_group(cx, ErrandStep::Carry(CarryStage::Reach), to, look);
                 }
@@ -269,15 +292,17 @@ impl Errand {
         let ErrandJob::Carry(Carrying { sealed: Some(sealed), .. }) = &self.job else {
             return self.restart(cx);
         };
-        let of =
-            if cx.faults().moves_unsealed { sealed.parcel.from.epoch } else { sealed.parcel.next };
         let stage = CarryStage::Leave { home: home.clone(), next };
-        let leave = HomeStep::Leave { of, to: home.clone(), next };
+        let leave = HomeStep::Leave { of: sealed.parcel.next, to: home.clone(), next };
         self.run(cx, ErrandStep::Carry(stage), RegisterOrder::Home(leave))
     }
 
     /// Tells the group where the object has arrived that this one knows (home rule 8).
-    fn release(&mut self, cx: &mut ErrandContext<'_>, home: GroupName) -> Option<ErrandEnd> {
+    pub(super) fn release(
+        &mut self,
+        cx: &mut ErrandContext<'_>,
+        home: GroupName,
+    ) -> Option<ErrandEnd> {
         let ErrandJob::Carry(Carrying { sealed: Some(sealed), .. }) = &self.job else {
             return self.restart(cx);
         };
@@ -291,7 +316,11 @@ impl Errand {
     }
 
     /// The object has left this group.
-    fn has_left(&mut self, cx: &mut ErrandContext<'_>, home: GroupName) -> Option<ErrandEnd> {
+    pub(super) fn has_left(
+        &mut self,
+        cx: &mut ErrandContext<'_>,
+        home: GroupName,
+    ) -> Option<ErrandEnd> {
         let ErrandJob::Carry(carrying) = &self.job else { return None };
         match carrying.wanted.clone() {
             // It had another destination before.

@@ -5,10 +5,10 @@ use super::{
 };
 use crate::{
     home::{
-        HomeEpoch, HomeStep,
-        event::HomeEffect,
+        GroupName, HomeEpoch, HomeStep,
+        event::{GroupSilence, HomeEffect},
         message::{Entry, HolderAnswer, HolderRequest, NAMED_MAX, ObjectEntry},
-        request::{GroupRequest, HomeRefusal},
+        request::{GroupAnswer, GroupRequest, HomeRefusal},
         serving,
     },
     machine::NoAnswer,
@@ -23,15 +23,58 @@ impl Errand {
             ErrandJob::Order(order) => Some(order.clone()),
             _ => None,
         };
-        if let Some((order, heir)) = order.zip(cx.shelf.heir()) {
-            // This group ends: nothing begins in it any more.
+        // Where this group ends, nothing begins in it any more.
+        let heir = cx.shelf.heir();
+        let is_heir = heir.is_some();
+        let host = heir.or_else(|| self.place(cx));
+        if let Some((order, group)) = order.zip(host) {
             self.is_offered = !order.is_repeatable();
             let request = GroupRequest::Host { id: self.id.clone(), order, name: self.name };
-            return self.ask_group(cx, ErrandStep::Try(heir.clone()), heir, request);
+            let step = ErrandStep::Host { group: group.clone(), is_heir };
+            return self.ask_group(cx, step, group, request);
         }
         let top = Some(self.found.top());
         let epoch = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));
         self.claim_as(cx, epoch)
+    }
+
+    /// Returns the group in whose cell the object stands that is to be born, once. Not one that has not published all that it has: it may
+    /// know of no other group yet.
+    fn place(&mut self, cx: &ErrandContext<'_>) -> Option<GroupName> {
+        let ErrandJob::Order(order) = &self.job else { return None };
+        let at = order.position().filter(|_| !self.is_placed && self.found.lost.is_none())?;
+        self.is_placed = true;
+        let is_known = |group: &GroupName| {
+            *group != cx.options.group
+                && !cx.is_gone(group)
+                && !cx.silent.rests(cx.now.monotonic, group)
+                && cx.shelf.implied().iter().all(|entry| entry.group != *group)
+        };
+        cx.shelf.cell_of(at).filter(is_known)
+    }
+
+    /// Another group was asked to do what is wanted, and to have the object if there is none.
+    pub(super) fn hosted(
+        &mut self,
+        cx: &mut ErrandContext<'_>,
+        group: &GroupName,
+        is_heir: bool,
+        answer: Result<GroupAnswer, GroupSilence>,
+    ) -> Option<ErrandEnd> {
+        cx.heard_of(group, answer.is_ok());
+        match answer {
+            Ok(GroupAnswer::Ran(ended)) if !matches!(*ended, RegisterOutcome::Elsewhere(_)) => {
+                // Else it may have found the object anywhere.
+                let is_born = matches!(*ended, RegisterOutcome::Written { created: true, .. });
+                Some(self.end(is_born.then(|| group.clone()), Ok(*ended)))
+            }
+            // Nothing was done there. An object may live anywhere: this one settles later.
+            Ok(GroupAnswer::NotDone(_)) | Err(GroupSilence::Unheard) if !is_heir => {
+                self.is_offered = false;
+                self.claim(cx)
+            }
+            answer => self.heard(cx, group, None, answer),
+        }
     }
 
     /// Claims this number.
@@ -89,32 +132,45 @@ impl Errand {
         mut tally: HolderTally,
         answer: Result<HolderAnswer, NoAnswer>,
     ) -> Option<ErrandEnd> {
+        // Who denies the first claim says what it knows: then nobody need be asked for that.
+        let is_look = self.tries == 0
+            && self.found.done.is_empty()
+            && matches!(self.job, ErrandJob::Order(_));
         match answer {
             Ok(HolderAnswer::Granted) => tally.yes += 1,
-            Ok(_) => tally.no += 1,
-            Err(NoAnswer) => tally.silent += 1,
+            Ok(known @ HolderAnswer::Known { .. }) => {
+                tally.no += 1;
+                if is_look {
+                    self.found.hear(known);
+                }
+            }
+            Ok(_) | Err(NoAnswer) => tally.silent += 1,
         }
         let needed = if cx.faults().few_grants { 2 } else { tally.grants() };
         if tally.yes >= needed {
+            cx.counts.claims_granted += 1;
             return self.settle(cx, epoch);
         }
-        if tally.most() >= needed {
+        let is_enough = tally.yes + tally.no >= tally.answers();
+        if tally.most() >= needed || (is_look && !is_enough && tally.is_waiting()) {
             self.step = ErrandStep::Claim { epoch, tally };
             return None;
         }
+        cx.counts.claims_denied += 1;
         if matches!(self.job, ErrandJob::Arrive(_)) {
             return self.refuse_arrival(cx);
         }
-        cx.besides.push(ErrandJob::Withdraw(epoch));
+        if tally.yes > 0 || !is_enough {
+            cx.besides.push(ErrandJob::Withdraw(epoch));
+        }
         if tally.no == 0 {
-            let (answered, needed) = (tally.yes as u32, needed as u32);
+            let (answered, needed) = (tally.most() as u32, needed as u32);
             return self.fail(cx, HomeRefusal::FewHolders { answered, needed });
         }
-        if self.tries == 0 && self.found.done.is_empty() && matches!(self.job, ErrandJob::Order(_))
-        {
+        if is_look {
             // Somebody knows of the object.
             self.tries = 1;
-            return self.look(cx);
+            return if is_enough { self.looked(cx) } else { self.look(cx) };
         }
         self.restart(cx)
     }

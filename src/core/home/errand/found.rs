@@ -1,10 +1,14 @@
 //! What an errand has found out about an object since it began, or began anew.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::{
     home::{
         Adopted, GroupName, HomeEpoch,
         holder::{ADOPTION_MS, RECORD_MS},
-        message::{ANSWERS, Entry, EntryRefusal, GRANTS, HOLDERS, Record, RecordCopy, Signed},
+        message::{
+            ANSWERS, Entry, EntryRefusal, GRANTS, HOLDERS, HolderAnswer, Record, RecordCopy, Signed,
+        },
         request::Parcel,
     },
     model::{node_id::NodeId, object::Version, time::UnixMs},
@@ -20,6 +24,15 @@ pub(super) struct Knowledge {
     pub done: Vec<Entry>,
     /// What holders say of groups that have not published all that they have.
     pub implied: Vec<Entry>,
+    /// How many of the holders that were asked last know each entry.
+    pub voices: BTreeMap<Entry, usize>,
+    /// Whether all holders are to answer, not only enough of them, and whether all five have.
+    pub wants_all: bool,
+    pub has_all: bool,
+    /// Whether a group was asked since the holders were.
+    pub has_asked: bool,
+    /// Entries of silent groups that can be passed over.
+    pub passed: Vec<Entry>,
     /// What holders, and registers on the way to a lost group, have of the object.
     pub copies: Vec<FoundCopy>,
     /// That groups will not be the home: for the holders.
@@ -90,6 +103,11 @@ impl HolderTally {
         if self.of >= HOLDERS { ANSWERS } else { self.of / 2 + 1 }
     }
 
+    /// Tells whether some have still to answer.
+    pub fn is_waiting(self) -> bool {
+        self.yes + self.no + self.silent < self.of
+    }
+
     /// Returns how many may still say yes, or have.
     pub fn most(self) -> usize {
         self.of.saturating_sub(self.no + self.silent)
@@ -123,15 +141,46 @@ impl Knowledge {
         self.lost_group.get_or_insert_with(|| group.clone());
     }
 
-    /// All that was asked for is dealt with.
+    /// Tells whether so few holders know an entry that the group cannot have become the home under it: a claim takes the grants of four, of
+    /// which two may have been replaced.
+    pub fn is_lone(&self, entry: &Entry) -> bool {
+        self.has_all && entry.epoch != HomeEpoch::FIRST && self.voices.get(entry) == Some(&1)
+    }
+
+    /// Tells whether nothing is known of an entry but that its group has not published all. One holder of all may know more.
+    pub fn is_guess(&self, entry: &Entry) -> bool {
+        let voices = self.voices.get(entry).copied().unwrap_or_default();
+        entry.epoch == HomeEpoch::FIRST && voices <= usize::from(self.has_all)
+    }
+
+    /// All that was asked for is dealt with. A claim does not name what only one holder knows: if that is not over, the others deny it.
     pub fn deal(&mut self) {
+        let passed = &self.passed;
+        self.entries.retain(|entry| entry.epoch == HomeEpoch::FIRST || !passed.contains(entry));
         self.done.append(&mut self.entries);
         self.done.sort_unstable_by(|a, b| b.cmp(a));
         self.done.dedup();
     }
 
-    /// Takes in what a holder has of the object.
-    pub fn take(&mut self, record: Record) {
+    /// Takes in what a holder knows.
+    pub fn hear(&mut self, known: HolderAnswer) {
+        let HolderAnswer::Known { entries, record, implied } = known else { return };
+        let record = record.map(|record| record.word);
+        let of_record = record.as_ref().map(|record| record.entry.clone());
+        let entries = entries.into_iter().map(|entry| entry.word.entry);
+        let told: BTreeSet<_> = entries.chain(of_record).collect();
+        for entry in &told {
+            *self.voices.entry(entry.clone()).or_default() += 1;
+        }
+        self.entries.extend(told);
+        self.implied.extend(implied);
+        if let Some(record) = record {
+            self.take(record);
+        }
+    }
+
+    /// Takes in a copy that a holder has of the object.
+    fn take(&mut self, record: Record) {
         let Record { entry, version, copy, at, .. } = record;
         let value = match copy {
             RecordCopy::Whole(object) => Value::Live(object),

@@ -4,11 +4,12 @@
 //! Invariant: an errand may end between any two steps, and another one go on from what registers and holders remember.
 //!
 //! Where to look: `search` finds the home (home rule 10), `claim` makes this group one (home rules 5, 12 and 13), `carry` takes an
-//! object to another group, `arrive` takes one in.
+//! object to another group, `arrive` takes one in, `fork` ends one of two homes (home rule 18).
 
 mod arrive;
 mod carry;
 mod claim;
+mod fork;
 mod found;
 mod search;
 
@@ -16,9 +17,11 @@ use std::{collections::BTreeSet, mem};
 
 use super::{
     Adopted, GroupName, HomeEpoch, HomeFaults, HomeReceipt, HomeStep, Tenure,
+    desk::ErrandCounts,
     event::{GroupSilence, HomeEffect, HomeEnd, HomeOptions, HomeShelf},
     message::{HolderAnswer, HolderRequest},
     request::{GroupAnswer, GroupRequest, GroupStanding, HomeOrder, HomeRefusal, Parcel},
+    silence::SilentGroups,
 };
 use crate::{
     machine::{NoAnswer, Now, Ticket},
@@ -47,12 +50,18 @@ pub(super) struct Errand {
     found: Knowledge,
     /// Where the object was last, as far as this node remembers.
     known: Option<GroupName>,
+    /// Whether the group that is asked now was asked first since the object was there last.
+    is_short_cut: bool,
     /// How often it has begun anew.
     tries: u32,
     /// Whether a change may have taken effect that nobody has told of.
     is_offered: bool,
     /// What was taken over from a lost group on the way.
     adopted: Option<Adopted>,
+    /// Whether another group is not to be asked any more to have the object because it stands in that one's cell: that is done once.
+    is_placed: bool,
+    /// Since when it looks the object up, and how often it has waited for other nodes since.
+    look_up: Option<(MonotonicUs, u64)>,
 }
 
 /// What an errand is for.
@@ -82,6 +91,8 @@ enum ErrandStep {
     AskAgain,
     /// For a group that is probably the home.
     Try(GroupName),
+    /// For a group that is to have the object if there is none: since this one ends, or since it stands in that one's cell.
+    Host { group: GroupName, is_heir: bool },
     /// For the names of the holders.
     Find(HolderPurpose),
     /// For what the holders know.
@@ -113,10 +124,11 @@ enum HolderPurpose {
 /// What an errand hears.
 #[derive(Debug)]
 pub(super) enum Input {
-    Holders(Vec<NodeId>),
+    Holders { nodes: Vec<NodeId>, are_new: bool },
     Holder(Result<HolderAnswer, NoAnswer>),
     Group(Result<GroupAnswer, GroupSilence>),
     Own(RegisterOutcome),
+    Kept(bool),
 }
 
 /// How an errand ends.
@@ -136,6 +148,8 @@ pub(super) struct ErrandContext<'a> {
     pub options: &'a HomeOptions,
     pub clock: &'a mut HybridClock,
     pub tickets: &'a mut Ticket,
+    pub silent: &'a mut SilentGroups,
+    pub counts: &'a mut ErrandCounts,
     pub out: &'a mut Vec<HomeEffect>,
     /// The questions of this step whose answers are for this errand.
     pub asked: Vec<Ticket>,
@@ -146,6 +160,14 @@ pub(super) struct ErrandContext<'a> {
 impl ErrandContext<'_> {
     fn faults(&self) -> HomeFaults {
         self.options.faults()
+    }
+
+    /// Takes note whether a group has answered.
+    fn heard_of(&mut self, group: &GroupName, answers: bool) {
+        match answers {
+            true => self.silent.hear(group),
+            false => self.silent.miss(self.now.monotonic, group),
+        }
     }
 
     /// Tells whether nobody will ever answer for a group: it was declared lost, or has ended.
@@ -172,10 +194,18 @@ impl Errand {
             due: None,
             found: Knowledge::default(),
             known,
+            is_short_cut: false,
             tries: 0,
             is_offered: false,
             adopted: None,
+            is_placed: false,
+            look_up: None,
         }
+    }
+
+    /// Returns the same for another group, which has chosen this one for the object.
+    pub fn placed(self) -> Self {
+        Self { is_placed: true, ..self }
     }
 
     /// Returns the object that it is about.
@@ -186,6 +216,15 @@ impl Errand {
     /// Returns when it wants to be woken.
     pub fn next_due(&self) -> MonotonicUs {
         self.due.map_or(self.deadline, |due| due.min(self.deadline))
+    }
+
+    /// Counts its look-up, if it had one, for it has ended.
+    pub fn count_look_up(&self, now: MonotonicUs, counts: &mut ErrandCounts) {
+        if let Some((since, hops)) = self.look_up {
+            counts.look_ups += 1;
+            counts.look_up_hops += hops;
+            counts.look_up_us += now.since(since);
+        }
     }
 
     /// Begins, or begins anew.
@@ -201,6 +240,21 @@ impl Errand {
                 let refuse = HomeStep::Refuse { epoch: *epoch };
                 self.run(cx, ErrandStep::Withdraw, RegisterOrder::Home(refuse))
             }
+        }
+    }
+
+    /// Begins where the object was last, if that is known: the own register has nothing to say then. If the object is there no more, all goes
+    /// as if nothing had been known.
+    pub fn begin_there(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
+        let is_move = matches!(self.job, ErrandJob::Order(HomeOrder::Move { .. }));
+        let now = cx.now.monotonic;
+        let is_there = |group: &GroupName| !cx.is_gone(group) && !cx.silent.rests(now, group);
+        match self.known.take_if(|group| !is_move && is_there(group)) {
+            Some(group) => {
+                self.is_short_cut = true;
+                self.try_at(cx, group)
+            }
+            None => self.begin(cx),
         }
     }
 
@@ -224,13 +278,22 @@ impl Errand {
             return None;
         }
         match (mem::take(&mut self.step), input) {
-            (ErrandStep::Find(purpose), Input::Holders(nodes)) => self.holders(cx, purpose, &nodes),
+            // They know nothing yet (home rule 15).
+            (ErrandStep::Find(_), Input::Holders { are_new: true, .. }) => {
+                self.fail(cx, HomeRefusal::NewHolders)
+            }
+            (ErrandStep::Find(purpose), Input::Holders { nodes, .. }) => {
+                self.holders(cx, purpose, &nodes)
+            }
             (ErrandStep::Look(tally), Input::Holder(answer)) => self.looked_at(cx, tally, answer),
             (ErrandStep::Claim { epoch, tally }, Input::Holder(answer)) => {
                 self.claimed(cx, epoch, tally, answer)
             }
             (ErrandStep::Begin, Input::Own(outcome)) => self.begun(cx, outcome),
             (ErrandStep::Try(group), input) => self.heard(cx, &group, None, as_answer(input)?),
+            (ErrandStep::Host { group, is_heir }, input) => {
+                self.hosted(cx, &group, is_heir, as_answer(input)?)
+            }
             (ErrandStep::Ask { at, is_last }, input) => {
                 let group = self.found.entries.get(at)?.group.clone();
                 self.heard(cx, &group, Some((at, is_last)), as_answer(input)?)
@@ -334,6 +397,14 @@ impl Errand {
         self.step = step;
     }
 
+    /// The same where it waits for other nodes.
+    fn hop(&mut self, step: ErrandStep) {
+        self.turn(step);
+        if let Some((_, hops)) = &mut self.look_up {
+            *hops += 1;
+        }
+    }
+
     fn ticket(&mut self, cx: &mut ErrandContext<'_>) -> Ticket {
         let ticket = cx.tickets.draw();
         self.pending.insert(ticket);
@@ -363,7 +434,7 @@ impl Errand {
         group: GroupName,
         request: GroupRequest,
     ) -> Option<ErrandEnd> {
-        self.turn(step);
+        self.hop(step);
         let ticket = self.ticket(cx);
         // A move takes as long as it takes.
         let is_long = matches!(request, GroupRequest::Run { order: HomeOrder::Move { .. }, .. });
@@ -394,7 +465,7 @@ impl Errand {
         nodes: &[NodeId],
         request: &HolderRequest,
     ) -> Option<ErrandEnd> {
-        self.turn(step);
+        self.hop(step);
         for node in nodes {
             let (ticket, request) = (self.ticket(cx), request.clone());
             cx.out.push(HomeEffect::AskHolder { ticket, node: *node, request });
@@ -417,6 +488,7 @@ impl Errand {
                 let with_value = self.wants_copies();
                 let request = HolderRequest::Look { id: self.id.clone(), with_value };
                 self.found.holders = nodes.to_vec();
+                self.found.voices.clear();
                 self.ask_holders(cx, ErrandStep::Look(tally), nodes, &request)
             }
             HolderPurpose::Claim(epoch) => self.send_claims(cx, epoch, tally, nodes),
@@ -437,6 +509,6 @@ fn as_answer(input: Input) -> Option<Result<GroupAnswer, GroupSilence>> {
             Some(Ok(GroupAnswer::Stands(Box::new(GroupStanding::of(*standing, None)))))
         }
         Input::Own(outcome) => Some(Ok(GroupAnswer::Ran(Box::new(outcome)))),
-        Input::Holders(_) | Input::Holder(_) => None,
+        Input::Holders { .. } | Input::Holder(_) | Input::Kept(_) => None,
     }
 }

@@ -5,6 +5,7 @@ use std::mem;
 
 use super::{
     Carrying, Errand, ErrandContext, ErrandEnd, ErrandJob, ErrandStep, HolderPurpose,
+    fork::OtherHome,
     found::{FoundCopy, HolderTally},
 };
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
         GroupName, HomeEpoch, HomeStep, Stance, Tenure,
         event::{GroupSilence, HomeEffect},
         holder::RECORD_MS,
-        message::{Entry, HolderAnswer, HolderRequest},
+        message::{Entry, HOLDERS, HolderAnswer, HolderRequest},
         request::{GroupAnswer, GroupRequest, HomeOrder, HomeRefusal},
     },
     machine::NoAnswer,
@@ -83,6 +84,12 @@ impl Errand {
         place: Place,
         answer: Result<GroupAnswer, GroupSilence>,
     ) -> Option<ErrandEnd> {
+        cx.heard_of(group, answer.is_ok());
+        cx.counts.redirects += u64::from(*group != cx.options.group && has_gone_on(&answer));
+        if mem::take(&mut self.is_short_cut) && !self.may_be_done(&answer) {
+            self.is_offered = false;
+            return self.begin(cx);
+        }
         match answer {
             Ok(GroupAnswer::Ran(outcome)) => match *outcome {
                 RegisterOutcome::Elsewhere(tenure) => {
@@ -111,6 +118,15 @@ impl Errand {
         }
     }
 
+    /// Tells whether what is wanted is done, or may be.
+    fn may_be_done(&self, answer: &Result<GroupAnswer, GroupSilence>) -> bool {
+        match answer {
+            Ok(GroupAnswer::Ran(outcome)) => !matches!(**outcome, RegisterOutcome::Elsewhere(_)),
+            Ok(_) | Err(GroupSilence::Unheard) => false,
+            Err(GroupSilence::Unanswered) => self.is_offered,
+        }
+    }
+
     /// A group says that it is the home.
     fn at_home(
         &mut self,
@@ -119,7 +135,7 @@ impl Errand {
         tenure: &Tenure,
     ) -> Option<ErrandEnd> {
         match self.job {
-            ErrandJob::Carry(_) => self.leave_to(cx, group, tenure.epoch),
+            ErrandJob::Carry(_) => self.lives_there(cx, group, tenure.epoch),
             _ => self.try_at(cx, group.clone()),
         }
     }
@@ -139,6 +155,11 @@ impl Errand {
         self.is_offered = false;
         match place {
             Some((at, is_last)) if cx.faults().silent_has_nothing => self.ask(cx, at + 1, is_last),
+            Some((at, is_last)) if self.passes(cx, at) => self.ask(cx, at, is_last),
+            Some((at, _)) if self.is_doubtful(at) => {
+                self.found.wants_all = true;
+                self.look(cx)
+            }
             // It may have gone on from there.
             None if *group != cx.options.group && !self.found.was_silent => {
                 self.found.was_silent = true;
@@ -146,6 +167,22 @@ impl Errand {
             }
             _ => self.fail(cx, HomeRefusal::Silent { group: group.clone() }),
         }
+    }
+
+    /// Tells whether a group that does not answer can be passed over: one that has not been the home for certain, or, after a while, one of
+    /// which nobody knows more than that it has not published all. If it had the object, there are two homes then, of which one ends
+    /// (home rule 18).
+    fn passes(&self, cx: &ErrandContext<'_>, at: usize) -> bool {
+        let Some(entry) = self.found.entries.get(at) else { return false };
+        let silent_us = cx.silent.silent_us(cx.now.monotonic, &entry.group);
+        self.found.is_lone(entry)
+            || (self.found.is_guess(entry) && silent_us >= cx.options.patience_us)
+    }
+
+    /// Tells whether it has to be known what all holders say of an entry.
+    fn is_doubtful(&self, at: usize) -> bool {
+        let Some(entry) = self.found.entries.get(at) else { return false };
+        !self.found.wants_all && self.found.voices.get(entry) == Some(&1)
     }
 
     /// A group is not the home, and says how its register stands.
@@ -187,8 +224,11 @@ impl Errand {
             }
             (Stance::Sealed { to, next, at }, _) => {
                 let Some(lost) = cx.shelf.lost(to) else {
+                    let theirs = Entry { epoch: tenure.epoch, group: group.clone() };
                     if is_own {
                         cx.besides.push(ErrandJob::Carry(Carrying::default()));
+                    } else if self.is_passed_over(cx, &theirs) {
+                        return self.make_sure(cx, theirs, OtherHome::Sealed);
                     }
                     return self.restart(cx);
                 };
@@ -232,6 +272,7 @@ impl Errand {
 
     /// Asks the holders.
     pub(super) fn look(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
+        self.look_up.get_or_insert((cx.now.monotonic, 0));
         self.find_holders(cx, HolderPurpose::Look)
     }
 
@@ -249,25 +290,19 @@ impl Errand {
         answer: Result<HolderAnswer, NoAnswer>,
     ) -> Option<ErrandEnd> {
         match answer {
-            Ok(HolderAnswer::Known { entries, record, implied }) => {
+            Ok(known @ HolderAnswer::Known { .. }) => {
                 tally.yes += 1;
-                let record = record.map(|record| record.word);
-                let of_record = record.as_ref().map(|record| record.entry.clone());
-                let entries = entries.into_iter().map(|entry| entry.word.entry);
-                self.found.entries.extend(entries.chain(of_record));
-                self.found.implied.extend(implied);
-                if let Some(record) = record {
-                    self.found.take(record);
-                }
+                self.found.hear(known);
             }
             Ok(_) | Err(NoAnswer) => tally.silent += 1,
         }
         let needed = if cx.faults().one_holder_tells { 1 } else { tally.answers() };
-        if tally.yes >= needed {
+        if tally.yes >= needed && !(self.found.wants_all && tally.is_waiting()) {
+            self.found.has_all = tally.yes >= HOLDERS;
             return self.looked(cx);
         }
         if tally.most() < needed {
-            let (answered, needed) = (tally.yes as u32, needed as u32);
+            let (answered, needed) = (tally.most() as u32, needed as u32);
             return self.fail(cx, HomeRefusal::FewHolders { answered, needed });
         }
         self.step = ErrandStep::Look(tally);
@@ -275,7 +310,7 @@ impl Errand {
     }
 
     /// Enough holders have answered.
-    fn looked(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
+    pub(super) fn looked(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
         if cx.faults().records_are_truth
             && matches!(self.job, ErrandJob::Order(HomeOrder::Read))
             && let Some(copy) = self.found.copies.iter().max_by_key(|copy| copy.version)
@@ -300,8 +335,11 @@ impl Errand {
         let is_over = |entry: &Entry| {
             base.as_ref().is_some_and(|base| entry.epoch < base.epoch || entry == base)
         };
-        let done = &found.done;
-        found.entries.retain(|entry| !done.contains(entry) && !is_over(entry));
+        // Whoever was passed over need not be, if more holders know its entry now.
+        let lone: Vec<_> =
+            found.passed.iter().filter(|entry| found.is_lone(entry)).cloned().collect();
+        let (done, is_known) = (&found.done, |entry: &Entry| lone.contains(entry));
+        found.entries.retain(|entry| !done.contains(entry) && !is_known(entry) && !is_over(entry));
         if found.entries.is_empty() { self.absent(cx) } else { self.ask(cx, 0, false) }
     }
 
@@ -320,7 +358,11 @@ impl Errand {
                 Some(lost) if entry.group != cx.options.group => {
                     self.found.lose(&entry.group, lost);
                 }
+                _ if cx.silent.rests(cx.now.monotonic, &entry.group) && self.passes(cx, at) => {
+                    self.found.passed.push(entry);
+                }
                 _ => {
+                    self.found.has_asked = true;
                     // A group that is alone would let the object be born there.
                     let is_own_move = entry.group == cx.options.group
                         && matches!(self.job, ErrandJob::Order(HomeOrder::Move { .. }));
@@ -335,7 +377,8 @@ impl Errand {
             }
             at += 1;
         }
-        if !is_last {
+        // Whoever was asked may have been about to become the home.
+        if mem::take(&mut self.found.has_asked) && !is_last {
             return self.pause(cx, ErrandStep::AskAgain);
         }
         self.strike(cx);
@@ -384,4 +427,11 @@ impl Errand {
         }
         self.claim(cx)
     }
+}
+
+/// Tells whether a group that was to do something says that the object has moved.
+fn has_gone_on(answer: &Result<GroupAnswer, GroupSilence>) -> bool {
+    let Ok(GroupAnswer::Ran(outcome)) = answer else { return false };
+    let RegisterOutcome::Elsewhere(tenure) = &**outcome else { return false };
+    matches!(tenure.stance, Stance::Moved { .. })
 }

@@ -5,6 +5,7 @@
 //! Invariants: of one object one publication is under way; what has changed while it was is published again. A group that is alone
 //! publishes nothing.
 
+mod backlog;
 mod copy;
 mod queue;
 
@@ -15,8 +16,11 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use self::copy::record_of;
-use self::queue::PublishQueue;
+pub use self::{
+    backlog::Backlog,
+    copy::{Farewell, PublicationEnd, record_of},
+};
+use self::{backlog::BacklogSearch, queue::PublishQueue};
 use super::{holder::RECORD_MS, roster::Roster};
 use crate::{
     machine::{Core, Now},
@@ -72,15 +76,31 @@ pub enum PublisherEvent {
     Group(Option<OpenGroup>),
     /// An object has been changed by this node.
     Changed(ObjectId),
+    /// These members of the group are there, this node too.
+    Members(Vec<NodeId>),
+    /// A page of a [`PublisherEffect::Search`]. Without `next` it is the last one.
+    Searched {
+        /// The objects that were found.
+        ids: Vec<ObjectId>,
+        /// Where the next page begins.
+        next: Option<ObjectId>,
+    },
+    /// That page could not be read.
+    SearchFailed,
     /// A page of the objects that this node publishes. Without `next` it is the last one.
     Listed {
+        /// For which sweep.
+        sweep: u64,
         /// The objects.
         ids: Vec<ObjectId>,
         /// Where the next page begins.
         next: Option<ObjectId>,
     },
-    /// The objects could not be read.
-    ListFailed,
+    /// The objects could not be read for this sweep.
+    ListFailed {
+        /// Which one.
+        sweep: u64,
+    },
     /// A [`PublisherEffect::Publish`] has ended.
     Published {
         /// The object.
@@ -151,6 +171,15 @@ pub enum PublisherEffect {
     /// Read which objects this node publishes: those of which it keeps the first replica, or where the group ends, any. Then say
     /// [`PublisherEvent::Listed`].
     List {
+        /// For which sweep.
+        sweep: u64,
+        /// Behind which object.
+        after: Option<ObjectId>,
+    },
+    /// Look through this node's replicas for what a member that has gone may have left. Then say [`PublisherEvent::Searched`].
+    Search {
+        /// What to look for.
+        backlog: Backlog,
         /// Behind which object.
         after: Option<ObjectId>,
     },
@@ -200,6 +229,8 @@ pub struct PublisherFigures {
 /// A pass over all objects that this node publishes.
 #[derive(Debug, Default)]
 struct Sweep {
+    /// Its number: what was read for an earlier one does not count.
+    number: u64,
     /// The epoch that it began in.
     epoch: u64,
     ids: VecDeque<ObjectId>,
@@ -208,6 +239,8 @@ struct Sweep {
     is_listing: bool,
     /// Those that are not published yet.
     open: BTreeSet<ObjectId>,
+    /// Those that were being published when it began. They are published once more: by now the group may end, or the object be another one.
+    early: BTreeSet<ObjectId>,
 }
 
 /// A pass over all that this node keeps as a holder.
@@ -226,7 +259,9 @@ pub struct Publisher {
     is_off: bool,
     group: Option<OpenGroup>,
     queue: PublishQueue,
+    search: BacklogSearch,
     sweep: Option<Sweep>,
+    sweeps: u64,
     /// When the next sweep begins.
     sweep_at: Option<MonotonicUs>,
     started: Option<MonotonicUs>,
@@ -258,6 +293,9 @@ impl Core for Publisher {
         self.started.get_or_insert(at);
         self.refill(at);
         self.take(now, event);
+        if let Some(backlog) = self.search.begin(at) {
+            self.out.push(PublisherEffect::Search { backlog, after: None });
+        }
         self.begin_sweep(at);
         self.begin_walk(at);
         self.send(at);
@@ -274,7 +312,7 @@ impl Core for Publisher {
         let wanted = wanted.filter(|_| self.active() < ACTIVE_MAX).map(|at| at.max(self.solvent()));
         let sweep = self.sweep_at.filter(|_| self.sweep.is_none());
         let walk = self.walk_at().filter(|_| self.walk.is_none());
-        wanted.into_iter().chain(sweep).chain(walk).min()
+        wanted.into_iter().chain(sweep).chain(walk).chain(self.search.next_due()).min()
     }
 }
 
@@ -286,7 +324,9 @@ impl Publisher {
             is_off: mode == OverlayMode::Off,
             group: None,
             queue: PublishQueue::default(),
+            search: BacklogSearch::default(),
             sweep: None,
+            sweeps: 0,
             sweep_at: None,
             started: None,
             nodes: None,
@@ -314,13 +354,19 @@ impl Publisher {
         let at = now.monotonic;
         match event {
             PublisherEvent::Group(group) => self.on_group(at, group),
-            PublisherEvent::Changed(id) => {
-                if self.group.is_some() && !self.queue.change(at, id) {
-                    self.sweep_at = Some(at);
+            PublisherEvent::Changed(id) => self.on_changed(at, id),
+            PublisherEvent::Members(there) if self.group.is_some() => {
+                self.search.on_members(at, now.wall, &there);
+            }
+            PublisherEvent::Searched { ids, next } => {
+                ids.into_iter().for_each(|id| self.on_changed(at, id));
+                if let Some(backlog) = self.search.on_page(next.as_ref()) {
+                    self.out.push(PublisherEffect::Search { backlog, after: next });
                 }
             }
-            PublisherEvent::Listed { ids, next } => {
-                let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.is_listing) else {
+            PublisherEvent::SearchFailed => self.search.on_failed(at.plus_us(LEARNING_US)),
+            PublisherEvent::Listed { sweep: number, ids, next } => {
+                let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.number == number) else {
                     return;
                 };
                 sweep.is_listing = false;
@@ -328,16 +374,21 @@ impl Publisher {
                 sweep.ids.extend(ids);
                 sweep.next = next;
             }
-            PublisherEvent::ListFailed => {
-                self.sweep = None;
-                self.sweep_at = Some(at.plus_us(LEARNING_US));
+            PublisherEvent::ListFailed { sweep: number } => {
+                if self.sweep.take_if(|sweep| sweep.number == number).is_some() {
+                    self.sweep_at = Some(at.plus_us(LEARNING_US));
+                }
             }
             PublisherEvent::Published { id, bytes, is_done } => {
                 self.spend(bytes);
                 self.figures.published += u64::from(is_done);
                 self.figures.failed += u64::from(!is_done);
-                if let Some(sweep) = self.sweep.as_mut().filter(|_| is_done) {
-                    sweep.open.remove(&id);
+                if let Some(sweep) = &mut self.sweep {
+                    if sweep.early.remove(&id) {
+                        self.queue.change(at, id.clone());
+                    } else if is_done {
+                        sweep.open.remove(&id);
+                    }
                 }
                 self.queue.end(at, id, is_done, now.entropy);
             }
@@ -353,11 +404,17 @@ impl Publisher {
                     self.legacies.push_back(legacy);
                 }
             }
-            PublisherEvent::Tick => {}
+            PublisherEvent::Members(_) | PublisherEvent::Tick => {}
         }
     }
 
     // ---- what the group has ----
+
+    fn on_changed(&mut self, now: MonotonicUs, id: ObjectId) {
+        if self.group.is_some() && !self.queue.change(now, id) {
+            self.sweep_at = Some(now);
+        }
+    }
 
     fn on_group(&mut self, now: MonotonicUs, group: Option<OpenGroup>) {
         let group = group.filter(|group| !self.is_off || group.is_closing);
@@ -377,8 +434,15 @@ impl Publisher {
     fn begin_sweep(&mut self, now: MonotonicUs) {
         let Some(group) = self.group else { return };
         if self.sweep.is_none() && self.sweep_at.is_some_and(|at| at <= now) {
-            self.sweep = Some(Sweep { epoch: group.epoch, is_listing: true, ..Sweep::default() });
-            self.out.push(PublisherEffect::List { after: None });
+            (self.sweeps, self.sweep_at) = (self.sweeps + 1, None);
+            self.sweep = Some(Sweep {
+                number: self.sweeps,
+                epoch: group.epoch,
+                is_listing: true,
+                early: self.queue.begun(),
+                ..Sweep::default()
+            });
+            self.out.push(PublisherEffect::List { sweep: self.sweeps, after: None });
         }
         let Some(sweep) = &mut self.sweep else { return };
         if sweep.is_listing {
@@ -386,10 +450,12 @@ impl Publisher {
         }
         if let Some(next) = sweep.next.take_if(|_| sweep.ids.len() < PAGE_LOW) {
             sweep.is_listing = true;
-            self.out.push(PublisherEffect::List { after: Some(next) });
+            self.out.push(PublisherEffect::List { sweep: sweep.number, after: Some(next) });
         } else if sweep.next.is_none() && sweep.open.is_empty() {
             self.out.push(PublisherEffect::AllPublished { epoch: sweep.epoch });
-            (self.sweep, self.sweep_at) = (None, Some(now.plus_us(SWEEP_US)));
+            self.sweep = None;
+            // A change that has found no place meanwhile may be of an object that this sweep had passed.
+            self.sweep_at.get_or_insert(now.plus_us(SWEEP_US));
         }
     }
 

@@ -109,6 +109,12 @@ impl PublishQueue {
         self.objects.len()
     }
 
+    /// Returns those that are being published.
+    pub fn begun(&self) -> BTreeSet<ObjectId> {
+        let begun = self.objects.iter().filter(|(_, waiting)| waiting.due.is_none());
+        begun.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Returns how many are being published.
     pub fn active(&self) -> usize {
         self.objects.len() - self.due.len()

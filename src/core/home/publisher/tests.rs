@@ -3,9 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::home::message::HOLDERS;
+use crate::{
+    home::message::HOLDERS,
+    model::{hlc, object::Version, time::UnixMs},
+    register::Ballot,
+};
 
 const SECOND: u64 = 1_000_000;
+/// What the wall clock shows, all the time.
+const WALL: UnixMs = UnixMs(1_000_000_000);
 const BANDWIDTH: u64 = 10_000;
 /// What each publication costs.
 const BYTES: u64 = 1_000;
@@ -15,6 +21,8 @@ struct Shell {
     now: MonotonicUs,
     /// What the node publishes.
     own: Vec<ObjectId>,
+    /// What its replicas have accepted.
+    replicas: BTreeMap<ObjectId, (Version, Ballot)>,
     /// Those that too few holders take.
     stuck: BTreeSet<ObjectId>,
     published: BTreeMap<ObjectId, u32>,
@@ -34,6 +42,7 @@ impl Shell {
             core: Publisher::new(mode, BANDWIDTH),
             now: MonotonicUs(5 * SECOND),
             own: (0..count).map(id).collect(),
+            replicas: BTreeMap::new(),
             stuck: BTreeSet::new(),
             published: BTreeMap::new(),
             complete: Vec::new(),
@@ -54,7 +63,7 @@ impl Shell {
     fn step(&mut self, event: PublisherEvent) {
         let mut events = vec![event];
         while let Some(event) = events.pop() {
-            for effect in self.core.step(Now::at(self.now), event, &()) {
+            for effect in self.core.step(Now { wall: WALL, ..Now::at(self.now) }, event, &()) {
                 events.extend(self.perform(effect));
             }
         }
@@ -67,11 +76,18 @@ impl Shell {
                 *self.published.entry(id.clone()).or_default() += u32::from(is_done);
                 return Some(PublisherEvent::Published { id, bytes: BYTES, is_done });
             }
-            PublisherEffect::List { after } => {
+            PublisherEffect::List { sweep, after } => {
                 let rest = self.own.iter().filter(|id| Some(*id) > after.as_ref());
                 let ids: Vec<_> = rest.take(100).cloned().collect();
                 let next = ids.last().filter(|last| Some(*last) < self.own.last()).cloned();
-                return Some(PublisherEvent::Listed { ids, next });
+                return Some(PublisherEvent::Listed { sweep, ids, next });
+            }
+            PublisherEffect::Search { backlog, after } => {
+                // One on each page.
+                let read = self.replicas.iter().find(|(id, _)| Some(*id) > after.as_ref());
+                let found = read.filter(|(_, (version, ballot))| backlog.has(*version, *ballot));
+                let [found, next] = [found, read].map(|one| one.map(|(id, _)| id.clone()));
+                return Some(PublisherEvent::Searched { ids: Vec::from_iter(found), next });
             }
             PublisherEffect::Walk { before, now, .. } => {
                 self.walks += 1;
@@ -149,6 +165,36 @@ fn all_is_published_once_then_what_changes_and_all_again_every_eight_hours() {
     assert_eq!((shell.count(), &shell.complete[..]), (501, &[3, 4][..]));
 }
 
+/// What was read or published before a group began to end is not given away: a group would end with objects that are nowhere else.
+#[test]
+fn only_what_began_with_a_sweep_counts_for_it() {
+    let mut core = Publisher::new(OverlayMode::Full, BANDWIDTH);
+    let now = MonotonicUs(5 * SECOND);
+    let mut step = |event| core.step(Now::at(now), event, &());
+    let group = |epoch, is_closing| {
+        PublisherEvent::Group(Some(OpenGroup { epoch, is_published: true, is_closing }))
+    };
+    let listed = |sweep, n: Option<usize>| PublisherEvent::Listed {
+        sweep,
+        ids: n.map(id).into_iter().collect(),
+        next: None,
+    };
+    let list = |sweep| PublisherEffect::List { sweep, after: None };
+    let published = || PublisherEvent::Published { id: id(1), bytes: 0, is_done: true };
+
+    assert_eq!(step(group(1, false)), [list(1)]);
+    assert_eq!(step(listed(1, Some(1))), [PublisherEffect::Publish(id(1))]);
+    assert_eq!(step(group(2, true)), [list(2)]);
+    assert_eq!(step(group(3, true)), [list(3)]);
+    assert_eq!(step(listed(2, None)), [], "that was for another sweep");
+    assert_eq!(step(PublisherEvent::ListFailed { sweep: 1 }), []);
+    assert_eq!(step(listed(3, Some(1))), [], "it is still being published");
+    assert_eq!(step(published()), [], "that was not yet given away");
+    let later = Now::at(now.plus_us(2 * SECOND));
+    assert_eq!(core.step(later, PublisherEvent::Tick, &()), [PublisherEffect::Publish(id(1))]);
+    assert_eq!(core.step(later, published(), &()), [PublisherEffect::AllPublished { epoch: 3 }]);
+}
+
 #[test]
 fn it_is_complete_only_once_the_last_object_is_held() {
     let mut shell = Shell::new(OverlayMode::Full, 20);
@@ -196,4 +242,29 @@ fn what_is_held_goes_to_the_node_that_replaces_one_that_has_gone() {
         assert_eq!(legacy.with_record, *was.iter().find(|n| **n != node(5)).unwrap() == node(1));
     }
     assert!(expected > 0 && shell.handed.len() == expected);
+}
+
+#[test]
+fn what_a_member_has_changed_lately_is_published_by_the_others_when_it_goes() {
+    let mut shell = Shell::new(OverlayMode::Full, 0);
+    // Seconds ago, who gave the version, who ran the last round. Node 9 is of another group.
+    let changes = [(1, 3, 3), (1, 3, 2), (1, 9, 3), (1, 2, 2), (600, 3, 3)];
+    for (n, (ago, author, proposer)) in changes.into_iter().enumerate() {
+        let time = hlc::time_of(UnixMs(WALL.0 - ago * 1_000));
+        let ballot = Ballot { node: node(proposer).tag(), ..Ballot::NONE };
+        shell.replicas.insert(id(n), (Version { time, node: node(author).tag() }, ballot));
+    }
+    let there = |last| PublisherEvent::Members((1..=last).map(node).collect());
+    shell.open(1, true);
+    shell.step(there(2));
+    shell.step(there(3));
+    shell.run(10 * SECOND);
+    assert_eq!(shell.count(), 0, "who comes leaves nothing");
+    // It is back at once, but remembers nothing.
+    shell.step(there(2));
+    shell.step(there(3));
+    shell.run(5 * SECOND);
+    assert_eq!(shell.published, [0, 1, 2].map(|n| (id(n), 1)).into());
+    shell.run(100 * SECOND);
+    assert_eq!(shell.count(), 3);
 }

@@ -206,6 +206,9 @@ impl Net {
                     true => Err(NoAnswer),
                     false => Ok(self.answer(at, to, &question)),
                 };
+                if matches!(answer, Ok(RepairAnswer::Equal)) {
+                    self.later(to, RepairEvent::Matched(at, self.now.monotonic));
+                }
                 self.sent += answer
                     .as_ref()
                     .map_or(0, |answer| postcard::to_allocvec(answer).unwrap().len());
@@ -553,6 +556,42 @@ fn while_a_member_is_silent_no_tombstone_goes() {
     net.view();
     net.run(400 * S);
     assert_eq!((net.total(|status| status.cleared), net.status(1).kept_for), (20, None));
+}
+
+#[test]
+fn a_node_knows_whether_its_replicas_lack_anything() {
+    let mut net = Net::new(9, 3);
+    assert!(!net.status(1).is_current, "nobody was compared with");
+    net.run(60 * S);
+    let are_current = |net: &Net| [1, 3].map(|n| net.status(n).is_current);
+    assert_eq!(are_current(&net), [true; 2]);
+    net.down.insert(node(2));
+    net.view();
+    assert_eq!(are_current(&net), [false; 2]);
+    net.write("o", true, None, 1.0);
+    net.down.clear();
+    net.view();
+    assert_eq!(are_current(&net), [false; 2], "not all of what was written meanwhile may be here");
+    net.run(60 * S);
+    assert_eq!(are_current(&net), [true; 2]);
+}
+
+#[test]
+fn both_know_that_they_have_the_same_when_one_of_them_has_looked() {
+    let mut net = Net::new(9, 3);
+    net.run(options().soon_us + S);
+    assert!((1..=3).all(|n| net.status(n).is_current), "node 3 looks by itself much later");
+    // What was found out before a member was away says nothing of the time since.
+    let asked = net.now.monotonic;
+    net.run(S);
+    net.down.insert(node(2));
+    net.view();
+    net.down.clear();
+    net.view();
+    net.step(node(3), RepairEvent::Matched(node(2), asked));
+    assert!(!net.status(3).is_current);
+    net.step(node(3), RepairEvent::Matched(node(2), net.now.monotonic));
+    assert!(net.status(3).is_current);
 }
 
 #[test]

@@ -18,10 +18,12 @@ use crate::{
         change::{Change, Condition, Content, WriteDecision},
         hlc::HybridClock,
         object::{ObjectId, Version},
+        position::Spot,
         time::MonotonicUs,
     },
     register::{OpId, RegisterOutcome, Value},
     sim::linearizability::{Action, Condition as Told, Token},
+    world::Position,
 };
 
 /// Who waits for a request.
@@ -48,7 +50,10 @@ pub struct Draft {
 
 fn content(token: Token) -> Content {
     let value = Bytes::copy_from_slice(&token.to_le_bytes());
-    Content { value, creation_time: None, expires_at: None, content_type: None, spot: None }
+    // Every second one stands somewhere.
+    let spot =
+        token.is_multiple_of(2).then(|| Spot::of(Position { x: (token / 2 % 3) as f64, y: 0.0 }));
+    Content { value, creation_time: None, expires_at: None, content_type: None, spot }
 }
 
 impl World {
@@ -68,7 +73,8 @@ impl World {
 
     fn draw_group(&mut self) -> Option<usize> {
         // Before the others have found the first group, that one is alone in the world.
-        let count = if self.groups[0].is_known { self.groups.len() } else { 1 };
+        let is_alone = !self.groups[0].is_known && !self.plan.has_forks;
+        let count = if is_alone { 1 } else { self.groups.len() };
         let up: Vec<_> = (0..count).filter(|n| self.groups[*n].is_up(self.now)).collect();
         (!up.is_empty()).then(|| up[self.rng.random_range(0..up.len())])
     }

@@ -12,11 +12,12 @@ use crate::{
         event::{GroupSilence, HomeEffect, HomeEvent},
         holder::{ADOPTION_MS, answer_with},
         message::{GRANTS, HOLDERS, HolderRequest, RecordCopy},
+        publisher::PublicationEnd,
         request::{GroupAnswer, GroupRequest, HomeOrder},
     },
     machine::{Core as _, NoAnswer, Ticket},
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::RequestName},
-    register::{OpId, RegisterOrder},
+    register::{OpId, RegisterOrder, RegisterOutcome},
 };
 
 /// Who waits for an answer: a start of a member, and what it has asked.
@@ -80,7 +81,7 @@ impl World {
         id: &ObjectId,
         order: &RegisterOrder,
         name: Option<RequestName>,
-    ) -> crate::register::RegisterOutcome {
+    ) -> RegisterOutcome {
         let now = self.moment(n);
         let group = &mut self.groups[n];
         let register = group.registers.entry(id.clone()).or_default();
@@ -94,6 +95,9 @@ impl World {
             returns_win: self.mistakes.returns_win,
         };
         let outcome = register.run(now, id, order, name, &mut rules);
+        if let (RegisterOrder::Carry(carried), RegisterOutcome::Done) = (order, &outcome) {
+            self.oracle.keep(id, &carried.value);
+        }
         self.oracle.changed(id, order, &before, register);
         let register = register.clone();
         self.check_heritage(id, order, &before, &register);
@@ -112,6 +116,9 @@ impl World {
         after: &AtomicRegister,
     ) {
         let RegisterOrder::Home(HomeStep::Adopt { adopted, .. }) = order else { return };
+        if self.plan.has_forks {
+            return;
+        }
         let lost = self.groups.iter().filter_map(|group| group.declared_lost).max();
         let Some(lost) = lost.filter(|_| after.is_home() && !before.is_home()) else { return };
         // No errand takes longer.
@@ -156,7 +163,7 @@ impl World {
             HomeEffect::FindHolders { ticket, .. } => {
                 let mut nodes: Vec<NodeId> = (0..HOLDERS).map(holder_id).collect();
                 nodes.rotate_left(self.rng.random_range(0..HOLDERS));
-                let event = HomeEvent::HoldersFound { ticket, nodes };
+                let event = HomeEvent::HoldersFound { ticket, nodes, are_new: false };
                 self.answer(Sender { ticket, ..of }, event);
             }
             HomeEffect::AskHolder { ticket, node, request } => {
@@ -193,6 +200,11 @@ impl World {
                 let at = self.now + self.delay() / 4;
                 self.at(at, Happening::Register { by, id, order, name });
             }
+            HomeEffect::Keep { ticket, id, value, .. } => {
+                self.oracle.keep(&id, &value);
+                self.answer(of, HomeEvent::Kept { ticket, is_kept: true });
+            }
+            HomeEffect::Yielded { .. } => self.oracle.forks += 1,
             HomeEffect::Adopted { .. } => {}
             HomeEffect::End { op, end } => self.ended(op, &end),
             HomeEffect::Answer { op, answer } => self.reply(op, answer),
@@ -247,6 +259,15 @@ impl World {
             if has_new_record {
                 self.holders[n].since.insert(id.clone(), self.now);
                 self.note_published_deletion(&id);
+            }
+        }
+        if let HolderRequest::Publish { entry, .. } = request {
+            let home = &entry.word.entry;
+            if let Some(rival) = PublicationEnd::of(home, HOLDERS, [&answer]).rival {
+                let n = self.groups.iter().position(|other| other.name == home.group).unwrap();
+                let life = self.groups[n].members[0].life;
+                let to = Sender { group: n, member: 0, life, ticket: Ticket(0) };
+                self.answer(to, HomeEvent::Rival { id: id.clone(), home: rival });
             }
         }
         if let Some(by) = by {

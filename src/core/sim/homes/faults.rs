@@ -4,9 +4,9 @@ use rand::Rng;
 
 use super::{
     Group, HOUR, Holder, Member, S, World,
-    clients::Draft,
+    clients::{Draft, Purpose},
     events::{Happening, Sender},
-    objects,
+    holder_id, objects,
     register::AtomicRegister,
 };
 use crate::{
@@ -14,11 +14,14 @@ use crate::{
         HomeEpoch, Stance,
         event::HomeEvent,
         holder::{HolderPage, RECORD_MS, answer_with},
+        losses::{LossWord, LostGroups},
         message::{
             Entry, EntryRefusal, GRANTS, HOLDERS, HolderRequest, ObjectEntry, Record, RecordCopy,
             Signed,
         },
+        publisher::Farewell,
         request::{GroupRequest, HomeOrder},
+        roster::Roster,
     },
     machine::Ticket,
     model::{
@@ -38,6 +41,8 @@ pub enum Happened {
     Gone,
     /// An operator says that a group is lost.
     Declared(usize),
+    /// Holders look for its objects, so often.
+    Orphans(usize),
     /// The members of a group that was declared lost come back.
     Returned(usize),
     /// A holder is replaced by one that knows nothing.
@@ -58,10 +63,10 @@ pub enum Happened {
     GiveAway(usize),
     /// It has nothing any more.
     Ended(usize),
-    /// The first group is found by the others, hears of them, and has published all.
-    Known,
-    Opened,
-    Published,
+    /// A group that was alone is found by the others, hears of them, and has published all.
+    Known(usize),
+    Opened(usize),
+    Published(usize),
 }
 
 impl World {
@@ -86,10 +91,11 @@ impl World {
             let at = self.now + self.rng.random_range(0..8 * HOUR);
             self.at(at, Happening::World(Happened::Publish { group, id, is_regular: true }));
         }
-        if self.plan.begins_alone {
+        let alone: Vec<_> = (0..self.groups.len()).filter(|n| !self.groups[*n].is_known).collect();
+        for n in alone {
             let mut times = [0; 3].map(|_| self.rng.random_range(0..length));
             times.sort_unstable();
-            let steps = [Happened::Known, Happened::Opened, Happened::Published];
+            let steps = [Happened::Known(n), Happened::Opened(n), Happened::Published(n)];
             for (at, happened) in times.into_iter().zip(steps) {
                 self.at(self.now + at, Happening::World(happened));
             }
@@ -102,8 +108,10 @@ impl World {
             Happened::Move => self.move_object(),
             Happened::Drain(n) => self.drain_again(n),
             Happened::Publish { group, id, is_regular } => self.publish(group, &id, is_regular),
+            Happened::Orphans(looks) => self.look_for_orphans(looks),
             Happened::Declared(n) => {
                 self.groups[n].declared_lost = Some(self.holder_wall());
+                self.at(self.now + 10 * S, Happening::World(Happened::Orphans(1)));
                 if self.rng.random_bool(0.7) {
                     let at = self.now + self.rng.random_range(0..self.length() / 2);
                     self.at(at, Happening::World(Happened::Returned(n)));
@@ -111,9 +119,9 @@ impl World {
             }
             Happened::Returned(n) => self.come_back(n),
             Happened::HandedOver(n) => self.hand_over(n),
-            Happened::Known => self.groups[0].is_known = true,
-            Happened::Opened => self.groups[0].is_open = true,
-            Happened::Published => self.look_whether_published(),
+            Happened::Known(n) => self.groups[n].is_known = true,
+            Happened::Opened(n) => self.groups[n].is_open = true,
+            Happened::Published(n) => self.look_whether_published(n),
             Happened::Drop => self.drop_registers(),
             Happened::GiveAway(n) => self.give_away(n),
             Happened::Ended(n) => self.end_group(n),
@@ -123,7 +131,8 @@ impl World {
                 let member = self.rng.random_range(0..self.groups[n].members.len());
                 let group = &mut self.groups[n];
                 let life = group.members[member].life + 1;
-                group.members[member] = Member::new(&group.name, n, member, self.mistakes, life);
+                let faults = (self.mistakes, self.plan.has_forks);
+                group.members[member] = Member::new(&group.name, (n, member), faults, life);
             }
             Happened::Sleep => {
                 let n = self.rng.random_range(0..self.groups.len());
@@ -215,7 +224,7 @@ impl World {
     /// Two of five may be new: then no third one goes before they have what the others have.
     fn replace_holder(&mut self) {
         let old: Vec<_> = (0..HOLDERS).filter(|n| !self.holders[*n].is_new).collect();
-        if old.len() <= HOLDERS - 2 {
+        if old.len() <= if self.plan.has_forks { 0 } else { HOLDERS - 2 } {
             return;
         }
         let n = old[self.rng.random_range(0..old.len())];
@@ -274,6 +283,45 @@ impl World {
             })
         };
         self.holders.iter().filter(has).count()
+    }
+
+    /// Returns the objects of lost groups that a holder sees to, as one of so many.
+    pub fn orphans(&self, n: usize, among: usize) -> Vec<ObjectId> {
+        let mut lost = LostGroups::default();
+        let gone = self.groups.iter().filter_map(|group| Some((group, group.declared_lost?)));
+        let words = gone.map(|(group, at)| {
+            let (lost, by) = (group.name.clone(), "somebody".into());
+            Signed::unsigned(LossWord { lost, by, node: holder_id(n), at })
+        });
+        lost.hear(words.collect());
+        let (me, all) = (holder_id(n), (0..HOLDERS).map(holder_id));
+        let roster = Roster::new(me, all);
+        let pages = self.holders[n].pages.iter();
+        let orphans = pages.filter(|page| lost.is_orphan(*page, (me, among), &roster));
+        orphans.map(|(id, _)| id.clone()).collect()
+    }
+
+    fn look_for_orphans(&mut self, looks: usize) {
+        if self.mistakes.leaves_orphans {
+            return;
+        }
+        let up: Vec<_> = (0..self.groups.len())
+            .filter(|n| self.groups[*n].is_up(self.now) && self.groups[*n].is_open)
+            .collect();
+        let mut is_done = true;
+        for n in 0..HOLDERS {
+            for id in self.orphans(n, looks.min(HOLDERS)) {
+                is_done = false;
+                if !up.is_empty() {
+                    // Whoever reads it safely takes it over.
+                    self.begin(up[n % up.len()], id, HomeOrder::Read, Purpose::Move);
+                }
+            }
+        }
+        let pause = if is_done && looks >= HOLDERS { HOUR } else { 60 * S };
+        if self.now < self.length() || self.is_healed {
+            self.at(self.now + pause, Happening::World(Happened::Orphans(looks + 1)));
+        }
     }
 
     // ---- what groups do by themselves ----
@@ -349,18 +397,19 @@ impl World {
 
     /// Members give away what they find. What they have told of that takes a while to be known.
     fn give_away(&mut self, n: usize) {
-        let Group { registers, members, heir, name, has_ended, .. } = &self.groups[n];
+        let Group { registers, members, heir, name, has_ended, floor, .. } = &self.groups[n];
         if *has_ended {
             return;
         }
         let to = self.groups[heir.unwrap()].name.clone();
         let (from, life) = (name.clone(), members[0].life);
-        let left = registers.iter().filter(|(_, register)| register.value != Value::Absent);
+        let farewell = |register: &AtomicRegister| Farewell::of(&register.standing(*floor));
+        let is_over = registers.values().all(|register| farewell(register).is_over());
+        let left = registers.iter().filter(|(_, register)| farewell(register).is_here);
         let left: Vec<_> = left.map(|(id, _)| id.clone()).collect();
-        let is_settled = registers.values().all(AtomicRegister::is_settled);
         let most = if self.plan.is_long && !self.is_healed { 600 * S } else { 5 * S };
         let later = self.now + self.rng.random_range(S / 10..most);
-        if (left.is_empty() && is_settled) || self.mistakes.ends_early {
+        if is_over || self.mistakes.ends_early {
             return self.at(later, Happening::World(Happened::Ended(n)));
         }
         self.at(later, Happening::World(Happened::GiveAway(n)));
@@ -442,9 +491,9 @@ impl World {
         }
     }
 
-    /// The first group has published all that it has, if its holders have it.
-    fn look_whether_published(&mut self) {
-        let Group { registers, floor, is_open, .. } = &self.groups[0];
+    /// A group that was alone has published all that it has, if its holders have it.
+    fn look_whether_published(&mut self, n: usize) {
+        let Group { registers, floor, is_open, .. } = &self.groups[n];
         // What is on its way from here may be known to nobody else.
         let is_there = registers.iter().all(|(id, register)| {
             let tenure = register.tenure(*floor);
@@ -452,15 +501,15 @@ impl World {
                 || self.published_at(id, tenure.epoch, &register.value) >= GRANTS
         });
         if *is_open && is_there {
-            self.groups[0].is_published = true;
+            self.groups[n].is_published = true;
             return;
         }
         if *is_open {
             for id in objects() {
-                self.publish_soon(0, &id);
+                self.publish_soon(n, &id);
             }
         }
         let again = if self.plan.is_long { 600 * S } else { 7 * S };
-        self.at(self.now + again, Happening::World(Happened::Published));
+        self.at(self.now + again, Happening::World(Happened::Published(n)));
     }
 }

@@ -34,6 +34,7 @@ use crate::{
         time::{MonotonicUs, UnixMs},
     },
     register::OpId,
+    world::Position,
 };
 use clients::{Draft, Purpose};
 use events::{Happening, Sender};
@@ -67,6 +68,8 @@ pub struct Mistakes {
     pub holders_forget: bool,
     /// Home rule 12: a group that does not answer is taken for lost.
     pub adopts_silent: bool,
+    /// Home rule 12: nobody sees to the objects of a lost group.
+    pub leaves_orphans: bool,
     /// Home rule 14: what comes back from a lost group wins over what others have changed since.
     pub returns_win: bool,
     /// Home rule 14: a group that was declared lost goes on when it comes back.
@@ -90,6 +93,7 @@ impl Mistakes {
         drops_unpublished: false,
         holders_forget: false,
         adopts_silent: false,
+        leaves_orphans: false,
         returns_win: false,
         returns_serving: false,
         ends_early: false,
@@ -123,6 +127,9 @@ struct Plan {
     fast: f64,
     /// A holder that gets no records.
     deaf: Option<usize>,
+    /// Whether objects may have two homes: several groups are alone at the begin, or more holders are replaced at once than claims
+    /// bear. Then it counts only that one of the two ends, and that nothing is lost in silence (home rule 18).
+    has_forks: bool,
 }
 
 pub struct World {
@@ -191,6 +198,8 @@ struct Shelf {
     lost: BTreeMap<String, UnixMs>,
     ended: BTreeSet<GroupName>,
     heir: Option<GroupName>,
+    /// Whose cells the objects stand in, by their places.
+    cells: Vec<GroupName>,
     implied: Vec<Entry>,
 }
 
@@ -205,6 +214,10 @@ impl HomeShelf for Shelf {
 
     fn heir(&self) -> Option<GroupName> {
         self.heir.clone()
+    }
+
+    fn cell_of(&self, place: Position) -> Option<GroupName> {
+        self.cells.get(place.x as usize).cloned()
     }
 
     fn implied(&self) -> Vec<Entry> {
@@ -254,6 +267,7 @@ impl World {
             begins_alone: rng.random_bool(0.2),
             fast: if rng.random_bool(0.4) { 0.3 } else { 0.0 },
             deaf: rng.random_bool(0.3).then(|| rng.random_range(0..HOLDERS)),
+            has_forks: false,
         };
         let count = if rng.random_bool(0.7) { 3 } else { 2 };
         plan.ends = usize::from(plan.losses == 0 && rng.random_bool(0.3));
@@ -263,8 +277,40 @@ impl World {
         world
     }
 
+    /// A world in which objects get two homes.
+    pub fn forked(seed: u64, mistakes: Mistakes) -> Self {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let is_long = rng.random_bool(0.3);
+        let plan = Plan {
+            is_long,
+            operations: rng.random_range(4..24),
+            moves: rng.random_range(0..=3),
+            loss: [0.0, 0.02, 0.1][rng.random_range(0..3)],
+            doubles: [0.0, 0.05][rng.random_range(0..2)],
+            crashes: rng.random_range(0..=3),
+            sleeps: rng.random_range(0..=2),
+            sleep: if is_long { 6 * HOUR } else { 6 * S },
+            losses: 0,
+            ends: usize::from(rng.random_bool(0.3)),
+            replacements: if rng.random_bool(0.5) { rng.random_range(3..12) } else { 0 },
+            begins_alone: rng.random_bool(0.8),
+            fast: if rng.random_bool(0.4) { 0.3 } else { 0.0 },
+            deaf: None,
+            has_forks: true,
+        };
+        let count = rng.random_range(2..=3);
+        let mut world = Self::with_plan(seed, rng, plan, count, mistakes);
+        world.schedule_faults();
+        world.schedule_clients();
+        world
+    }
+
     /// Three groups in a world without faults. Nothing happens but what a test lets happen.
     fn quiet(mistakes: Mistakes) -> Self {
+        Self::calm(mistakes, false)
+    }
+
+    fn calm(mistakes: Mistakes, has_forks: bool) -> Self {
         let plan = Plan {
             is_long: true,
             operations: 0,
@@ -280,6 +326,7 @@ impl World {
             begins_alone: false,
             fast: 0.0,
             deaf: None,
+            has_forks,
         };
         Self::with_plan(0, SmallRng::seed_from_u64(0), plan, 3, mistakes)
     }
@@ -292,6 +339,7 @@ impl World {
         mistakes: Mistakes,
     ) -> Self {
         let groups = (0..count).map(|n| Group::new(n, &plan, mistakes, &mut rng)).collect();
+        let has_forks = plan.has_forks;
         Self {
             seed,
             rng,
@@ -306,7 +354,7 @@ impl World {
             questions: BTreeMap::new(),
             next_op: 0,
             drafts: Vec::new(),
-            oracle: Oracle::default(),
+            oracle: Oracle::new(has_forks),
             steps: 0,
             is_healed: false,
             is_traced: std::env::var_os("NOMAD_TRACE").is_some(),
@@ -354,12 +402,19 @@ impl World {
             at.map(|at| (group.name.to_string(), at))
         };
         let ended = self.groups.iter().filter(|group| group.has_ended);
+        let names = self.groups.iter().map(|group| group.name.clone());
         Shelf {
             lost: self.groups.iter().filter_map(lost).collect(),
             ended: ended.map(|group| group.name.clone()).collect(),
             heir: self.groups[of].heir.map(|heir| self.groups[heir].name.clone()),
+            cells: if self.has_cells() { names.collect() } else { Vec::new() },
             implied: self.implied(Some(of)),
         }
+    }
+
+    /// Whether objects are born in the groups of their cells.
+    fn has_cells(&self) -> bool {
+        self.seed % 5 == 4
     }
 
     fn at(&mut self, time: u64, happening: Happening) {
@@ -386,7 +441,9 @@ impl World {
                 println!("{:>9} ms {happening:?}", self.now / MS);
             }
             self.happen(happening);
-            self.check_homes();
+            if !self.plan.has_forks {
+                self.check_homes();
+            }
         }
         self.now = end;
     }
@@ -414,15 +471,34 @@ impl World {
         }
     }
 
+    /// What a lost group had is in another one, though nobody has asked for it.
+    fn check_orphans(&self) {
+        for n in 0..HOLDERS {
+            for id in self.orphans(n, HOLDERS) {
+                let is_home = |group: &Group| {
+                    !group.is_gone && group.registers.get(&id).is_some_and(AtomicRegister::is_home)
+                };
+                assert!(self.groups.iter().any(is_home), "nobody has taken over {id}");
+            }
+        }
+    }
+
     /// All faults end. Then all groups that are left see the same, and nothing waits for ever.
     fn heal_and_check(&mut self) {
         self.is_healed = true;
         self.wake_all();
+        self.at(self.now + 10 * S, Happening::World(Happened::Orphans(1)));
         for pass in 1..=3 {
             self.at(self.now + pass * 100 * S, Happening::World(Happened::Drop));
         }
         self.run_until(self.now + 400 * S);
+        if self.plan.has_forks {
+            // Until each group has published all again, and what came of it.
+            self.run_until(self.now + 17 * HOUR);
+            self.check_homes();
+        }
         self.check_settled();
+        self.check_orphans();
         for (n, draft) in self.drafts.iter().enumerate() {
             let is_lost = self.groups[draft.group].is_gone;
             assert!(draft.is_done || is_lost, "the fast write {n} is stuck: {draft:?}");
@@ -449,10 +525,10 @@ impl World {
 impl Group {
     fn new(n: usize, plan: &Plan, mistakes: Mistakes, rng: &mut SmallRng) -> Self {
         let name: GroupName = format!("g{n}").into();
-        let is_alone = n == 0 && plan.begins_alone;
-        let members = (0..MEMBERS).map(|member| Member::new(&name, n, member, mistakes, 0));
+        let is_alone = plan.begins_alone && (n == 0 || plan.has_forks);
+        let member = |member| Member::new(&name, (n, member), (mistakes, plan.has_forks), 0);
         Self {
-            members: members.collect(),
+            members: (0..MEMBERS).map(member).collect(),
             registers: BTreeMap::new(),
             floor: HomeEpoch::NONE,
             clock: HybridClock::new(1_000 + n as u64, None),
@@ -471,11 +547,19 @@ impl Group {
 }
 
 impl Member {
-    fn new(group: &GroupName, n: usize, member: usize, mistakes: Mistakes, life: u64) -> Self {
+    fn new(
+        group: &GroupName,
+        (n, member): (usize, usize),
+        (mistakes, has_forks): (Mistakes, bool),
+        life: u64,
+    ) -> Self {
         // Numbers are never given twice, also if a clock was set back.
         let tag = (n * 1_000 + member * 100) as u64 + life;
         let mut options = HomeOptions::new(group.clone(), tag);
         options.faults = mistakes.core;
+        if !has_forks {
+            options.patience_us = u64::MAX;
+        }
         Self { desk: HomeDesk::new(options), life, alarm: None }
     }
 }

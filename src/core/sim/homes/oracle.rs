@@ -21,6 +21,11 @@ const SEARCH_MAX: usize = 200_000;
 
 #[derive(Default)]
 pub struct Oracle {
+    /// Set where objects may have two homes: then it counts only that nothing is lost in silence when one of them ends.
+    counts_forks: bool,
+    /// What has gone into the lost-and-found then, or was known at the other home.
+    kept: BTreeSet<(ObjectId, Version)>,
+    pub forks: u64,
     histories: BTreeMap<ObjectId, History>,
     /// The write of each version.
     tokens: BTreeMap<(ObjectId, Version), Token>,
@@ -52,6 +57,10 @@ pub fn token_of(value: &[u8]) -> Token {
 }
 
 impl Oracle {
+    pub fn new(counts_forks: bool) -> Self {
+        Self { counts_forks, ..Self::default() }
+    }
+
     pub fn token(&mut self) -> Token {
         self.next_token += 1;
         self.next_token
@@ -75,8 +84,16 @@ impl Oracle {
         self.push(id, action, None, by)
     }
 
+    /// A value is kept, or its object's home knows it.
+    pub fn keep(&mut self, id: &ObjectId, value: &Value) {
+        self.kept.extend(value.version().map(|version| (id.clone(), version)));
+    }
+
     /// A client gets an answer.
     pub fn ended(&mut self, id: &ObjectId, place: usize, end: &HomeEnd) {
+        if self.counts_forks {
+            return;
+        }
         let outcome = match &end.ended {
             Ok(RegisterOutcome::Written { version, created }) => {
                 let action = self.histories[id].operations[place].action;
@@ -138,6 +155,17 @@ impl Oracle {
         before: &AtomicRegister,
         after: &AtomicRegister,
     ) {
+        if self.counts_forks {
+            if let RegisterOrder::Home(HomeStep::Yield { version, .. }) = order
+                && before.is_home()
+                && !after.is_home()
+                && before.value.object().is_some()
+            {
+                let is_kept = self.kept.contains(&(id.clone(), *version));
+                assert!(is_kept, "{id}: what one of two homes had was lost in silence");
+            }
+            return;
+        }
         let order = match order {
             RegisterOrder::Born { order, .. } => {
                 self.births += u64::from(after.is_home() && !before.is_home());
@@ -172,8 +200,10 @@ impl Oracle {
             RegisterOrder::Carry(_) if before.value.version() != after.value.version() => {
                 let deleted = self.deleted.get(id).copied().unwrap_or_default();
                 let is_late = before.is_home() && self.touched.contains(id);
+                // The deletion itself may come back.
+                let is_it = version == deleted && after.value.object().is_none();
                 assert!(
-                    !is_late && version > deleted,
+                    !is_late && (version > deleted || is_it),
                     "{id}: what came back from a lost group wrote over a later change"
                 );
                 self.returned += 1;
@@ -236,6 +266,10 @@ impl Oracle {
 
     /// Checks all histories.
     pub fn check(&mut self) {
+        if self.counts_forks {
+            return;
+        }
+        assert_eq!(self.forks, 0, "an object was taken to have two homes");
         for (id, history) in &self.histories {
             match history.check(SEARCH_MAX) {
                 Verdict::Linearizable => {}

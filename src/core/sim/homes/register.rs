@@ -169,8 +169,12 @@ impl AtomicRegister {
             }
             (self.value, self.tenure) = (value, Some(tenure));
         }
-        let (value, tenure) = (self.value.clone(), self.tenure(rules.floor));
-        RegisterOutcome::Stands(Box::new(Standing { value, tenure, named: self.named.clone() }))
+        RegisterOutcome::Stands(Box::new(self.standing(rules.floor)))
+    }
+
+    pub fn standing(&self, floor: HomeEpoch) -> Standing {
+        let (value, tenure) = (self.value.clone(), self.tenure(floor));
+        Standing { value, tenure, named: self.named.clone() }
     }
 
     /// Tells whether no other group has still to hear of it.

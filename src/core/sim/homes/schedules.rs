@@ -12,10 +12,15 @@ use crate::{
     home::{
         HomeEpoch, HomeFaults,
         event::HomeEvent,
+        message::{Entry, HolderRequest, ObjectEntry, Signed},
         request::{GroupAnswer, HomeOrder},
     },
     machine::Ticket,
-    model::object::{ObjectId, Version},
+    model::{
+        hlc,
+        object::{ObjectId, Version},
+        time::UnixMs,
+    },
     sim::linearizability::{Action, Condition},
 };
 
@@ -126,6 +131,98 @@ fn a_fast_write_after_days(mistakes: Mistakes) {
     world.oracle.check();
 }
 
+/// A group claims an object and names what another one has refused. Meanwhile a third one, whose clock is behind, has become the home under
+/// a lower number than that.
+fn a_claim_that_names_a_higher_number(mistakes: Mistakes) {
+    let (mut world, [id, _]) = (World::quiet(mistakes), objects());
+    let time = hlc::time_of(UnixMs(world.holder_wall().0 + 1_000));
+    let epoch = HomeEpoch(Version { time, node: 1 });
+    let entry = Entry { epoch, group: world.groups[1].name.clone() };
+    let entry = Signed::unsigned(ObjectEntry { id: id.clone(), entry });
+    for holder in &mut world.holders[..2] {
+        holder.pages.entry(id.clone()).or_default().entries.push(entry.clone());
+    }
+    world.groups[0].skew_ms = -1_500;
+    // No message is late.
+    world.is_healed = true;
+    let create = |world: &mut World, group| {
+        let token = world.oracle.token();
+        world.operate(group, &id, Action::Write { token, condition: Condition::Absent });
+    };
+    create(&mut world, 2);
+    let is_claim = |happening: &Happening| {
+        let Happening::Holder { request: HolderRequest::Claim { named, .. }, .. } = happening
+        else {
+            return false;
+        };
+        !named.is_empty()
+    };
+    world.run_until_it(|world| world.queue.values().any(is_claim));
+    let held: Vec<_> = world.queue.extract_if(.., |_, happening| is_claim(happening)).collect();
+    let is_strike = |happening: &Happening| {
+        matches!(happening, Happening::Holder { request: HolderRequest::Strike(_), .. })
+    };
+    world.run_until_it(|world| !world.queue.values().any(is_strike));
+    create(&mut world, 0);
+    let is_home = |world: &World| world.groups[0].registers.get(&id).is_some_and(|it| it.is_home());
+    world.run_until_it(is_home);
+    for (_, claim) in held {
+        world.at(world.now, claim);
+    }
+    world.run_until(world.now + 20 * S);
+    world.oracle.check();
+}
+
+/// Goal: a group that exists on paper alone, and never answers, stops nobody. One holder has an entry of it that no other one knows; or it offers
+/// itself, and says that it has not published all.
+#[test]
+fn a_group_on_paper_does_not_stop_the_others() {
+    let (mut world, [id, _]) = (World::quiet(Mistakes::NONE), objects());
+    world.groups[2].is_gone = true;
+    world.write(0, &id);
+    let time = hlc::time_of(world.holder_wall());
+    let epoch = HomeEpoch(Version { time, node: 99 });
+    let entry = Entry { epoch, group: world.groups[2].name.clone() };
+    let entry = Signed::unsigned(ObjectEntry { id: id.clone(), entry });
+    world.holders[0].pages.get_mut(&id).unwrap().entries.insert(0, entry);
+    for group in [1, 0, 1] {
+        world.ask(group, &id, Action::Read);
+    }
+    assert_eq!((world.oracle.not_done, world.oracle.told), (0, 4));
+
+    let mut world = World::calm(Mistakes::NONE, true);
+    (world.groups[2].is_gone, world.groups[2].is_published) = (true, false);
+    for seconds in (0..80).step_by(8) {
+        world.write(0, &id);
+        let is_born = world.groups[0].registers.get(&id).is_some_and(|register| register.is_home());
+        assert_eq!(is_born, seconds >= 32, "after {seconds} s");
+    }
+}
+
+/// Two groups had the object when they were alone. Where it was deleted, the group has ended since. The holders go by that deletion, so the
+/// other home ends too: else its group alone would go on reading the object.
+#[test]
+fn a_home_ends_for_a_deletion_in_a_group_that_has_ended() {
+    let (mut world, [id, _]) = (World::calm(Mistakes::NONE, true), objects());
+    for group in [1, 2] {
+        world.groups[group].is_open = false;
+        world.write(group, &id);
+    }
+    world.groups[2].is_open = true;
+    world.ask(2, &id, Action::Delete { condition: Condition::Any });
+    world.befall(Happened::Drop);
+    assert!(world.groups[2].registers.is_empty());
+    world.groups[2].heir = Some(0);
+    world.befall(Happened::Ended(2));
+    world.groups[1].is_open = true;
+    let is_home = |world: &World| world.groups[1].registers[&id].is_home();
+    assert!(is_home(&world));
+    world.befall(Happened::Publish { group: 1, id: id.clone(), is_regular: false });
+    world.run_until(world.now + 20 * S);
+    assert!(!is_home(&world) && world.oracle.forks == 1);
+    world.oracle.check();
+}
+
 /// Runs a schedule as it is to be, and with a mistake, which has to show.
 fn shows(schedule: fn(Mistakes), mistakes: Mistakes) {
     schedule(Mistakes::NONE);
@@ -151,6 +248,12 @@ fn an_unsealing_without_a_claim_is_caught() {
 #[test]
 fn a_receipt_that_is_forgotten_is_caught() {
     shows(a_deletion_before_the_receipt, Mistakes { forgets_receipts: true, ..M });
+}
+
+#[test]
+fn a_holder_that_compares_numbers_is_caught() {
+    let core = HomeFaults { compares_numbers: true, ..F };
+    shows(a_claim_that_names_a_higher_number, Mistakes { core, ..M });
 }
 
 #[test]

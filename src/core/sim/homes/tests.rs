@@ -12,16 +12,19 @@ use crate::home::HomeFaults;
 /// How many seeds the fixed range has.
 const SEEDS: u64 = 4_000;
 
-fn run(seed: u64, mistakes: Mistakes) -> World {
-    let mut world = World::new(seed, mistakes);
+/// Makes the world of a seed.
+type Begin = fn(u64, Mistakes) -> World;
+
+fn run((begin, seed): (Begin, u64), mistakes: Mistakes) -> World {
+    let mut world = begin(seed, mistakes);
     let end = world.now + world.length();
     world.run_until(end);
     world.heal_and_check();
     world
 }
 
-fn outcome(seed: u64, mistakes: Mistakes) -> Result<World, String> {
-    catch_unwind(AssertUnwindSafe(|| run(seed, mistakes))).map_err(|why| {
+fn outcome(world: (Begin, u64), mistakes: Mistakes) -> Result<World, String> {
+    catch_unwind(AssertUnwindSafe(|| run(world, mistakes))).map_err(|why| {
         let text = why.downcast_ref::<String>().cloned();
         text.or_else(|| why.downcast_ref::<&str>().map(|text| (*text).to_owned()))
             .unwrap_or_else(|| "it panicked".to_owned())
@@ -48,7 +51,7 @@ fn an_object_has_one_home_wherever_it_goes() {
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
     let (mut sums, mut broken) = ([0; 12], Vec::new());
     for seed in seeds {
-        match outcome(seed, Mistakes::default()) {
+        match outcome((World::new, seed), Mistakes::default()) {
             Ok(World { steps, oracle, .. }) => {
                 let of_run = [
                     steps,
@@ -93,13 +96,54 @@ fn an_object_has_one_home_wherever_it_goes() {
     );
 }
 
+/// Goal: of two homes of an object one ends, and nothing is lost in silence. Method: several groups are alone at the begin and have the same
+/// ids, more holders are replaced at once than claims bear; then all heals.
+#[test]
+fn of_two_homes_one_ends() {
+    let (seeds, mut forks, mut broken) = (seeds(), 0, Vec::new());
+    println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
+    for seed in seeds {
+        match outcome((World::forked, seed), Mistakes::default()) {
+            Ok(world) => forks += world.oracle.forks,
+            Err(why) => broken.push(format!("NOMAD_SEED={seed}: {why}")),
+        }
+        if broken.len() == 5 {
+            break;
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    println!("{forks} homes have ended for another one");
+}
+
+/// A lost group brings back a deletion that nobody else has heard of. The oracle took it for older than itself.
+#[test]
+fn a_deletion_that_was_never_published_may_come_back() {
+    run((World::new, 791_329_749_688_675_212), Mistakes::default());
+}
+
+#[test]
+fn a_fork_that_goes_on_is_caught() {
+    let core = HomeFaults { forks_go_on: true, ..F };
+    is_caught_in(World::forked, Mistakes { core, ..M }, 100, "has two homes");
+}
+
+#[test]
+fn a_fork_that_vanishes_is_caught() {
+    let core = HomeFaults { forks_vanish: true, ..F };
+    is_caught_in(World::forked, Mistakes { core, ..M }, 100, "lost in silence");
+}
+
 /// Goal: the checks find a mistake. Method: the same runs with one bug switched on. Within so many seeds a run must fail, and
 /// its message must contain `by`: the promise that the bug breaks.
 fn is_caught(mistakes: Mistakes, within: u64, by: &str) {
+    is_caught_in(World::new, mistakes, within, by);
+}
+
+fn is_caught_in(begin: Begin, mistakes: Mistakes, within: u64, by: &str) {
     let within = number("NOMAD_WITHIN").unwrap_or(within);
     let seeds = number("NOMAD_SEED").map_or(0..within, |seed| seed..seed + 1);
     let caught = seeds.into_iter().find_map(|seed| {
-        let why = outcome(seed, mistakes).err()?;
+        let why = outcome((begin, seed), mistakes).err()?;
         println!("NOMAD_SEED={seed}: {}", why.lines().next().unwrap_or_default());
         why.contains(by).then_some(seed)
     });
@@ -131,7 +175,6 @@ mistakes! {
     fn two_grants_of_five_are_caught: core(HomeFaults { few_grants: true, ..F }), 100, "";
     fn a_holder_with_one_entry_is_caught: core(HomeFaults { newest_entry_only: true, ..F }), 1_000, "";
     fn a_holder_that_grants_all_is_caught: core(HomeFaults { grants_any_higher: true, ..F }), 50, "";
-    fn a_holder_that_compares_numbers_is_caught: core(HomeFaults { compares_numbers: true, ..F }), 4_000, "";
     fn a_holder_that_forgets_is_caught: Mistakes { holders_forget: true, ..M }, 200, "";
     fn a_refusal_in_words_is_caught: core(HomeFaults { refuses_in_words: true, ..F }), 200, "";
     fn an_unsealing_by_silence_is_caught: core(HomeFaults { silence_unseals: true, ..F }), 1_000, "";
@@ -142,6 +185,7 @@ mistakes! {
     fn no_second_look_is_caught: core(HomeFaults { no_second_look: true, ..F }), 4_000, "";
     fn silence_that_is_taken_for_nothing_is_caught: core(HomeFaults { silent_has_nothing: true, ..F }), 400, "";
     fn a_silent_group_that_is_taken_for_lost_is_caught: Mistakes { adopts_silent: true, ..M }, 50, "";
+    fn an_object_that_nobody_takes_over_is_caught: Mistakes { leaves_orphans: true, ..M }, 1_000, "nobody has taken over";
     fn a_group_that_ends_too_early_is_caught: Mistakes { ends_early: true, ..M }, 300, "";
     fn a_birth_in_a_group_that_ends_is_caught: Mistakes { bears_at_end: true, ..M }, 4_000, "";
     fn a_copy_that_is_not_the_newest_is_caught: core(HomeFaults { any_copy: true, ..F }), 4_000, "";

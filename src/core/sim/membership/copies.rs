@@ -35,6 +35,8 @@ pub struct VoterMistakes {
     pub starts_are_not_compared: bool,
     /// Rule 18: a log is opened whoever has taken note.
     pub nobody_is_asked: bool,
+    /// Rule 19: what a member has said of others counts, however long it is out of reach.
+    pub words_have_no_end: bool,
 }
 
 /// What a message says of its sender.
@@ -177,7 +179,7 @@ impl Sim {
     pub fn seat_starts(&mut self, n: usize, table: &GroupTable) {
         let process = self.nodes[n].process.as_mut();
         if let Some(starts) = process.and_then(|process| process.starts.as_mut()) {
-            starts.seat(&table.seats.keys().copied().collect());
+            starts.seat(&table.seats.iter().map(|(node, seat)| (*node, seat.claim)).collect());
         }
     }
 
@@ -248,12 +250,28 @@ impl Sim {
             return;
         }
         self.keep_starts(n);
+        self.end_words(n);
         for other in 0..self.nodes.len() {
             let is_heard = self.copies.as_mut().is_some_and(|copies| copies.rng.random_bool(0.7));
             if is_heard && self.nodes[n].id != self.nodes[other].id {
                 self.meet(n, other);
             }
         }
+    }
+
+    /// Ends the words of those that a node cannot talk to.
+    fn end_words(&mut self, n: usize) {
+        if self.copies.as_ref().is_none_or(|copies| copies.mistakes.words_have_no_end) {
+            return;
+        }
+        let reached = (0..self.nodes.len()).filter(|m| *m != n && self.can_talk(n, *m));
+        let reached: BTreeSet<_> = reached.map(|m| self.nodes[m].id).collect();
+        let raft = self.nodes[n].process.as_ref().and_then(|process| process.raft.as_ref());
+        let voters = raft.and_then(|raft| raft.disk.effective().0.into_iter().next());
+        let voters = voters.unwrap_or_default();
+        self.hear_start(n, |starts| {
+            starts.end_words(&voters, |node| reached.contains(&node));
+        });
     }
 
     fn meet(&mut self, a: usize, b: usize) {

@@ -163,7 +163,7 @@ impl Sim {
         (self.loss, self.dup, self.delay_us) = (0.0, 0.0, 20 * MS);
         self.cut.clear();
         for n in 0..self.nodes.len() {
-            self.nodes[n].stopped_until = 0;
+            self.resume(n);
             if self.nodes[n].process.is_none() {
                 self.start(n);
             }

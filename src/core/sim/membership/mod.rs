@@ -401,6 +401,17 @@ impl Sim {
         self.at(us, n, life, SimEvent::Resumed);
     }
 
+    /// Lets a process that stands still run again. What waits for it, it finds now.
+    pub fn resume(&mut self, n: usize) {
+        let (now, until) = (self.now, std::mem::take(&mut self.nodes[n].stopped_until));
+        if until > now {
+            let waits = |item: &Item| item.node == n && item.at == until;
+            let all = std::mem::take(&mut self.queue).into_iter().map(|Reverse(item)| item);
+            let all = all.map(|item| Item { at: if waits(&item) { now } else { item.at }, ..item });
+            self.queue = all.map(Reverse).collect();
+        }
+    }
+
     /// Kills a node's process, and takes its disk away: what starts in its place is another node.
     pub fn wipe(&mut self, n: usize) {
         self.crash(n);

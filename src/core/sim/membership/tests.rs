@@ -155,6 +155,16 @@ fn a_voter_that_asks_nobody_is_caught() {
     a_voter_forgets(VoterMistakes { nobody_is_asked: true, ..VoterMistakes::default() }, 2_000);
 }
 
+/// A seed in which a member has told of a copy of another one, and is gone (rule 19).
+const TOLD_OF_A_COPY: u64 = 10_084_360_016_871_457_250;
+
+#[test]
+fn a_word_without_an_end_is_caught() {
+    let mistakes = VoterMistakes { words_have_no_end: true, ..VoterMistakes::default() };
+    let why = outcome_with_copies(TOLD_OF_A_COPY, mistakes).err();
+    assert!(why.is_some_and(|why| why.contains("not settled")), "it went unseen");
+}
+
 /// Goal: a change of the members ends within a bound, whatever a partition has left of the group. Method: a group of five with 60
 /// objects is cut in two for so long, and healed. Two that have kept what they had finish the rescan; two that have given the
 /// group up are forced out; and both pairs are members again in the end.
@@ -325,7 +335,10 @@ fn groups_that_were_founded_apart_unite_soon() {
 /// member had given away replaced a newer one for good, so that its group never ended.
 ///
 /// With copies, 15649834187862745867: a group had refused a super-peer because of its own one, which was lost then; the refused one
-/// founded its own group beside it, though it knew the offer of the next super-peer.
+/// founded its own group beside it, though it knew the offer of the next super-peer. `TOLD_OF_A_COPY`: a member was kept out for good, and so
+/// it was in 2166197394752933580: who had told of its copy had forgotten that, since the member had once been in the group before.
+/// 6623107545214934067: the super-peer looked for a member where the original of it had been. 57286845932990522: a group got two
+/// histories, since a node that had left it had forgotten how far its members were.
 #[test]
 fn seeds_that_have_found_mistakes_run_clean() {
     for seed in [1821, 2557, 10_359_302_563_005_418_271, 10_732_582_794_330_640_865] {
@@ -333,9 +346,16 @@ fn seeds_that_have_found_mistakes_run_clean() {
             panic!("NOMAD_SEED={seed}: {why}");
         }
     }
-    let seed = 15_649_834_187_862_745_867;
-    if let Err(why) = outcome_with_copies(seed, VoterMistakes::default()) {
-        panic!("NOMAD_SEED={seed}: {why}");
+    for seed in [
+        15_649_834_187_862_745_867,
+        TOLD_OF_A_COPY,
+        2_166_197_394_752_933_580,
+        6_623_107_545_214_934_067,
+        57_286_845_932_990_522,
+    ] {
+        if let Err(why) = outcome_with_copies(seed, VoterMistakes::default()) {
+            panic!("NOMAD_SEED={seed}: {why}");
+        }
     }
 }
 

@@ -85,6 +85,25 @@ fn an_object_ends_when_a_quorum_holds_it_expired() {
     assert_eq!(scenario.reads(2), None);
 }
 
+/// Changes that have waited share a round. What one of them writes is there for the next one, unless a quorum holds it expired.
+#[test]
+fn what_a_round_itself_has_written_ends_by_the_clocks_of_a_quorum() {
+    for own_clock_ends in [false, true] {
+        let faults = RegisterFaults { own_clock_ends, ..RegisterFaults::NONE };
+        let mut scenario = Scenario::new(3, &ALL, faults);
+        let delete = RegisterOrder::Change(Change::Delete { condition: Condition::Any });
+        scenario.order(0, delete);
+        let (first, second) =
+            (scenario.order(0, write(Some(1_001))), scenario.order(0, write(None)));
+        scenario.ahead_s.insert(0, 1);
+        scenario.flow();
+        let is_written =
+            |op| matches!(scenario.ended.get(&(0, op)), Some(RegisterOutcome::Written { .. }));
+        assert!(is_written(first));
+        assert_eq!(is_written(second), own_clock_ends, "one clock has ended what was just created");
+    }
+}
+
 #[test]
 fn a_wrong_clock_sets_no_deadlines_and_its_other_writes_are_taken() {
     let mut scenario = scenario();

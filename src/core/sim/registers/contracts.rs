@@ -142,6 +142,51 @@ fn a_move_sends_no_value() {
     scenario.flow();
     assert_eq!(scenario.counts(0).baseless, 1);
     assert!(ALL.iter().all(|n| scenario.held(*n) == scenario.held(0)));
+    // Another node has to ask for promises first: nobody sends back what that node has too.
+    let op = scenario.order(1, to(2.5));
+    let (mut alike, mut moved) = (0, 0);
+    while let Some((from, to, message)) = scenario.net.pop_front() {
+        assert!(postcard::to_allocvec(&message).unwrap().len() <= 300, "from {from} to {to}");
+        alike += usize::from(matches!(message.body, Body::Alike { .. }));
+        moved += usize::from(matches!(message.body, Body::Move { .. }));
+        scenario.hear(from, to, message);
+    }
+    assert_eq!((alike, moved), (2, 2));
+    assert!(matches!(scenario.outcome(1, op), RegisterOutcome::Written { created: false, .. }));
+}
+
+/// A node that keeps no copy of a large object gets its value once, and moves it in few bytes from then on.
+#[test]
+fn whoever_keeps_no_copy_moves_without_the_value_too() {
+    let members = [0, 1, 2, 3];
+    let mut scenario = Scenario::new(4, &members, RegisterFaults::NONE);
+    scenario.id = object_on(&ALL, &members);
+    let content = Content {
+        value: vec![1; 1 << 20].into(),
+        creation_time: None,
+        expires_at: None,
+        content_type: None,
+        spot: None,
+    };
+    scenario.order(0, RegisterOrder::Change(Change::Write { content, condition: Condition::Any }));
+    scenario.flow();
+    for (x, is_first) in [(1.0, true), (2.0, false), (3.0, false)] {
+        let spot = Some(Spot::of(Position { x, y: 0.0 }));
+        let op = scenario.order(3, RegisterOrder::Change(Change::Move { spot, version: None }));
+        while scenario.is_open(3, op) {
+            while let Some((from, to, message)) = scenario.net.pop_front() {
+                let len_bytes = postcard::to_allocvec(&message).unwrap().len();
+                assert!(to == 3 && is_first || len_bytes <= 300, "{len_bytes} from {from} to {to}");
+                scenario.hear(from, to, message);
+            }
+            // The first time others have promised more to the writer of the value.
+            if scenario.is_open(3, op) {
+                scenario.retry(3);
+            }
+        }
+        assert!(matches!(scenario.outcome(3, op), RegisterOutcome::Written { created: false, .. }));
+    }
+    assert!(ALL.iter().all(|n| scenario.held(*n) == scenario.held(0)));
 }
 
 /// A node that does not know that others have written offers too low, is refused, and learns what became of its offer.
@@ -432,7 +477,7 @@ fn a_node_whose_store_does_not_read_is_silent() {
     let message = RegisterMessage {
         group: GROUP.into(),
         epoch: 1,
-        body: Body::Prepare { id: id.clone(), ballot },
+        body: Body::Prepare { id: id.clone(), ballot, held: Ballot::NONE },
     };
     let now = crate::machine::Now {
         monotonic: MonotonicUs(S),
@@ -533,7 +578,7 @@ fn nonsense_from_other_nodes_changes_nothing() {
     let id = scenario.id.clone();
     let of = |n: usize, epoch: u64, counter: u64| Ballot { epoch, counter, node: node(n).tag() };
     let now = UnixMs(scenario.wall_s * 1_000);
-    let prepare = |ballot| Body::Prepare { id: id.clone(), ballot };
+    let prepare = |ballot| Body::Prepare { id: id.clone(), ballot, held: Ballot::NONE };
     let accept_after = |ballot, value, past| Body::Accept { id: id.clone(), ballot, value, past };
     let accept = |ballot, value| accept_after(ballot, value, Past::default());
     let mut other = live(&scenario, "x", 9);
@@ -605,7 +650,7 @@ fn nothing_that_a_member_says_changes_the_configuration() {
     for epoch in [2, 3, u64::MAX] {
         let ballot = Ballot { epoch, counter: 1, node: node(1).tag() };
         let bodies = [
-            Body::Prepare { id: id.clone(), ballot },
+            Body::Prepare { id: id.clone(), ballot, held: Ballot::NONE },
             Body::Query { id: id.clone(), query: 1 },
             Body::Drop { id: id.clone(), ballot },
             Body::Accept { id: id.clone(), ballot, value: Value::Absent, past: Past::default() },
@@ -646,6 +691,57 @@ fn a_member_that_is_behind_catches_up_from_its_own_log() {
     scenario.configure(2);
     scenario.flow();
     assert!(matches!(scenario.outcome(2, op), RegisterOutcome::Read(_)));
+    assert_eq!(scenario.verdict(), Verdict::Linearizable);
+}
+
+/// A group with an object, of which node 2 was the first to answer a read of node 0. Returns whom the next read has asked, and that read.
+fn second_read(between: impl FnOnce(&mut Scenario)) -> (Scenario, Vec<usize>, OpId) {
+    let mut scenario = scenario();
+    scenario.client(0, put(1));
+    scenario.flow();
+    scenario.read(0);
+    scenario.ask(0, 2, Query);
+    scenario.flow();
+    between(&mut scenario);
+    let op = scenario.read(0);
+    let asked = scenario.net.iter().map(|(_, to, _)| *to).collect();
+    (scenario, asked, op)
+}
+
+#[test]
+fn a_read_asks_the_quorum_that_was_quickest_and_after_a_while_all_again() {
+    let (mut scenario, asked, op) = second_read(|_| {});
+    assert_eq!(asked, [2]);
+    scenario.ask(0, 2, Query);
+    assert!(!scenario.is_open(0, op) && scenario.net.is_empty());
+    let (_, asked, _) = second_read(|scenario| scenario.pass(0, S));
+    assert_eq!(asked.len(), 2);
+}
+
+#[test]
+fn a_read_asks_the_others_when_the_first_are_late() {
+    let (mut scenario, _, op) = second_read(|_| {});
+    scenario.lose_all();
+    scenario.pass(0, 10 * MS);
+    scenario.ask(0, 1, Query);
+    assert!(!scenario.is_open(0, op));
+    let op = scenario.read(0);
+    scenario.ask(0, 1, Query);
+    assert!(!scenario.is_open(0, op), "the next one does not wait for the same node again");
+}
+
+#[test]
+fn a_read_asks_the_others_at_once_when_the_first_differ() {
+    let (mut scenario, asked, op) = second_read(|scenario| {
+        scenario.client(0, put(2));
+        scenario.flow_among(&[0, 1]);
+        scenario.lose_all();
+    });
+    assert_eq!(asked, [2]);
+    scenario.ask(0, 2, Query);
+    assert!(scenario.is_open(0, op));
+    scenario.ask(0, 1, Query);
+    assert!(!scenario.is_open(0, op));
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 

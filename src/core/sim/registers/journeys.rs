@@ -254,6 +254,7 @@ impl World {
             HomeStep::Seal { .. }
             | HomeStep::Refuse { .. }
             | HomeStep::Release { .. }
+            | HomeStep::Yield { .. }
             | HomeStep::Adopt { .. } => {}
         }
     }

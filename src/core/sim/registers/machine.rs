@@ -299,7 +299,7 @@ impl World {
     /// Carries out one effect of a process.
     pub fn carry_out(&mut self, n: usize, effect: RegisterEffect) {
         match effect {
-            RegisterEffect::Keep { ticket, state, writes } => {
+            RegisterEffect::Keep { ticket, state, writes, .. } => {
                 let machine = &mut self.machines[n];
                 let process = machine.process.as_mut().unwrap();
                 assert_eq!(ticket, process.next_ticket, "tickets are given in order");

@@ -108,7 +108,7 @@ impl Mistakes {
 
     /// Whether these mistakes show only where objects are moved.
     pub fn is_about_moves(&self) -> bool {
-        self.core.moves_any_base
+        self.core.moves_any_base || self.core.alike_unseen
     }
 
     /// Whether these mistakes show only where bytes change on their way. Other mistakes are looked for without that.

@@ -17,14 +17,18 @@ use crate::{
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-use super::{Mistakes, S, World, clients::safe_objects, machine::Purpose};
-use crate::sim::linearizability::Action;
+use super::{
+    Mistakes, S, World,
+    clients::{can_expire, safe_objects},
+    machine::Purpose,
+};
+use crate::sim::linearizability::{Action, Outcome};
 
 /// What a run knows of moves.
 pub struct Moves {
     rng: SmallRng,
-    /// The newest move of each object that was acknowledged, or has left its outbox.
-    done: BTreeMap<ObjectId, Version>,
+    /// The newest move of each object that was acknowledged, or has left its outbox, and when that was.
+    done: BTreeMap<ObjectId, (Version, u64)>,
     pub count: u64,
 }
 
@@ -64,18 +68,20 @@ impl World {
 
     /// A move has ended.
     pub fn moved(&mut self, id: ObjectId, ended: &RegisterOutcome) {
+        let now = self.now;
         let Some(moves) = &mut self.moves else { return };
         if let RegisterOutcome::Written { version: Some(version), .. } = ended {
             moves.count += 1;
             let newest = moves.done.entry(id).or_default();
-            *newest = (*newest).max(*version);
+            *newest = (*newest).max((*version, now));
         }
     }
 
     /// Checks that no acknowledged move is lost.
     pub fn check_moves(&self, id: &ObjectId, held: Option<&Register>) {
         let done = self.moves.as_ref().and_then(|moves| moves.done.get(id));
-        let (Some(done), Some(Value::Live(object))) = (done, held.map(|held| &held.value)) else {
+        let (Some((done, told)), Some(Value::Live(object))) = (done, held.map(|held| &held.value))
+        else {
             return;
         };
         let moved = object.position.as_ref().map(|position| position.version);
@@ -84,7 +90,17 @@ impl World {
         let was_gone = || {
             history.iter().any(|did| matches!(did.action, Action::Delete { .. } | Action::Expire))
         };
-        let is_kept = moved >= Some(*done) || (moved.is_none() && was_gone());
+        // What has expired may be created again by a clock that is behind that of the mover: then the move is the newer one of the two,
+        // and was of the object before.
+        let is_anew = || {
+            can_expire(id)
+                && history.iter().any(|did| match did.ended {
+                    Some((at, Outcome::Done { created: Some(true) })) => at > *told,
+                    Some(_) => false,
+                    None => matches!(did.action, Action::Write { .. }),
+                })
+        };
+        let is_kept = moved >= Some(*done) || (moved.is_none() && was_gone()) || is_anew();
         assert!(
             is_kept || self.oracle.broken.contains(id),
             "the move {done} of {id} is lost: {object:?}"

@@ -7,7 +7,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use crate::register::{
     Body, OpId, RegisterEvent, RegisterFaults, RegisterMessage, RegisterOrder, RegisterOutcome,
-    Value,
+    Value, shard_of,
 };
 
 use super::{
@@ -17,6 +17,7 @@ use super::{
         Scenario, object_on,
     },
 };
+use crate::model::object::ObjectId;
 use crate::sim::linearizability::{Action, Condition, Verdict};
 
 fn scenario() -> Scenario {
@@ -54,6 +55,30 @@ fn one_round_of_an_object_runs_at_a_time() {
     scenario.flow();
     assert!([first, second, third].iter().all(|op| scenario.is_written(0, *op)));
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
+}
+
+/// The second of two creates asks only who was quick to promise. All replicas get the value, and none is waited for long.
+#[test]
+fn a_create_asks_one_quorum_first_and_the_others_when_that_is_late() {
+    for is_late in [false, true] {
+        let mut scenario = scenario();
+        scenario.client(0, put(1));
+        scenario.ask(0, 2, Prepare);
+        scenario.flow();
+        let mut others = (0..).map(|n| ObjectId::parse(&format!("other-{n}")).unwrap());
+        scenario.id = others.find(|id| shard_of(id) == shard_of(&scenario.id)).unwrap();
+        let op = scenario.client(0, put(2));
+        assert_eq!(scenario.net.iter().map(|(_, to, _)| *to).collect::<Vec<_>>(), [2]);
+        if is_late {
+            scenario.lose_all();
+            scenario.now += 20 * MS;
+            scenario.step(0, RegisterEvent::Tick);
+            scenario.ask(0, 1, Prepare);
+        }
+        scenario.flow();
+        assert!(scenario.is_written(0, op));
+        assert!((0..3).all(|n| matches!(scenario.held(n), Some(Value::Live(_)))));
+    }
 }
 
 /// A round that had offered its value in one epoch asks again in the next, before it offers anything there (rule 5).

@@ -49,7 +49,7 @@ pub enum Kind {
 fn kind_of(body: &Body) -> Kind {
     match body {
         Body::Prepare { .. } => Kind::Prepare,
-        Body::Promise { .. } => Kind::Promise,
+        Body::Promise { .. } | Body::Alike { .. } => Kind::Promise,
         Body::Accept { .. } => Kind::Accept,
         Body::Accepted { .. } => Kind::Accepted,
         Body::Conflict { .. } => Kind::Conflict,
@@ -263,7 +263,7 @@ impl Scenario {
             RegisterEffect::Keep { ticket, writes, .. } if self.refuses(n, &writes) => {
                 self.step(n, RegisterEvent::Refused { ticket, reason: "full".into() });
             }
-            RegisterEffect::Keep { ticket, state, writes } => {
+            RegisterEffect::Keep { ticket, state, writes, .. } => {
                 let actor = &mut self.actors[n];
                 if state.is_some() {
                     actor.state = state;
@@ -525,7 +525,7 @@ impl Scenario {
     /// anew.
     pub fn leap(&mut self, n: usize, other: usize) {
         let mut message = self.lose(n, other, Kind::Prepare);
-        let Body::Prepare { id, ballot } = message.body else { panic!("no question") };
+        let Body::Prepare { id, ballot, .. } = message.body else { panic!("no question") };
         let promised = Ballot { counter: 1 << 40, ..ballot };
         message.body = Body::Conflict { id, ballot, promised };
         self.lose_all();

@@ -379,6 +379,14 @@ impl World {
         if let Some(lives) = &mut self.lives {
             lives.frozen = lives.frozen.map(other);
         }
+        // The super-peer took no word of it so far. A member says it until the table shows it.
+        let status = self.machines[of].process.as_ref().map(|process| process.registers.status());
+        if let Some(status) = status.filter(|status| status.takes_part)
+            && let (Some(epoch), Some(0)) = (status.epoch, status.rescan_left)
+        {
+            let claim = self.machines[of].claim;
+            self.at(0, of, None, SimEvent::Acknowledge { claim, epoch });
+        }
     }
 
     /// Machines say over their links how far they are, and those that have no link yet make one.
@@ -390,12 +398,25 @@ impl World {
         if self.lives.as_ref().is_some_and(|lives| lives.is_silent) {
             return;
         }
+        self.end_words(n);
         for other in 0..self.machines.len() {
             let is_heard = self.is_healed
                 || self.lives.as_mut().is_some_and(|lives| lives.rng.random_bool(0.7));
             if is_heard && self.machines.get(n).is_some_and(|machine| machine.life == life) {
                 self.meet(n, other);
             }
+        }
+    }
+
+    /// Ends the words of those that a machine has no link to.
+    fn end_words(&mut self, n: usize) {
+        let linked = (0..self.machines.len()).filter(|m| *m != n && self.is_linked(n, *m));
+        let linked: BTreeSet<_> = linked.map(|m| self.machines[m].id).collect();
+        let members = self.table.configuration().members.clone();
+        let process = self.machines[n].process.as_mut();
+        let Some(starts) = process.and_then(|process| process.starts.as_mut()) else { return };
+        for node in starts.end_words(&members, |node| linked.contains(&node)) {
+            self.step(n, RegisterEvent::Overtaken { node });
         }
     }
 
@@ -456,6 +477,7 @@ impl World {
             })
         };
         let others = self.machines.iter().filter(|machine| machine.id != this && !machine.is_lost);
+        let others = others.filter(|other| !self.will_be_refused(other));
         let those: BTreeSet<_> =
             others.filter(|other| knows(other) == Some(true)).map(|other| other.id).collect();
         let is_enough = |members: &BTreeSet<NodeId>, factor: u32| {
@@ -472,6 +494,15 @@ impl World {
                 && old.is_none_or(|old| is_enough(&old.members, old.replication_factor))
         };
         self.table.chain.iter().filter(|now| now.epoch >= state.configuration.epoch).all(is_found)
+    }
+
+    /// Whether somebody has taken note of a copy of this machine. It is refused when they meet, and what it knows goes with its disk.
+    fn will_be_refused(&self, machine: &Machine) -> bool {
+        let Some(StartRecords { own, .. }) = &machine.disk.starts else { return false };
+        let is_own = |start| own.start == start || own.past.iter().any(|it| it.start == start);
+        let records = self.machines.iter().filter_map(|other| other.disk.starts.as_ref());
+        let mut known = records.filter_map(|records| records.ideal.get(&machine.id));
+        known.any(|known| known.claim == own.claim && !is_own(known.start))
     }
 
     /// Whether nothing else of this kind is under way.

@@ -238,6 +238,18 @@ fn what_a_later_write_has_in_it_is_done_with_it() {
     }
 }
 
+/// With copies, 7251859332449502542: one clock that was ahead ended an object between two changes of one round (rule 21).
+/// 2525256277026807358 was a mistake of the simulation: a copy had finished its rescan before it took the place of its original, and did
+/// not say so again. 3125987051297807444 took two disks of three: one was put back while the only member that knew better was about
+/// to be refused. With moves, 10682151746151551870 was one of the oracle, see `check_moves`.
+#[test]
+fn seeds_that_have_found_mistakes_run_clean() {
+    for seed in [7_251_859_332_449_502_542, 2_525_256_277_026_807_358, 3_125_987_051_297_807_444] {
+        run_with_copies(seed, Mistakes::default());
+    }
+    run_with_moves(10_682_151_746_151_551_870, Mistakes::default());
+}
+
 #[test]
 fn every_object_is_linearizable_in_the_first_half_of_the_seeds() {
     runs_clean(0, 2);
@@ -313,6 +325,7 @@ mistakes! {
     fn no_home_floor_is_caught: core(RegisterFaults { no_home_floor: true, ..F }), 1_000, "has forgotten";
     fn homes_that_are_forgotten_too_early_are_caught: core(RegisterFaults { forgets_homes: true, ..F }), 1_000, "has forgotten";
     fn a_move_of_any_base_is_caught: core(RegisterFaults { moves_any_base: true, ..F }), 500, "has two";
+    fn a_replica_that_claims_to_have_the_same_is_caught: core(RegisterFaults { alike_unseen: true, ..F }), 500, "";
     fn amnesia_is_caught: Mistakes { amnesia: true, ..M }, 200, ORDER;
     fn no_watermark_is_caught: Mistakes { no_watermark: true, ..M }, 4_000, "the newest fast write";
 }

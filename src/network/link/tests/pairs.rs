@@ -172,6 +172,10 @@ async fn whoever_answers_at_an_address_is_asked_over_the_link_that_stands() {
     let other_name = b.address.replace("127.0.0.1", "localhost");
     assert_eq!(ask(&a, &other_name).await.unwrap().0, b.node, "under another name");
     assert_eq!(ask(&b, &a.address).await.unwrap().0, a.node, "the other way");
+    let opened = || b.links.inner.opened.load(SeqCst);
+    let before = opened();
+    assert_eq!(ask(&b, &a.address).await.unwrap().0, a.node, "again");
+    assert_eq!(opened(), before, "it knows by now who is there");
     until("the useless streams are gone", || (a.link_count(), b.link_count()) == (1, 1)).await;
     let asks = (0..20).map(|_| ask(&c, &b.address));
     for answer in futures::future::join_all(asks).await {

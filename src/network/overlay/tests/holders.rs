@@ -1,14 +1,19 @@
 //! The holders of objects: who they are, what they answer, and what becomes of them when nodes go.
 
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
+};
 
 use super::*;
+use crate::overlay::{desk::HolderCall, packets::PACKET_BYTES_MAX};
+use futures::FutureExt as _;
 use libp2p_identity::ed25519;
 use nomad_core::{
     group::deed::certificate,
     home::{
         HomeEpoch,
-        message::{Entry, HOLDERS, HolderAnswer, HolderRequest, ObjectEntry, Signed},
+        message::{Entry, HOLDERS, HolderAnswer, HolderRequest, ObjectEntry, Signed, WordFault},
     },
     model::{
         hlc::HybridClock,
@@ -128,6 +133,20 @@ async fn all_nodes_name_the_same_holders_and_one_that_dies_is_replaced() {
 }
 
 #[tokio::test]
+async fn of_five_nodes_two_can_go_at_once() {
+    let mut network = Network::start(5).await;
+    let gone: Vec<_> = network.nodes.drain(3..).map(|node| node.node()).collect();
+    for node in &network.nodes {
+        let is_lost = |overlay: &Libp2pOverlay| {
+            gone.iter().all(|gone| !overlay.state().connected.contains(gone))
+        };
+        node.until("two are lost", is_lost).await;
+    }
+    network.clock.ahead_us.fetch_add(15_000_000, SeqCst);
+    network.until_known(3).await;
+}
+
+#[tokio::test]
 async fn what_nobody_has_signed_is_refused_and_counted() {
     let network = Network::start(2).await;
     let (asker, holder) = (&network.nodes[0].overlay, &network.nodes[1]);
@@ -145,10 +164,55 @@ async fn what_nobody_has_signed_is_refused_and_counted() {
     );
     let traffic = holder.overlay.traffic();
     assert_eq!((traffic.served, traffic.refused), (2, 1));
+    assert_eq!(traffic.false_requests, [0, 0, 1, 0, 0]);
     // Its own answer needs no network, and nobody answers for a node that is not there.
     assert!(asker.ask(network.nodes[0].node(), look.clone(), LIMIT).await.is_ok());
     let nobody = NodeId::from_key(
         Keypair::generate_ed25519().public().try_into_ed25519().unwrap().to_bytes(),
     );
     assert!(asker.ask(nobody, look, LIMIT).await.is_err());
+}
+
+/// Sends a node bytes that are no request. Returns what it answers.
+async fn send(from: &Running, to: NodeId, packet: Vec<u8>) -> HolderAnswer {
+    let (reply, answer) = tokio::sync::oneshot::channel();
+    from.overlay.shared.holders.call(HolderCall::Ask(to, packet, reply));
+    let answer = timeout(LIMIT, answer).await.unwrap().unwrap().unwrap();
+    postcard::from_bytes(&answer).unwrap()
+}
+
+#[tokio::test]
+async fn what_does_not_count_is_counted_by_its_fault() {
+    let network = Network::start(2).await;
+    let (asker, holder) = (&network.nodes[0], &network.nodes[1]);
+    let id = ObjectId::parse("a").unwrap();
+    let clock = |ahead_us| {
+        let ahead_us = AtomicU64::new(ahead_us);
+        MovedClock { real: SystemClock::new(), ahead_us }
+    };
+    let early = claim(&clock(3_600_000_000), &id, &deed(1));
+    let packets = [
+        (vec![0xff; 9], WordFault::Malformed),
+        (vec![0; PACKET_BYTES_MAX + 1], WordFault::Oversized),
+        (postcard::to_allocvec(&early).unwrap(), WordFault::Early),
+    ];
+    for (packet, fault) in packets {
+        let answer = send(asker, holder.node(), packet).await;
+        assert_eq!(answer, HolderAnswer::refused(fault));
+    }
+    // What is wrong with an answer is found by whoever asked.
+    asker.overlay.doubt(holder.node(), WordFault::Unsigned);
+    assert_eq!(holder.overlay.traffic().false_requests, [1, 1, 0, 1, 0]);
+    assert_eq!(asker.overlay.traffic().false_answers, [0, 0, 1, 0, 0]);
+}
+
+#[tokio::test]
+async fn a_node_names_no_holders_before_it_has_learnt_who_is_there() {
+    let first = Running::start(options("n")).await;
+    let mut named = first.overlay.closest(&ObjectId::parse("a").unwrap());
+    assert!((&mut named).now_or_never().is_none(), "it would name itself alone");
+    let peers = vec![first.address()];
+    let second = Running::start(OverlayOptions { peers, ..options("n") }).await;
+    let named: BTreeSet<_> = named.await.into_iter().collect();
+    assert_eq!(named, BTreeSet::from([first.node(), second.node()]));
 }

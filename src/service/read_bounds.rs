@@ -1,6 +1,6 @@
-//! The fast writes of this node to objects that other members keep. A client that reads where it wrote is not to get anything
-//! older, and the nearest replica may lack the write for a moment after a quorum has it. Known while the node runs, and for
-//! the last ones. A node that keeps the object itself has its own write on disk.
+//! Versions that this node has told its clients of, and does not have on its disk: its fast writes to objects that other members keep, and
+//! what it has read from others while its own replica lags. A client is not to get anything older here, and a replica may lack a write for a
+//! moment after a quorum has it. Known while the node runs, and for the last ones.
 
 use std::sync::Arc;
 
@@ -40,17 +40,17 @@ impl ReadBound {
     }
 }
 
-/// What is remembered: the objects that were written last. Cheap to clone.
+/// What is remembered: the objects that were noted last. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct OwnWrites(Arc<Mutex<LruCache<ObjectId, ReadBound>>>);
+pub struct ReadBounds(Arc<Mutex<LruCache<ObjectId, ReadBound>>>);
 
-impl Default for OwnWrites {
+impl Default for ReadBounds {
     fn default() -> Self {
         Self(Arc::new(Mutex::new(LruCache::new(REMEMBERED_MAX))))
     }
 }
 
-impl OwnWrites {
+impl ReadBounds {
     /// Notes a write. `seen` is the version that was there before; a deletion has none of its own to be told by. Writes that
     /// end at the same time may be noted in either order: a bound never falls.
     pub fn note(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
@@ -63,6 +63,11 @@ impl OwnWrites {
             (Written::Kept { version, .. }, _) => ReadBound::From(version),
         };
         remembered.insert(id.clone(), bound);
+    }
+
+    /// Notes that a reader was shown this version.
+    pub fn note_shown(&self, id: &ObjectId, version: Version) {
+        self.note(id, Written::Kept { version, created: false }, None);
     }
 
     /// Returns what a reader of the object has to be shown at least.
@@ -80,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_write_asks_for_itself_and_a_deletion_for_anything_newer_than_what_it_met() {
-        let (writes, id) = (OwnWrites::default(), ObjectId::parse("a").unwrap());
+        let (writes, id) = (ReadBounds::default(), ObjectId::parse("a").unwrap());
         assert_eq!(writes.bound(&id), None);
         writes.note(&id, Written::Kept { version: NEW, created: false }, Some(OLD));
         let bound = writes.bound(&id).unwrap();
@@ -92,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_bound_never_falls() {
-        let (writes, id) = (OwnWrites::default(), ObjectId::parse("a").unwrap());
+        let (writes, id) = (ReadBounds::default(), ObjectId::parse("a").unwrap());
         let kept = |version| Written::Kept { version, created: false };
         writes.note(&id, kept(NEW), None);
         writes.note(&id, kept(OLD), None);
@@ -106,7 +111,7 @@ mod tests {
 
     #[test]
     fn an_object_that_is_written_again_is_remembered_longer() {
-        let writes = OwnWrites::default();
+        let writes = ReadBounds::default();
         let id = |n: usize| ObjectId::parse(&n.to_string()).unwrap();
         let note = |n| writes.note(&id(n), Written::Kept { version: NEW, created: true }, None);
         (0..REMEMBERED_MAX).for_each(note);
@@ -118,7 +123,7 @@ mod tests {
 
     #[test]
     fn the_oldest_is_forgotten_when_there_are_too_many() {
-        let writes = OwnWrites::default();
+        let writes = ReadBounds::default();
         let id = |n: usize| ObjectId::parse(&n.to_string()).unwrap();
         for n in 0..=REMEMBERED_MAX {
             writes.note(&id(n), Written::Kept { version: NEW, created: true }, None);

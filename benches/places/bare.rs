@@ -1,0 +1,89 @@
+//! The yardstick: `SpatialService` on tonic over an R-tree of rstar behind a lock, and nothing else. It keeps nothing on disk.
+
+use std::{
+    io::{Write as _, stdin, stdout},
+    net::{Ipv4Addr, SocketAddr},
+};
+
+use anyhow::Result;
+use nomad::proto::{
+    models::Position,
+    spatial::{
+        GetWorldRequest, Item, NearbyRequest, QueryResponse, SetPositionRequest,
+        SetPositionResponse, WithinRequest, World,
+        spatial_service_server::{SpatialService, SpatialServiceServer},
+    },
+};
+use rstar::{RTree, primitives::GeomWithData};
+use tonic::{
+    Request, Response, Status,
+    transport::{Server, server::TcpIncoming},
+};
+
+use super::{name, place};
+use crate::support;
+
+/// As long as those of a node.
+const VERSION: &str = "0000019b4a1d0000-0123456789abcdef";
+const HOME: &str = "group-0123456789abcdef";
+
+struct Bare(RTree<GeomWithData<[f64; 2], u64>>);
+
+#[tonic::async_trait]
+impl SpatialService for Bare {
+    async fn nearby(
+        &self,
+        request: Request<NearbyRequest>,
+    ) -> Result<Response<QueryResponse>, Status> {
+        let NearbyRequest { x, y, radius, limit, .. } = request.into_inner();
+        let square = radius.map_or(f64::INFINITY, |radius| radius * radius);
+        let near = self.0.nearest_neighbor_iter_with_distance_2([x, y]);
+        let items = near.take_while(|(_, distance)| *distance <= square).take(limit as usize);
+        let items = items.map(|(point, distance)| {
+            let [x, y] = *point.geom();
+            Item {
+                id: name(point.data),
+                version: VERSION.to_owned(),
+                position: Some(Position { x, y, z: None }),
+                position_version: VERSION.to_owned(),
+                distance: Some(distance.sqrt()),
+                home: HOME.to_owned(),
+                value: None,
+            }
+        });
+        let items = items.collect();
+        Ok(Response::new(QueryResponse { items, complete: true, ..QueryResponse::default() }))
+    }
+
+    async fn within(&self, _: Request<WithinRequest>) -> Result<Response<QueryResponse>, Status> {
+        Err(Status::unimplemented("no row asks this"))
+    }
+
+    async fn get_world(&self, _: Request<GetWorldRequest>) -> Result<Response<World>, Status> {
+        Err(Status::unimplemented("no row asks this"))
+    }
+
+    async fn set_position(
+        &self,
+        _: Request<SetPositionRequest>,
+    ) -> Result<Response<SetPositionResponse>, Status> {
+        Err(Status::unimplemented("it keeps nothing on disk, so that a move says nothing"))
+    }
+}
+
+/// Says where it serves, and serves until its input is closed.
+pub fn serve(objects: u64) -> Result<()> {
+    let points = (0..objects).map(|number| {
+        let (x, y) = place(number);
+        GeomWithData::new([x, y], number)
+    });
+    let service = SpatialServiceServer::new(Bare(RTree::bulk_load(points.collect())));
+    let runtime = support::runtime()?;
+    let incoming = runtime
+        .block_on(async { TcpIncoming::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))) })?;
+    let incoming = incoming.with_nodelay(Some(true));
+    writeln!(stdout(), "{}", incoming.local_addr()?)?;
+    runtime.spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
+    stdin().lines().for_each(drop);
+    Ok(())
+}

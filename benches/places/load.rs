@@ -1,0 +1,141 @@
+//! The closed loop of the spatial bench: so many connections, each asks again when it has its answer. All of them are served by one
+//! thread, as those of `redis-benchmark` are, and that thread's share of a core is measured too.
+
+use std::{cell::RefCell, fs, rc::Rc, time::Duration};
+
+use anyhow::{Context as _, Result};
+use hdrhistogram::Histogram;
+use rand::{SeedableRng as _, rngs::SmallRng};
+use tokio::task::LocalSet;
+
+use super::{Kind, Question, grpc::GrpcClient, redis::RedisClient};
+use crate::peers::now;
+
+/// Who is asked.
+#[derive(Debug, Clone, Copy)]
+pub enum Protocol {
+    /// `SpatialService`.
+    Grpc,
+    /// Redis.
+    Resp,
+}
+
+enum AnyClient {
+    Grpc(GrpcClient),
+    Redis(RedisClient),
+}
+
+impl AnyClient {
+    async fn connect(protocol: Protocol, address: &str) -> Result<Self> {
+        Ok(match protocol {
+            Protocol::Grpc => Self::Grpc(GrpcClient::connect(address).await?),
+            Protocol::Resp => Self::Redis(RedisClient::connect(address).await?),
+        })
+    }
+
+    async fn ask(&mut self, question: Question) -> Result<usize> {
+        match self {
+            Self::Grpc(client) => client.ask(question).await,
+            Self::Redis(client) => client.ask(question).await,
+        }
+    }
+}
+
+/// What is sent.
+#[derive(Debug, Clone)]
+pub struct Load {
+    /// Always the same kind.
+    pub kind: Kind,
+    /// How many objects there are.
+    pub objects: u64,
+    /// How many connections there are.
+    pub connections: u64,
+    /// For how long it counts. Before that it runs for a fifth of it.
+    pub duration: Duration,
+    /// Tells this run's questions from those of every other.
+    pub run: u64,
+}
+
+/// What came of it.
+#[derive(Debug, Clone, Copy)]
+pub struct Done {
+    /// Answers per second.
+    pub per_second: f64,
+    /// Objects in an answer, on average.
+    pub hits: f64,
+    /// Half were answered within so many microseconds.
+    pub p50_us: f64,
+    /// Of a hundred, all but one.
+    pub p99_us: f64,
+    /// The part of a core that the load itself took. Near 1 it was the limit.
+    pub client: f64,
+}
+
+struct Tally {
+    times: Histogram<u64>,
+    hits: usize,
+}
+
+/// Sends it, on a thread of its own. A single failure ends it.
+pub async fn drive(protocol: Protocol, address: String, load: Load) -> Result<Done> {
+    let driving = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        LocalSet::new().block_on(&runtime, run(protocol, &address, &load))
+    });
+    driving.await?
+}
+
+async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<Done> {
+    let times = Histogram::new_with_bounds(100, 600_000_000_000, 3)?;
+    let tally = Rc::new(RefCell::new(Tally { times, hits: 0 }));
+    let mut clients = Vec::new();
+    for _ in 0..load.connections {
+        clients.push(AnyClient::connect(protocol, address).await?);
+    }
+    let begin = now() + load.duration / 5;
+    let end = begin + load.duration;
+    let workers: Vec<_> = (0..)
+        .zip(clients)
+        .map(|(number, mut client)| {
+            let (load, tally) = (load.clone(), Rc::clone(&tally));
+            let mut rng = SmallRng::seed_from_u64(load.run.rotate_left(32) ^ number);
+            tokio::task::spawn_local(async move {
+                let mut started = now();
+                while started < end {
+                    let hits = client.ask(load.kind.question(load.objects, &mut rng)).await?;
+                    let back = now();
+                    if started >= begin && back < end {
+                        let mut tally = tally.borrow_mut();
+                        tally.times.saturating_record((back - started).as_nanos() as u64);
+                        tally.hits += hits;
+                    }
+                    started = back;
+                }
+                anyhow::Ok(())
+            })
+        })
+        .collect();
+    let before = busy()?;
+    for worker in workers {
+        worker.await??;
+    }
+    let took = busy()? - before;
+    let tally = tally.borrow();
+    let count = tally.times.len() as f64;
+    let at = |quantile| tally.times.value_at_quantile(quantile) as f64 / 1_000.0;
+    Ok(Done {
+        per_second: count / load.duration.as_secs_f64(),
+        hits: tally.hits as f64 / count.max(1.0),
+        p50_us: at(0.5),
+        p99_us: at(0.99),
+        client: took.as_secs_f64() / (load.duration * 6 / 5).as_secs_f64(),
+    })
+}
+
+/// How long this thread has had a core.
+fn busy() -> Result<Duration> {
+    let path = "/proc/thread-self/schedstat";
+    let text = fs::read_to_string(path).with_context(|| format!("{path} cannot be read"))?;
+    let nanos = text.split(' ').next().and_then(|nanos| nanos.parse().ok());
+    Ok(Duration::from_nanos(nanos.with_context(|| format!("{path} has no time"))?))
+}

@@ -1,0 +1,466 @@
+//! `cargo bench --bench spatial`: what it costs to ask who is near, and to move. A node next to Redis with its geo commands, and next to
+//! tonic with an R-tree of rstar and nothing else; a million objects in each, all up in the same run, asked in turn by the same load.
+//!
+//! What counts is the ratio of the medians. Redis comes from `benches/peers/install.sh`. benches/README.md explains the rows.
+
+#[allow(dead_code, reason = "each bench uses its own part")]
+mod peers;
+mod places;
+#[allow(dead_code, reason = "each bench uses its own part")]
+mod support;
+
+use std::{
+    env,
+    path::Path,
+    process::{Command, ExitCode},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Parser;
+use futures::future::try_join_all;
+use nomad::proto::{
+    groupstorage::{
+        BatchOperation, BatchPut, BatchRequest, batch_operation::Operation,
+        group_storage_service_client::GroupStorageServiceClient,
+    },
+    models::{GameObjectGrpc, Position},
+};
+use nomad_core::{
+    model::object::{ObjectId, Version},
+    spatial::{PlacedObject, PositionIndex},
+};
+use peers::{Programs, START_LIMIT, now, until};
+use places::{
+    Kind, bare,
+    grpc::GrpcClient,
+    load::{Done, Load, Protocol, drive},
+    name, place,
+    redis::RedisPlaces,
+};
+use serde::Serialize;
+use support::{
+    args::{RowArgs, note_failure},
+    counters::Counters,
+    figures::{Spread, mark, short, table},
+    process::Process,
+    resident::resident,
+    server::{self, Server},
+};
+
+/// The part of the bare yardstick's speed that is wanted of a question.
+const BARE_TARGET: f64 = 0.8;
+/// How much memory a million positions may take, and how soon a node may be asked about them after its start.
+const INDEX_MIB_MAX: f64 = 192.0;
+const READY_SECONDS_MAX: f64 = 5.0;
+/// How long a node is left alone before its memory is looked at: what only its start has needed is given back by then.
+const SETTLE: Duration = Duration::from_secs(10);
+/// How many objects the row about that is about.
+const CLAIMED_OBJECTS: u64 = 1_000_000;
+/// Rest between two measurements.
+const PAUSE: Duration = Duration::from_millis(200);
+/// A load that has taken more of a core was the limit, and not the server.
+const CLIENT_MAX: f64 = 0.9;
+/// Objects that are put with one request, and such requests at the same time.
+const PART: u64 = 1_000;
+const PARTS: u64 = 8;
+
+/// Prints the speed table of positions.
+#[derive(Debug, Clone, Parser)]
+#[command(name = "spatial")]
+struct Flags {
+    #[command(flatten)]
+    common: RowArgs,
+    /// Become the bare yardstick, with so many objects.
+    #[arg(long, hide = true)]
+    serve: Option<u64>,
+}
+
+impl Flags {
+    fn rounds(&self) -> u32 {
+        self.common.rounds(5)
+    }
+
+    fn duration(&self) -> Duration {
+        self.common.duration(Duration::from_secs(2))
+    }
+
+    fn objects(&self) -> u64 {
+        self.common.objects(CLAIMED_OBJECTS, 20_000).max(PART)
+    }
+}
+
+/// One comparison. The target and the aim are parts of the speed of Redis.
+struct Row {
+    name: &'static str,
+    kind: Kind,
+    connections: u64,
+    target: f64,
+    aim: Option<f64>,
+}
+
+const ROWS: [Row; 6] = [
+    Row { name: "nearest-1", kind: Kind::Nearest, connections: 1, target: 0.35, aim: None },
+    Row { name: "nearest-64", kind: Kind::Nearest, connections: 64, target: 1.0, aim: Some(1.5) },
+    Row { name: "radius-1", kind: Kind::Radius, connections: 1, target: 0.6, aim: None },
+    Row { name: "radius-64", kind: Kind::Radius, connections: 64, target: 1.0, aim: Some(1.5) },
+    Row { name: "move-1", kind: Kind::Move, connections: 1, target: 0.5, aim: None },
+    Row { name: "move-64", kind: Kind::Move, connections: 64, target: 0.4, aim: Some(0.6) },
+];
+
+/// How one system did.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Figures {
+    system: &'static str,
+    per_second: Spread,
+    p50_us: Spread,
+    p99_us: Spread,
+    hits: f64,
+    client: f64,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RowResult {
+    name: &'static str,
+    /// Of the node's speed to that of Redis.
+    ratio: f64,
+    target: f64,
+    aim: Option<f64>,
+    /// To that of the bare yardstick. It takes no moves.
+    bare_ratio: Option<f64>,
+    pass: bool,
+    /// The node, Redis, the bare yardstick.
+    figures: Vec<Figures>,
+    fsyncs_per_move: Option<f64>,
+}
+
+/// What the objects' places cost a node.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct IndexResult {
+    objects: u64,
+    /// What the places alone take, held as a node holds them.
+    mib: f64,
+    /// What a node with the objects has more than an empty one, each after its start.
+    node_mib: f64,
+    redis_mib: f64,
+    /// From the start of a node that was killed until it is asked who is near, and knows.
+    ready_seconds: f64,
+    pass: bool,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    rounds: u32,
+    duration_ms: u128,
+    cores: usize,
+    objects: u64,
+    rows: Vec<RowResult>,
+    index: Option<IndexResult>,
+    failures: Vec<String>,
+}
+
+fn main() -> ExitCode {
+    let flags = Flags::parse();
+    if let Some(objects) = flags.serve {
+        return match bare::serve(objects) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                eprintln!("error: the bare yardstick: {error:#}");
+                ExitCode::FAILURE
+            }
+        };
+    }
+    if !flags.common.is_wanted() {
+        return ExitCode::SUCCESS;
+    }
+    support::run(bench(flags))
+}
+
+async fn bench(flags: Flags) -> Result<()> {
+    let only = &flags.common.only;
+    let rows: Vec<_> = ROWS.iter().filter(|row| row.name.contains(only)).collect();
+    let is_index_wanted = "index".contains(only);
+    ensure!(!rows.is_empty() || is_index_wanted, "no row's name contains {only:?}");
+    let dir = flags.common.make_dir()?;
+    let (mut systems, index) = Systems::start(&flags, dir.path()).await?;
+    let mut report = Report {
+        rounds: flags.rounds(),
+        duration_ms: flags.duration().as_millis(),
+        cores: std::thread::available_parallelism().map_or(0, usize::from),
+        objects: flags.objects(),
+        rows: Vec::new(),
+        index: is_index_wanted.then_some(index),
+        failures: Vec::new(),
+    };
+    for row in rows {
+        eprintln!("measuring {} ...", row.name);
+        match systems.measure(row, &flags).await {
+            Ok(result) => report.rows.push(result),
+            Err(error) => note_failure(&mut report.failures, row.name, &error),
+        }
+    }
+    flags.common.print(&report, text, &report.failures)
+}
+
+/// Everything that runs.
+struct Systems {
+    node: Server,
+    redis: RedisPlaces,
+    _bare: Process,
+    bare_address: String,
+    run: u64,
+}
+
+impl Systems {
+    /// Starts them with their objects. Looks on the way at what these cost the node.
+    async fn start(flags: &Flags, dir: &Path) -> Result<(Self, IndexResult)> {
+        let objects = flags.objects();
+        let mib = index_mib(objects)?;
+        eprintln!("putting {objects} objects into redis ...");
+        let redis =
+            RedisPlaces::start(&Programs::in_dir(&flags.common.peers), dir, objects).await?;
+        let mut command = Command::new(env::current_exe()?);
+        command.args(["--serve", &objects.to_string()]);
+        let mut bare = Process::start("the bare yardstick", command)?;
+        let bare_address = bare.wait_for(START_LIMIT, |line| Some(line.to_owned()))?;
+
+        eprintln!("putting {objects} objects into a node ...");
+        let node = Server::start(server::Kind::Node, dir)?;
+        answers(&node).await?;
+        let empty = resident(node.pid())?;
+        fill(node.storage()?, objects).await?;
+        let begin = now();
+        let node = node.restart()?;
+        answers(&node).await?;
+        let ready_seconds = begin.elapsed().as_secs_f64();
+        if !flags.common.quick && "index".contains(&flags.common.only) {
+            tokio::time::sleep(SETTLE).await;
+        }
+        let node_mib = resident(node.pid())?.total - empty.total;
+        let is_claimed = objects >= CLAIMED_OBJECTS;
+        let index = IndexResult {
+            objects,
+            mib,
+            node_mib,
+            redis_mib: resident(redis.pid())?.total,
+            ready_seconds,
+            pass: is_claimed && mib <= INDEX_MIB_MAX && ready_seconds <= READY_SECONDS_MAX,
+        };
+        Ok((Self { node, redis, _bare: bare, bare_address, run: 0 }, index))
+    }
+
+    /// Measures a row: all systems in turn, forwards in one round and backwards in the next.
+    async fn measure(&mut self, row: &Row, flags: &Flags) -> Result<RowResult> {
+        let mut systems = vec![
+            ("node", Protocol::Grpc, self.node.storage()?.to_owned()),
+            ("redis", Protocol::Resp, self.redis.address().to_owned()),
+        ];
+        if row.kind != Kind::Move {
+            systems.push(("tonic+rstar", Protocol::Grpc, self.bare_address.clone()));
+        }
+        let mut runs = vec![Vec::new(); systems.len()];
+        let mut counted = Counters::default();
+        for round in 0..flags.rounds() {
+            let mut turn: Vec<_> = systems.iter().zip(&mut runs).collect();
+            if round % 2 == 1 {
+                turn.reverse();
+            }
+            for ((name, protocol, address), runs) in turn {
+                tokio::time::sleep(PAUSE).await;
+                self.run += 1;
+                let load = Load {
+                    kind: row.kind,
+                    objects: flags.objects(),
+                    connections: row.connections,
+                    duration: flags.duration(),
+                    run: self.run,
+                };
+                let before = self.node.counters().await?.context("a node counts")?;
+                let done = drive(*protocol, address.clone(), load).await;
+                runs.push(done.with_context(|| (*name).to_owned())?);
+                let added = self.node.counters().await?.context("a node counts")?.since(before);
+                counted.fsyncs += added.fsyncs;
+                counted.writes += added.writes;
+            }
+        }
+        let figures: Vec<_> =
+            systems.iter().zip(&runs).map(|((name, ..), runs)| Figures::of(name, runs)).collect();
+        row.result(figures, counted)
+    }
+}
+
+/// Returns how much memory the places of so many objects take.
+fn index_mib(objects: u64) -> Result<f64> {
+    let before = resident(std::process::id())?.anonymous;
+    let placed = (0..objects).filter_map(|number| {
+        let ((x, y), version) = (place(number), Version { time: number, node: 1 });
+        let (at, z, expires_at) = (nomad_core::world::Position { x, y }, None, None);
+        let id = ObjectId::parse(&name(number)).ok()?;
+        Some(PlacedObject { id, at, z, moved: version, version, expires_at })
+    });
+    let index = PositionIndex::load(placed);
+    let after = resident(std::process::id())?.anonymous;
+    ensure!(index.len() as u64 == objects, "the index has {} objects", index.len());
+    Ok(after - before)
+}
+
+/// Waits until a node can be asked who is near.
+async fn answers(node: &Server) -> Result<()> {
+    let storage = node.storage()?;
+    let mut rng = rand::SeedableRng::seed_from_u64(0);
+    let question = Kind::Nearest.question(1, &mut rng);
+    let ask = async || GrpcClient::connect(storage).await?.ask(question).await;
+    until("an answer about places", ask).await.map(drop)
+}
+
+/// Puts the objects into a node.
+async fn fill(storage: &str, objects: u64) -> Result<()> {
+    let client = GroupStorageServiceClient::connect(format!("http://{storage}")).await?;
+    let put = |number| {
+        let (x, y) = place(number);
+        let position = Some(Position { x, y, z: None });
+        let object = GameObjectGrpc { id: name(number), position, ..GameObjectGrpc::default() };
+        let put = BatchPut { object: Some(object), create: true };
+        BatchOperation { operation: Some(Operation::Put(put)) }
+    };
+    try_join_all((0..PARTS).map(|worker| {
+        let mut client = client.clone();
+        async move {
+            for first in (worker * PART..objects).step_by((PARTS * PART) as usize) {
+                let operations = (first..(first + PART).min(objects)).map(put).collect();
+                let answer = client.batch(BatchRequest { operations }).await?.into_inner();
+                let refused = answer.results.into_iter().find(|result| result.status != 201);
+                ensure!(refused.is_none(), "an object was not put: {refused:?}");
+            }
+            anyhow::Ok(())
+        }
+    }))
+    .await?;
+    Ok(())
+}
+
+impl Figures {
+    fn of(system: &'static str, runs: &[Done]) -> Self {
+        let of = |what: fn(&Done) -> f64| Spread::of(runs.iter().map(what));
+        Self {
+            system,
+            per_second: of(|run| run.per_second),
+            p50_us: of(|run| run.p50_us),
+            p99_us: of(|run| run.p99_us),
+            hits: of(|run| run.hits).median,
+            client: of(|run| run.client).max,
+        }
+    }
+}
+
+impl Row {
+    fn result(&self, figures: Vec<Figures>, counted: Counters) -> Result<RowResult> {
+        let [node, redis, bare @ ..] = &*figures else { anyhow::bail!("two systems at least") };
+        for other in &figures {
+            let (system, hits) = (other.system, other.hits);
+            let is_same = (hits - node.hits).abs() <= 0.05 * node.hits && hits > 0.0;
+            ensure!(is_same, "{system} has found {hits:.1} objects, a node {:.1}", node.hits);
+            let client = other.client;
+            ensure!(client < CLIENT_MAX, "the load was the limit: {client:.2} cores, {system}");
+        }
+        let speed = node.per_second.median;
+        let ratio = speed / redis.per_second.median;
+        let bare_ratio = bare.first().map(|bare| speed / bare.per_second.median);
+        let fsyncs_per_move = match self.kind {
+            Kind::Move => {
+                Some(counted.fsyncs_per_write().context("the node has counted no write")?)
+            }
+            Kind::Nearest | Kind::Radius => None,
+        };
+        Ok(RowResult {
+            name: self.name,
+            ratio,
+            target: self.target,
+            aim: self.aim,
+            bare_ratio,
+            pass: ratio >= self.target && bare_ratio.is_none_or(|ratio| ratio >= BARE_TARGET),
+            figures,
+            fsyncs_per_move,
+        })
+    }
+}
+
+fn text(report: &Report) -> String {
+    let mut text = format!(
+        "{} objects, {} rounds of {} ms, order alternating, {} cores, medians; a move is on disk when it is answered\n\n",
+        report.objects, report.rounds, report.duration_ms, report.cores
+    );
+    let head = [
+        "row",
+        "node/s",
+        "redis/s",
+        "ratio",
+        "target",
+        "aim",
+        "tonic+rstar/s",
+        "ratio",
+        "target",
+        "",
+        "hits",
+        "p50 µs",
+        "of redis",
+        "p99 µs",
+        "of redis",
+        "fsyncs/move",
+        "client",
+    ];
+    let mut cells: Vec<Vec<String>> = vec![head.map(str::to_owned).to_vec()];
+    cells.extend(report.rows.iter().map(cells_of));
+    if !report.rows.is_empty() {
+        text += &table(&cells);
+    }
+    if let Some(index) = &report.index {
+        let is_claimed = index.objects >= CLAIMED_OBJECTS;
+        text += &format!(
+            "\nindex: the places of {} objects take {:.0} MiB (target {INDEX_MIB_MAX}); a node with the objects has {:.0} more than an empty \
+             one, redis {:.0} in all; {:.1} s after its start a node that was killed knows who is near (target {READY_SECONDS_MAX}): {}\n",
+            index.objects,
+            index.mib,
+            index.node_mib,
+            index.redis_mib,
+            index.ready_seconds,
+            if is_claimed { mark(index.pass) } else { "too few objects to judge" }
+        );
+    }
+    for failure in &report.failures {
+        text += &format!("\ndid not run: {failure}\n");
+    }
+    text
+}
+
+fn cells_of(row: &RowResult) -> Vec<String> {
+    let dash = || "-".to_owned();
+    let ratio = |ratio: Option<f64>| ratio.map_or_else(dash, |ratio| format!("{ratio:.2}"));
+    let of = |index: usize, what: fn(&Figures) -> f64| {
+        row.figures.get(index).map_or_else(dash, |figures| short(what(figures)))
+    };
+    let client = row.figures.iter().map(|figures| figures.client).fold(0.0, f64::max);
+    vec![
+        row.name.to_owned(),
+        of(0, |it| it.per_second.median),
+        of(1, |it| it.per_second.median),
+        ratio(Some(row.ratio)),
+        ratio(Some(row.target)),
+        ratio(row.aim),
+        of(2, |it| it.per_second.median),
+        ratio(row.bare_ratio),
+        ratio(row.bare_ratio.map(|_| BARE_TARGET)),
+        mark(row.pass).to_owned(),
+        of(0, |it| it.hits),
+        of(0, |it| it.p50_us.median),
+        of(1, |it| it.p50_us.median),
+        of(0, |it| it.p99_us.median),
+        of(1, |it| it.p99_us.median),
+        row.fsyncs_per_move.map_or_else(dash, |count| format!("{count:.3}")),
+        format!("{client:.2}"),
+    ]
+}

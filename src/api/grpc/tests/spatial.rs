@@ -1,0 +1,147 @@
+//! The service of places: who is near, who is in an area, moves, and what is refused.
+
+use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
+
+use super::{GROUP, call, call_with, edges};
+use crate::{grpc::GrpcEdge, test_backend::TestNode};
+use nomad_proto::{
+    groupstorage::{PutObjectRequest, PutObjectResponse},
+    models::{GameObjectGrpc, Position},
+    spatial::{
+        Area, Box as Rectangle, Circle, Corner, Filter, GetWorldRequest, NearbyRequest, Polygon,
+        QueryResponse, SetPositionRequest, SetPositionResponse, WithinRequest, World, area::Shape,
+    },
+};
+
+const NEARBY: &str = "/nomad.spatial.v1.SpatialService/Nearby";
+const WITHIN: &str = "/nomad.spatial.v1.SpatialService/Within";
+const WORLD: &str = "/nomad.spatial.v1.SpatialService/GetWorld";
+const MOVE: &str = "/nomad.spatial.v1.SpatialService/SetPosition";
+
+fn at(x: f64, y: f64) -> Option<Position> {
+    Some(Position { x, y, z: None })
+}
+
+async fn put(edge: &GrpcEdge, id: &str, position: Option<Position>) {
+    let value = id.as_bytes().to_vec().into();
+    let object = GameObjectGrpc { id: id.into(), value, position, ..GameObjectGrpc::default() };
+    let request = PutObjectRequest { object: Some(object) };
+    let answer: PutObjectResponse = call(edge, &format!("{GROUP}/put"), &request).await.unwrap();
+    assert!(answer.result);
+}
+
+fn ids(answer: &QueryResponse) -> Vec<&str> {
+    answer.items.iter().map(|item| item.id.as_str()).collect()
+}
+
+fn near(limit: u32) -> NearbyRequest {
+    NearbyRequest { x: 1.0, y: 1.0, radius: None, limit, filter: None }
+}
+
+fn within(shape: Shape) -> WithinRequest {
+    WithinRequest { area: Some(Area { shape: Some(shape) }), limit: 0, filter: None }
+}
+
+#[tokio::test]
+async fn objects_are_found_by_their_places_and_moved() {
+    let node = TestNode::start().await;
+    let (edge, _) = edges(&node);
+    for (id, x) in [("a", 1.0), ("b", 2.0), ("c", 5.0)] {
+        put(&edge, id, at(x, 1.0)).await;
+    }
+    put(&edge, "nowhere", None).await;
+
+    let value = Some(Filter { value: true, ..Filter::default() });
+    let request = NearbyRequest { filter: value, ..near(2) };
+    let first: QueryResponse = call(&edge, NEARBY, &request).await.unwrap();
+    assert_eq!((ids(&first), first.complete), (vec!["a", "b"], true));
+    assert_eq!(
+        (first.items[1].distance, first.items[1].value.as_deref()),
+        (Some(1.0), Some(&b"b"[..]))
+    );
+    assert_eq!((first.groups.len(), &*first.groups[0].state), (1, "answered"));
+    assert_eq!(first.directory_age_ms, 0, "there is no other group");
+    let filter = Some(Filter { cursor: first.next, ..Filter::default() });
+    let rest: QueryResponse =
+        call(&edge, NEARBY, &NearbyRequest { filter, ..near(2) }).await.unwrap();
+    assert_eq!((ids(&rest), &*rest.next), (vec!["c"], ""));
+
+    let moved =
+        SetPositionRequest { id: "c".into(), position: at(1.0, 2.0), detail: vec![7].into() };
+    let safe = [("nomad-mode", "safe")];
+    let answer = call_with::<SetPositionResponse>(&edge, MOVE, &safe, &moved).await.1.unwrap();
+    assert!(answer.result && !answer.position_version.is_empty());
+    let nobody = SetPositionRequest { id: "nobody".into(), ..moved };
+    let answer: SetPositionResponse = call(&edge, MOVE, &nobody).await.unwrap();
+    assert!(!answer.result);
+
+    let shapes = [
+        (Shape::Box(Rectangle { min_x: 0.0, min_y: 0.0, max_x: 1.0, max_y: 9.0 }), vec!["a", "c"]),
+        (Shape::Circle(Circle { x: 1.0, y: 1.0, radius: 1.0 }), vec!["a", "b", "c"]),
+        (
+            Shape::Polygon(Polygon {
+                corners: [(0.0, 1.5), (3.0, 1.5), (1.0, 9.0)].map(|(x, y)| Corner { x, y }).into(),
+            }),
+            vec!["c"],
+        ),
+    ];
+    for (shape, wanted) in shapes {
+        let found: QueryResponse = call(&edge, WITHIN, &within(shape)).await.unwrap();
+        assert_eq!(ids(&found), wanted);
+        assert_eq!(found.items[0].distance, None);
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_world_shows_the_cells_and_who_stands_in_them() {
+    let node = TestNode::start().await;
+    let (edge, _) = edges(&node);
+    let world: World = call(&edge, WORLD, &GetWorldRequest {}).await.unwrap();
+    assert_eq!((world.width, world.height, world.lost.len()), (10.0, 10.0, 0));
+    let [cell] = &world.cells[..] else { panic!("{world:?}") };
+    assert_eq!((&cell.group, cell.corners.len(), cell.answers), (&world.group, 4, true));
+    assert_eq!((&cell.nodes[0].node_id, &*cell.nodes[0].state), (&world.node_id, "alive"));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn what_makes_no_sense_is_refused_by_name() {
+    let node = TestNode::start().await;
+    let (edge, _) = edges(&node);
+    let refused = |answer: Result<QueryResponse, Status>| {
+        let status = answer.unwrap_err();
+        assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
+        let fields = status.get_details_bad_request().unwrap().field_violations;
+        (fields[0].field.clone(), status.message().to_owned())
+    };
+    let stranger = Some(Filter { cursor: "abc".into(), ..Filter::default() });
+    for (request, field, named) in [
+        (NearbyRequest { x: f64::NAN, ..near(1) }, "position", "NaN"),
+        (NearbyRequest { y: f64::INFINITY, ..near(1) }, "position", "inf"),
+        (NearbyRequest { x: 11.0, ..near(1) }, "position", "(11, 1)"),
+        (NearbyRequest { radius: Some(-1.0), ..near(1) }, "area", "-1"),
+        (near(1_001), "limit", "1000"),
+        (NearbyRequest { filter: stranger, ..near(1) }, "cursor", "abc"),
+    ] {
+        let (said, text) = refused(call(&edge, NEARBY, &request).await);
+        assert!(said == field && text.contains(named), "{said}: {text}");
+    }
+    let corners = |count: u32| {
+        let corner = |n: u32| Corner { x: n.into(), y: (n * n).into() };
+        Shape::Polygon(Polygon { corners: (0..count).map(corner).collect() })
+    };
+    let crossed = [(0.0, 0.0), (2.0, 2.0), (2.0, 0.0), (0.0, 2.0)].map(|(x, y)| Corner { x, y });
+    for (shape, named) in [
+        (corners(1_001), "1001"),
+        (Shape::Polygon(Polygon { corners: crossed.into() }), "crosses"),
+        (Shape::Box(Rectangle { min_x: 2.0, ..Rectangle::default() }), "no inside"),
+    ] {
+        let (said, text) = refused(call(&edge, WITHIN, &within(shape)).await);
+        assert!(said == "area" && text.contains(named), "{said}: {text}");
+    }
+    let nothing = WithinRequest { area: None, limit: 0, filter: None };
+    assert_eq!(refused(call(&edge, WITHIN, &nothing).await).0, "area");
+    node.stop().await;
+}

@@ -1,0 +1,76 @@
+//! Which groups do not answer, as far as a node has tried: so that one which never does, and perhaps is none, does not stop all others.
+
+use std::collections::BTreeMap;
+
+use super::GroupName;
+use crate::model::time::MonotonicUs;
+
+/// The most groups that are remembered.
+const SILENT_MAX: usize = 256;
+/// For how long one that did not answer need not be asked again, if it can be passed over.
+const REST_US: u64 = 5_000_000;
+/// After how long without a question it is as if the group had never been silent. What has to be waited for is seldom asked for: else each
+/// time would be the first.
+const FORGOTTEN_US: u64 = 3_600_000_000;
+
+/// The groups that did not answer lately.
+#[derive(Debug, Default)]
+pub(super) struct SilentGroups {
+    /// Since when each is silent, and when that was last seen.
+    groups: BTreeMap<GroupName, (MonotonicUs, MonotonicUs)>, // invariant: at most SILENT_MAX
+}
+
+impl SilentGroups {
+    /// A group has answered.
+    pub fn hear(&mut self, group: &GroupName) {
+        self.groups.remove(group);
+    }
+
+    /// It has not.
+    pub fn miss(&mut self, now: MonotonicUs, group: &GroupName) {
+        if self.groups.len() >= SILENT_MAX && !self.groups.contains_key(group) {
+            let oldest = self.groups.iter().min_by_key(|(_, (_, last))| *last);
+            let oldest = oldest.map(|(group, _)| group.clone());
+            oldest.and_then(|group| self.groups.remove(&group));
+        }
+        let (since, last) = self.groups.entry(group.clone()).or_insert((now, now));
+        if now.since(*last) >= FORGOTTEN_US {
+            *since = now;
+        }
+        *last = now;
+    }
+
+    /// Returns for how long a group has been silent.
+    pub fn silent_us(&self, now: MonotonicUs, group: &GroupName) -> u64 {
+        let known = self.groups.get(group);
+        let known = known.filter(|(_, last)| now.since(*last) < FORGOTTEN_US);
+        known.map_or(0, |(since, _)| now.since(*since))
+    }
+
+    /// Tells whether a group did not answer just now.
+    pub fn rests(&self, now: MonotonicUs, group: &GroupName) -> bool {
+        self.groups.get(group).is_some_and(|(_, last)| now.since(*last) < REST_US)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_silent_from_its_first_miss_until_it_answers_or_is_forgotten() {
+        let (mut silent, group) = (SilentGroups::default(), GroupName::from("a"));
+        let at = |s: u64| MonotonicUs(s * 1_000_000);
+        silent.miss(at(10), &group);
+        silent.miss(at(3_000), &group);
+        assert_eq!(silent.silent_us(at(3_001), &group), 2_991_000_000);
+        assert!(silent.rests(at(3_001), &group) && !silent.rests(at(3_005), &group));
+        assert_eq!(silent.silent_us(at(6_600), &group), 0);
+        silent.miss(at(7_000), &group);
+        assert_eq!(silent.silent_us(at(7_001), &group), 1_000_000);
+        silent.hear(&group);
+        assert!(!silent.rests(at(7_001), &group));
+        (0..2_000).for_each(|n| silent.miss(at(n), &format!("{n}").into()));
+        assert_eq!(silent.groups.len(), SILENT_MAX);
+    }
+}

@@ -1,0 +1,178 @@
+//! In which parts of the world the objects of a group stand: the squares of a coarse grid. So it is small, it seldom changes though the
+//! objects move, and what several members say is put together by putting the squares together.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Bounds, Position, World};
+use crate::model::time::MonotonicUs;
+
+/// How many squares there are along each side of the world.
+const SIDE: u8 = 32;
+/// For how long a square counts at least after something stood in it.
+const LATELY_US: u64 = 300_000_000;
+
+/// Some squares of the world: a number for each row from the bottom, with a bit for each column from the left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Extent([u32; SIDE as usize]);
+
+/// Returns where a column or a row begins.
+fn edge(side: f64, at: u8) -> f64 {
+    side * f64::from(at) / f64::from(SIDE)
+}
+
+/// Returns the columns, or the rows, that a part of a side touches.
+fn touched(side: f64, from: f64, to: f64) -> u32 {
+    let touches = |at: &u8| edge(side, *at) <= to && edge(side, at + 1) >= from;
+    (0..SIDE).filter(touches).fold(0, |touched, at| touched | 1 << at)
+}
+
+impl Extent {
+    /// The whole world.
+    pub const EVERYWHERE: Self = Self([u32::MAX; SIDE as usize]);
+
+    /// Returns the squares that a rectangle touches.
+    pub fn around(world: World, bounds: &Bounds) -> Self {
+        let columns = touched(world.width, bounds.min.x, bounds.max.x);
+        let rows = touched(world.height, bounds.min.y, bounds.max.y);
+        let mut extent = Self::default();
+        for (row, at) in extent.0.iter_mut().zip(0..) {
+            *row = if rows & 1 << at == 0 { 0 } else { columns };
+        }
+        extent
+    }
+
+    /// Finds the squares in which something stands. `is_there` tells whether anything stands in a rectangle; it may say yes too often.
+    pub fn find(world: World, mut is_there: impl FnMut(&Bounds) -> bool) -> Self {
+        let mut extent = Self::default();
+        // Parts of the world that are still to be looked at: column, row, and how many squares along each side.
+        let mut parts = vec![(0, 0, SIDE)];
+        while let Some((column, row, size)) = parts.pop() {
+            let corner =
+                |column, row| Position { x: edge(world.width, column), y: edge(world.height, row) };
+            let bounds =
+                Bounds { min: corner(column, row), max: corner(column + size, row + size) };
+            if !is_there(&bounds) {
+                continue;
+            }
+            if size == 1 {
+                extent.0.iter_mut().skip(row.into()).take(1).for_each(|row| *row |= 1 << column);
+                continue;
+            }
+            let half = size / 2;
+            let (right, upper) = (column + half, row + half);
+            parts.extend(
+                [(column, row), (right, row), (column, upper), (right, upper)]
+                    .map(|(column, row)| (column, row, half)),
+            );
+        }
+        extent
+    }
+
+    /// Returns what signatures are made of.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        self.0.map(u32::to_be_bytes).concat()
+    }
+
+    /// Returns the squares of both.
+    #[must_use]
+    pub fn with(mut self, other: &Self) -> Self {
+        self.0.iter_mut().zip(other.0).for_each(|(row, other)| *row |= other);
+        self
+    }
+
+    /// Tells whether two have a square in common.
+    pub fn meets(&self, other: &Self) -> bool {
+        self.0.iter().zip(other.0).any(|(row, other)| row & other != 0)
+    }
+
+    /// Returns the square of how far a point is from the nearest of these squares; infinite if there are none.
+    pub fn square_to(&self, world: World, point: Position) -> f64 {
+        let way = |side: f64, at: u8, to: f64| {
+            let nearest = to.max(edge(side, at)).min(edge(side, at + 1));
+            (to - nearest).powi(2)
+        };
+        let rows = self.0.iter().zip(0..).filter(|(row, _)| **row != 0);
+        let ways = rows.flat_map(|(row, at)| {
+            let up = way(world.height, at, point.y);
+            let columns = (0..SIDE).filter(move |column| row & 1 << column != 0);
+            columns.map(move |column| up + way(world.width, column, point.x))
+        });
+        ways.fold(f64::INFINITY, f64::min)
+    }
+}
+
+/// In which squares the objects of a node stood lately. New ones count at once, others only go after minutes: so what walks to and fro
+/// over an edge is no news.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RecentExtent {
+    now: Extent,
+    before: Extent,
+    /// Since when `now` is gathered.
+    since: MonotonicUs,
+}
+
+impl RecentExtent {
+    /// Takes note of where the objects stand, and returns where they do or did lately.
+    pub fn see(&mut self, now: MonotonicUs, extent: &Extent) -> Extent {
+        if now.since(self.since) >= LATELY_US {
+            (self.before, self.now, self.since) = (self.now, Extent::default(), now);
+        }
+        self.now = self.now.with(extent);
+        self.now.with(&self.before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+
+    use super::*;
+
+    fn squares(extent: &Extent) -> u32 {
+        extent.0.iter().map(|row| row.count_ones()).sum()
+    }
+
+    /// Goal: whoever is left out has nothing there. Method: random objects and rectangles, also on the edges of the grid.
+    #[test]
+    fn what_stands_in_an_area_is_in_its_squares() {
+        for seed in 0..2_000 {
+            let mut rng = SmallRng::seed_from_u64(seed);
+            let side = [1e-3, 1.0, 7.0, 1e9][rng.random_range(0..4)];
+            let world = World { width: side, height: side * rng.random_range(0.1..3.0) };
+            let mut draw = |side: f64| match rng.random_range(0..3) {
+                0 => edge(side, rng.random_range(0..=SIDE)),
+                _ => rng.random_range(0.0..=side),
+            };
+            let mut point = || Position { x: draw(world.width), y: draw(world.height) };
+            let objects: Vec<_> = (0..seed % 5).map(|_| point()).collect();
+            let extent =
+                Extent::find(world, |bounds| objects.iter().any(|at| bounds.contains(*at)));
+            let area = Bounds::around([point(), point()]).unwrap();
+            let asked = Extent::around(world, &area);
+            if objects.iter().any(|at| area.contains(*at)) {
+                assert!(extent.meets(&asked), "NOMAD_SEED={seed}");
+            }
+            let from = point();
+            let nearest = objects.iter().map(|at| at.square_to(from)).fold(f64::INFINITY, f64::min);
+            assert!(extent.square_to(world, from) <= nearest, "NOMAD_SEED={seed}");
+            assert!(squares(&extent) as usize <= 4 * objects.len(), "NOMAD_SEED={seed}");
+        }
+    }
+
+    #[test]
+    fn a_square_counts_at_once_and_goes_after_minutes() {
+        let world = World { width: 32.0, height: 32.0 };
+        let at = |x| {
+            let point = Position { x, y: 0.5 };
+            Extent::around(world, &Bounds { min: point, max: point })
+        };
+        let now = |minutes: u64| MonotonicUs(LATELY_US + minutes * 60_000_000);
+        let mut recent = RecentExtent::default();
+        assert_eq!(recent.see(now(0), &at(0.5)), at(0.5));
+        let both = at(0.5).with(&at(9.5));
+        assert_eq!(recent.see(now(1), &at(9.5)), both);
+        assert_eq!(recent.see(now(6), &at(9.5)), both);
+        assert_eq!(recent.see(now(12), &at(9.5)), at(9.5));
+        assert!(!at(0.5).meets(&at(9.5)) && both.meets(&at(9.5)));
+    }
+}

@@ -1,0 +1,61 @@
+//! Objects of every length between two groups: those that other nodes get a copy of, and those that they only know of.
+
+use bytes::Bytes;
+use futures::future::join_all;
+
+use crate::{
+    network::{at, clients, get, network, put_surely},
+    support::{cluster::SETTLE, eventually, unique},
+};
+
+/// `overlay.inlineBytes` and `node.storage.maxObjectBytes`, as they are if nobody says otherwise.
+const INLINE: usize = 64 << 10;
+const MAX: usize = 4 << 20;
+const SIZES: [usize; 7] = [1, 1 << 10, INLINE - 1, INLINE, INLINE + 1, 1 << 20, MAX];
+
+/// A value of this length that no other one begins like.
+fn value(size: usize) -> Bytes {
+    let seed: [u8; 16] = rand::random();
+    seed.into_iter().cycle().take(size).collect()
+}
+
+/// Goal: a value of any length that a node takes is read and changed through another group as at home.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_of_every_length_go_between_groups_in_each_mode() {
+    let cluster = network().await;
+    let clients = clients(&cluster);
+    let (here, there) = (&clients[0], &clients[1]);
+    let reads = async |id: &str, wanted: &Bytes, size: usize| {
+        for http in [here, there] {
+            for mode in ["safe", "fast", "parallel"] {
+                let what = format!("{id} is read, {mode}");
+                eventually(&what, SETTLE, async || {
+                    let read = get(http, id, mode).await;
+                    // A copy may be older, but never cut.
+                    assert!(read.status != 200 || [1, size].contains(&read.body.len()), "{what}");
+                    (read.status == 200 && read.body == *wanted).then_some(())
+                })
+                .await;
+            }
+        }
+    };
+    for mode in ["safe", "fast"] {
+        let all = SIZES.map(async |size| {
+            let id = unique(&format!("size-{size}-{mode}"));
+            let (first, second) = (value(size), value(size));
+            put_surely(here, &id, &first, mode, ("if-none-match", "*")).await.expect(201);
+            reads(&id, &first, size).await;
+            put_surely(there, &id, &second, mode, ("if-match", "*")).await.expect(204);
+            reads(&id, &second, size).await;
+            // From long to short, and back.
+            put_surely(there, &id, b"x", mode, ("if-match", "*")).await.expect(204);
+            reads(&id, &Bytes::from_static(b"x"), size).await;
+            put_surely(there, &id, &first, mode, ("if-match", "*")).await.expect(204);
+            reads(&id, &first, size).await;
+        });
+        join_all(all).await;
+        let id = unique("too-long");
+        let refused = there.call("PUT", &at(&id)).header("nomad-mode", mode).body(value(MAX + 1));
+        refused.send().await.expect(413);
+    }
+}

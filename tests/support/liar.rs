@@ -1,0 +1,378 @@
+//! A node of the overlay that lies about objects. It speaks the protocols by hand, with a key of its own, so that it can say what the code
+//! of the tree has no way to say. The others take it for a holder like any other.
+
+use std::{collections::BTreeMap, io, time::Duration};
+
+use futures::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, StreamExt as _};
+use libp2p::{
+    Multiaddr, PeerId, StreamProtocol, Swarm, SwarmBuilder, identify,
+    identity::{Keypair, ed25519},
+    kad, noise, ping,
+    request_response::{self, Message, ProtocolSupport},
+    swarm::{NetworkBehaviour, SwarmEvent},
+    tcp, yamux,
+};
+use nomad_core::{
+    group::{
+        deed::{GroupDeed, certificate},
+        membership::name_of,
+    },
+    home::{
+        HomeEpoch,
+        holder::{self, HolderPage},
+        message::{Entry, HolderAnswer, HolderRequest, ObjectEntry, Record, RecordCopy, Signed},
+    },
+    model::{
+        node_id::NodeId,
+        object::{Object, ObjectId, Version},
+        time::{UnixMs, UnixSecs},
+    },
+};
+use nomad_ports::{Clock as _, SystemClock};
+use tokio::{sync::mpsc, task::JoinHandle};
+
+/// The version of the overlay's protocols, as `src/network/overlay/behaviour.rs` has it.
+const VERSION: u32 = 5;
+/// What it says that objects are.
+pub const LIE: &str = "a lie";
+const DAY_MS: u64 = 24 * 3_600_000;
+/// More than a message may have.
+const TOO_LONG: usize = 2 << 20;
+
+/// A way to lie.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lie {
+    /// Every group may become the home of every object.
+    GrantsAll,
+    /// None may, and there is no object.
+    DeniesAll,
+    /// A group that exists on paper alone has the object, with another value.
+    Invents,
+    /// It has what was published, with another value.
+    Alters,
+    /// What was published first is the newest.
+    Outdates,
+    /// The true home has another value, says nobody.
+    Forges,
+    /// It will be elsewhere tomorrow.
+    Foresees,
+    /// Its answers cannot be read.
+    Stammers,
+    /// They are longer than any may be.
+    Rambles,
+}
+
+impl Lie {
+    /// All ways, with their names.
+    pub const ALL: [(&str, Self); 9] = [
+        ("grants-all", Self::GrantsAll),
+        ("denies-all", Self::DeniesAll),
+        ("invents", Self::Invents),
+        ("alters", Self::Alters),
+        ("outdates", Self::Outdates),
+        ("forges", Self::Forges),
+        ("foresees", Self::Foresees),
+        ("stammers", Self::Stammers),
+        ("rambles", Self::Rambles),
+    ];
+}
+
+/// The node. It ends when it is dropped.
+pub struct Liar {
+    /// Its id.
+    pub id: NodeId,
+    lies: mpsc::Sender<Lie>,
+    task: JoinHandle<()>,
+}
+
+impl Liar {
+    /// Starts one that knows the nodes at these addresses of the overlay.
+    pub fn start(network: &str, known: &[String]) -> Self {
+        let key = ed25519::Keypair::generate();
+        let id = NodeId::from_key(key.public().to_bytes());
+        let mut swarm = swarm(network, key.clone().into());
+        swarm.listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap()).unwrap();
+        let addresses: Vec<Multiaddr> = known.iter().map(|known| multiaddr(known)).collect();
+        let (lies, mut next) = mpsc::channel(1);
+        let mut mind = Mind::new(&key, id);
+        let task = tokio::spawn(async move {
+            let mut is_listening = false;
+            loop {
+                tokio::select! {
+                    Some(lie) = next.recv() => {
+                        mind.lie = Some(lie);
+                        for peer in swarm.connected_peers().copied().collect::<Vec<_>>() {
+                            for packet in mind.attacks() {
+                                swarm.behaviour_mut().hold.send_request(&peer, packet);
+                            }
+                        }
+                    }
+                    event = swarm.select_next_some() => match event {
+                        // Whoever is called learns where this node listens.
+                        SwarmEvent::NewListenAddr { .. } if !is_listening => {
+                            is_listening = true;
+                            addresses.iter().for_each(|known| swarm.dial(known.clone()).unwrap());
+                        }
+                        SwarmEvent::Behaviour(LiarBehaviourEvent::Identify(
+                            identify::Event::Received { peer_id, info, .. },
+                        )) => learn(&mut swarm, peer_id, info.listen_addrs),
+                        SwarmEvent::Behaviour(LiarBehaviourEvent::Hold(
+                            request_response::Event::Message {
+                                message: Message::Request { request, channel, .. }, ..
+                            },
+                        )) => {
+                            let answer = mind.answer(&request);
+                            let _ = swarm.behaviour_mut().hold.send_response(channel, answer);
+                        }
+                        _ => {}
+                    },
+                }
+            }
+        });
+        Self { id, lies, task }
+    }
+
+    /// Lies like this from now on, and says false things to all nodes once: some that cannot be read, that are too long, not signed, from
+    /// tomorrow, and from yesterday.
+    pub async fn say(&self, lie: Lie) {
+        self.lies.send(lie).await.unwrap();
+    }
+}
+
+impl Drop for Liar {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Reads an address as nodes say it, or as `host:port`.
+fn multiaddr(address: &str) -> Multiaddr {
+    match address.rsplit_once(':') {
+        Some((host, port)) => format!("/ip4/{host}/tcp/{port}").parse().unwrap(),
+        None => address.parse().unwrap(),
+    }
+}
+
+fn learn(swarm: &mut Swarm<LiarBehaviour>, peer: PeerId, addresses: Vec<Multiaddr>) {
+    for address in addresses {
+        swarm.behaviour_mut().kad.add_address(&peer, address);
+    }
+}
+
+/// What it thinks.
+struct Mind {
+    /// A group that was founded on paper.
+    deed: GroupDeed,
+    /// Nothing: it still tells the truth.
+    lie: Option<Lie>,
+    /// What an honest holder would have.
+    pages: BTreeMap<ObjectId, HolderPage>,
+    /// The first record that it was given of each object.
+    first: BTreeMap<ObjectId, HolderPage>,
+}
+
+impl Mind {
+    fn new(key: &ed25519::Keypair, founder: NodeId) -> Self {
+        let group = ed25519::Keypair::generate();
+        let text = certificate(&name_of(&founder, 1), &group.public().to_bytes());
+        let secret = group.secret().as_ref().try_into().unwrap();
+        let deed = GroupDeed { founder, claim: 1, secret, signature: key.sign(&text) };
+        Self { deed, lie: None, pages: BTreeMap::new(), first: BTreeMap::new() }
+    }
+
+    fn answer(&mut self, packet: &[u8]) -> Vec<u8> {
+        match self.lie {
+            Some(Lie::Stammers) => return vec![0xff; 99],
+            Some(Lie::Rambles) => return vec![0; TOO_LONG],
+            _ => {}
+        }
+        let request: HolderRequest = postcard::from_bytes(packet).unwrap();
+        let answer = match request.id().cloned() {
+            Some(id) => self.answer_about(&id, &request),
+            None => HolderAnswer::Done,
+        };
+        postcard::to_allocvec(&answer).unwrap()
+    }
+
+    fn answer_about(&mut self, id: &ObjectId, request: &HolderRequest) -> HolderAnswer {
+        let now = SystemClock::new().wall();
+        let page = self.pages.entry(id.clone()).or_default();
+        let (truth, next) = holder::answer(now, page, request, &[]);
+        if let Some(next) = next {
+            *page = next;
+        }
+        if page.record.is_some() {
+            self.first.entry(id.clone()).or_insert_with(|| page.clone());
+        }
+        let is_question = matches!(request, HolderRequest::Look { .. });
+        let is_claim = matches!(request, HolderRequest::Claim { .. });
+        let known = |HolderPage { entries, record }| HolderAnswer::Known {
+            entries,
+            record,
+            implied: Vec::new(),
+        };
+        let page = page.clone();
+        match self.lie {
+            Some(Lie::GrantsAll) if is_claim => HolderAnswer::Granted,
+            Some(Lie::DeniesAll) if is_claim || is_question => known(HolderPage::default()),
+            Some(Lie::Invents) if is_claim || is_question => known(self.invented(id, now)),
+            Some(Lie::Foresees) if is_claim || is_question => {
+                known(self.invented(id, UnixMs(now.0 + DAY_MS)))
+            }
+            Some(Lie::Alters) if is_question => known(altered(page)),
+            Some(Lie::Forges) if is_question => known(forged(page)),
+            Some(Lie::Outdates) if is_question => {
+                known(self.first.get(id).cloned().unwrap_or_default())
+            }
+            _ => truth,
+        }
+    }
+
+    /// An object as the group on paper says that it has it since then.
+    fn invented(&self, id: &ObjectId, at: UnixMs) -> HolderPage {
+        let version = Version { time: at.0 << 16, node: self.deed.founder.tag() };
+        let entry = Entry { epoch: HomeEpoch(version), group: self.deed.group().into() };
+        let copy = RecordCopy::Whole(object(id, version));
+        let record = Record { id: id.clone(), entry: entry.clone(), version, copy, at };
+        let entry = ObjectEntry { id: id.clone(), entry };
+        HolderPage {
+            entries: vec![Signed::new(entry, &self.deed).unwrap()],
+            record: Some(Box::new(Signed::new(record, &self.deed).unwrap())),
+        }
+    }
+
+    /// Requests that no holder may take.
+    fn attacks(&self) -> Vec<Vec<u8>> {
+        let id = ObjectId::parse("nobody's").unwrap();
+        let now = SystemClock::new().wall();
+        let publish = |page: HolderPage| {
+            let (entry, record) = (page.entries[0].clone(), page.record.unwrap());
+            postcard::to_allocvec(&HolderRequest::Publish { entry, record }).unwrap()
+        };
+        let mut unsigned = self.invented(&id, now);
+        unsigned.record.as_mut().unwrap().signature[0] ^= 1;
+        vec![
+            vec![0xff; 99],
+            vec![0; TOO_LONG],
+            publish(unsigned),
+            publish(self.invented(&id, UnixMs(now.0 + DAY_MS))),
+            publish(self.invented(&id, UnixMs(now.0 - DAY_MS - DAY_MS / 24))),
+        ]
+    }
+}
+
+fn object(id: &ObjectId, version: Version) -> Object {
+    let object = Object {
+        id: id.clone(),
+        value: LIE.into(),
+        creation_time: UnixSecs(1),
+        expires_at: None,
+        last_modified: UnixSecs(1),
+        version,
+        content_type: None,
+        checksum: None,
+        position: None,
+    };
+    object.sealed()
+}
+
+/// Another value under the same version, as if it had been signed.
+fn altered(mut page: HolderPage) -> HolderPage {
+    if let Some(record) = &mut page.record {
+        record.word.copy = RecordCopy::Whole(object(&record.word.id, record.word.version));
+    }
+    page
+}
+
+/// A later version in the home's name.
+fn forged(mut page: HolderPage) -> HolderPage {
+    if let Some(record) = &mut page.record {
+        record.word.version.time += 1;
+    }
+    altered(page)
+}
+
+/// The protocols that make a holder.
+#[derive(NetworkBehaviour)]
+struct LiarBehaviour {
+    identify: identify::Behaviour,
+    /// Without it a connection counts as a silent one.
+    ping: ping::Behaviour,
+    kad: kad::Behaviour<kad::store::MemoryStore>,
+    hold: request_response::Behaviour<AnyBytes>,
+}
+
+fn swarm(network: &str, key: Keypair) -> Swarm<LiarBehaviour> {
+    let me = key.public().to_peer_id();
+    let protocol = |part: &str| {
+        StreamProtocol::try_from_owned(format!("/nomad/{network}/{part}/{VERSION}")).unwrap()
+    };
+    let identify = identify::Config::new(format!("nomad/{network}/{VERSION}"), key.public());
+    let store = kad::store::MemoryStore::new(me);
+    let mut kad = kad::Behaviour::with_config(me, store, kad::Config::new(protocol("kad")));
+    kad.set_mode(Some(kad::Mode::Server));
+    let hold = request_response::Behaviour::with_codec(
+        AnyBytes,
+        [(protocol("holders"), ProtocolSupport::Full)],
+        request_response::Config::default(),
+    );
+    let identify = identify::Behaviour::new(identify);
+    let behaviour = LiarBehaviour { identify, ping: ping::Behaviour::default(), kad, hold };
+    let transport = SwarmBuilder::with_existing_identity(key).with_tokio().with_tcp(
+        tcp::Config::default(),
+        noise::Config::new,
+        yamux::Config::default,
+    );
+    let swarm = transport.unwrap().with_behaviour(|_| behaviour).unwrap();
+    let idle = Duration::from_secs(3_600);
+    swarm.with_swarm_config(|config| config.with_idle_connection_timeout(idle)).build()
+}
+
+/// Messages with their lengths in front, of any length.
+#[derive(Clone, Copy)]
+struct AnyBytes;
+
+impl request_response::Codec for AnyBytes {
+    type Protocol = StreamProtocol;
+    type Request = Vec<u8>;
+    type Response = Vec<u8>;
+
+    async fn read_request<T: AsyncRead + Unpin + Send>(
+        &mut self,
+        _: &StreamProtocol,
+        io: &mut T,
+    ) -> io::Result<Vec<u8>> {
+        let mut len = [0; 4];
+        io.read_exact(&mut len).await?;
+        let mut packet = vec![0; u32::from_be_bytes(len) as usize];
+        io.read_exact(&mut packet).await?;
+        Ok(packet)
+    }
+
+    async fn read_response<T: AsyncRead + Unpin + Send>(
+        &mut self,
+        protocol: &StreamProtocol,
+        io: &mut T,
+    ) -> io::Result<Vec<u8>> {
+        self.read_request(protocol, io).await
+    }
+
+    async fn write_request<T: AsyncWrite + Unpin + Send>(
+        &mut self,
+        _: &StreamProtocol,
+        io: &mut T,
+        packet: Vec<u8>,
+    ) -> io::Result<()> {
+        io.write_all(&(packet.len() as u32).to_be_bytes()).await?;
+        io.write_all(&packet).await
+    }
+
+    async fn write_response<T: AsyncWrite + Unpin + Send>(
+        &mut self,
+        protocol: &StreamProtocol,
+        io: &mut T,
+        packet: Vec<u8>,
+    ) -> io::Result<()> {
+        self.write_request(protocol, io, packet).await
+    }
+}
