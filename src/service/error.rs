@@ -141,6 +141,7 @@ impl ServiceError {
             Self::NotDone(error) => match error {
                 NotDone::NoGroup { .. }
                 | NotDone::NoQuorum { .. }
+                | NotDone::NoAgreement
                 | NotDone::NoMajority { .. }
                 | NotDone::Declined { .. }
                 | NotDone::NoReplica { .. }

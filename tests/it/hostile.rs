@@ -22,6 +22,7 @@ use nomad_core::{
 use nomad_ports::peer_transport::Service;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::network::{get, put_surely};
 use crate::support::{
     ANSWER_LIMIT,
     cluster::{Cluster, Role, SETTLE, View, free_port},
@@ -211,7 +212,7 @@ async fn neither_a_stranger_nor_a_member_gone_bad_harms_a_group() {
 }
 
 /// Goal: what changes on the way between two members is never served. Method: all links lead over relays that change every other
-/// value that comes by.
+/// value that comes by. With so many lost messages, the two seconds of a request are not always enough: then it is tried again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_that_change_between_two_members_count_as_lost() {
     const TRUE: &str = "the true value";
@@ -228,8 +229,8 @@ async fn values_that_change_between_two_members_count_as_lost() {
     }
     cluster.agree(0..3, SETTLE).await;
     for n in 0..OBJECTS {
-        let (http, path) = (cluster.node(n % 3).http(), resource(&format!("thing:{n}")));
-        http.call("PUT", &path).header("Nomad-Mode", "safe").body(TRUE).send().await.expect(201);
+        let (http, id) = (cluster.node(n % 3).http(), format!("thing:{n}"));
+        put_surely(&http, &id, TRUE, "safe", ("if-none-match", "*")).await.expect(201);
     }
     let changed: u64 = relays.iter().map(Relay::changed).sum();
     assert!(changed >= OBJECTS as u64, "{changed} values were changed");
@@ -237,12 +238,16 @@ async fn values_that_change_between_two_members_count_as_lost() {
     for number in 0..3 {
         let http = cluster.node(number).http();
         for n in 0..OBJECTS {
-            let path = resource(&format!("thing:{n}"));
+            let id = format!("thing:{n}");
             for mode in ["fast", "safe", "parallel"] {
-                let read = http.call("GET", &path).header("Nomad-Mode", mode).send().await;
+                let read = eventually("a read is answered", ANSWER_LIMIT, async || {
+                    Some(get(&http, &id, mode).await).filter(|read| read.status != 503)
+                });
+                let read = read.await;
                 // One replica may not have it yet.
                 let is_missing = mode != "safe" && read.status == 404;
-                assert!(is_missing || read.text() == TRUE, "{path} at node {number}, {mode}");
+                let (status, text) = (read.status, read.text());
+                assert!(is_missing || text == TRUE, "{id}, {number}, {mode}: {status}, {text}");
             }
         }
         noticed += http.figure("nomad_links_changed").await;

@@ -37,6 +37,12 @@ pub enum NotDone {
         /// How many are needed.
         needed: u32,
     },
+    /// Enough of the members that keep it answered, but its time was over before they agreed. Nothing has changed.
+    #[error(
+        "the object's replicas answer, but did not agree in time: they are slow, or messages between them get lost. Nothing has \
+         changed; try again in a moment"
+    )]
+    NoAgreement,
     /// The node's group has lost its majority, and others may have to take its objects over (home rule 20). Nothing has changed.
     #[error(
         "the group {group} has lost the majority of its members, so its objects cannot be read or changed in the mode safe. Start the \
@@ -139,6 +145,7 @@ impl RegisterOutcome {
 
     fn not_done(self) -> NotDone {
         match self {
+            Self::NoQuorum { answered, needed } if answered >= needed => NotDone::NoAgreement,
             Self::NoQuorum { answered, needed } => NotDone::NoQuorum { answered, needed },
             Self::Declined { reason } => NotDone::Declined { reason },
             Self::Lost => NotDone::Lost,
@@ -214,6 +221,13 @@ mod tests {
         let text = NotDone::NoMajority { group: "group-x".into() }.to_string();
         assert!(text.contains("Start the members again"), "{text}");
         assert!(text.contains("`nomad adopt group-x`"), "{text}");
+    }
+
+    #[test]
+    fn replicas_are_called_too_few_only_if_they_are() {
+        let read = |answered| RegisterOutcome::NoQuorum { answered, needed: 2 }.read();
+        assert_eq!(read(1), Err(NotDone::NoQuorum { answered: 1, needed: 2 }));
+        assert_eq!(read(2), Err(NotDone::NoAgreement));
     }
 
     #[test]
