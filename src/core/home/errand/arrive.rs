@@ -5,6 +5,7 @@ use crate::{
     home::{
         HomeEpoch, HomeReceipt, HomeStep, Stance,
         event::GroupSilence,
+        message::Entry,
         request::{GroupAnswer, GroupRequest, HomeRefusal},
     },
     register::{RegisterOrder, RegisterOutcome},
@@ -29,7 +30,7 @@ impl Errand {
         self.run(cx, ErrandStep::Arrive { has_claimed: true }, RegisterOrder::Home(arrive))
     }
 
-    /// The claim is denied. Before that is said, it is made true.
+    /// The object cannot live here. Before that is said, it is made true.
     pub(super) fn refuse_arrival(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
         let ErrandJob::Arrive(parcel) = &self.job else { return None };
         let refuse = HomeStep::Refuse { epoch: parcel.next };
@@ -56,7 +57,14 @@ impl Errand {
         if standing.tenure.top >= next || standing.tenure.is_home(&standing.value) {
             return Some(ErrandEnd::Arrival(GroupAnswer::Refused));
         }
-        if has_claimed { self.fail(cx, HomeRefusal::Busy) } else { self.claim_as(cx, next) }
+        if has_claimed {
+            return self.fail(cx, HomeRefusal::Busy);
+        }
+        // What is sealed here under a higher entry is not where the object came from: there are two homes, and this one may wait for
+        // the other one to end (home rule 18).
+        let here = Entry { epoch: standing.tenure.epoch, group: cx.options.group.clone() };
+        let is_fork = matches!(standing.tenure.stance, Stance::Sealed { .. }) && here > parcel.from;
+        if is_fork { self.refuse_arrival(cx) } else { self.claim_as(cx, next) }
     }
 
     // ---- whence it came (home rule 8) ----

@@ -121,6 +121,12 @@ fn a_deletion_that_was_never_published_may_come_back() {
     run((World::new, 791_329_749_688_675_212), Mistakes::default());
 }
 
+/// The higher of two homes was sealed for a group that refused it, and the lower one was sealed for the higher one. Each waited for the other.
+#[test]
+fn a_sealed_home_refuses_what_a_lower_one_sends() {
+    run((World::forked, 16_962_534_543_679_702_874), Mistakes::default());
+}
+
 #[test]
 fn a_fork_that_goes_on_is_caught() {
     let core = HomeFaults { forks_go_on: true, ..F };

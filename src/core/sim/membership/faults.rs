@@ -134,8 +134,10 @@ impl Sim {
             3 => {
                 self.nodes[other].ordered_to_leave = true;
                 if self.now.is_multiple_of(2) {
-                    // The order may take a while until it is carried out.
-                    self.nodes[other].rests_until = self.now + 2 * self.config.rest_us;
+                    // The order may take a while until it is carried out. It names a node and its copies alike.
+                    for node in self.nodes.iter_mut().filter(|node| node.id == id) {
+                        node.rests_until = self.now + 2 * self.config.rest_us;
+                    }
                     MembershipOrder::RemovePeer(id)
                 } else {
                     MembershipOrder::PeerLeaves(id)

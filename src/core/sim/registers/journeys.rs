@@ -236,7 +236,11 @@ impl World {
                 journeys.moves += 1;
             }
             HomeStep::Unseal { epoch, .. } => {
-                assert!(is_home && tenure.epoch == *epoch, "{id}: {tenure:?}");
+                // An earlier copy of the step may have done it, and the tombstone may have been removed since.
+                let is_removed = value == Value::Absent
+                    && tenure.top >= *epoch
+                    && self.oracle.clears.contains_key(id);
+                assert!(is_removed || is_home && tenure.epoch == *epoch, "{id}: {tenure:?}");
                 journey.place = Place::Here;
             }
             HomeStep::Arrive { epoch, from, .. } if is_home && tenure.epoch == *epoch => {

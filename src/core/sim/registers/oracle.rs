@@ -35,7 +35,7 @@ pub struct Oracle {
     pub fast: BTreeMap<ObjectId, BTreeMap<Version, Value>>,
     /// Fast writes whose only disk was lost. They may be there, or not.
     pub maybe_lost: BTreeMap<ObjectId, BTreeMap<Version, Value>>,
-    clears: BTreeMap<ObjectId, Version>,
+    pub clears: BTreeMap<ObjectId, Version>,
     /// Objects whose newest value was lost with the majority of their replicas: nothing is promised of them.
     pub broken: BTreeSet<ObjectId>,
     next_token: Token,
@@ -216,9 +216,12 @@ impl Oracle {
         self.fast.entry(id.clone()).or_default().insert(version, value.clone());
     }
 
-    /// A fast write of a wrong clock gets another version.
+    /// A fast write of a wrong clock gets another version. It comes after all that is there, and so after all that was removed, whatever
+    /// version that had.
     pub fn renewed(&mut self, id: &ObjectId, old: Version, value: &Value) {
-        self.fast.entry(id.clone()).or_default().remove(&old);
+        let removed = self.clears.get(id).copied();
+        let fast = self.fast.entry(id.clone()).or_default();
+        fast.retain(|version, _| *version != old && Some(*version) > removed);
         self.written_fast(id, value);
     }
 

@@ -241,13 +241,17 @@ fn what_a_later_write_has_in_it_is_done_with_it() {
 /// With copies, 7251859332449502542: one clock that was ahead ended an object between two changes of one round (rule 21).
 /// 2525256277026807358 was a mistake of the simulation: a copy had finished its rescan before it took the place of its original, and did
 /// not say so again. 3125987051297807444 took two disks of three: one was put back while the only member that knew better was about
-/// to be refused. With moves, 10682151746151551870 was one of the oracle, see `check_moves`.
+/// to be refused. The others were mistakes of the oracle: with moves, 10682151746151551870 (see `check_moves`) and 2856325318265504434
+/// (see `renewed`); with journeys, 9781440326599336136 (see `stepped`).
 #[test]
 fn seeds_that_have_found_mistakes_run_clean() {
     for seed in [7_251_859_332_449_502_542, 2_525_256_277_026_807_358, 3_125_987_051_297_807_444] {
         run_with_copies(seed, Mistakes::default());
     }
-    run_with_moves(10_682_151_746_151_551_870, Mistakes::default());
+    for seed in [10_682_151_746_151_551_870, 2_856_325_318_265_504_434] {
+        run_with_moves(seed, Mistakes::default());
+    }
+    run_with_journeys(9_781_440_326_599_336_136, Mistakes::default());
 }
 
 #[test]
