@@ -408,15 +408,15 @@ impl Starts {
         ended
     }
 
-    /// Says who has a seat in the group now, and under which claim. Whoever had one and has lost it is forgotten: it comes back under
-    /// another claim, which may be known already.
+    /// Says who has a seat in the group now, and under which claim. What a member has said of others ends with its seat. How far it had
+    /// got is remembered, as of any stranger: an older copy of it may still take itself for a voter.
     pub fn seat(&mut self, seats: &BTreeMap<NodeId, u64>) {
         let is_gone = |(node, memory): (&NodeId, &Memory)| {
             let is_lost = memory.seat.is_some_and(|claim| claim >= memory.known.claim);
             (is_lost && !seats.contains_key(node)).then_some(*node)
         };
         for node in self.known.iter().filter_map(is_gone).collect::<Vec<_>>() {
-            self.forget(node);
+            self.forget_what_was_said_by(node);
         }
         for (node, memory) in &mut self.known {
             memory.seat = seats.get(node).copied();

@@ -170,7 +170,7 @@ fn a_note_counts_once_it_is_on_disk_and_each_change_is_written_once() {
 }
 
 #[test]
-fn who_has_no_seat_any_more_is_forgotten_and_strangers_do_not_add_up() {
+fn who_has_no_seat_any_more_is_remembered_and_strangers_do_not_add_up() {
     let mut starts = that_knows(at(50));
     starts.seat(&BTreeMap::from([(node(1), 1), (node(2), 1)]));
     for n in 0..STRANGERS_MAX as u64 + 5 {
@@ -181,9 +181,9 @@ fn who_has_no_seat_any_more_is_forgotten_and_strangers_do_not_add_up() {
     assert_eq!(starts.known.len(), STRANGERS_MAX + 1);
     assert!(starts.on_record(node(1)).is_some());
     starts.seat(&BTreeMap::from([(node(2), 1)]));
-    assert_eq!(starts.on_record(node(1)), None);
+    assert_eq!(starts.on_record(node(1)).unwrap().marks, at(50));
     let changes = starts.changes(0, ChangesOf::All);
-    assert_eq!(changes.forgotten.len(), 6);
+    assert_eq!(changes.forgotten.len(), 5);
     starts.on_written(changes.revision);
     assert!(starts.changes(0, ChangesOf::All).forgotten.is_empty());
 }

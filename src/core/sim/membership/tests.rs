@@ -338,7 +338,8 @@ fn groups_that_were_founded_apart_unite_soon() {
 /// founded its own group beside it, though it knew the offer of the next super-peer. `TOLD_OF_A_COPY`: a member was kept out for good, and so
 /// it was in 2166197394752933580: who had told of its copy had forgotten that, since the member had once been in the group before.
 /// 6623107545214934067: the super-peer looked for a member where the original of it had been. 57286845932990522: a group got two
-/// histories, since a node that had left it had forgotten how far its members were. 10345376373833485457 was a mistake of the
+/// histories, since a node that had left it had forgotten how far its members were; in 11632398379115668366 the group had
+/// forgotten that of one who had left. 10345376373833485457 was a mistake of the
 /// simulation: it expected the copy of a removed node to stay away from the group, and not the node.
 #[test]
 fn seeds_that_have_found_mistakes_run_clean() {
@@ -353,6 +354,7 @@ fn seeds_that_have_found_mistakes_run_clean() {
         2_166_197_394_752_933_580,
         6_623_107_545_214_934_067,
         57_286_845_932_990_522,
+        11_632_398_379_115_668_366,
         10_345_376_373_833_485_457,
     ] {
         if let Err(why) = outcome_with_copies(seed, VoterMistakes::default()) {
