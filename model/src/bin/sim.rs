@@ -293,7 +293,7 @@ impl<'a> Sim<'a> {
     /// What one replica has accepted of a key does not read back any more: of one at a time, and where another one has it.
     fn damage(&mut self) {
         let (n, k) = (self.rng.below(POOL), self.rng.below(keys() as usize) as u8);
-        let Cfg::Stable(m) = self.cur() else { return };
+        let (Cfg::Stable(m) | Cfg::Joint(m, _)) = self.cur() else { return };
         let set = self.r.rmask(k, m);
         let is_damaged = |i: usize| self.nodes[i].ent(k).is_some_and(|e| e.val == Val::Damaged);
         if set >> n & 1 == 0 || set.count_ones() < 2 || set & self.dead != 0 || (0..POOL).any(is_damaged) { return; }

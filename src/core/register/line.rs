@@ -376,15 +376,17 @@ impl PrepareTally {
     }
 
     /// Tells whether something may have been decided that is newer than what was found: it was on copies that do not read back, and
-    /// on replicas that have not answered (rule 13).
-    pub fn is_short(&self, set: &ReplicaSet) -> bool {
-        !self.damaged.is_empty() && set.decided_without(self.seen())
+    /// on replicas that have not answered (rule 13). `epoch` is that of the round.
+    pub fn is_short(&self, set: &ReplicaSet, epoch: u64) -> bool {
+        let (highest, ..) = &self.highest;
+        let is_recent = *highest != Ballot::NONE && highest.epoch == epoch;
+        !self.damaged.is_empty() && set.decided_without(self.seen(), is_recent)
     }
 
     /// Tells whether the first phase has heard enough. Once all have answered, nobody is left to wait for.
-    pub fn is_enough(&self, set: &ReplicaSet, damage_counts: bool) -> bool {
+    pub fn is_enough(&self, set: &ReplicaSet, epoch: u64, damage_counts: bool) -> bool {
         set.sees(self.promised)
-            && (damage_counts || !self.is_short(set) || set.has_all(self.promised))
+            && (damage_counts || !self.is_short(set, epoch) || set.has_all(self.promised))
     }
 
     /// Returns the places whose stores would not take a value.

@@ -309,8 +309,9 @@ impl ReplicaSet {
     }
 
     /// Tells whether something may have been decided in which none of `those` took part. Who is lost may have. While there is an old
-    /// set, nothing is decided without a majority of it.
-    pub fn decided_without(&self, those: Places) -> bool {
+    /// set, nothing is decided without a majority of it. `is_recent`: only what this configuration has decided is asked for, which took a
+    /// majority of the new set too.
+    pub fn decided_without(&self, those: Places, is_recent: bool) -> bool {
         let is_majority_of_old = |old: OldReplicas| {
             let rest = old.count - those.and(old.left).count();
             rest > old.count / 2
@@ -319,7 +320,9 @@ impl ReplicaSet {
             return !self.has_all(those);
         }
         let is_majority_of_new = self.new.without(those).is_majority_of(self.new);
-        self.old.map_or(is_majority_of_new, is_majority_of_old)
+        self.old.map_or(is_majority_of_new, |old| {
+            is_majority_of_old(old) && (is_majority_of_new || !is_recent)
+        })
     }
 
     /// Returns how many of `those` there are, and how many are needed, in the set that is short of them.

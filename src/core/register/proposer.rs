@@ -99,7 +99,9 @@ impl Registers {
         let damage_counts = self.options.faults().damage_counts;
         match (&round.task, &round.phase) {
             (RoundTask::Clear(_), _) => self.yield_round(id, round, &RegisterOutcome::Busy),
-            (_, RoundPhase::Prepare(found)) if found.is_enough(&round.set, damage_counts) => {
+            (_, RoundPhase::Prepare(found))
+                if found.is_enough(&round.set, round.ballot.epoch, damage_counts) =>
+            {
                 self.decide(step, id, round);
             }
             (_, RoundPhase::Accept { .. }) if round.set.decides(answered) => {
@@ -331,7 +333,7 @@ impl Registers {
                 found.add(promised);
             }
             let promised = found.promised;
-            if found.is_enough(&round.set, self.options.faults().damage_counts)
+            if found.is_enough(&round.set, round.ballot.epoch, self.options.faults().damage_counts)
                 && !self.waits_for_all(step, &id, &mut round, promised)
                 && !self.waits_for_joiners(step, &id, &round)
                 && !self.waits_for_willing(step, &mut round)
@@ -397,7 +399,7 @@ impl Registers {
             return self.put_round(id, round);
         };
         let faults = self.options.faults();
-        let is_lost = found.is_short(&round.set) && !faults.damage_counts;
+        let is_lost = found.is_short(&round.set, round.ballot.epoch) && !faults.damage_counts;
         let (highest, value, mut past) = if is_lost {
             // All replicas have answered, and none has it.
             let (highest, version, past) = std::mem::take(&mut found.lost);
@@ -747,10 +749,21 @@ impl Registers {
             RoundPhase::Prepare(_) if !round.spared.is_none() => {
                 return self.prepare_spared(step, id, round);
             }
+            RoundPhase::Prepare(_)
+                if !is_stuck
+                    && self.waits_for_joiners(step, id, &round)
+                    && self.asks_joiners_again(round.resends) =>
+            {
+                round.question(id)
+            }
             RoundPhase::Prepare(found)
                 if (matches!(round.task, RoundTask::Repair | RoundTask::Rescan)
                     || found.waits())
-                    && found.is_enough(&round.set, self.options.faults().damage_counts) =>
+                    && found.is_enough(
+                        &round.set,
+                        round.ballot.epoch,
+                        self.options.faults().damage_counts,
+                    ) =>
             {
                 // The last ones were waited for long enough.
                 return self.decide(step, id, round);

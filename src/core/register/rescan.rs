@@ -9,6 +9,9 @@ use super::{
 };
 use crate::model::object::ObjectId;
 
+/// How often a replica that is reached and says nothing is asked again.
+const ASKED_AGAIN_MAX: u32 = 2;
+
 #[derive(Debug)]
 pub(super) struct ShardRescan {
     epoch: u64,
@@ -16,6 +19,8 @@ pub(super) struct ShardRescan {
     left: Vec<ObjectId>,
     running: BTreeSet<ObjectId>,
     is_done: bool,
+    /// Whether every replica that was asked again has answered in the end.
+    is_patient: bool,
 }
 
 impl ShardRescan {
@@ -34,7 +39,8 @@ impl Registers {
         if faults.rescanned_at_once {
             self.out.push(RegisterEffect::Rescanned { epoch });
         }
-        self.rescan = Some(ShardRescan { epoch, left, running: BTreeSet::new(), is_done: false });
+        let running = BTreeSet::new();
+        self.rescan = Some(ShardRescan { epoch, left, running, is_done: false, is_patient: true });
         self.go_on_with_rescan();
     }
 
@@ -57,6 +63,14 @@ impl Registers {
             let epoch = rescan.epoch;
             self.out.push(RegisterEffect::Rescanned { epoch });
         }
+    }
+
+    /// Decides whether a round of the rescan asks once more. A new member hears nothing until it has its first configuration, a moment after
+    /// the others. If it stays silent, no later round waits so long.
+    pub(super) fn asks_joiners_again(&mut self, resends: u32) -> bool {
+        let Some(rescan) = &mut self.rescan else { return false };
+        rescan.is_patient &= resends < ASKED_AGAIN_MAX;
+        rescan.is_patient
     }
 
     /// An object is settled.

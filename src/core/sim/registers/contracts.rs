@@ -786,6 +786,35 @@ fn a_rescan_begins_again_after_a_restart() {
     assert_eq!(scenario.counts(0).rescans, 1);
 }
 
+/// A new member that does not hear the first question of a rescan gets its copy all the same. One that stays silent is not waited for.
+#[test]
+fn a_rescan_asks_a_silent_newcomer_again_and_then_goes_on() {
+    for hears in [true, false] {
+        let mut scenario = Scenario::new(3, &[0, 1], RegisterFaults::NONE);
+        scenario.client(0, put(1));
+        scenario.flow();
+        scenario.join(&ALL);
+        for n in [1, 2] {
+            scenario.configure(n);
+        }
+        scenario.lose_all();
+        scenario.configure(0);
+        for _ in 0..2 {
+            scenario.flow_among(&[0, 1]);
+            scenario.lose_all();
+            scenario.pass(0, 1_000_000);
+            assert!(!scenario.rescanned.contains(&(0, 2)));
+        }
+        if hears {
+            scenario.flow();
+        } else {
+            scenario.pass(0, 1_000_000);
+        }
+        assert!(scenario.rescanned.contains(&(0, 2)));
+        assert_eq!(scenario.held(2).is_some(), hears);
+    }
+}
+
 /// After a forced change an object is read from its only copy, and no quorum is possible without that copy.
 #[test]
 fn after_a_forced_change_the_last_copy_wins() {

@@ -243,12 +243,15 @@ fn what_a_later_write_has_in_it_is_done_with_it() {
 /// not say so again. 3125987051297807444 took two disks of three: one was put back while the only member that knew better was about
 /// to be refused. The others were mistakes of the oracle: with moves, 10682151746151551870 (see `check_moves`) and 2856325318265504434
 /// (see `renewed`); with journeys, 9781440326599336136 (see `stepped`).
+///
+/// With moves, 15415762205411138740: while a group grew from one member, an object counted as lost that a new member had (rule 13).
 #[test]
 fn seeds_that_have_found_mistakes_run_clean() {
     for seed in [7_251_859_332_449_502_542, 2_525_256_277_026_807_358, 3_125_987_051_297_807_444] {
         run_with_copies(seed, Mistakes::default());
     }
-    for seed in [10_682_151_746_151_551_870, 2_856_325_318_265_504_434] {
+    for seed in [10_682_151_746_151_551_870, 2_856_325_318_265_504_434, 15_415_762_205_411_138_740]
+    {
         run_with_moves(seed, Mistakes::default());
     }
     run_with_journeys(9_781_440_326_599_336_136, Mistakes::default());
