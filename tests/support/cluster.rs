@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -564,9 +565,18 @@ impl Cluster {
     }
 }
 
-/// A port that nobody listens on now.
+/// A port that nobody listens on now. It is none of those that the system or a node chooses by itself: else another test may get it before
+/// it is used, or while its node is down.
 pub fn free_port() -> u16 {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    static GIVEN: AtomicU32 = AtomicU32::new(0);
+    let ports = 20_000..32_000;
+    let next = |_| {
+        // Processes begin at different places.
+        let place = std::process::id().wrapping_mul(997).wrapping_add(GIVEN.fetch_add(1, Relaxed));
+        ports.start + (place % ports.len() as u32) as u16
+    };
+    let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    ports.clone().map(next).find(is_free).unwrap()
 }
 
 /// A node's current status.
