@@ -29,10 +29,9 @@ use super::{
     body::{LimitedBody, Proven},
     listener::{Edge, Gate, HttpProtocol},
     pace::{Busy, Pace, PaceWatch, Unread, Verdict},
-    streams::Streams,
     unread::Explained,
 };
-use nomad_ports::TaskTurn;
+use nomad_ports::{SharedTask, TaskSpawner, TaskTurn};
 
 /// The most streams that one HTTP/2 connection may have open. A client with more to ask waits, or opens another connection.
 const STREAMS_MAX: usize = 1_024;
@@ -125,7 +124,14 @@ pub(super) async fn serve<E: Edge>(
     let Some(protocol) = protocol else { return };
     let limits = remote.gate.limits.clone();
     let remote = Arc::new(remote);
-    let io = TokioIo::new(Watched::new(stream, Arc::clone(&pace), edge.clone(), protocol));
+    let task = SharedTask::default();
+    let io = TokioIo::new(Watched::new(
+        stream,
+        Arc::clone(&pace),
+        edge.clone(),
+        protocol,
+        task.spawner(),
+    ));
     let service = {
         let pace = Arc::clone(&pace);
         service_fn(move |request: Request<Incoming>| {
@@ -144,15 +150,24 @@ pub(super) async fn serve<E: Edge>(
             drive(connection, |connection| connection.graceful_shutdown(), watch).await;
         }
         HttpProtocol::Http2 => {
-            let streams = Streams::default();
-            let connection = hyper::server::conn::http2::Builder::new(streams.executor())
+            let connection = hyper::server::conn::http2::Builder::new(Streams(task.spawner()))
                 .max_concurrent_streams(streams_max(limits.requests))
                 .max_header_list_size((limits.header_bytes * HEADERS_READ) as u32)
                 .initial_stream_window_size(1 << 20)
                 .initial_connection_window_size(4 << 20)
                 .serve_connection(io, service);
-            drive(connection, |connection| connection.graceful_shutdown(), watch).await;
+            task.run(drive(connection, |connection| connection.graceful_shutdown(), watch)).await;
         }
+    }
+}
+
+/// Where the requests of an HTTP/2 connection run: on the connection's own task. hyper would give each of them one.
+#[derive(Clone)]
+struct Streams(TaskSpawner);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Streams {
+    fn execute(&self, request: F) {
+        self.0.spawn(request);
     }
 }
 
@@ -313,6 +328,7 @@ struct Watched<E> {
     protocol: HttpProtocol,
     preface_bytes: usize,
     explained: Explained,
+    task: TaskSpawner,
     turn: TaskTurn,
     /// Whether the turn has come for what is being written.
     is_in_turn: bool,
@@ -322,14 +338,32 @@ impl<E: Edge> Watched<E> {
     /// The HTTP/2 client preface and the header of the settings frame behind it.
     const PREFACE_BYTES: usize = 24 + 9;
 
-    fn new(stream: TcpStream, pace: Arc<Pace>, edge: E, protocol: HttpProtocol) -> Self {
+    fn new(
+        stream: TcpStream,
+        pace: Arc<Pace>,
+        edge: E,
+        protocol: HttpProtocol,
+        task: TaskSpawner,
+    ) -> Self {
         let (explained, turn) = (Explained::default(), TaskTurn::default());
-        Self { stream, pace, edge, protocol, preface_bytes: 0, explained, turn, is_in_turn: false }
+        Self {
+            stream,
+            pace,
+            edge,
+            protocol,
+            preface_bytes: 0,
+            explained,
+            task,
+            turn,
+            is_in_turn: false,
+        }
     }
 
     /// Waits for the answers that leave with those that are to be written.
     fn poll_turn(&mut self, cx: &Context<'_>) -> Poll<()> {
-        if self.protocol == HttpProtocol::Http2 && !self.is_in_turn && self.pace.has_several() {
+        let is_worth_it = self.protocol == HttpProtocol::Http2 && self.pace.has_several();
+        // Where requests wait to be begun, the client is to work on these answers meanwhile.
+        if is_worth_it && !self.is_in_turn && !self.task.has_new() {
             ready!(self.turn.poll(cx));
             self.is_in_turn = true;
         }

@@ -24,7 +24,6 @@ mod spatial;
 pub mod starting;
 pub mod status;
 pub mod storage_figures;
-mod streams;
 #[cfg(test)]
 pub mod test_backend;
 mod unread;

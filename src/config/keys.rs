@@ -168,7 +168,7 @@ const KEYS: &[ConfigKey] = &[
     key("node.storage.retrievalMode", Kind::Choice(&["fast", "safe", "parallel"]), "mode of a read that names none"),
     key("node.storage.durability", Kind::Text(Form::Durability), "when a write reaches the disk: before its answer, or within the interval after it, which a crash can lose"),
     key("node.storage.maxObjectBytes", size(KIB, 64 * MIB), "largest value of an object"),
-    key("node.storage.cacheBytes", size(MIB, 64 * GIB), "memory for cached blocks of the store"),
+    key("node.storage.cacheBytes", size(MIB, 64 * GIB), "memory for what the store has read lately"),
     key("node.storage.minFreeBytes", size(0, 1024 * GIB), "with less free disk than this, of all writes only deletions are taken; with less than 2MiB and what is not yet in tables (at most 32MiB more), none, whatever stands here"),
     key("node.networkHostnames.peerServer", HOST, "advertised address of the peer listener; empty = the one bound"),
     later("node.networkHostnames.peerStorageServer", HOST, "advertised address of the storage listener, overlay tier; empty = the one bound"),

@@ -109,7 +109,7 @@ pub struct StorageConfig {
     /// Most bytes of an object's value, 1 KiB to 64 MiB.
     #[serde(with = "unit::size")]
     pub max_object_bytes: u64,
-    /// Bytes of memory for cached blocks of the store, 1 MiB to 64 GiB.
+    /// Bytes of memory for what the store has read lately, 1 MiB to 64 GiB.
     #[serde(with = "unit::size")]
     pub cache_bytes: u64,
     /// With fewer free bytes on the disk than this, of all writes only deletions are taken; 0 to 1 TiB.

@@ -12,6 +12,7 @@ pub mod overlay;
 pub mod peer_probe;
 pub mod peer_transport;
 pub mod rounds;
+pub mod shared_task;
 pub mod start_keeper;
 pub mod turn;
 
@@ -25,5 +26,6 @@ pub use overlay::{Overlay, OverlayRun};
 pub use peer_probe::PeerProbe;
 pub use peer_transport::{LinkAcceptor, LinkMaker, PeerHandler, PeerTransport};
 pub use rounds::Rounds;
+pub use shared_task::{SharedTask, TaskSpawner};
 pub use start_keeper::StartKeeper;
 pub use turn::TaskTurn;

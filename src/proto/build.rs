@@ -24,6 +24,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".grpc.models.GameObjectGrpc.positionDetail")
         .bytes(".nomad.spatial.v1")
         .bytes(".nomad.link.v1.Frame.body")
+        .codec_path("crate::codec::SmallCodec")
         .compile_fds(descriptors)?;
     Ok(())
 }

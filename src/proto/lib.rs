@@ -7,6 +7,8 @@
     reason = "generated; the contract's words stand in proto/"
 )]
 
+mod codec;
+
 /// Package `grpc.models`.
 pub mod models {
     tonic::include_proto!("grpc.models");

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -99,23 +99,24 @@ pub struct CarryingDrain {
 impl Drain for CarryingDrain {
     fn merge(&self, cx: Context, id: ObjectId, value: Value, ended: PendingMerge) {
         let drain = self.clone();
+        // The rare ways are boxed: each of their futures is some kilobytes.
         let merged = async move {
             match drain.store.outbox_ancestry(&id) {
                 Ok(ancestry) if ancestry.is_empty() || id.is_hidden() => {
                     match drain.homes.merge(cx, &id, value).await {
                         Ok(end) => end,
-                        Err(value) => drain.outdated(cx, &id, &value).await,
+                        Err(value) => Box::pin(drain.outdated(cx, &id, &value)).await,
                     }
                 }
                 Ok(ancestry) => {
                     let returns = ancestry.last().is_some_and(|group| drain.homes.is_lost(group));
                     let carried = Carried { value, ancestry, noted: None, returns };
-                    drain.carry(cx, &id, carried).await
+                    Box::pin(drain.carry(cx, &id, carried)).await
                 }
                 Err(_) => MergeEnd::NoQuorum,
             }
         };
-        tokio::spawn(async move { ended.end(merged.await) });
+        tokio::spawn(merged.map(|end| ended.end(end)));
     }
 }
 

@@ -112,7 +112,7 @@ impl Engine {
     fn put_all(&self, batch: &mut OwnedWriteBatch, records: BTreeMap<Vec<u8>, Option<Bytes>>) {
         for (key, record) in records {
             match record {
-                Some(record) => batch.insert(&self.objects, key, record),
+                Some(record) => batch.insert(&self.objects, key, &*record),
                 None => batch.remove(&self.objects, key),
             }
         }

@@ -16,6 +16,7 @@ use tracing::error;
 
 use super::{
     StoreOpenError, StoreOptions,
+    cache::RecordCache,
     damage::Damage,
     engine::Engine,
     holders,
@@ -71,6 +72,8 @@ pub(super) struct StoreShared {
     pub options: StoreOptions,
     /// `None` only while the database is being opened again.
     pub engine: RwLock<Option<Engine>>,
+    /// Of that database.
+    pub cache: RecordCache,
     pub health: RwLock<StoreHealth>,
     /// What the store does not do while its disk is too full for more. Nothing has failed then.
     pub shortage: RwLock<StoreHealth>,
@@ -113,6 +116,7 @@ impl FjallStore {
             .map_err(|source| StoreOpenError::Dir { dir: options.dir.clone(), source })?;
         let clock = HybridClock::new(options.node_tag, found.clock);
         let shared = Arc::new(StoreShared {
+            cache: RecordCache::new(options.record_cache_bytes()),
             options,
             engine: RwLock::new(Some(engine)),
             health: RwLock::new(StoreHealth::Up),
@@ -217,8 +221,9 @@ impl ObjectStore for FjallStore {
 
     fn get(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError> {
         let now = self.shared.latest_ms(now);
+        let StoreShared { damage, cache, .. } = &*self.shared;
         let object =
-            self.shared.with_engine(|engine| self.shared.damage.object(engine, tier, id))?;
+            self.shared.with_engine(|engine| damage.object(&cache.of(engine), tier, id))?;
         Ok(object.filter(|object| !object.is_expired(now)))
     }
 
@@ -234,8 +239,17 @@ impl ObjectStore for FjallStore {
 
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, StoreError> {
         let is_loose = self.shared.facts.lock().is_loose;
-        let damage = &self.shared.damage;
-        self.shared.with_engine(|engine| damage.register(&RecordSnapshot::of(engine), id, is_loose))
+        let StoreShared { damage, cache, .. } = &*self.shared;
+        self.shared.with_engine(|engine| {
+            // A register names its object: if a batch has come between the two, they do not fit, as if one was damaged.
+            if !is_loose
+                && let Ok(register) = reading::register(&cache.of(engine), id, false)
+                && register.as_ref().is_none_or(|register| !register.value.is_damaged())
+            {
+                return Ok(register);
+            }
+            damage.register(&RecordSnapshot::of(engine), id, is_loose)
+        })
     }
 
     fn damaged(&self) -> Result<Vec<ObjectId>, StoreError> {

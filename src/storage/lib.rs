@@ -10,6 +10,7 @@
 //! What a batch changes (`stage`) and what a reader finds (`reading`) is decided over a table of records. fjall is such a table,
 //! and so is a map: the store for tests differs from the real one only in durability.
 
+mod cache;
 mod damage;
 mod engine;
 mod fjall_store;
@@ -66,7 +67,7 @@ pub struct StoreOptions {
     pub dir: PathBuf,
     /// When writes are made durable.
     pub durability: Durability,
-    /// Bytes of memory for blocks that were read.
+    /// Bytes of memory for records and blocks that were read.
     pub cache_bytes: u64,
     /// Writes are refused while the disk has less free space than this; deletes go on down to what the store itself needs.
     pub min_free_bytes: u64,
@@ -87,6 +88,11 @@ pub struct StoreOptions {
 }
 
 impl StoreOptions {
+    /// Returns the part of `cache_bytes` that is for single records. The rest is for the engine's blocks.
+    fn record_cache_bytes(&self) -> u64 {
+        self.cache_bytes / 2
+    }
+
     /// Opens `dir` with the defaults: every write durable, 32 MiB of cache, 64 MiB kept free, values up to 4 MiB.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {

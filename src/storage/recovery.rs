@@ -70,7 +70,7 @@ fn place(options: &StoreOptions) -> EngineOptions {
         dir: options.dir.clone(),
         keyspace: "nomad",
         durable: options.durability == Durability::Always,
-        cache_bytes: options.cache_bytes,
+        cache_bytes: options.cache_bytes - options.record_cache_bytes(),
         memtable_bytes: MEMTABLE_BYTES,
         worker_threads: 2,
         sequence: Arc::clone(&options.sequence),

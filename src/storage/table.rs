@@ -44,7 +44,7 @@ impl RecordTable for Map {
 impl RecordTable for Engine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let record = self.objects.get(key).map_err(failed)?;
-        Ok(record.map(Bytes::from))
+        Ok(record.map(Bytes::from_owner))
     }
 
     fn range(&self, start: Vec<u8>, end: Vec<u8>) -> impl Iterator<Item = RecordResult> {
@@ -67,7 +67,7 @@ impl<'a> RecordSnapshot<'a> {
 impl RecordTable for RecordSnapshot<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let record = self.snapshot.get(self.objects, key).map_err(failed)?;
-        Ok(record.map(Bytes::from))
+        Ok(record.map(Bytes::from_owner))
     }
 
     fn range(&self, start: Vec<u8>, end: Vec<u8>) -> impl Iterator<Item = RecordResult> {
@@ -84,7 +84,7 @@ fn scan(
     let found = (start < end).then(|| snapshot.range(objects, start..end));
     found.into_iter().flatten().map(|guard| {
         let (key, record) = guard.into_inner().map_err(failed)?;
-        Ok((key.into(), record.into()))
+        Ok((Bytes::from_owner(key), Bytes::from_owner(record)))
     })
 }
 

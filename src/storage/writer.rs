@@ -213,7 +213,12 @@ impl Writer {
         let ridden = riding.map(|starts| (starts, starts::add(&mut staged.ops, &**starts)));
         let sync = shared.options.durability == Durability::Always || staged.is_promise;
         let faults = shared.options.faults.as_ref();
-        let commit = || engine.commit(&mut staged, (&self.clock, now), sync, faults);
+        let commit = || {
+            let write = shared.cache.begin(&staged.ops);
+            engine
+                .commit(&mut staged, (&self.clock, now), sync, faults)
+                .inspect(|_| write.written())
+        };
         let committed = catch_unwind(AssertUnwindSafe(commit)).unwrap_or_else(|panic| {
             shared.writer_failed.store(true, Relaxed);
             // The batch may be on the disk: to drop the answers would say that it was not begun.
@@ -260,7 +265,7 @@ impl Writer {
             self.clock.set_right(clock.wall(), clock.skew());
         }
         let stage = BatchStage {
-            table: engine,
+            table: &self.shared.cache.of(engine),
             clock: &mut self.clock,
             now,
             sweep_from: &mut self.sweep_from,
@@ -413,6 +418,7 @@ impl Writer {
         let mut slot = shared.engine.write();
         // The directory stays locked until the last handle is gone.
         *slot = None;
+        shared.cache.clear();
         match recovery::reopen(&shared.options) {
             Ok((engine, opened)) => {
                 *slot = Some(engine);
@@ -458,7 +464,7 @@ fn can_ride(job: &StoreJob) -> bool {
         }
         StoreJob::Registers(job) => {
             let is_fast = |register: &Option<Register>| {
-                let version = register.as_ref().and_then(|register| register.value.version());
+                let version = register.as_ref().and_then(|register| register.value.latest());
                 version.is_some_and(HybridClock::is_fast)
             };
             !job.wipe && job.state.is_none() && job.writes.iter().all(|(_, it)| is_fast(it))

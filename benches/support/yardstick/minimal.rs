@@ -99,7 +99,7 @@ impl Minimal {
 impl Objects for Arc<Minimal> {
     async fn get(&self, id: String) -> Result<Option<GameObjectGrpc>, Status> {
         let record = self.objects.get(&id).map_err(internal)?;
-        record.map(|record| decode(id, Bytes::from(record))).transpose()
+        record.map(|record| decode(id, Bytes::from_owner(record))).transpose()
     }
 
     fn write(&self, write: Write) -> impl Future<Output = Result<bool, Status>> + Send {

@@ -50,6 +50,7 @@ use hyper::body::Incoming;
 use tower_service::Service as _;
 use warp::{Filter, Rejection, filters::BoxedFilter, reply::Response};
 
+pub use self::openapi::generate as generate_openapi;
 use self::{
     ask::{RestContext, RestRequest},
     row::{At, NotAllowed, RawQuery, RequestHead, RouteRow, Unknown},

@@ -1,4 +1,6 @@
 //! The OpenAPI document, generated from the handlers, and the Swagger UI that shows it.
+//!
+//! A node serves `openapi.json`, which a test keeps equal to what the handlers say. The code that generates it would be a twentieth of the program.
 
 use std::{
     io::Read as _,
@@ -96,9 +98,17 @@ impl Modify for OtherProblems {
     }
 }
 
+/// The document as it was generated.
+const GENERATED: &str = include_str!("openapi.json");
+
+/// Generates the OpenAPI document from the handlers. No node calls it.
+pub fn generate() -> Value {
+    serde_json::to_value(Api::openapi()).unwrap_or_default()
+}
+
 /// Returns the document; `page_size` is the node's `limits.pageSize`.
 pub fn json(page_size: usize) -> Value {
-    let mut document = serde_json::to_value(Api::openapi()).unwrap_or_default();
+    let mut document: Value = serde_json::from_str(GENERATED).unwrap_or_default();
     let items = document.get_mut("paths").and_then(Value::as_object_mut);
     for (path, item) in items.into_iter().flatten() {
         let operations = item.as_object_mut().into_iter().flat_map(|item| item.values_mut());
@@ -187,6 +197,19 @@ mod tests {
 
     use super::*;
     use crate::rest::tests::DOCUMENTED;
+
+    #[test]
+    fn the_file_is_what_the_handlers_say() {
+        let expected = format!("{:#}\n", generate());
+        if std::env::var_os("NOMAD_UPDATE_DOCUMENTS").is_some() && GENERATED != expected {
+            let path = concat!(env!("CARGO_MANIFEST_DIR"), "/rest/openapi.json");
+            return std::fs::write(path, expected).unwrap();
+        }
+        assert!(
+            GENERATED == expected,
+            "run NOMAD_UPDATE_DOCUMENTS=1 cargo test -p nomad-api openapi"
+        );
+    }
 
     #[test]
     fn the_document_has_the_calls_of_the_route_table_and_no_others() {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::entry::{LedgerObject, LedgerSlot};
 use crate::{
@@ -112,13 +113,36 @@ pub struct Ledger {
     seats: Vec<LedgerSeat>,
     numbers: BTreeMap<NodeId, LedgerSlot>,
     objects: u64,
+    hints: Hints,
+}
+
+/// Where in their buckets objects were found last, by a hash of their ids. Each replica reports each write, and a search has to fetch an id
+/// from memory at each step. A hint may be wrong.
+#[derive(Debug)]
+struct Hints(Vec<u16>);
+
+impl Hints {
+    const COUNT: usize = 1 << 16;
+
+    /// The same as [`find`].
+    fn find(&mut self, entries: &[LedgerObject], id: &str) -> Result<usize, usize> {
+        let place = xxh3_64(id.as_bytes()) as usize % Self::COUNT;
+        let Some(hint) = self.0.get_mut(place) else { return find(entries, id) };
+        if entries.get(usize::from(*hint)).is_some_and(|entry| entry.id.as_str() == id) {
+            return Ok(usize::from(*hint));
+        }
+        let found @ (Ok(at) | Err(at)) = find(entries, id);
+        *hint = at as u16;
+        found
+    }
 }
 
 impl Default for Ledger {
     fn default() -> Self {
         let mut buckets = Vec::new();
         buckets.resize_with(usize::from(BUCKETS), Vec::new);
-        Self { buckets, seats: Vec::new(), numbers: BTreeMap::new(), objects: 0 }
+        let hints = Hints(vec![0; Hints::COUNT]);
+        Self { buckets, seats: Vec::new(), numbers: BTreeMap::new(), objects: 0, hints }
     }
 }
 
@@ -232,7 +256,7 @@ impl Ledger {
             return false;
         };
         let new = Fingerprint::of_version(id.as_str(), version);
-        match find(entries, id.as_str()) {
+        match self.hints.find(entries, id.as_str()) {
             Ok(at) => {
                 let Some(entry) = entries.get_mut(at) else { return false };
                 match entry.set(slot, version, expires_at) {

@@ -3,26 +3,34 @@
 
 use std::collections::BTreeMap;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::{Ballot, Past, RegisterOptions, Value};
 use crate::model::object::ObjectId;
 
 #[derive(Debug, Default)]
 pub(super) struct ReadyObjects {
-    entries: BTreeMap<ObjectId, ReadyEntry>,
-    /// The objects by age.
-    ages: BTreeMap<u64, ObjectId>,
+    /// By the hash of the id: to compare ids costs more than all else here. Of two objects with one hash the later one stays.
+    entries: BTreeMap<u64, Box<ReadyEntry>>,
+    /// The hashes by age.
+    ages: BTreeMap<u64, u64>,
     next_age: u64,
     bytes: usize,
 }
 
 #[derive(Debug)]
 struct ReadyEntry {
+    id: ObjectId,
     age: u64,
     /// What is promised.
     ballot: Ballot,
     /// What a quorum has accepted right before.
     value: Value,
     past: Past,
+}
+
+fn hash_of(id: &ObjectId) -> u64 {
+    xxh3_64(id.as_str().as_bytes())
 }
 
 impl ReadyObjects {
@@ -34,30 +42,35 @@ impl ReadyObjects {
         ballot: Ballot,
         (value, past): (&Value, &Past),
     ) {
-        self.take(id);
+        let hash = hash_of(id);
+        self.remove(hash);
         let len_bytes = value.len_bytes();
         if len_bytes > options.ready_bytes_max {
             return;
         }
         self.bytes += len_bytes;
         self.next_age += 1;
-        let entry =
-            ReadyEntry { age: self.next_age, ballot, value: value.clone(), past: past.clone() };
-        self.ages.insert(self.next_age, id.clone());
-        self.entries.insert(id.clone(), entry);
+        let (id, age) = (id.clone(), self.next_age);
+        let entry = ReadyEntry { id, age, ballot, value: value.clone(), past: past.clone() };
+        self.ages.insert(age, hash);
+        self.entries.insert(hash, Box::new(entry));
         while self.entries.len() > options.ready_max || self.bytes > options.ready_bytes_max {
             let Some((_, oldest)) = self.ages.first_key_value() else { break };
-            let oldest = oldest.clone();
-            self.take(&oldest);
+            self.remove(*oldest);
         }
     }
 
     /// Takes what an object's next round may build on. It is good for one.
     pub fn take(&mut self, id: &ObjectId) -> Option<(Ballot, Value, Past)> {
-        let ReadyEntry { age, ballot, value, past } = self.entries.remove(id)?;
-        self.ages.remove(&age);
-        self.bytes -= value.len_bytes();
-        Some((ballot, value, past))
+        let entry = self.remove(hash_of(id)).filter(|entry| entry.id == *id)?;
+        Some((entry.ballot, entry.value, entry.past))
+    }
+
+    fn remove(&mut self, hash: u64) -> Option<Box<ReadyEntry>> {
+        let entry = self.entries.remove(&hash)?;
+        self.ages.remove(&entry.age);
+        self.bytes -= entry.value.len_bytes();
+        Some(entry)
     }
 
     /// Forgets everything.

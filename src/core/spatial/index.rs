@@ -226,7 +226,9 @@ impl PositionIndex {
             (Some(from), _) => self.nearest(query, from, now),
             // Where many are wanted the next ones are soon found by id; where few are, they are few to look through.
             (None, Some(area)) => {
-                let walked = self.walk(query, now, query.limit.saturating_mul(STEPS_MAX));
+                let steps = query.limit.saturating_mul(STEPS_MAX);
+                let has_many = self.around(area).nth(steps).is_some();
+                let walked = has_many.then(|| self.walk(query, now, steps)).flatten();
                 walked.unwrap_or_else(|| self.within(query, area, now))
             }
             (None, None) => self.walk(query, now, usize::MAX).unwrap_or_default(),
@@ -288,14 +290,18 @@ impl PositionIndex {
         Some(page)
     }
 
-    /// Looks through all that may be in the area, and keeps the lowest ids.
-    fn within(&self, query: &SpatialQuery, area: &Area, now: UnixMs) -> SpatialPage {
+    /// Returns the boxes of all that may be in an area.
+    fn around(&self, area: &Area) -> impl Iterator<Item = &Leaf> {
         let bounds = area.bounds();
         let [min, max] = [bounds.min, bounds.max].map(|corner| [corner.x, corner.y]);
-        let all = self.tree.locate_in_envelope_intersecting(AABB::from_corners(min, max));
+        self.tree.locate_in_envelope_intersecting(AABB::from_corners(min, max))
+    }
+
+    /// Looks through all that may be in the area, and keeps the lowest ids.
+    fn within(&self, query: &SpatialQuery, area: &Area, now: UnixMs) -> SpatialPage {
         // One more than there is room for: whether there are more.
         let mut lowest: BinaryHeap<(&ObjectId, u32)> = BinaryHeap::new();
-        for leaf in all {
+        for leaf in self.around(area) {
             let Some(held) = self.at(leaf.slot) else { continue };
             let is_behind = query.after.as_ref().is_none_or(|after| held.id > after.id);
             let is_low = lowest.len() <= query.limit

@@ -9,7 +9,6 @@ use std::{
     future::Future,
     io,
     os::fd::AsFd,
-    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -18,12 +17,13 @@ use futures::{StreamExt as _, future::BoxFuture, stream::BoxStream};
 use http::{Request, Response, Uri};
 use hyper::{body::Incoming, client::conn::http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::{net::TcpStream, task::AbortHandle};
+use tokio::net::TcpStream;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 
 use super::{options::LinkOptions, outgoing::Outgoing};
+use nomad_ports::{SharedTask, TaskSpawner};
 use nomad_proto::link::{Frames, link_client::LinkClient};
 
 /// After how long without a sign of life the kernel asks, how often it asks again, and when it gives up.
@@ -48,30 +48,18 @@ pub fn watch_socket(socket: &impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// A connection's tasks, which end with it.
-#[derive(Clone, Default)]
-struct Tasks(Arc<Mutex<Vec<AbortHandle>>>);
+/// Where a connection and the body of its only request run: on one task.
+#[derive(Clone)]
+struct Tasks(TaskSpawner);
 
-impl<F> hyper::rt::Executor<F> for Tasks
-where
-    F: Future<Output: Send> + Send + 'static,
-{
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
     fn execute(&self, task: F) {
-        let task = tokio::spawn(task).abort_handle();
-        // One for the connection and one for the body of its only request.
-        self.0.lock().push(task);
+        self.0.spawn(task);
     }
 }
 
 /// An open connection. Dropping it closes it at once.
-pub(super) struct LinkConnection(Tasks);
-
-impl Drop for LinkConnection {
-    fn drop(&mut self) {
-        let tasks = std::mem::take(&mut *self.0.0.lock());
-        tasks.iter().for_each(AbortHandle::abort);
-    }
-}
+pub(super) type LinkConnection = AbortOnDropHandle<()>;
 
 /// hyper's sender as tonic's clients want it.
 struct Sender(http2::SendRequest<Body>);
@@ -105,8 +93,9 @@ pub(super) async fn open(
         Err(_) => return Err(format!("no connection within {:?}", options.connect_limit)),
     };
     stream.set_nodelay(true).and_then(|()| watch_socket(&stream)).map_err(|e| e.to_string())?;
-    let tasks = Tasks::default();
-    let connection = LinkConnection(tasks.clone());
+    let task = SharedTask::default();
+    let tasks = Tasks(task.spawner());
+    let connection = AbortOnDropHandle::new(tokio::spawn(task.run(std::future::pending())));
     let (sender, driver) = http2::Builder::new(tasks.clone())
         .timer(TokioTimer::new())
         .initial_stream_window_size(WINDOW_BYTES)
@@ -117,7 +106,7 @@ pub(super) async fn open(
         .handshake(TokioIo::new(stream))
         .await
         .map_err(|error| told(&error))?;
-    hyper::rt::Executor::execute(&tasks, async move {
+    tasks.0.spawn(async move {
         // How it ends is what the stream says.
         let _ = driver.await;
     });

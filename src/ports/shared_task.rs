@@ -1,0 +1,238 @@
+//! Futures that work on one thing, such as a connection and its requests, as one task of the runtime.
+//!
+//! With a task each they wake one another all the time. The runtime then wakes a second thread, which takes one of them away and waits
+//! for the same lock. That costs more than most requests do. Here they take turns, and the runtime hears only of what comes from outside.
+//!
+//! Invariant: whoever is woken is polled afterwards, by the poll that is running or by a later one.
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    panic::AssertUnwindSafe,
+    pin::pin,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU8, Ordering::AcqRel, Ordering::Acquire},
+    },
+    task::{Context, Poll, Wake, Waker},
+};
+
+use futures::{
+    FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered, task::AtomicWaker,
+};
+use parking_lot::Mutex;
+
+/// How many futures are begun before the main one has its turn again.
+const BEGUN_MAX: usize = 16;
+/// The most that are left waiting then; those beyond are begun too. A client of HTTP/2 that takes its requests back may send any number.
+const WAITING_MAX: usize = 1_024;
+/// How many turns they take before other tasks may run.
+const TURNS_MAX: usize = 8;
+
+/// The main future was woken.
+const MAIN: u8 = 1;
+/// One of the others was woken, or there is a new one.
+const OTHERS: u8 = 2;
+/// The task is being polled, and looks at the other two before it rests.
+const RUNNING: u8 = 4;
+
+/// A main future and those that its [`TaskSpawner`]s bring. They end with the main one.
+#[derive(Default)]
+pub struct SharedTask(Arc<TaskState>);
+
+/// Adds futures to a [`SharedTask`]. Those futures may hold it: it keeps nothing alive.
+#[derive(Clone)]
+pub struct TaskSpawner(Weak<TaskState>);
+
+#[derive(Default)]
+struct TaskState {
+    /// What was not begun yet.
+    new: Mutex<VecDeque<BoxFuture<'static, ()>>>,
+    signs: Arc<TaskSigns>,
+}
+
+#[derive(Default)]
+struct TaskSigns {
+    raised: AtomicU8,
+    task: AtomicWaker,
+}
+
+impl TaskSigns {
+    fn raise(&self, sign: u8) {
+        if self.raised.fetch_or(sign, AcqRel) == 0 {
+            self.task.wake();
+        }
+    }
+
+    /// Tells whether a sign was raised.
+    fn lower(&self, sign: u8) -> bool {
+        self.raised.fetch_and(!sign, AcqRel) & sign != 0
+    }
+
+    fn waker(self: &Arc<Self>, sign: u8) -> Waker {
+        Waker::from(Arc::new(SignWaker(Arc::clone(self), sign)))
+    }
+}
+
+struct SignWaker(Arc<TaskSigns>, u8);
+
+impl Wake for SignWaker {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.0.raise(self.1);
+    }
+}
+
+impl TaskSpawner {
+    /// Has a future run. It is dropped if the task has ended. A panic ends it alone, as it would end a task of its own.
+    pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
+        if let Some(state) = self.0.upgrade() {
+            state.new.lock().push_back(future.boxed());
+            state.signs.raise(OTHERS);
+        }
+    }
+
+    /// Tells whether there are futures that were not begun yet.
+    pub fn has_new(&self) -> bool {
+        self.0.upgrade().is_some_and(|state| !state.new.lock().is_empty())
+    }
+}
+
+impl SharedTask {
+    /// Returns the way to add futures.
+    pub fn spawner(&self) -> TaskSpawner {
+        TaskSpawner(Arc::downgrade(&self.0))
+    }
+
+    /// Runs all of them until `main` ends. The others go first, so that `main` finds all that they have to say.
+    pub async fn run<F: Future>(self, main: F) -> F::Output {
+        let TaskState { new, signs } = &*self.0;
+        let (of_main, of_others) = (signs.waker(MAIN), signs.waker(OTHERS));
+        let mut others = FuturesUnordered::new();
+        let mut main = pin!(main);
+        signs.raise(MAIN);
+        poll_fn(|cx| {
+            signs.task.register(cx.waker());
+            signs.raised.fetch_or(RUNNING, AcqRel);
+            for _ in 0..TURNS_MAX {
+                if signs.lower(OTHERS) {
+                    let mut new = new.lock();
+                    let begun = new.len().min(BEGUN_MAX).max(new.len().saturating_sub(WAITING_MAX));
+                    others.extend(new.drain(..begun).map(|it| AssertUnwindSafe(it).catch_unwind()));
+                    if !new.is_empty() {
+                        signs.raise(OTHERS);
+                    }
+                    drop(new);
+                    let cx = &mut Context::from_waker(&of_others);
+                    while let Poll::Ready(Some(_)) = others.poll_next_unpin(cx) {}
+                }
+                if signs.lower(MAIN)
+                    && let Poll::Ready(end) = main.as_mut().poll(&mut Context::from_waker(&of_main))
+                {
+                    return Poll::Ready(end);
+                }
+                if signs.raised.compare_exchange(RUNNING, 0, AcqRel, Acquire).is_ok() {
+                    return Poll::Pending;
+                }
+            }
+            // A sign is raised, so nobody else will wake it.
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::{mpsc, oneshot};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn all_run_in_their_order_on_one_task_and_the_main_one_has_turns_between() {
+        let (task, (say, mut said)) = (SharedTask::default(), mpsc::channel(BEGUN_MAX + 2));
+        for place in 0..BEGUN_MAX + 2 {
+            let say = say.clone();
+            task.spawner().spawn(async move { say.try_send((place, tokio::task::id())).unwrap() });
+        }
+        drop(say);
+        let main = async move {
+            assert_eq!(said.len(), BEGUN_MAX);
+            let mut places = Vec::new();
+            while let Some((place, id)) = said.recv().await {
+                assert_eq!(id, tokio::task::id());
+                places.push(place);
+            }
+            places
+        };
+        let places = tokio::spawn(task.run(main)).await.unwrap();
+        assert!(places.into_iter().eq(0..BEGUN_MAX + 2));
+    }
+
+    #[tokio::test]
+    async fn a_main_future_that_spawns_ever_more_does_not_pile_them_up() {
+        let task = SharedTask::default();
+        let (spawner, held) = (task.spawner(), Arc::new(()));
+        let main = async {
+            for _ in 0..10 {
+                for _ in 0..WAITING_MAX {
+                    let held = Arc::clone(&held);
+                    spawner.spawn(async move { drop(held) });
+                }
+                tokio::task::yield_now().await;
+                assert!(Arc::strong_count(&held) <= 1 + WAITING_MAX);
+            }
+        };
+        task.run(main).await;
+    }
+
+    #[tokio::test]
+    async fn a_panic_ends_its_own_future_and_the_rest_ends_with_the_main_one() {
+        let task = SharedTask::default();
+        let spawner = task.spawner();
+        let ((done, is_done), (held, is_dropped)) = (oneshot::channel(), oneshot::channel::<()>());
+        spawner.spawn(async { panic!("a defect in a handler") });
+        spawner.spawn(async move { done.send(()).unwrap() });
+        let own = spawner.clone();
+        spawner.spawn(async move {
+            let _held = (held, own);
+            std::future::pending().await
+        });
+        task.run(is_done).await.unwrap();
+        assert!(is_dropped.await.is_err());
+        let (late, is_dropped) = oneshot::channel();
+        spawner.spawn(async move { late.send(()).unwrap() });
+        assert!(is_dropped.await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_future_that_never_rests_holds_up_neither_the_main_one_nor_other_tasks() {
+        let task = SharedTask::default();
+        task.spawner().spawn(poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        }));
+        task.run(tokio::spawn(async {})).await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn no_wake_from_another_thread_is_lost() {
+        let (task, (say, mut said)) = (SharedTask::default(), mpsc::channel(1));
+        let spawner = task.spawner();
+        let main = async move { while said.recv().await.is_some() {} };
+        let running = tokio::spawn(task.run(main));
+        for _ in 0..10_000 {
+            let ((go, may_go), (done, is_done)) = (oneshot::channel(), oneshot::channel());
+            spawner.spawn(async move { done.send(may_go.await).unwrap() });
+            say.send(()).await.unwrap();
+            go.send(()).unwrap();
+            is_done.await.unwrap().unwrap();
+        }
+        drop(say);
+        running.await.unwrap();
+    }
+}
