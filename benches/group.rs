@@ -18,14 +18,15 @@ use peers::{
     etcd::Etcd,
     nats::Nats,
     nodes::Nodes,
-    recovery::{self, Recovery, recover},
+    recovery::{self, Recovery, Replacement, recover},
     redis::Redis,
-    rows::{Figures, Row, RowResult, Subject, Systems, measure, rows},
+    rows::{Figures, Row, RowResult, Subject, Systems, allocations_of, measure, rows},
 };
 use serde::Serialize;
 use support::{
     args::{RowArgs, note_failure},
     figures::{mark, short, table},
+    processor::Usage,
     server::{Kind, Server},
 };
 
@@ -70,6 +71,12 @@ impl Flags {
     fn concurrencies(&self) -> &'static [usize] {
         if self.common.quick { &[1, 16] } else { &[1, 16, 64, 256] }
     }
+
+    fn replacements(&self) -> Vec<Replacement> {
+        let few = Replacement { objects: 1_000, is_told: true, seconds_max: 2.0 };
+        let objects = self.common.objects(20_000, 1_000);
+        vec![few, Replacement { objects, is_told: false, seconds_max: 60.0 }]
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -81,7 +88,7 @@ struct Report {
     spread: bool,
     missing: Vec<&'static str>,
     rows: Vec<RowResult>,
-    recovery: Option<Recovery>,
+    recoveries: Vec<Recovery>,
     failures: Vec<String>,
 }
 
@@ -96,8 +103,9 @@ fn main() -> ExitCode {
 async fn bench(flags: Flags) -> Result<()> {
     let (all, only) = (rows(flags.concurrencies()), &flags.common.only);
     let rows: Vec<Row> = all.into_iter().filter(|row| row.name.contains(only)).collect();
-    let recovers = "recovery".contains(only);
-    ensure!(!rows.is_empty() || recovers, "no row's name contains {only:?}");
+    let mut replacements = flags.replacements();
+    replacements.retain(|replacement| replacement.name().contains(only));
+    ensure!(!rows.is_empty() || !replacements.is_empty(), "no row's name contains {only:?}");
     let mut report = Report {
         rounds: flags.rounds(),
         duration_ms: flags.duration().as_millis(),
@@ -105,20 +113,19 @@ async fn bench(flags: Flags) -> Result<()> {
         spread: flags.spread,
         missing: Vec::new(),
         rows: Vec::new(),
-        recovery: None,
+        recoveries: Vec::new(),
         failures: Vec::new(),
     };
     let dir = flags.common.make_dir()?;
     if !rows.is_empty() {
         compare(&rows, &flags, dir.path(), &mut report).await?;
     }
-    if recovers {
-        eprintln!("measuring recovery ...");
-        // Of 1 KiB each, in the group whose member is replaced.
-        let objects = flags.common.objects(20_000, 1_000);
-        match recover(&dir.path().join("recovery"), objects).await {
-            Ok(recovery) => report.recovery = Some(recovery),
-            Err(error) => note_failure(&mut report.failures, "recovery", &error),
+    for replacement in replacements {
+        let name = replacement.name();
+        eprintln!("measuring {name} ...");
+        match recover(&dir.path().join(&name), replacement).await {
+            Ok(recovery) => report.recoveries.push(recovery),
+            Err(error) => note_failure(&mut report.failures, &name, &error),
         }
     }
     flags.common.print(&report, text, &report.failures)
@@ -147,7 +154,13 @@ async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -
     for row in rows {
         eprintln!("measuring {} ...", row.name);
         let (rounds, duration) = (flags.rounds(), flags.duration());
-        match measure(row, &systems, rounds, duration, flags.keys(), &mut run).await {
+        let measured = async {
+            let mut result =
+                measure(row, &systems, rounds, duration, flags.keys(), &mut run).await?;
+            result.cost.allocations = allocations_of(row, dir).await?;
+            anyhow::Ok(result)
+        };
+        match measured.await {
             Ok(result) => {
                 for figures in &result.figures {
                     if let Some(error) = &figures.first_error {
@@ -184,8 +197,8 @@ fn text(report: &Report) -> String {
             text += &format!("\n{title}\n\n{}", speeds(&rows));
         }
     }
-    if let Some(recovery) = &report.recovery {
-        text += &recovered(recovery);
+    if !report.recoveries.is_empty() {
+        text += &format!("\na member is replaced\n\n{}", recovered(&report.recoveries));
     }
     for failure in &report.failures {
         text += &format!("\ndid not run: {failure}");
@@ -215,9 +228,11 @@ fn speeds(rows: &[&RowResult]) -> String {
         "/batch",
         "messages",
         "frames",
+        "allocations/get",
         "errors",
     ];
-    let mut cells: Vec<Vec<String>> = vec![head.map(str::to_owned).to_vec()];
+    let mut cells: Vec<Vec<String>> =
+        vec![head.into_iter().chain(Usage::HEADS).map(str::to_owned).collect()];
     cells.extend(rows.iter().map(|row| cells_of(row)));
     table(&cells)
 }
@@ -230,7 +245,8 @@ fn cells_of(row: &RowResult) -> Vec<String> {
     };
     let own = row.figures.first();
     let yardstick = of(Subject::Etcd).or(of(Subject::Single));
-    vec![
+    let usage = own.and_then(|it| it.usage).unwrap_or_default();
+    let line = [
         row.name.clone(),
         show(own, |it| it.per_second.median),
         yardstick.map_or_else(dash, |it| it.subject.name().to_owned()),
@@ -250,28 +266,42 @@ fn cells_of(row: &RowResult) -> Vec<String> {
         format!("{:.3}", row.cost.fsyncs_per_batch),
         format!("{:.2}", row.cost.messages),
         format!("{:.2}", row.cost.frames),
+        row.cost.allocations.map_or_else(dash, |count| format!("{count:.1}")),
         row.figures.iter().map(|it| it.errors).sum::<u64>().to_string(),
-    ]
+    ];
+    line.into_iter().chain(usage.cells(yardstick.and_then(|it| it.usage))).collect()
 }
 
-fn recovered(recovery: &Recovery) -> String {
-    format!(
-        "\nrecovery: {} objects of 1 KiB complete again {:.1} s after the new member was started, {:.1} s after the old one \
-         was lost (target {:.0} s), {:.1} s of them beyond the wait for it to come back;\n  clients {}/s before, {}/s meanwhile ({}-{}), which is {:.2} (target {:.2}), {} \
-         errors{}: {}\n",
-        recovery.objects,
-        recovery.seconds_from_join,
-        recovery.seconds_from_loss,
-        recovery::SECONDS_MAX,
-        recovery.seconds_beyond_wait,
-        short(recovery.before.median),
-        short(recovery.during.median),
-        short(recovery.during.min),
-        short(recovery.during.max),
-        recovery.share,
-        recovery::SHARE_MIN,
-        recovery.errors,
-        recovery.first_error.as_ref().map_or_else(String::new, |error| format!(" ({error})")),
-        mark(recovery.pass)
-    )
+fn recovered(recoveries: &[Recovery]) -> String {
+    let head = [
+        "row",
+        "seconds",
+        "waiting",
+        "target",
+        "before/s",
+        "meanwhile/s",
+        "share",
+        "target",
+        "",
+        "errors",
+    ];
+    let mut cells: Vec<Vec<String>> = vec![head.map(str::to_owned).to_vec()];
+    let mut errors = String::new();
+    for recovery in recoveries {
+        let name = recovery.replacement.name();
+        errors.extend(recovery.first_error.iter().map(|error| format!("{name}: {error}\n")));
+        cells.push(vec![
+            name,
+            format!("{:.1}", recovery.seconds),
+            format!("{:.0}", recovery.replacement.wait_seconds()),
+            format!("{:.0}", recovery.replacement.seconds_max),
+            short(recovery.before.median),
+            short(recovery.during.median),
+            format!("{:.2}", recovery.share),
+            format!("{:.2}", recovery::SHARE_MIN),
+            mark(recovery.pass).to_owned(),
+            recovery.errors.to_string(),
+        ]);
+    }
+    table(&cells) + &errors
 }

@@ -18,6 +18,7 @@ use support::{
     args::{CommonArgs, Output},
     counters::Counters,
     figures::{Spread, mark, short, table},
+    processor::{Meter, Usage},
     server::{Kind, Server},
     yardstick::Yardstick,
 };
@@ -109,6 +110,7 @@ struct Subject {
     server: Server,
     plan: BenchPlan,
     reports: Vec<BenchReport>,
+    usages: Vec<Usage>,
     counters_before: Option<Counters>,
 }
 
@@ -123,6 +125,7 @@ struct Figures {
     errors: u64,
     fsyncs_per_put: Option<f64>,
     allocations_per_get: Option<f64>,
+    usage: Usage,
     runs: Vec<f64>,
 }
 
@@ -212,7 +215,11 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
         for subject in turn {
             tokio::time::sleep(PAUSE).await;
             let plan = BenchPlan { seed: u64::from(round) + 1, ..subject.plan.clone() };
-            subject.reports.push(run(plan, |_| {}).await?);
+            let length = plan.warmup + plan.duration;
+            let meter = Meter::begin(vec![subject.server.pid()])?;
+            let report = run(plan, |_| {}).await?;
+            subject.usages.push(meter.end(report.overall.throughput * length.as_secs_f64())?);
+            subject.reports.push(report);
         }
     }
     let mut figures = Vec::new();
@@ -270,7 +277,7 @@ async fn prepare(row: &Row, kind: Kind, flags: &Flags) -> Result<Subject> {
         fill(filling, |_| {}).await.with_context(|| format!("filling {}", kind.name()))?;
     }
     let counters_before = if row.mix.put > 0 { server.counters().await? } else { None };
-    Ok(Subject { server, plan, reports: Vec::new(), counters_before })
+    Ok(Subject { server, plan, reports: Vec::new(), usages: Vec::new(), counters_before })
 }
 
 impl Subject {
@@ -290,6 +297,7 @@ impl Subject {
             errors: self.reports.iter().map(|it| it.overall.errors).sum(),
             fsyncs_per_put,
             allocations_per_get: None,
+            usage: Usage::median(&self.usages),
             runs,
         })
     }
@@ -328,10 +336,11 @@ fn text(report: &RatioReport) -> String {
         "of yardstick",
         "errors",
     ];
-    let mut cells: Vec<Vec<String>> = vec![head.map(str::to_owned).to_vec()];
+    let mut cells: Vec<Vec<String>> =
+        vec![head.into_iter().chain(Usage::HEADS).map(str::to_owned).collect()];
     for row in &report.rows {
         let (node, yardstick) = (&row.subject, &row.yardstick);
-        cells.push(vec![
+        let line = [
             row.name.clone(),
             short(node.per_second.median),
             short(node.per_second.min),
@@ -351,7 +360,8 @@ fn text(report: &RatioReport) -> String {
             count(node.allocations_per_get),
             count(yardstick.allocations_per_get),
             (node.errors + yardstick.errors).to_string(),
-        ]);
+        ];
+        cells.push(line.into_iter().chain(node.usage.cells(Some(yardstick.usage))).collect());
     }
     let mut text = format!(
         "{} rounds of {} ms, order alternating, {} cores, medians{}\n\n{}",

@@ -83,7 +83,7 @@ struct StatusResponse {
 
 /// Three servers that have a leader.
 pub struct Etcd {
-    _servers: Vec<Process>,
+    servers: Vec<Process>,
     /// The leader's first.
     endpoints: Vec<String>,
 }
@@ -116,7 +116,12 @@ impl Etcd {
             clients.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
         let leader = until("an etcd leader", async || leader(&endpoints).await).await?;
         endpoints.swap(0, leader);
-        Ok(Some(Self { _servers: servers, endpoints }))
+        Ok(Some(Self { servers, endpoints }))
+    }
+
+    /// The process ids of the servers.
+    pub fn pids(&self) -> Vec<u32> {
+        self.servers.iter().map(Process::pid).collect()
     }
 
     /// So many clients on one connection to the leader, or on one to each server.

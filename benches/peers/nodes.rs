@@ -16,7 +16,9 @@ use nomad::proto::{
         group_storage_service_client::GroupStorageServiceClient,
     },
     models::GameObjectGrpc,
+    peerservice::{RemovePeerRequest, peer_service_client::PeerServiceClient},
 };
+use rustix::process::Signal;
 use serde_json::Value;
 use tonic::{
     Request as Call,
@@ -29,7 +31,7 @@ use super::{
     load::{Client, Kind, Request},
     start, subdir, until,
 };
-use crate::support::{counters, process::Process};
+use crate::support::{allocations, counters, process::Process};
 
 const NODE: &str = env!("CARGO_BIN_EXE_nomad");
 /// How long a group waits for a member that is silent before it goes on without it.
@@ -52,6 +54,8 @@ pub struct Node {
     /// host:port of its REST listener.
     pub rest: String,
     storage: String,
+    peer: String,
+    dir: PathBuf,
 }
 
 /// A group of nodes.
@@ -60,6 +64,8 @@ pub struct Nodes {
     network: String,
     bootstrap: String,
     started: usize,
+    /// Whether their allocators count.
+    counts: bool,
     /// Those that run.
     pub nodes: Vec<Node>,
 }
@@ -67,10 +73,33 @@ pub struct Nodes {
 impl Nodes {
     /// Starts so many and waits until they are one group.
     pub async fn start(count: usize, dir: &Path) -> Result<Self> {
+        Self::start_with(count, dir, false).await
+    }
+
+    /// The same with allocators that count. To be ended with [`end`](Self::end).
+    pub async fn start_counted(count: usize, dir: &Path) -> Result<Self> {
+        Self::start_with(count, dir, true).await
+    }
+
+    /// Ends them, and returns how many allocations they have made together.
+    pub fn end(self) -> Result<u64> {
+        let end = |node: Node| {
+            node.process.end(Some(Signal::TERM))?;
+            allocations::read(&node.dir)
+        };
+        self.nodes.into_iter().rev().map(end).sum()
+    }
+
+    /// Their process ids.
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().map(|node| node.process.pid()).collect()
+    }
+
+    async fn start_with(count: usize, dir: &Path, counts: bool) -> Result<Self> {
         let network = format!("bench-{}-{}", std::process::id(), free_port()?);
         let bootstrap = format!("127.0.0.1:{}", free_port()?);
         let dir = dir.to_owned();
-        let mut group = Self { dir, network, bootstrap, started: 0, nodes: Vec::new() };
+        let mut group = Self { dir, network, bootstrap, started: 0, counts, nodes: Vec::new() };
         for _ in 0..count {
             group.add()?;
         }
@@ -98,7 +127,12 @@ impl Nodes {
             command.args(["--bootstrap", &self.bootstrap]);
         }
         self.started += 1;
-        let mut process = start(&name, command, &dir)?;
+        let mut process = if self.counts {
+            allocations::count(command.current_dir(&dir), &dir)?;
+            Process::start(&name, command)?
+        } else {
+            start(&name, command, &dir)?
+        };
         let running = process.wait_for(START_LIMIT, |line| {
             let line: Value = serde_json::from_str(line).ok()?;
             (line.get("msg")? == "Node running").then_some(line)
@@ -108,7 +142,7 @@ impl Nodes {
             found.map(str::to_owned).with_context(|| format!("no {name} in {running}"))
         };
         let (id, rest, storage) = (text("nodeId")?, text("REST")?, text("storage")?);
-        self.nodes.push(Node { process, id, rest, storage });
+        self.nodes.push(Node { process, id, rest, storage, peer: text("peer")?, dir });
         Ok(())
     }
 
@@ -118,6 +152,16 @@ impl Nodes {
         let Node { process, id, .. } = self.nodes.remove(number);
         drop(process);
         Ok(id)
+    }
+
+    /// Tells the group that a member does not come back.
+    pub async fn remove(&self, id: String) -> Result<()> {
+        let asked = self.nodes.first().context("no node")?;
+        let mut client = PeerServiceClient::connect(format!("http://{}", asked.peer)).await?;
+        let is_out =
+            client.remove_peer(RemovePeerRequest { host: id }).await?.into_inner().response;
+        ensure!(is_out, "the group does not know the member that was lost");
+        Ok(())
     }
 
     /// Waits until each says that those that run are the group.

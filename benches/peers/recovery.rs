@@ -28,23 +28,41 @@ const LOOKED_AT: usize = 500;
 /// When it is given up.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// What is wanted.
-pub const SECONDS_MAX: f64 = 60.0;
 /// The share of their throughput that clients are to keep.
 pub const SHARE_MIN: f64 = 0.5;
+
+/// What happens, and what is wanted.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Replacement {
+    /// Objects in the group.
+    pub objects: u64,
+    /// Whether the group is told that the old member is gone. Else it waits for it to come back.
+    pub is_told: bool,
+    /// The longest time from the loss to the last replica.
+    pub seconds_max: f64,
+}
+
+impl Replacement {
+    /// Its name in tables.
+    pub fn name(self) -> String {
+        format!("recovery-{}-{}", self.objects, if self.is_told { "told" } else { "untold" })
+    }
+
+    /// For how long the group waits for the old member.
+    pub fn wait_seconds(self) -> f64 {
+        if self.is_told { 0.0 } else { REMOVE_AFTER.as_secs_f64() }
+    }
+}
 
 /// How it went.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recovery {
-    /// Objects in the group.
-    pub objects: u64,
+    /// What happened.
+    pub replacement: Replacement,
     /// From the loss of the old member to the last replica.
-    pub seconds_from_loss: f64,
-    /// From the start of the new member to the last replica.
-    pub seconds_from_join: f64,
-    /// The same as from the loss, without the time in which the group waits for the old member to come back.
-    pub seconds_beyond_wait: f64,
+    pub seconds: f64,
     /// Requests per second before the loss.
     pub before: Spread,
     /// Requests per second from the loss to the last replica.
@@ -92,7 +110,8 @@ impl Load {
 }
 
 /// Fills a group of three, takes one member away with its disk, adds another, and waits.
-pub async fn recover(dir: &Path, objects: u64) -> Result<Recovery> {
+pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
+    let objects = replacement.objects;
     let mut group = Nodes::start(3, dir).await?;
     let fillers = group.clients(64, Mode::Safe, true).await?;
     fill(fillers, SIZE_BYTES, objects).await.context("filling the group")?;
@@ -105,13 +124,11 @@ pub async fn recover(dir: &Path, objects: u64) -> Result<Recovery> {
     }
     load.errors = 0;
     let lost = now();
-    group.kill_for_good(2)?;
-    // Started beside the load, as a new machine would be.
-    let (joined, mut group) = tokio::task::spawn_blocking(move || {
-        let joined = now();
-        group.add().map(|()| (joined, group))
-    })
-    .await??;
+    let old = group.kill_for_good(2)?;
+    if replacement.is_told {
+        group.remove(old).await?;
+    }
+    let mut group = tokio::task::spawn_blocking(move || group.add().map(|()| group)).await??;
     let new = group.nodes.pop().context("no new node")?;
     let rest = group.nodes.first().context("no node")?.rest.clone();
     let (mut during, mut rng) = (Vec::new(), SmallRng::seed_from_u64(objects));
@@ -125,20 +142,18 @@ pub async fn recover(dir: &Path, objects: u64) -> Result<Recovery> {
             bail!("not every object has {REPLICAS} replicas after {LIMIT:?}");
         }
     }
-    let (from_loss, from_join) = (lost.elapsed().as_secs_f64(), joined.elapsed().as_secs_f64());
+    let seconds = lost.elapsed().as_secs_f64();
     let (before, during) = (Spread::of(before), Spread::of(during));
     let share = if before.median > 0.0 { during.median / before.median } else { 0.0 };
     Ok(Recovery {
-        objects,
-        seconds_from_loss: from_loss,
-        seconds_from_join: from_join,
-        seconds_beyond_wait: from_loss - REMOVE_AFTER.as_secs_f64(),
+        replacement,
+        seconds,
         before,
         during,
         share,
         errors: load.errors,
         first_error: load.first_error,
-        pass: from_join <= SECONDS_MAX && share >= SHARE_MIN,
+        pass: seconds <= replacement.seconds_max && share >= SHARE_MIN,
     })
 }
 

@@ -1,6 +1,6 @@
 //! The rows of the speed table: what is compared, in which order it is measured, and what is to come out.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use serde::Serialize;
@@ -12,7 +12,12 @@ use super::{
     nodes::{Mode, NodeClient, Nodes},
     redis::{Redis, RedisClient},
 };
-use crate::support::{figures::Spread, server::Server};
+use crate::support::{
+    allocations,
+    figures::Spread,
+    processor::{Meter, Usage},
+    server::Server,
+};
 
 /// Rest between two measurements, in which what the last one left can end.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -98,6 +103,16 @@ impl Systems {
             Subject::Etcd => self.etcd.is_some(),
             Subject::Redis => self.redis.is_some(),
             Subject::Nats => self.nats.is_some(),
+        }
+    }
+
+    /// The processes of what is judged, or judged by.
+    fn pids(&self, subject: Subject) -> Option<Vec<u32>> {
+        match subject {
+            Subject::Safe | Subject::Fast => Some(self.group.pids()),
+            Subject::Single => Some(vec![self.single.pid()]),
+            Subject::Etcd => self.etcd.as_ref().map(Etcd::pids),
+            Subject::Redis | Subject::Nats => None,
         }
     }
 
@@ -218,11 +233,13 @@ pub struct Figures {
     pub errors: u64,
     /// The first of them.
     pub first_error: Option<String>,
+    /// Processor time; not of those that stand beside.
+    pub usage: Option<Usage>,
     runs: Vec<f64>,
 }
 
 impl Figures {
-    fn of(subject: Subject, runs: &[Run]) -> Self {
+    fn of(subject: Subject, runs: &[Run], usages: Option<&[Usage]>) -> Self {
         Self {
             subject,
             per_second: Spread::of(runs.iter().map(|run| run.per_second)),
@@ -230,6 +247,7 @@ impl Figures {
             p99_us: Spread::of(runs.iter().map(|run| run.p99_us)),
             errors: runs.iter().map(|run| run.errors).sum(),
             first_error: runs.iter().find_map(|run| run.first_error.clone()),
+            usage: usages.map(Usage::median),
             runs: runs.iter().map(|run| run.per_second).collect(),
         }
     }
@@ -247,6 +265,8 @@ pub struct Cost {
     pub messages: f64,
     /// Frames in which they went, some together.
     pub frames: f64,
+    /// Allocations of all nodes for each request, if that is a get.
+    pub allocations: Option<f64>,
 }
 
 /// The result of a row.
@@ -287,6 +307,7 @@ pub async fn measure(
         clients.insert(*subject, systems.clients(*subject, row.concurrency).await?);
     }
     let mut runs: BTreeMap<Subject, Vec<Run>> = BTreeMap::new();
+    let mut usages: BTreeMap<Subject, Vec<Usage>> = BTreeMap::new();
     let mut cost = Costs::default();
     for round in 0..rounds {
         let mut turn = subjects.clone();
@@ -307,11 +328,15 @@ pub async fn measure(
             let own = subject == row.subject;
             let before = if own { Some(systems.group.figures().await?) } else { None };
             let workers = clients.remove(&subject).unwrap_or_default();
+            let meter = systems.pids(subject).map(Meter::begin).transpose()?;
             let measured = drive(workers, &plan).await;
             let (done, workers) = measured.with_context(|| subject.name())?;
             clients.insert(subject, workers);
             if subject == Subject::Fast && row.kind != Kind::Get {
                 systems.group.drained().await?;
+            }
+            if let Some(meter) = meter {
+                usages.entry(subject).or_default().push(meter.end(done.done as f64)?);
             }
             if let Some(before) = before {
                 cost.add(&before, &systems.group.figures().await?, done.done);
@@ -321,10 +346,32 @@ pub async fn measure(
     }
     let figures: Vec<_> = subjects
         .iter()
-        .map(|subject| Figures::of(*subject, runs.get(subject).map_or(&[], Vec::as_slice)))
+        .map(|subject| {
+            let runs = runs.get(subject).map_or(&[][..], Vec::as_slice);
+            Figures::of(*subject, runs, usages.get(subject).map(Vec::as_slice))
+        })
         .collect();
     let cost = cost.per_request(systems.group.nodes.len())?;
     Ok(verdict_of(row, figures, cost))
+}
+
+/// Counts what a get of this row costs a group, in a group of its own: to count takes time. `None` = the row is of no gets.
+pub async fn allocations_of(row: &Row, scratch: &Path) -> Result<Option<f64>> {
+    const KEYS: u64 = 100;
+    if row.kind != Kind::Get {
+        return Ok(None);
+    }
+    let mode = if row.subject == Subject::Fast { Mode::Fast } else { Mode::Safe };
+    let life = async |duration| {
+        let dir = tempfile::tempdir_in(scratch)?;
+        let group = Nodes::start_counted(3, dir.path()).await?;
+        fill(group.clients(1, Mode::Safe, false).await?, row.size_bytes, KEYS).await?;
+        let (kind, size_bytes, warmup) = (row.kind, row.size_bytes, Duration::ZERO);
+        let plan = Plan { kind, size_bytes, keys: KEYS, duration, warmup, run: 0 };
+        let (run, _) = drive(group.clients(row.concurrency, mode, false).await?, &plan).await?;
+        Ok((run.done, group.end()?))
+    };
+    allocations::of_lives("a group", life).await.map(Some)
 }
 
 fn verdict_of(row: &Row, figures: Vec<Figures>, cost: Cost) -> RowResult {
@@ -373,6 +420,7 @@ impl Costs {
             fsyncs_per_batch: fsyncs / of("nomad_store_batches_total")?.max(1.0),
             messages: of("nomad_link_messages_total")? / requests,
             frames: of("nomad_link_frames_total")? / requests,
+            allocations: None,
         })
     }
 }

@@ -23,14 +23,26 @@ pub async fn per_request(
     scratch: &Path,
     load: impl AsyncFn(&Server, Duration) -> Result<u64>,
 ) -> Result<f64> {
-    let mut seen = Vec::new();
-    for length in LOADS {
+    let life = async |length| {
         let server = Server::start_counted(kind, scratch)?;
         let requests = load(&server, length).await?;
-        seen.push((requests as f64, server.end()? as f64));
+        Ok((requests, server.end()?))
+    };
+    of_lives(kind.name(), life).await
+}
+
+/// The same of any servers. `life` starts them, loads them for a time and ends them; it says how many requests and allocations there were.
+pub async fn of_lives(
+    name: &str,
+    life: impl AsyncFn(Duration) -> Result<(u64, u64)>,
+) -> Result<f64> {
+    let mut seen = Vec::new();
+    for length in LOADS {
+        let (requests, allocations) = life(length).await?;
+        seen.push((requests as f64, allocations as f64));
     }
     let [(few, least), (many, most)] = seen[..] else { unreachable!("there are two loads") };
-    ensure!(many > few && most > least, "{} did not more in a longer time", kind.name());
+    ensure!(many > few && most > least, "{name} did not more in a longer time");
     Ok((most - least) / (many - few))
 }
 

@@ -8,6 +8,7 @@ pub mod args;
 pub mod counters;
 pub mod figures;
 pub mod process;
+pub mod processor;
 pub mod resident;
 pub mod server;
 pub mod yardstick;
