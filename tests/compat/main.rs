@@ -1,2 +1,47 @@
 //! The two compatibility promises: what a released commit offered still works, and what it stored
-//! still opens.
+//! still opens. `README.md` in this directory says what is pinned and how to add a release.
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a failed unwrap here is a failed test"
+)]
+
+mod cli;
+mod config;
+mod contract;
+mod data;
+mod fixture;
+#[allow(deprecated, reason = "released programs use the names of their release")]
+mod library;
+mod metrics;
+mod openapi;
+mod protos;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::path::{Path, PathBuf};
+
+/// The released commits, oldest first.
+const RELEASES: [&str; 1] = ["d81b4b0"];
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The directory that `generate.py` wrote for a release.
+fn release_dir(release: &str) -> PathBuf {
+    root().join("tests/compat/releases").join(release)
+}
+
+#[track_caller]
+fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+#[test]
+fn every_recorded_release_is_listed() {
+    let entries = std::fs::read_dir(root().join("tests/compat/releases")).unwrap();
+    for name in entries.map(|entry| entry.unwrap().file_name()) {
+        assert!(RELEASES.iter().any(|release| name == *release), "{name:?} is not in RELEASES");
+    }
+}

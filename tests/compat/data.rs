@@ -1,0 +1,139 @@
+//! Data directories and snapshots of each release open with every object unchanged.
+
+use std::{path::Path, process::Command, sync::Arc, time::Duration};
+
+use nomad::{
+    Config, Position, StartOptions,
+    core::model::time::{MonotonicUs, UnixMs},
+    ports::{Clock, SystemClock},
+};
+
+use crate::{
+    fixture::{Fixture, extract, list},
+    read, release_dir,
+    support::{cli::nomad, http::Http, node::Node},
+};
+
+/// Set in the child process of [`open_cluster`].
+const IS_CHILD: &str = "NOMAD_COMPAT_CHILD";
+
+/// What a restored object has in common with the original. Its versions and times are new.
+const RESTORED_HEADERS: [&str; 4] =
+    ["content-type", "nomad-expires", "nomad-position", "nomad-position-detail"];
+
+/// The system's clock, shifted to a fixture's time.
+struct ShiftedClock {
+    system: SystemClock,
+    shift_ms: u64,
+}
+
+impl ShiftedClock {
+    fn starting_at(start: UnixMs) -> Self {
+        let system = SystemClock::new();
+        Self { shift_ms: start.0.wrapping_sub(system.wall().0), system }
+    }
+}
+
+impl Clock for ShiftedClock {
+    fn wall(&self) -> UnixMs {
+        UnixMs(self.system.wall().0.wrapping_add(self.shift_ms))
+    }
+
+    fn monotonic(&self) -> MonotonicUs {
+        self.system.monotonic()
+    }
+}
+
+async fn open_standalone(release: &str) {
+    let (fixture, dir) = (Fixture::load(release, "standalone"), extract(release, "standalone"));
+    let builder = Node::builder().env("NETWORK_NAME", &fixture.network);
+    let builder = builder.env("BOOTSTRAP_DISCOVERYWINDOW", "1s");
+    let builder = builder.data_dir(&dir.path().join(&fixture.nodes[0].dir));
+    // The first start may migrate the directory. The second one reads what that wrote.
+    builder.started().await.stop().await;
+    let node = builder.started().await;
+    fixture.assert_served_by(&[node.http()]).await;
+}
+
+/// Opens a fixture of several nodes.
+///
+/// Outbox entries and DHT records age in a day and the lost-and-found in a week, so the nodes need
+/// the fixture's time, and only the library takes a clock. The calling test runs again in a child
+/// process with its own `XDG_RUNTIME_DIR`: there a node records its last boot under its id, and
+/// would take the fixture for a rollback in the next run.
+fn open_cluster(release: &str, name: &str) {
+    if std::env::var_os(IS_CHILD).is_some() {
+        let (fixture, dir) = (Fixture::load(release, name), extract(release, name));
+        tokio::runtime::Runtime::new().unwrap().block_on(run_cluster(&fixture, dir.path()));
+        return;
+    }
+    let runtime_dir = tempfile::tempdir().unwrap();
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    child.args(["--exact", std::thread::current().name().unwrap()]);
+    child.env(IS_CHILD, "1").env("XDG_RUNTIME_DIR", runtime_dir.path());
+    let output = child.output().unwrap();
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success() && stdout.contains(" 1 passed"), "{stdout}{stderr}");
+}
+
+async fn run_cluster(fixture: &Fixture, dir: &Path) {
+    let clock = Arc::new(ShiftedClock::starting_at(UnixMs(fixture.stopped_at_ms + 60_000)));
+    let mut nodes = Vec::<nomad::Node>::new();
+    for recorded in &fixture.nodes {
+        let mut config = Config::default();
+        config.network.name.clone_from(&fixture.network);
+        config.node.data_dir = Some(dir.join(&recorded.dir));
+        if let Some((x, y)) = recorded.position {
+            config.node.position = Position { x, y };
+        }
+        config.schedule.health_check = Duration::from_secs(1);
+        config.bootstrap.mdns = false;
+        config.bootstrap.peers.extend(nodes.iter().map(|node| node.addresses().overlay.clone()));
+        let options = StartOptions {
+            permanent: recorded.super_peer,
+            clock: clock.clone(),
+            ..StartOptions::new(config)
+        };
+        nodes.push(nomad::Node::start(options).await.unwrap());
+    }
+    let clients = nodes.iter().map(|node| Http::new(&node.addresses().rest.to_string()));
+    fixture.assert_served_by(&clients.collect::<Vec<_>>()).await;
+    futures::future::join_all(nodes.into_iter().map(nomad::Node::stop)).await;
+}
+
+async fn restore_snapshot(release: &str) {
+    let fixture = Fixture::load(release, "standalone");
+    let snapshot = read(&release_dir(release).join("standalone.snapshot"));
+    let node = Node::builder().started().await;
+    nomad(["restore"]).stdin(snapshot).on(&node).ok().await;
+
+    let http = node.http();
+    assert_eq!(list(&http).await, fixture.objects.keys().cloned().collect::<Vec<_>>());
+    for (id, recorded) in &fixture.objects {
+        let restored = recorded.read_again(&http, id).await;
+        assert_eq!(restored.value, recorded.value, "the value of {id}");
+        for name in RESTORED_HEADERS {
+            assert_eq!(restored.headers[name], recorded.headers[name], "{name} of {id}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn standalone_node_of_d81b4b0_opens() {
+    open_standalone("d81b4b0").await;
+}
+
+#[test]
+fn group_of_d81b4b0_opens_and_drains_its_outbox() {
+    open_cluster("d81b4b0", "group");
+}
+
+#[test]
+fn two_groups_of_d81b4b0_open_with_homes_and_lost_and_found() {
+    open_cluster("d81b4b0", "two-groups");
+}
+
+#[tokio::test]
+async fn snapshot_of_d81b4b0_restores() {
+    restore_snapshot("d81b4b0").await;
+}

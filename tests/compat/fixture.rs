@@ -1,0 +1,181 @@
+//! Data directories that a release wrote, and the comparison with what it read from them.
+
+use std::{collections::BTreeMap, process::Command};
+
+use serde::Deserialize;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::{
+    read, release_dir,
+    support::{
+        cluster::SETTLE,
+        eventually,
+        http::{Answer, Http, segment},
+        json::base64,
+        objects::resource,
+    },
+};
+
+/// The content of `NAME.json`, which describes `NAME.tar.gz`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Fixture {
+    pub network: String,
+    pub stopped_at_ms: u64,
+    pub nodes: Vec<RecordedNode>,
+    pub objects: BTreeMap<String, RecordedObject>,
+    /// The ids of deleted objects.
+    absent: Vec<String>,
+    lost: Vec<LostEntry>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RecordedNode {
+    pub dir: String,
+    pub super_peer: bool,
+    pub position: Option<(f64, f64)>,
+    node_id: String,
+    group: String,
+}
+
+#[derive(Debug, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RecordedObject {
+    /// In base64.
+    pub value: String,
+    pub creation_time: u64,
+    /// Version, content type, times, position and home. `None`: the header is absent.
+    pub headers: BTreeMap<String, Option<String>>,
+}
+
+#[derive(Deserialize)]
+struct LostEntry {
+    entry: Value,
+    /// In base64.
+    value: String,
+}
+
+/// Extracts a fixture's data directories.
+pub fn extract(release: &str, name: &str) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = release_dir(release).join(format!("{name}.tar.gz"));
+    let status = Command::new("tar").arg("-xzmf").arg(&archive).arg("-C").arg(dir.path()).status();
+    assert!(status.unwrap().success(), "tar cannot extract {}", archive.display());
+    dir
+}
+
+/// A safe read. It is retried while the node is unavailable, as nodes are that have just started.
+async fn get(http: &Http, path: &str) -> Answer {
+    eventually(&format!("GET {path} other than 503"), SETTLE, async || {
+        let response = http.call("GET", path).header("nomad-mode", "safe").send().await;
+        (response.status != 503).then_some(response)
+    })
+    .await
+}
+
+/// The ids of all objects of the node's group.
+pub async fn list(http: &Http) -> Vec<String> {
+    let page = get(http, "/nomad/v1/objects").await.ok();
+    let items = page["items"].as_array().unwrap().iter();
+    items.map(|item| item["id"].as_str().unwrap().to_owned()).collect()
+}
+
+impl RecordedObject {
+    /// Reads the same parts of the object from a running node.
+    pub async fn read_again(&self, http: &Http, id: &str) -> Self {
+        let response = get(http, &resource(id)).await;
+        assert_eq!(response.status, 200, "{id}: {}", response.text());
+        let document = get(http, &format!("/nomad/storage/get/{}", segment(id))).await.ok();
+        let header = |name: &String| (name.clone(), response.find_header(name).map(str::to_owned));
+        Self {
+            value: base64(&response.body),
+            creation_time: document["creationTime"].as_u64().unwrap(),
+            headers: self.headers.keys().map(header).collect(),
+        }
+    }
+}
+
+impl Fixture {
+    pub fn load(release: &str, name: &str) -> Self {
+        serde_json::from_str(&read(&release_dir(release).join(format!("{name}.json")))).unwrap()
+    }
+
+    /// Asserts that the nodes, given in the order of `nodes`, have all that was recorded and no more.
+    pub async fn assert_served_by(&self, clients: &[Http]) {
+        for http in clients {
+            eventually("a ready node with an empty outbox", SETTLE, async || {
+                let status = http.get("/nomad/v1/status").await.ok();
+                (status["ready"] == true && status["outbox"]["entries"] == 0).then_some(())
+            })
+            .await;
+        }
+        let mut groups = BTreeMap::new();
+        for (http, node) in clients.iter().zip(&self.nodes) {
+            let status = http.get("/nomad/v1/status").await.ok();
+            assert_eq!(status["nodeId"], node.node_id, "the id of {}", node.dir);
+            assert_eq!(status["group"], node.group, "the group of {}", node.dir);
+            groups.insert(&node.group, http);
+            self.assert_objects(http, &node.dir).await;
+        }
+        let groups: Vec<_> = groups.into_values().collect();
+        self.assert_listings(&groups).await;
+        self.assert_lost_and_found(&groups).await;
+        self.assert_writable(&clients[0]).await;
+    }
+
+    async fn assert_objects(&self, http: &Http, node: &str) {
+        for (id, recorded) in &self.objects {
+            assert_eq!(&recorded.read_again(http, id).await, recorded, "{id} at {node}");
+        }
+        for id in &self.absent {
+            assert_eq!(get(http, &resource(id)).await.status, 404, "deleted {id} at {node}");
+        }
+    }
+
+    /// Compares the listings, and what the spatial index finds. `groups` has a client of each group.
+    async fn assert_listings(&self, groups: &[&Http]) {
+        let mut listed = Vec::new();
+        for http in groups {
+            listed.extend(list(http).await);
+        }
+        listed.sort();
+        assert_eq!(listed, self.objects.keys().cloned().collect::<Vec<_>>());
+
+        let page = get(groups[0], "/nomad/v1/within?bbox=0,0,10,10").await.ok();
+        let found = page["items"].as_array().unwrap().iter().map(|item| item["id"].as_str());
+        let positioned =
+            self.objects.iter().filter(|(_, it)| it.headers["nomad-position"].is_some());
+        let positioned = positioned.map(|(id, _)| Some(id.as_str()));
+        assert_eq!(found.collect::<Vec<_>>(), positioned.collect::<Vec<_>>());
+    }
+
+    async fn assert_lost_and_found(&self, groups: &[&Http]) {
+        let mut found = Vec::new();
+        for http in groups {
+            let page = get(http, "/nomad/v1/lost").await.ok();
+            found.extend(page["items"].as_array().unwrap().iter().map(|it| (*http, it.clone())));
+        }
+        assert_eq!(found.len(), self.lost.len(), "entries of the lost-and-found");
+        for LostEntry { entry, value } in &self.lost {
+            let same = found.iter().find(|(_, item)| item["key"] == entry["key"]);
+            let (http, item) = same.unwrap_or_else(|| panic!("no entry {entry}"));
+            for (field, recorded) in entry.as_object().unwrap() {
+                assert_eq!(&item[field], recorded, "{field} of {entry}");
+            }
+            let path = format!("/nomad/v1/lost/{}", entry["key"].as_str().unwrap());
+            assert_eq!(&base64(get(http, &path).await.expect(200).body), value, "{entry}");
+        }
+    }
+
+    /// A version that a client got from the release still works as a precondition.
+    async fn assert_writable(&self, http: &Http) {
+        for (id, recorded) in &self.objects {
+            let etag = recorded.headers["etag"].as_deref().unwrap();
+            let put = http.call("PUT", &resource(id)).header("nomad-mode", "safe");
+            let written = put.header("if-match", etag).body("new").send().await.expect(204);
+            assert!(written.header("etag") > etag, "the version of {id} did not grow");
+        }
+    }
+}

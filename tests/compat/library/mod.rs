@@ -1,0 +1,5 @@
+//! Programs written against a released library. They pass by compiling, so never edit them to follow
+//! a rename: leave a deprecated alias in the library instead.
+#![allow(dead_code, reason = "these programs are compiled, not run")]
+
+mod d81b4b0;

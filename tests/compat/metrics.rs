@@ -1,0 +1,43 @@
+//! Metric names, types and label names.
+
+use crate::{
+    contract::{Contract, assert_contains_releases},
+    read,
+    support::node::Node,
+};
+
+/// Reduces a sample to its name and label names, as `generate.py` does.
+fn without_values(sample: &str) -> String {
+    let Some((name, labels)) = sample.split_once('{') else {
+        return sample.split(' ').next().unwrap().to_owned();
+    };
+    let unquoted = labels.split('"').step_by(2);
+    let labels = unquoted.filter_map(|text| text.trim_start_matches(',').strip_suffix('='));
+    [name].into_iter().chain(labels).collect::<Vec<_>>().join(" ")
+}
+
+/// Parses a `# TYPE` line, or a sample's name followed by its label names.
+fn parse(line: &str) -> Contract {
+    if let Some((family, kind)) = line.strip_prefix("# TYPE ").and_then(|it| it.split_once(' ')) {
+        return [(format!("type of {family}"), kind.to_owned())].into();
+    }
+    let mut tokens = line.split(' ');
+    let name = tokens.next().unwrap();
+    let labels = tokens.map(|label| format!("{name} label {label}"));
+    labels.chain([name.to_owned()]).map(|item| (item, String::new())).collect()
+}
+
+#[tokio::test]
+async fn released_metrics_have_their_types_and_labels() {
+    let node = Node::builder().started().await;
+    node.assert_serves().await;
+    let exposition = node.http().get("/metrics").await.page(200).text();
+    let current = exposition.lines().flat_map(|line| match line {
+        _ if line.starts_with("# TYPE ") => parse(line),
+        _ if line.starts_with('#') => Contract::new(),
+        _ => parse(&without_values(line)),
+    });
+    assert_contains_releases(&current.collect(), |dir| {
+        read(&dir.join("metrics.txt")).lines().flat_map(parse).collect()
+    });
+}

@@ -1,0 +1,93 @@
+//! The OpenAPI document: everything in it but prose and examples.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::{
+    contract::{Contract, assert_contains_releases},
+    read,
+    support::{json::all, node::Node},
+};
+
+const PROSE: [&str; 4] = ["description", "summary", "example", "examples"];
+
+fn flatten(path: &str, value: &Value, contract: &mut Contract) {
+    match value {
+        Value::Object(fields) => {
+            contract.insert(path.to_owned(), String::new());
+            // Under `properties`, "description" would be a field's name.
+            let has_prose = !path.ends_with(" properties");
+            for (name, field) in fields {
+                if !(has_prose && PROSE.contains(&name.as_str())) {
+                    flatten(&format!("{path} {name}"), field, contract);
+                }
+            }
+        }
+        // A list may grow. Parameters and plain values may also change their order.
+        Value::Array(items) => {
+            for (index, item) in items.iter().enumerate() {
+                let key = match (item["in"].as_str(), item["name"].as_str()) {
+                    (Some(location), Some(name)) => format!("{location}:{name}"),
+                    _ if item.is_object() => index.to_string(),
+                    _ => item.to_string(),
+                };
+                flatten(&format!("{path} {key}"), item, contract);
+            }
+        }
+        _ => drop(contract.insert(path.to_owned(), value.to_string())),
+    }
+}
+
+/// The names of the schemas that request bodies refer to, directly or not.
+fn request_schemas(document: &Value) -> BTreeSet<&str> {
+    let mut names = BTreeSet::new();
+    let mut pending = all(&document["paths"], "requestBody");
+    while let Some(value) = pending.pop() {
+        for reference in all(value, "$ref") {
+            let name = reference.as_str().unwrap().rsplit('/').next().unwrap();
+            if names.insert(name) {
+                pending.push(&document["components"]["schemas"][name]);
+            }
+        }
+    }
+    names
+}
+
+/// What a client has to send. Unlike other lists these may not grow.
+fn required_inputs(document: &Value) -> Contract {
+    let mut contract = Contract::new();
+    for name in request_schemas(document) {
+        let lists = all(&document["components"]["schemas"][name], "required");
+        let fields = lists.into_iter().filter_map(Value::as_array).flatten();
+        let fields: BTreeSet<_> = fields.filter_map(Value::as_str).collect();
+        contract.insert(format!("required fields of {name}"), format!("{fields:?}"));
+    }
+    for (path, operations) in document["paths"].as_object().unwrap() {
+        for (method, operation) in operations.as_object().unwrap() {
+            let parameters = operation["parameters"].as_array().into_iter().flatten();
+            let required = parameters.filter(|parameter| parameter["required"] == true);
+            let names: BTreeSet<_> = required.map(|parameter| parameter["name"].as_str()).collect();
+            contract
+                .insert(format!("required parameters of {method} {path}"), format!("{names:?}"));
+        }
+    }
+    contract
+}
+
+fn parse(document: &Value) -> Contract {
+    let mut contract = required_inputs(document);
+    for part in ["paths", "components"] {
+        flatten(part, &document[part], &mut contract);
+    }
+    contract
+}
+
+#[tokio::test]
+async fn released_operations_and_schemas_exist() {
+    let node = Node::builder().started().await;
+    let current = node.http().get("/nomad/openapi.json").await.page(200).json();
+    assert_contains_releases(&parse(&current), |dir| {
+        parse(&serde_json::from_str(&read(&dir.join("openapi.json"))).unwrap())
+    });
+}

@@ -1,0 +1,47 @@
+//! The protos: files, packages, RPCs, and the names, numbers and types of fields and enum values.
+
+use std::{fs, path::Path};
+
+use prost::Message as _;
+use prost_types::FileDescriptorSet;
+
+use crate::{
+    contract::{Contract, assert_contains_releases},
+    read, root,
+};
+
+/// Parses one file. Each statement is an item, under the blocks that enclose it.
+fn parse(file: &str, source: &str) -> Contract {
+    let code: Vec<_> = source.lines().map(|line| line.split("//").next().unwrap()).collect();
+    let mut contract = Contract::new();
+    let mut scope = vec![file.to_owned()];
+    for statement in code.join(" ").split_inclusive(['{', '}', ';']) {
+        let tokens = statement.split(|c: char| c.is_whitespace() || "{};(),".contains(c));
+        let text = tokens.filter(|token| !token.is_empty()).collect::<Vec<_>>().join(" ");
+        // Options of a field, such as `[deprecated = true]`, do not reach the wire.
+        let text = text.split(" [").next().unwrap();
+        if statement.ends_with('}') {
+            scope.pop();
+        } else if !text.is_empty() && !text.starts_with("import ") {
+            let (name, number) = text.split_once(" = ").unwrap_or((text, ""));
+            contract.insert(format!("{} / {name}", scope.join(" / ")), number.to_owned());
+            if statement.ends_with('{') {
+                scope.push(text.to_owned());
+            }
+        }
+    }
+    contract
+}
+
+#[test]
+fn released_rpcs_and_fields_exist() {
+    // Only the files that are compiled into the node count as current.
+    let compiled = FileDescriptorSet::decode(nomad::proto::FILE_DESCRIPTOR_SET).unwrap();
+    let current = compiled.file.iter().map(|file| file.name());
+    let current = current.filter(|file| !file.starts_with("google/"));
+    let load = |dir: &Path, file: &str| parse(file, &read(&dir.join("proto").join(file)));
+    assert_contains_releases(&current.flat_map(|file| load(root(), file)).collect(), |dir| {
+        let files = fs::read_dir(dir.join("proto")).unwrap().map(|file| file.unwrap().file_name());
+        files.flat_map(|file| load(dir, file.to_str().unwrap())).collect()
+    });
+}
