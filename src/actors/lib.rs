@@ -48,3 +48,6 @@ pub use recorder::TraceRecorder;
 pub use shared::{codec, group_view, local_read};
 use shared::{own_objects, readings};
 pub use shell::{ActorMessage, Address, AskError, Context, Described, Kit, Reply, Worker};
+
+#[cfg(test)]
+mod golden;

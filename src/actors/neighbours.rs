@@ -43,7 +43,7 @@ use nomad_ports::{
 };
 
 /// The version of the encoding.
-const VERSION: u8 = 3;
+pub(crate) const VERSION: u8 = 3;
 /// The longest that one member is given to show that it is one.
 const MEET_LIMIT: Duration = Duration::from_secs(1);
 /// The longest search for members of a group.

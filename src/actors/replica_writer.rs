@@ -12,7 +12,7 @@ mod gauge;
 mod rescans;
 #[cfg(test)]
 mod tests;
-mod wire;
+pub(crate) mod wire;
 mod writers;
 
 use std::{

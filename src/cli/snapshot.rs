@@ -342,3 +342,19 @@ mod tests {
         }
     }
 }
+
+#[cfg(test)]
+mod golden {
+    use super::{FORMAT, SnapshotLine};
+    use nomad_doubles::golden::{all_versions, check_json, samples};
+
+    #[test]
+    fn snapshot_lines_match_and_decode() {
+        let lines = samples::<SnapshotLine>();
+        let texts = lines.iter().map(|line| serde_json::to_string(line).unwrap());
+        check_json("file-snapshot", FORMAT, texts);
+        for text in all_versions("file-snapshot") {
+            serde_json::from_slice::<SnapshotLine>(&text).unwrap();
+        }
+    }
+}

@@ -46,3 +46,6 @@ mod types;
 
 pub use options::{DeedMaker, LogOpenError, RaftOptions, RaftTimes};
 pub use raft_consensus::RaftConsensus;
+
+#[cfg(test)]
+mod golden;

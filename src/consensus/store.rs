@@ -485,3 +485,26 @@ impl Loader {
         })
     }
 }
+
+#[cfg(test)]
+mod golden {
+    use super::*;
+    use nomad_doubles::golden::check_bytes;
+
+    #[test]
+    fn keys_match() {
+        let entry = entry_key(258);
+        let keys = [
+            KEY_FORMAT,
+            KEY_NODE,
+            KEY_BOND,
+            KEY_DEED,
+            KEY_VOTE,
+            KEY_COMMITTED,
+            KEY_PURGED,
+            KEY_SNAPSHOT,
+            entry.as_slice(),
+        ];
+        check_bytes("raft-keys", DISK, keys);
+    }
+}

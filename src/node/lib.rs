@@ -914,3 +914,6 @@ mod tests {
         node.stop().await;
     }
 }
+
+#[cfg(test)]
+mod golden;

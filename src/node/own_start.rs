@@ -63,7 +63,7 @@ pub struct OwnStart {
 pub struct RefusalFile(RecordFile);
 
 #[derive(Serialize, Deserialize)]
-struct Refusal {
+pub(crate) struct Refusal {
     reason: String,
 }
 

@@ -130,3 +130,27 @@ fn read(bytes: &[u8]) -> Option<(Witness, PathBuf)> {
     let dir = std::ffi::OsStr::from_bytes(dir).into();
     Some((Witness { start, marks }, dir))
 }
+
+#[cfg(test)]
+mod golden {
+    use super::*;
+    use nomad_doubles::golden::{all_versions, check_bytes};
+
+    /// The file has no version of its own.
+    #[test]
+    fn boot_marker_matches_and_decodes() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("marker");
+        let marker = WitnessFile { file: open(&path).unwrap(), path: path.clone() };
+        let boot = Witness { start: 1, marks: Marks { kept: 2, logged: 3 } };
+        marker.begin(boot, Path::new("/")).unwrap();
+        let at_boot = fs::read(&path).unwrap();
+        marker.follower(MarkOf::Store).unwrap()(4);
+        marker.follower(MarkOf::Log).unwrap()(5);
+        assert_eq!(read(&at_boot), Some((boot, PathBuf::from("/"))));
+        check_bytes("boot-marker", 1u32, [at_boot, fs::read(&path).unwrap()]);
+        for bytes in all_versions("boot-marker") {
+            read(&bytes).unwrap();
+        }
+    }
+}

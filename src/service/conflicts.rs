@@ -373,3 +373,26 @@ impl ServiceCall {
         Ok(self.read(id, RetrievalMode::Fast).await?.0)
     }
 }
+
+#[cfg(test)]
+mod golden {
+    use super::*;
+    use nomad_doubles::golden::{all_versions, check_bytes, check_type};
+
+    #[test]
+    fn conflicts_match_and_decode() {
+        check_type("conflict", VERSION, |conflict: Conflict| {
+            codec::encode(VERSION, &conflict).unwrap()
+        });
+        for record in all_versions("conflict") {
+            codec::decode::<Conflict>(VERSION, &record).unwrap();
+        }
+    }
+
+    #[test]
+    fn conflict_ids_match() {
+        let id = ObjectId::parse("object").unwrap();
+        let key = ConflictKey::of(&id, Version { time: 1, node: 2 });
+        check_bytes("conflict-ids", VERSION, [key.told().as_str(), key.value().as_str()]);
+    }
+}

@@ -174,3 +174,6 @@ pub enum StoreOpenError {
         reason: String,
     },
 }
+
+#[cfg(test)]
+mod golden;

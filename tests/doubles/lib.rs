@@ -1,8 +1,10 @@
-//! Stand-ins for ports that only tests use: a network without sockets, a clock that stands still.
+//! Stand-ins for ports that only tests use: a network without sockets, a clock that stands still. Also the
+//! checks of golden bytes.
 //!
 //! They are a crate of their own, so that several rooms can test with them and none of them is in the program.
 
 mod clock;
+pub mod golden;
 mod network;
 mod start;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use nomad_core::register::{RegisterMessage, SHARDS, shard_of};
 
 /// The version of the encoding.
-const VERSION: u8 = 7;
+pub(crate) const VERSION: u8 = 7;
 /// What most messages have beside their value. Room for it is taken at once: to grow to it would cost more than all the rest.
 const REST_BYTES: usize = 256;
 

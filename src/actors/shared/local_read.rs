@@ -17,7 +17,7 @@ use nomad_core::{
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
 /// The version of the encoding.
-const VERSION: u8 = 5;
+pub(crate) const VERSION: u8 = 5;
 
 /// What a node has of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -162,7 +162,7 @@ pub(super) fn verify(
 }
 
 /// What is signed: every field of both hellos, each with its length where it has none of its own, and the speaker's start.
-fn transcript((part, start): Speaker<'_>, opener: &Hello, acceptor: &Hello) -> Vec<u8> {
+pub(super) fn transcript((part, start): Speaker<'_>, opener: &Hello, acceptor: &Hello) -> Vec<u8> {
     let mut bytes = DOMAIN.to_vec();
     bytes.push(part as u8);
     for hello in [opener, acceptor] {

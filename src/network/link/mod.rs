@@ -371,3 +371,6 @@ impl LinksInner {
         LinkError::Unreachable { to: to.to_string(), reason }
     }
 }
+
+#[cfg(test)]
+mod golden;

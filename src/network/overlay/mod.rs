@@ -357,3 +357,6 @@ fn remembered(options: &OverlayOptions) -> Option<Remembered> {
     let dir = options.data_dir.as_deref()?;
     Some(Remembered::in_dir(dir, &options.network))
 }
+
+#[cfg(test)]
+mod golden;

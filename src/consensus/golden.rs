@@ -1,0 +1,65 @@
+//! Golden bytes of the Raft messages, the log and its snapshots.
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{
+    codec::{self, DISK, WIRE},
+    machine,
+    rpc::{RaftAnswer, RaftRequest},
+    store::KeptSnapshot,
+    types::{RaftEntry, RaftLogId, RaftVote},
+};
+use nomad_core::{
+    group::{
+        deed::GroupDeed,
+        table::{GroupClaim, GroupTable},
+    },
+    model::node_id::NodeId,
+};
+use nomad_doubles::golden::{all_versions, check_type};
+
+fn check<T: Serialize + DeserializeOwned>(name: &str, version: u8) {
+    check_type(name, version, |value: T| codec::encode(version, &value).unwrap());
+}
+
+fn check_stored<T: Serialize + DeserializeOwned>(name: &str) {
+    check::<T>(name, DISK);
+    for record in all_versions(name) {
+        codec::decode::<T>(DISK, &record).unwrap();
+    }
+}
+
+#[test]
+fn raft_messages_match() {
+    check::<RaftRequest>("raft-request", WIRE);
+    check::<RaftAnswer>("raft-response", WIRE);
+}
+
+#[test]
+fn log_entries_match_and_decode() {
+    check::<RaftEntry>("raft-entry", DISK);
+    for record in all_versions("raft-entry") {
+        codec::decode_kept::<RaftEntry>(&record).unwrap();
+    }
+}
+
+#[test]
+fn log_metadata_matches_and_decodes() {
+    check_stored::<NodeId>("raft-node");
+    check_stored::<GroupClaim>("raft-group");
+    check_stored::<GroupDeed>("raft-credentials");
+    check_stored::<RaftVote>("raft-vote");
+    check_stored::<Option<RaftLogId>>("raft-committed");
+    check_stored::<RaftLogId>("raft-purged");
+}
+
+#[test]
+fn snapshots_match_and_decode() {
+    check_stored::<KeptSnapshot>("raft-snapshot");
+    check_type("raft-snapshot-table", DISK, |table: Option<GroupTable>| {
+        machine::encode_table(table.as_ref()).unwrap()
+    });
+    for record in all_versions("raft-snapshot-table") {
+        machine::decode_table(&record).unwrap();
+    }
+}

@@ -1,0 +1,51 @@
+//! Golden bytes of what the link protocol defines outside its `.proto` file.
+
+use super::{
+    checksum::sum_of,
+    handshake::{HandshakeSide, VERSION, transcript},
+};
+use nomad_doubles::golden::check_bytes;
+use nomad_ports::peer_transport::Service;
+use nomad_proto::link::{Ended, Frame, Hello, Start};
+
+#[test]
+fn handshake_transcripts_match() {
+    let hello = |base: u8| Hello {
+        version: VERSION,
+        network: format!("network-{base}"),
+        node: vec![base + 1; 32],
+        nonce: vec![base + 2; 32],
+        expected: vec![base + 3; 32],
+        incarnation: u64::from(base + 4),
+        opened: u64::from(base + 5),
+        name: format!("name-{base}"),
+    };
+    let history = vec![Ended { start: 6, kept: 7, logged: 8 }];
+    let boot = Start { claim: 1, start: 2, count: 3, kept: 4, logged: 5, past: history };
+    let signers = [(HandshakeSide::Opens, None), (HandshakeSide::Accepts, Some(&boot))];
+    let transcripts = signers.map(|signer| transcript(signer, &hello(0x10), &hello(0x20)));
+    check_bytes("link-transcript", VERSION, transcripts);
+}
+
+#[test]
+fn frame_checksum_matches() {
+    let body = b"body".as_slice().into();
+    let frame = Frame { kind: 1, id: 2, service: 3, body, ..Frame::default() };
+    check_bytes("link-checksum", VERSION, [sum_of(&frame).to_be_bytes()]);
+}
+
+#[test]
+fn service_numbers_match() {
+    let services = [
+        Service::Log,
+        Service::Membership,
+        Service::Replica,
+        Service::Ledger,
+        Service::Repair,
+        Service::Listing,
+        Service::Home,
+        Service::Places,
+        Service::Location,
+    ];
+    check_bytes("link-services", VERSION, services.map(|service| [service as u8]));
+}

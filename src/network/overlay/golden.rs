@@ -1,0 +1,115 @@
+//! Golden bytes of the overlay's messages, of the signed statements and of `peers.json`.
+
+use std::fs;
+
+use futures::executor::block_on;
+use libp2p::{
+    Multiaddr, PeerId, StreamProtocol,
+    request_response::{Codec as _, cbor},
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    behaviour::{OverlayRequest, PROTOCOL_VERSION},
+    packets::Packets,
+    remembered::Remembered,
+    shared::SealedAnnouncement,
+};
+use nomad_core::{
+    group::{
+        deed::certificate,
+        offer::{Announcement, Offer, OverlayAnswer},
+        seal::{OfferSeal, SealedOffer},
+    },
+    home::{
+        losses::LossWord,
+        message::{EntryRefusal, HolderAnswer, HolderRequest, ObjectEntry, Record, Statement},
+        neighbour::MemberWord,
+    },
+    model::node_id::NodeId,
+};
+use nomad_doubles::golden::{all_versions, check_bytes, check_json, check_type, samples};
+
+const PROTOCOL: StreamProtocol = StreamProtocol::new("/golden");
+
+/// libp2p's codec treats requests and responses alike.
+fn check_cbor<T: Serialize + DeserializeOwned + Send>(name: &str) {
+    let encoded = samples::<T>().into_iter().map(|message| {
+        let (mut codec, mut bytes) = (cbor::codec::Codec::<T, ()>::default(), Vec::<u8>::new());
+        block_on(codec.write_request(&PROTOCOL, &mut bytes, message)).unwrap();
+        block_on(codec.read_request(&PROTOCOL, &mut bytes.as_slice())).unwrap();
+        bytes
+    });
+    check_bytes(name, PROTOCOL_VERSION, encoded);
+}
+
+fn check_packet<T: Serialize + DeserializeOwned>(name: &str) {
+    check_type(name, PROTOCOL_VERSION, |message: T| {
+        let (packet, mut bytes) = (postcard::to_allocvec(&message).unwrap(), Vec::<u8>::new());
+        block_on(Packets.write_request(&PROTOCOL, &mut bytes, packet)).unwrap();
+        bytes
+    });
+}
+
+/// A signed text has its version in its prefix: `nomad entry, version 1\0`.
+fn check_signed(name: &str, texts: Vec<Vec<u8>>) {
+    let first = String::from_utf8_lossy(&texts[0]).into_owned();
+    let (prefix, _) = first.split_once('\0').unwrap();
+    let version: u32 = prefix.rsplit(' ').next().unwrap().parse().unwrap();
+    check_bytes(name, version, texts);
+}
+
+fn check_statement<T: Statement + DeserializeOwned>(name: &str) {
+    check_signed(name, samples::<T>().iter().map(T::text).collect());
+}
+
+#[test]
+fn discovery_messages_match() {
+    check_cbor::<OverlayRequest>("overlay-request-cbor");
+    check_cbor::<OverlayAnswer>("overlay-response-cbor");
+}
+
+#[test]
+fn holder_messages_match() {
+    check_packet::<HolderRequest>("holder-request");
+    check_packet::<HolderAnswer>("holder-response");
+}
+
+#[test]
+fn gossip_messages_match() {
+    let encode = |(announcement, seal): (Announcement, Option<OfferSeal>)| {
+        SealedAnnouncement { announcement, seal }.to_bytes().unwrap()
+    };
+    check_type("overlay-gossip", PROTOCOL_VERSION, encode);
+}
+
+#[test]
+fn signed_texts_match() {
+    check_statement::<ObjectEntry>("signed-claim");
+    check_statement::<EntryRefusal>("signed-refusal");
+    check_statement::<Record>("signed-record");
+    check_statement::<LossWord>("signed-lost-group");
+    check_statement::<MemberWord>("signed-introduction");
+    check_signed("signed-certificate", vec![certificate("group", &[7; 32])]);
+    // The signer returns the text in lieu of a signature.
+    let adverts = samples::<Offer>().into_iter().map(|advert| {
+        SealedOffer::new(advert, 7, None, |text| Some(text.to_vec())).seal.unwrap().by_super_peer
+    });
+    check_signed("signed-advert", adverts.collect());
+}
+
+/// The file has no version of its own.
+#[test]
+fn peers_file_matches_and_decodes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, path) = (Remembered::in_dir(dir.path(), "golden"), dir.path().join("peers.json"));
+    let peer = PeerId::from_bytes(&NodeId::from_key([7; 32]).peer_id_bytes()).unwrap();
+    let address: Multiaddr = "/ip4/192.0.2.1/tcp/4001".parse().unwrap();
+    let peers = vec![(peer, vec![address])];
+    file.write(&peers).unwrap();
+    check_json("file-peers", 1, [fs::read_to_string(&path).unwrap()]);
+    for text in all_versions("file-peers") {
+        fs::write(&path, text).unwrap();
+        assert_eq!(file.read(), peers);
+    }
+}

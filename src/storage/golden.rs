@@ -1,0 +1,182 @@
+//! Golden bytes of the store's keys and records. All are keyed by the directory's format.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    format::{self, FORMAT},
+    holders,
+    records::{self, RegisterRecord},
+    starts,
+    table::Map,
+};
+use nomad_core::{
+    group::starts::{KnownStart, StartChanges},
+    home::holder::HolderPage,
+    model::{
+        node_id::NodeId,
+        object::{Object, ObjectId, Tier, Version},
+        time::{UnixMs, UnixSecs},
+    },
+    register::{Ancestry, Ballot, Past, Register, ShardState, Value},
+};
+use nomad_doubles::golden::{all_versions, check_bytes, check_type, samples};
+use nomad_ports::{holders::HeldSum, object_store::StartsRider};
+
+fn id() -> ObjectId {
+    ObjectId::parse("object").unwrap()
+}
+
+/// Replaces a sample's invented checksums with valid ones.
+fn intact(sample: Object) -> Object {
+    let has_checksum = sample.checksum.is_some();
+    let object = sample.renamed(id());
+    if has_checksum { object.sealed() } else { object }
+}
+
+#[test]
+fn keys_match() {
+    let (id, at) = (id(), UnixSecs(258));
+    let keys = [
+        format::KEY_FORMAT.to_vec(),
+        format::KEY_CLOCK.to_vec(),
+        format::KEY_LOOSE.to_vec(),
+        format::KEY_LIVE.to_vec(),
+        holders::KEY_HELD.to_vec(),
+        format::object_key(Tier::Group, id.as_str()),
+        format::object_key(Tier::Overlay, id.as_str()),
+        format::expiry_key(at, Tier::Group, id.as_str()),
+        format::expiry_key(at, Tier::Overlay, id.as_str()),
+        records::register_key(&id),
+        records::shard_key(3),
+        records::outbox_key(&id),
+        records::outbox_key(&id.of_move()),
+        records::expiring_key(at, &id),
+        starts::key(NodeId::from_key([7; 32])),
+        holders::holder_key(&id),
+    ];
+    check_bytes("store-keys", FORMAT, keys);
+}
+
+#[test]
+fn objects_match_and_decode() {
+    check_type("store-object", FORMAT, |object: Object| format::encode_object(&intact(object)));
+    // An expiry at a whole second selects the two older record formats.
+    let whole_seconds = samples::<Object>().into_iter().map(|object| {
+        format::encode_object(&intact(Object { expires_at: Some(UnixSecs(9).into()), ..object }))
+    });
+    check_bytes("store-object-whole-seconds", FORMAT, whole_seconds);
+    for record in ["store-object", "store-object-whole-seconds"].into_iter().flat_map(all_versions)
+    {
+        format::decode_object(&id(), record.into()).unwrap();
+    }
+}
+
+#[test]
+fn registers_match_and_decode() {
+    let encode = |register: Register| RegisterRecord::of(&register).encode().unwrap();
+    check_type("store-register", FORMAT, encode);
+    let without_history = samples::<Value>().into_iter().map(|value| {
+        let promised = Ballot { epoch: 1, counter: 2, node: 3 };
+        let accepted = Ballot { epoch: 4, counter: 5, node: 6 };
+        encode(Register { promised, accepted, value, past: Past::default() })
+    });
+    check_bytes("store-register-no-history", FORMAT, without_history);
+    for record in ["store-register", "store-register-no-history"].into_iter().flat_map(all_versions)
+    {
+        RegisterRecord::decode(&id(), &record).unwrap();
+    }
+}
+
+#[test]
+fn shard_states_match_and_decode() {
+    let encode = |state: ShardState| records::encode_shard(&state).unwrap();
+    check_type("store-shard", FORMAT, encode);
+    // Set by name, so that a swap of these fields fails even together with a rename.
+    let by_name = ShardState {
+        counter_limit: 1,
+        version_limit: 2,
+        floor: Ballot { epoch: 3, counter: 4, node: 5 },
+        ceiling: Ballot { epoch: 6, counter: 7, node: 8 },
+        ..samples::<ShardState>().remove(0)
+    };
+    check_bytes("store-shard-limits", FORMAT, [encode(by_name)]);
+    for record in all_versions("store-shard") {
+        records::decode_shard(0, &record).unwrap();
+    }
+}
+
+#[test]
+fn outbox_entries_match_and_decode() {
+    let mut entries = Vec::new();
+    for vector in [Ancestry::default(), samples::<Ancestry>().remove(0)] {
+        for value in samples::<Value>() {
+            let value = match value {
+                Value::Live(object) => Value::Live(intact(object)),
+                other => other,
+            };
+            entries.extend(records::encode_outbox(&value, &vector).unwrap());
+        }
+    }
+    check_bytes("store-outbox", FORMAT, entries);
+    for record in all_versions("store-outbox") {
+        records::decode_outbox(&id(), &record.into()).unwrap();
+    }
+}
+
+#[test]
+fn holder_pages_match_and_decode() {
+    check_type("store-holder-page", FORMAT, |page: HolderPage| {
+        holders::encode_page(&page).unwrap()
+    });
+    for record in all_versions("store-holder-page") {
+        holders::decode_page(&id(), &record).unwrap();
+    }
+}
+
+#[test]
+fn holder_totals_match_and_decode() {
+    let totals = HeldSum { pages: 1, bytes: 2 };
+    check_bytes("store-holder-totals", FORMAT, [holders::encode_sum(totals)]);
+    for record in all_versions("store-holder-totals") {
+        let table = Map::from([(holders::KEY_HELD.to_vec(), record.into())]);
+        assert_eq!(holders::sum(&table).unwrap(), totals);
+    }
+}
+
+#[test]
+fn clock_matches_and_decodes() {
+    let (version, latest) = (Version { time: 1, node: 2 }, UnixMs(3));
+    check_bytes("store-clock", FORMAT, [format::encode_clock(version, latest)]);
+    for record in all_versions("store-clock") {
+        assert_eq!(format::decode_clock(&record), Some((version, latest)));
+    }
+}
+
+#[test]
+fn peer_boots_match_and_decode() {
+    #[derive(Debug)]
+    struct Fixed(StartChanges);
+
+    impl StartsRider for Fixed {
+        fn changes(&self) -> StartChanges {
+            self.0.clone()
+        }
+
+        fn on_written(&self, _: u64) {}
+    }
+
+    let encode = |boot: KnownStart| {
+        let changes = StartChanges { known: vec![boot], ..StartChanges::default() };
+        let mut batch = BTreeMap::new();
+        starts::add(&mut batch, &Fixed(changes));
+        batch.into_values().flatten().next().unwrap()
+    };
+    check_type("store-peer-boot", FORMAT, encode);
+    // Set by name, so that a swap of these fields fails even together with a rename.
+    let by_name = KnownStart { claim: 1, start: 2, count: 3, ..samples::<KnownStart>().remove(0) };
+    check_bytes("store-peer-boot-numbers", FORMAT, [encode(by_name)]);
+    for record in all_versions("store-peer-boot") {
+        let table = Map::from([(starts::key(NodeId::from_key([7; 32])), record.into())]);
+        assert_eq!(starts::read(&table).unwrap().len(), 1);
+    }
+}
