@@ -119,6 +119,16 @@ async fn restore_snapshot(release: &str) {
 }
 
 #[tokio::test]
+async fn standalone_node_of_af6396f_opens() {
+    open_standalone("af6396f").await;
+}
+
+#[test]
+fn group_of_af6396f_opens_and_drains_its_outbox() {
+    open_cluster("af6396f", "group");
+}
+
+#[tokio::test]
 async fn standalone_node_of_d81b4b0_opens() {
     open_standalone("d81b4b0").await;
 }

@@ -28,6 +28,9 @@ pub struct Fixture {
     /// The ids of deleted objects.
     absent: Vec<String>,
     lost: Vec<LostEntry>,
+    /// Objects as JSON, of a release whose overlay tier was a key space of its own.
+    #[serde(default)]
+    overlay_tier: BTreeMap<String, Value>,
 }
 
 #[derive(Deserialize)]
@@ -129,6 +132,15 @@ impl Fixture {
         for (id, recorded) in &self.objects {
             assert_eq!(&recorded.read_again(http, id).await, recorded, "{id} at {node}");
         }
+        for (id, recorded) in &self.overlay_tier {
+            // The node writes these anew in the background, with a new version and `lastModified`.
+            let migrated = async || (get(http, &resource(id)).await.status == 200).then_some(());
+            eventually(&format!("{id} of the overlay tier at {node}"), SETTLE, migrated).await;
+            let document = get(http, &format!("/nomad/overlay-storage/get/{id}")).await.ok();
+            for field in ["value", "contentType", "creationTime", "ttl"] {
+                assert_eq!(document[field], recorded[field], "{field} of {id} at {node}");
+            }
+        }
         for id in &self.absent {
             assert_eq!(get(http, &resource(id)).await.status, 404, "deleted {id} at {node}");
         }
@@ -141,7 +153,10 @@ impl Fixture {
             listed.extend(list(http).await);
         }
         listed.sort();
-        assert_eq!(listed, self.objects.keys().cloned().collect::<Vec<_>>());
+        let mut ids: Vec<_> =
+            self.objects.keys().chain(self.overlay_tier.keys()).cloned().collect();
+        ids.sort();
+        assert_eq!(listed, ids);
 
         let page = get(groups[0], "/nomad/v1/within?bbox=0,0,10,10").await.ok();
         let found = page["items"].as_array().unwrap().iter().map(|item| item["id"].as_str());

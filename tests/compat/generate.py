@@ -268,6 +268,16 @@ def read_objects(*nodes: Node) -> Json:
     }
 
 
+def write_overlay_tier(release: Release, node: Node) -> Json:
+    """Before objects had homes, the overlay tier was a key space of its own."""
+    if release.has("move-home"):
+        return {}
+    stored = {"id": "overlay", "value": encode(b"a cloud"), "contentType": "text/plain"}
+    node.send_json("POST", "/nomad/overlay-storage/put", stored)
+    document = node.call("GET", "/nomad/overlay-storage/get/overlay").json()
+    return {"overlayTier": {"overlay": document}}
+
+
 def describe(node: Node) -> Json:
     status = node.status()
     return {**node.settings, "nodeId": status["nodeId"], "group": status["group"]}
@@ -299,12 +309,13 @@ def record_standalone(release: Release) -> None:
         absent = ["filler", *write_objects(node, release.has("move"))]
         expected = {"nodes": [describe(node)], "absent": absent, "lost": []}
         objects = read_objects(node)
+        overlay_tier = write_overlay_tier(release, node)
         if release.has("snapshot"):
             url = "http://" + node.running()["REST"]
             snapshot = release.run("snapshot", "--url", url)
             (release.out / "standalone.snapshot").write_text(snapshot, encoding="utf-8")
         node.stop()
-    archive(release, "standalone", {**expected, "objects": objects})
+    archive(release, "standalone", {**expected, **overlay_tier, "objects": objects})
 
 
 def record_group(release: Release) -> None:
@@ -327,6 +338,7 @@ def record_group(release: Release) -> None:
         for object_id in ("outbox-updated", "outbox-deleted", "outbox-moved"):
             first.put(object_id, b"replicated")
         objects = read_objects(first)
+        overlay_tier = write_overlay_tier(release, first)
         nodes = [describe(node) for node in (first, *others)]
         for node in others:
             node.kill()
@@ -346,7 +358,7 @@ def record_group(release: Release) -> None:
         if first.status()["outbox"]["entries"] != 3 + has_positions:
             raise SystemExit(f"not all writes are pending: {first.status()['outbox']}")
     expected = {"nodes": nodes, "objects": objects, "absent": absent, "lost": []}
-    archive(release, "group", expected)
+    archive(release, "group", {**expected, **overlay_tier})
 
 
 def read_lost(*nodes: Node) -> list[Json]:

@@ -22,7 +22,7 @@ mod support;
 use std::path::{Path, PathBuf};
 
 /// The released commits, oldest first.
-const RELEASES: [&str; 1] = ["d81b4b0"];
+const RELEASES: [&str; 2] = ["af6396f", "d81b4b0"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -88,6 +88,9 @@ async fn released_operations_and_schemas_exist() {
     let node = Node::builder().started().await;
     let current = node.http().get("/nomad/openapi.json").await.page(200).json();
     assert_contains_releases(&parse(&current), |dir| {
-        parse(&serde_json::from_str(&read(&dir.join("openapi.json"))).unwrap())
+        let mut released = parse(&serde_json::from_str(&read(&dir.join("openapi.json"))).unwrap());
+        // d81b4b0 describes an object's bytes as `application/octet-stream` instead.
+        released.retain(|item, _| !(item.contains(" get responses ") && item.contains(" */*")));
+        released
     });
 }
