@@ -20,12 +20,12 @@ use peers::{
     nodes::Nodes,
     recovery::{self, Recovery, Replacement, recover},
     redis::Redis,
-    rows::{Figures, Row, RowResult, Subject, Systems, allocations_of, measure, rows},
+    rows::{Row, RowResult, Stats, Subject, Systems, count_allocations, measure, rows},
 };
 use serde::Serialize;
 use support::{
-    args::{RowArgs, note_failure},
-    figures::{mark, short, table},
+    args::{RowArgs, record_failure},
+    figures::{pass_label, short, table},
     processor::Usage,
     server::{Kind, Server},
 };
@@ -33,7 +33,7 @@ use support::{
 const SIZES: [usize; 2] = [100, 1024];
 
 /// What each system promises about a write that it has acknowledged, and about a read.
-const PROMISES: [(&str, &str); 5] = [
+const GUARANTEES: [(&str, &str); 5] = [
     ("nomad safe", "a majority of the replicas has it on disk; reads are linearizable"),
     ("nomad fast", "one node has it on disk; reads may be old"),
     ("etcd", "a majority of the servers has it on disk; reads are linearizable"),
@@ -73,9 +73,9 @@ impl Flags {
     }
 
     fn replacements(&self) -> Vec<Replacement> {
-        let few = Replacement { objects: 1_000, is_told: true, seconds_max: 2.0 };
+        let few = Replacement { objects: 1_000, is_notified: true, seconds_max: 2.0 };
         let objects = self.common.objects(20_000, 1_000);
-        vec![few, Replacement { objects, is_told: false, seconds_max: 60.0 }]
+        vec![few, Replacement { objects, is_notified: false, seconds_max: 60.0 }]
     }
 }
 
@@ -94,7 +94,7 @@ struct Report {
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
-    if !flags.common.is_wanted() {
+    if !flags.common.should_run() {
         return ExitCode::SUCCESS;
     }
     support::run(bench(flags))
@@ -125,10 +125,10 @@ async fn bench(flags: Flags) -> Result<()> {
         eprintln!("measuring {name} ...");
         match recover(&dir.path().join(&name), replacement).await {
             Ok(recovery) => report.recoveries.push(recovery),
-            Err(error) => note_failure(&mut report.failures, &name, &error),
+            Err(error) => record_failure(&mut report.failures, &name, &error),
         }
     }
-    flags.common.print(&report, text, &report.failures)
+    flags.common.print(&report, render_text, &report.failures)
 }
 
 /// Starts every system once and measures all rows on them.
@@ -157,25 +157,25 @@ async fn compare(rows: &[Row], flags: &Flags, dir: &Path, report: &mut Report) -
         let measured = async {
             let mut result =
                 measure(row, &systems, rounds, duration, flags.keys(), &mut run).await?;
-            result.cost.allocations = allocations_of(row, dir).await?;
+            result.cost.allocations = count_allocations(row, dir).await?;
             anyhow::Ok(result)
         };
         match measured.await {
             Ok(result) => {
-                for figures in &result.figures {
-                    if let Some(error) = &figures.first_error {
-                        eprintln!("{}: {}: {error}", row.name, figures.subject.name());
+                for stats in &result.stats {
+                    if let Some(error) = &stats.first_error {
+                        eprintln!("{}: {}: {error}", row.name, stats.subject.name());
                     }
                 }
                 report.rows.push(result);
             }
-            Err(error) => note_failure(&mut report.failures, &row.name, &error),
+            Err(error) => record_failure(&mut report.failures, &row.name, &error),
         }
     }
     Ok(())
 }
 
-fn text(report: &Report) -> String {
+fn render_text(report: &Report) -> String {
     let mut text = format!(
         "{} rounds of {} ms, order alternating, {} cores, medians, clients ask {}\n",
         report.rounds,
@@ -183,22 +183,22 @@ fn text(report: &Report) -> String {
         report.cores,
         if report.spread { "all servers of a system" } else { "one server of a system" },
     );
-    for (name, promise) in PROMISES {
-        text += &format!("  {name}: {promise}\n");
+    for (name, guarantee) in GUARANTEES {
+        text += &format!("  {name}: {guarantee}\n");
     }
     for name in &report.missing {
         text += &format!("  {name} is MISSING here: run benches/peers/install.sh\n");
     }
-    for (title, prefix) in
+    for (heading, prefix) in
         [("safe, next to etcd", "safe-"), ("fast, next to a node alone", "fast-")]
     {
         let rows: Vec<_> = report.rows.iter().filter(|row| row.name.starts_with(prefix)).collect();
         if !rows.is_empty() {
-            text += &format!("\n{title}\n\n{}", speeds(&rows));
+            text += &format!("\n{heading}\n\n{}", speed_table(&rows));
         }
     }
     if !report.recoveries.is_empty() {
-        text += &format!("\na member is replaced\n\n{}", recovered(&report.recoveries));
+        text += &format!("\na member is replaced\n\n{}", recovery_table(&report.recoveries));
     }
     for failure in &report.failures {
         text += &format!("\ndid not run: {failure}");
@@ -207,7 +207,7 @@ fn text(report: &Report) -> String {
     text
 }
 
-fn speeds(rows: &[&RowResult]) -> String {
+fn speed_table(rows: &[&RowResult]) -> String {
     let head = [
         "row",
         "nomad/s",
@@ -233,46 +233,46 @@ fn speeds(rows: &[&RowResult]) -> String {
     ];
     let mut cells: Vec<Vec<String>> =
         vec![head.into_iter().chain(Usage::HEADS).map(str::to_owned).collect()];
-    cells.extend(rows.iter().map(|row| cells_of(row)));
+    cells.extend(rows.iter().map(|row| row_cells(row)));
     table(&cells)
 }
 
-fn cells_of(row: &RowResult) -> Vec<String> {
+fn row_cells(row: &RowResult) -> Vec<String> {
     let dash = || "-".to_owned();
-    let of = |subject| row.figures.iter().find(|it| it.subject == subject);
-    let show = |figures: Option<&Figures>, what: fn(&Figures) -> f64| {
-        figures.map_or_else(dash, |figures| short(what(figures)))
+    let of = |subject| row.stats.iter().find(|it| it.subject == subject);
+    let show = |stats: Option<&Stats>, what: fn(&Stats) -> f64| {
+        stats.map_or_else(dash, |stats| short(what(stats)))
     };
-    let own = row.figures.first();
-    let yardstick = of(Subject::Etcd).or(of(Subject::Single));
+    let own = row.stats.first();
+    let baseline = of(Subject::Etcd).or(of(Subject::Single));
     let usage = own.and_then(|it| it.usage).unwrap_or_default();
     let line = [
         row.name.clone(),
         show(own, |it| it.per_second.median),
-        yardstick.map_or_else(dash, |it| it.subject.name().to_owned()),
-        show(yardstick, |it| it.per_second.median),
+        baseline.map_or_else(dash, |it| it.subject.name().to_owned()),
+        show(baseline, |it| it.per_second.median),
         row.ratio.map_or_else(dash, |ratio| format!("{ratio:.2}")),
         format!("{:.2}-{:.2}", row.ratio_spread.min, row.ratio_spread.max),
         format!("{:.2}", row.target),
         row.aim.map_or_else(dash, |aim| format!("{aim:.2}")),
-        row.pass.map_or_else(dash, |pass| mark(pass).to_owned()),
+        row.pass.map_or_else(dash, |pass| pass_label(pass).to_owned()),
         show(of(Subject::Redis), |it| it.per_second.median),
         show(of(Subject::Nats), |it| it.per_second.median),
         show(own, |it| it.p50_us.median),
-        show(yardstick, |it| it.p50_us.median),
+        show(baseline, |it| it.p50_us.median),
         show(own, |it| it.p99_us.median),
-        show(yardstick, |it| it.p99_us.median),
+        show(baseline, |it| it.p99_us.median),
         format!("{:.3}", row.cost.fsyncs_per_node),
         format!("{:.3}", row.cost.fsyncs_per_batch),
         format!("{:.2}", row.cost.messages),
         format!("{:.2}", row.cost.frames),
         row.cost.allocations.map_or_else(dash, |count| format!("{count:.1}")),
-        row.figures.iter().map(|it| it.errors).sum::<u64>().to_string(),
+        row.stats.iter().map(|it| it.errors).sum::<u64>().to_string(),
     ];
-    line.into_iter().chain(usage.cells(yardstick.and_then(|it| it.usage))).collect()
+    line.into_iter().chain(usage.cells(baseline.and_then(|it| it.usage))).collect()
 }
 
-fn recovered(recoveries: &[Recovery]) -> String {
+fn recovery_table(recoveries: &[Recovery]) -> String {
     let head = [
         "row",
         "seconds",
@@ -299,7 +299,7 @@ fn recovered(recoveries: &[Recovery]) -> String {
             short(recovery.during.median),
             format!("{:.2}", recovery.share),
             format!("{:.2}", recovery::SHARE_MIN),
-            mark(recovery.pass).to_owned(),
+            pass_label(recovery.pass).to_owned(),
             recovery.errors.to_string(),
         ]);
     }

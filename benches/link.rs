@@ -21,7 +21,8 @@ use nomad::{
     core::model::{hlc::Skew, node_id::NodeId, trace::TraceContext},
     network::link::{LinkOptions, LinkSink, Links},
     ports::{
-        GroupClock, LinkAcceptor, LinkMaker, OsEntropy, PeerHandler, PeerTransport, SystemClock,
+        GroupClock, LinkAcceptor, LinkConnector, OsEntropy, PeerHandler, PeerTransport,
+        SystemClock,
         peer_transport::{LinkEvent, Service},
     },
     proto::{
@@ -51,7 +52,7 @@ use tonic::{
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const OUTSTANDING: [usize; 4] = [1, 16, 64, 256];
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Prints the ratios of the link to bare gRPC.
 #[derive(Debug, Clone, Parser)]
@@ -114,7 +115,7 @@ struct Row {
 struct Echo;
 
 impl PeerHandler for Echo {
-    fn answer(
+    fn handle_request(
         &self,
         _: NodeId,
         _: TraceContext,
@@ -123,19 +124,22 @@ impl PeerHandler for Echo {
         futures::future::ready(Ok(body)).boxed()
     }
 
-    fn heard(&self, _: NodeId, _: TraceContext, _: Bytes) {}
+    fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
 }
 
-type Opened = BoxStream<'static, Result<Frames, Status>>;
+type FrameStream = BoxStream<'static, Result<Frames, Status>>;
 
 /// The link's service over a bare tonic server.
 struct LinkService(Arc<Links>);
 
 #[tonic::async_trait]
 impl Link for LinkService {
-    type OpenStream = Opened;
+    type OpenStream = FrameStream;
 
-    async fn open(&self, request: Request<Streaming<Frames>>) -> Result<Response<Opened>, Status> {
+    async fn open(
+        &self,
+        request: Request<Streaming<Frames>>,
+    ) -> Result<Response<FrameStream>, Status> {
         let messages = request.into_inner().map(|m| m.map_err(|status| status.to_string()));
         Ok(Response::new(self.0.accept(messages.boxed(), Box::new(|| {})).map(Ok).boxed()))
     }
@@ -146,9 +150,12 @@ struct Bare;
 
 #[tonic::async_trait]
 impl Link for Bare {
-    type OpenStream = Opened;
+    type OpenStream = FrameStream;
 
-    async fn open(&self, request: Request<Streaming<Frames>>) -> Result<Response<Opened>, Status> {
+    async fn open(
+        &self,
+        request: Request<Streaming<Frames>>,
+    ) -> Result<Response<FrameStream>, Status> {
         Ok(Response::new(request.into_inner().boxed()))
     }
 }
@@ -228,7 +235,7 @@ impl Bench {
         let (sink, mut events) = mpsc::channel(16);
         let sink: LinkSink = Arc::new(move |event| drop(sink.try_send(event)));
         let (links, _) = links(sink)?;
-        links.keep(BTreeMap::from([(to, address)]));
+        links.maintain(BTreeMap::from([(to, address)]));
         tokio::spawn(links.hold(to));
         let event = events.recv().await.context("no event")?;
         anyhow::ensure!(event == LinkEvent::Up(to), "the link is not up: {event:?}");
@@ -257,7 +264,7 @@ impl Bench {
                 let mut count = 0;
                 while now() < end {
                     let trace = TraceContext::default();
-                    links.ask(to, Service::Replica, trace, body.clone(), LIMIT).await?;
+                    links.ask(to, Service::Replica, trace, body.clone(), TIMEOUT).await?;
                     count += 1;
                 }
                 anyhow::Ok(count)
@@ -269,39 +276,39 @@ impl Bench {
     /// As many workers, each waiting for its own answer, over one stream without batches: the least that a program must
     /// do which asks over a stream.
     async fn load_stream(&self, outstanding: usize, end: Instant) -> Result<u64> {
-        type Askers = Mutex<BTreeMap<u64, tokio::sync::oneshot::Sender<Bytes>>>;
+        type PendingRequests = Mutex<BTreeMap<u64, tokio::sync::oneshot::Sender<Bytes>>>;
         let channel = Endpoint::from_shared(format!("http://{}", self.stream))?;
         let channel = channel.tcp_nodelay(true).connect().await?;
         let (sender, messages) = mpsc::channel::<Frames>(outstanding);
         let mut client = LinkClient::new(channel);
-        let mut answers = client.open(ReceiverStream::new(messages)).await?.into_inner();
-        let askers: Arc<Askers> = Arc::default();
-        let waiting = Arc::clone(&askers);
+        let mut responses = client.open(ReceiverStream::new(messages)).await?.into_inner();
+        let pending: Arc<PendingRequests> = Arc::default();
+        let waiting = Arc::clone(&pending);
         let reading = tokio::spawn(async move {
-            while let Some(Ok(answer)) = answers.next().await {
-                for frame in answer.frames {
-                    let asker = waiting.lock().ok().and_then(|mut all| all.remove(&frame.id));
-                    if let Some(asker) = asker {
-                        let _ = asker.send(frame.body);
+            while let Some(Ok(response)) = responses.next().await {
+                for frame in response.frames {
+                    let reply = waiting.lock().ok().and_then(|mut all| all.remove(&frame.id));
+                    if let Some(reply) = reply {
+                        let _ = reply.send(frame.body);
                     }
                 }
             }
         });
         let mut workers = JoinSet::new();
         for worker in 0..outstanding as u64 {
-            let (sender, askers, body) = (sender.clone(), Arc::clone(&askers), self.body.clone());
+            let (sender, pending, body) = (sender.clone(), Arc::clone(&pending), self.body.clone());
             workers.spawn(async move {
                 let mut count = 0;
                 while now() < end {
                     let id = (count << 16) + worker;
-                    let (asker, answer) = tokio::sync::oneshot::channel();
-                    if let Ok(mut all) = askers.lock() {
-                        all.insert(id, asker);
+                    let (reply, response) = tokio::sync::oneshot::channel();
+                    if let Ok(mut all) = pending.lock() {
+                        all.insert(id, reply);
                     }
                     let frame = Frame { id, body: body.clone(), ..Frame::default() };
                     let message = Frames { frames: vec![frame], ..Frames::default() };
                     sender.send(message).await?;
-                    answer.await?;
+                    response.await?;
                     count += 1;
                 }
                 anyhow::Ok(count)
@@ -356,7 +363,7 @@ async fn run(flags: &Flags) -> Result<Vec<Row>> {
         flags.duration.unwrap_or(Duration::from_millis(if flags.quick { 500 } else { 2_000 }));
     let mut rows = Vec::new();
     for outstanding in OUTSTANDING {
-        let sent = || bench.links.readings().first().map(|link| link.sent).unwrap_or_default();
+        let sent = || bench.links.link_stats().first().map(|link| link.sent).unwrap_or_default();
         let (mut runs, before) = ([const { Vec::new() }; 3], sent());
         for round in 0..rounds {
             // Forwards and backwards in turn.

@@ -12,19 +12,19 @@ use nomad::cli::bench::{BenchPlan, BenchReport, Mix, fill, run};
 use serde::Serialize;
 use support::{
     args::{CommonArgs, Output},
-    figures::{Spread, mark},
+    figures::{Spread, pass_label},
     resident::{Resident, resident},
     server::{Kind, Server},
-    yardstick::Yardstick,
+    yardstick::Baseline,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
 const IDLE_SECONDS: u32 = 5;
-const SETTLE_SECONDS: u32 = 10;
+const QUIESCE_SECONDS: u32 = 10;
 const IDLE_MIB_MAX: f64 = 40.0;
 const LOADED_MIB_MAX: f64 = 256.0;
 /// The full claim is made for this many objects; with fewer the row is only a look.
-const CLAIMED_OBJECT_COUNT: u64 = 1_000_000;
+const TARGET_OBJECT_COUNT: u64 = 1_000_000;
 /// Growth that is no growth: what two minutes of the same load differ by.
 const GROWTH_TOLERANCE: f64 = 0.03;
 const GROWTH_TOLERANCE_MIB: f64 = 2.0;
@@ -36,7 +36,7 @@ struct Flags {
     #[command(flatten)]
     common: CommonArgs,
     /// Objects of 100 bytes to load.
-    #[arg(long, default_value_t = CLAIMED_OBJECT_COUNT)]
+    #[arg(long, default_value_t = TARGET_OBJECT_COUNT)]
     objects: u64,
     /// Minutes of mixed load.
     #[arg(long, default_value_t = 10)]
@@ -65,10 +65,10 @@ struct MemoryReport {
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
-    if let (Some(yardstick), Some(dir)) = (flags.common.serve, &flags.common.dir) {
-        return support::yardstick::serve(yardstick, dir);
+    if let (Some(baseline), Some(dir)) = (flags.common.serve, &flags.common.dir) {
+        return support::yardstick::serve(baseline, dir);
     }
-    if !flags.common.is_wanted() {
+    if !flags.common.should_run() {
         return ExitCode::SUCCESS;
     }
     support::run(bench(flags))
@@ -76,7 +76,7 @@ fn main() -> ExitCode {
 
 async fn bench(flags: Flags) -> Result<()> {
     let kind = match flags.common.calibrate {
-        true => Kind::Yardstick(Yardstick::Minimal),
+        true => Kind::Baseline(Baseline::Minimal),
         false => Kind::Node,
     };
     let server = Server::start(kind, &flags.common.scratch)?;
@@ -96,8 +96,8 @@ async fn bench(flags: Flags) -> Result<()> {
         eprintln!("loading: {} objects, {:.0}/s, {now:.1} MiB", progress.done, progress.per_second);
     });
     filled.await.context("loading the objects")?;
-    let settled = sample(pid, SETTLE_SECONDS).await?;
-    let loaded = *settled.last().context("no sample after loading")?;
+    let samples = sample(pid, QUIESCE_SECONDS).await?;
+    let loaded = *samples.last().context("no sample after loading")?;
     eprintln!("{} objects: {:.1} MiB, at most {:.1}", flags.objects, loaded.total, loaded.peak);
 
     let (minutes, reports) = mixed_load(&server, &flags).await?;
@@ -111,7 +111,7 @@ async fn bench(flags: Flags) -> Result<()> {
         objects: flags.objects,
         loaded_mib: loaded,
         // The peak counts: what a node needs while it takes the load is what it needs.
-        loaded_pass: loaded.peak < LOADED_MIB_MAX && flags.objects >= CLAIMED_OBJECT_COUNT,
+        loaded_pass: loaded.peak < LOADED_MIB_MAX && flags.objects >= TARGET_OBJECT_COUNT,
         growth_mib,
         growth_allowed_mib,
         // A load of errors is not the load that the claim is about.
@@ -190,10 +190,10 @@ fn text(report: &MemoryReport) -> String {
         "idle                 {:>8.1}  ({:.1} anonymous)  target < {IDLE_MIB_MAX}   {}\n",
         report.idle_mib.total,
         report.idle_mib.anonymous,
-        mark(report.idle_pass)
+        pass_label(report.idle_pass)
     );
-    let loaded_mark = match report.objects >= CLAIMED_OBJECT_COUNT {
-        true => mark(report.loaded_pass),
+    let loaded_mark = match report.objects >= TARGET_OBJECT_COUNT {
+        true => pass_label(report.loaded_pass),
         false => "too few objects to judge",
     };
     text += &format!(
@@ -207,7 +207,7 @@ fn text(report: &MemoryReport) -> String {
         text += &format!("mixed load, min. {minute:<3} {median:>8.1}  ({min:.1}-{max:.1})\n");
     }
     let growth_mark = match report.minutes_mib.len() >= 3 {
-        true => mark(report.growth_pass),
+        true => pass_label(report.growth_pass),
         false => "too few minutes to judge",
     };
     text += &format!(

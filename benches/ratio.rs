@@ -17,14 +17,14 @@ use support::{
     allocations,
     args::{CommonArgs, Output},
     counters::Counters,
-    figures::{Spread, mark, short, table},
+    figures::{Spread, pass_label, short, table},
     processor::{Meter, Usage},
     server::{Kind, Server},
-    yardstick::Yardstick,
+    yardstick::Baseline,
 };
 
 /// Rest between two measurements, in which what the last one left (compaction, closing connections) can end.
-const PAUSE: Duration = Duration::from_millis(200);
+const COOLDOWN: Duration = Duration::from_millis(200);
 const KEY_COUNT: u64 = 10_000;
 
 /// Prints the ratio table: the node next to servers that do as little as possible.
@@ -67,26 +67,26 @@ struct Row {
     mix: Mix,
     concurrency: usize,
     value_size_bytes: usize,
-    yardstick: Yardstick,
+    baseline: Baseline,
     /// Measured with the others, for orientation.
-    beside: Option<Yardstick>,
+    beside: Option<Baseline>,
 }
 
 fn rows() -> Vec<Row> {
-    let get = |name: &str, target, is_rest, concurrency, yardstick, beside| Row {
+    let get = |name: &str, target, is_rest, concurrency, baseline, beside| Row {
         name: name.to_owned(),
         target,
         is_rest,
         mix: Mix::GETS,
         concurrency,
         value_size_bytes: 100,
-        yardstick,
+        baseline,
         beside,
     };
     let mut rows = vec![
-        get("rest-get-64", 0.75, true, 64, Yardstick::BareWarp, None),
-        get("grpc-get-64", 0.90, false, 64, Yardstick::Minimal, Some(Yardstick::BareTonic)),
-        get("grpc-get-1", 0.95, false, 1, Yardstick::Minimal, Some(Yardstick::BareTonic)),
+        get("rest-get-64", 0.75, true, 64, Baseline::BareWarp, None),
+        get("grpc-get-64", 0.90, false, 64, Baseline::Minimal, Some(Baseline::BareTonic)),
+        get("grpc-get-1", 0.95, false, 1, Baseline::Minimal, Some(Baseline::BareTonic)),
     ];
     for (size_name, value_size_bytes) in [("100B", 100), ("1KiB", 1024)] {
         for concurrency in [1, 16, 64, 256] {
@@ -97,7 +97,7 @@ fn rows() -> Vec<Row> {
                 mix: Mix::PUTS,
                 concurrency,
                 value_size_bytes,
-                yardstick: Yardstick::Minimal,
+                baseline: Baseline::Minimal,
                 beside: None,
             });
         }
@@ -117,7 +117,7 @@ struct Subject {
 /// What one server of a row measured.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Figures {
+struct Stats {
     server: &'static str,
     per_second: Spread,
     p50_us: Spread,
@@ -139,9 +139,10 @@ struct RowResult {
     ratio_spread: Spread,
     target: f64,
     pass: bool,
-    subject: Figures,
-    yardstick: Figures,
-    beside: Option<Figures>,
+    subject: Stats,
+    #[serde(rename = "yardstick")]
+    baseline: Stats,
+    beside: Option<Stats>,
 }
 
 #[derive(Debug, Serialize)]
@@ -157,10 +158,10 @@ struct RatioReport {
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
-    if let (Some(yardstick), Some(dir)) = (flags.common.serve, &flags.common.dir) {
-        return support::yardstick::serve(yardstick, dir);
+    if let (Some(baseline), Some(dir)) = (flags.common.serve, &flags.common.dir) {
+        return support::yardstick::serve(baseline, dir);
     }
-    if !flags.common.is_wanted() {
+    if !flags.common.should_run() {
         return ExitCode::SUCCESS;
     }
     support::run(bench(flags))
@@ -198,10 +199,10 @@ async fn bench(flags: Flags) -> Result<()> {
 
 async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
     let node = match flags.common.calibrate {
-        true => Kind::Yardstick(row.yardstick),
+        true => Kind::Baseline(row.baseline),
         false => Kind::Node,
     };
-    let kinds = [Some(node), Some(Kind::Yardstick(row.yardstick)), row.beside.map(Kind::Yardstick)];
+    let kinds = [Some(node), Some(Kind::Baseline(row.baseline)), row.beside.map(Kind::Baseline)];
     let mut subjects = Vec::new();
     for kind in kinds.into_iter().flatten() {
         subjects.push(prepare(row, kind, flags).await?);
@@ -213,7 +214,7 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
             turn.reverse();
         }
         for subject in turn {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(COOLDOWN).await;
             let plan = BenchPlan { seed: u64::from(round) + 1, ..subject.plan.clone() };
             let length = plan.warmup + plan.duration;
             let meter = Meter::begin(vec![subject.server.pid()])?;
@@ -222,32 +223,27 @@ async fn measure(row: &Row, flags: &Flags) -> Result<RowResult> {
             subject.reports.push(report);
         }
     }
-    let mut figures = Vec::new();
+    let mut stats = Vec::new();
     for subject in &mut subjects {
-        figures.push(subject.figures(row).await?);
+        stats.push(subject.stats(row).await?);
     }
     if row.mix.get > 0 {
-        for (figures, subject) in figures.iter_mut().zip(&subjects) {
-            figures.allocations_per_get = Some(allocations_of(row, subject, flags).await?);
+        for (stats, subject) in stats.iter_mut().zip(&subjects) {
+            stats.allocations_per_get = Some(count_allocations(row, subject, flags).await?);
         }
     }
-    let mut figures = figures.into_iter();
-    let (subject, yardstick) = (figures.next(), figures.next());
-    Ok(result(
-        row,
-        subject.context("no subject")?,
-        yardstick.context("no yardstick")?,
-        figures.next(),
-    ))
+    let mut stats = stats.into_iter();
+    let (subject, baseline) = (stats.next(), stats.next());
+    Ok(result(row, subject.context("no subject")?, baseline.context("no yardstick")?, stats.next()))
 }
 
 /// Counts what a get costs a server of this kind, in processes of their own: to count takes time.
-async fn allocations_of(row: &Row, subject: &Subject, flags: &Flags) -> Result<f64> {
+async fn count_allocations(row: &Row, subject: &Subject, flags: &Flags) -> Result<f64> {
     let load = async |server: &Server, duration| {
         let target = if row.is_rest { server.rest_target()? } else { server.grpc_target()? };
         let warmup = Duration::ZERO;
         let plan = BenchPlan { target, duration, warmup, key_count: 100, ..subject.plan.clone() };
-        if keeps_objects(server.kind()) {
+        if stores_objects(server.kind()) {
             fill(plan.clone(), |_| {}).await?;
         }
         Ok(run(plan, |_| {}).await?.overall.count)
@@ -255,8 +251,8 @@ async fn allocations_of(row: &Row, subject: &Subject, flags: &Flags) -> Result<f
     allocations::per_request(subject.server.kind(), &flags.common.scratch, load).await
 }
 
-fn keeps_objects(kind: Kind) -> bool {
-    !matches!(kind, Kind::Yardstick(Yardstick::BareWarp | Yardstick::BareTonic))
+fn stores_objects(kind: Kind) -> bool {
+    !matches!(kind, Kind::Baseline(Baseline::BareWarp | Baseline::BareTonic))
 }
 
 /// Starts a server for a row and fills it when the row reads.
@@ -272,7 +268,7 @@ async fn prepare(row: &Row, kind: Kind, flags: &Flags) -> Result<Subject> {
         warmup: flags.duration() / 5,
         ..BenchPlan::new(target)
     };
-    if row.mix.get > 0 && keeps_objects(kind) {
+    if row.mix.get > 0 && stores_objects(kind) {
         let filling = BenchPlan { concurrency: 64, ..plan.clone() };
         fill(filling, |_| {}).await.with_context(|| format!("filling {}", kind.name()))?;
     }
@@ -281,7 +277,7 @@ async fn prepare(row: &Row, kind: Kind, flags: &Flags) -> Result<Subject> {
 }
 
 impl Subject {
-    async fn figures(&mut self, row: &Row) -> Result<Figures> {
+    async fn stats(&mut self, row: &Row) -> Result<Stats> {
         let after = if row.mix.put > 0 { self.server.counters().await? } else { None };
         let added = after.zip(self.counters_before).map(|(after, before)| after.since(before));
         let runs: Vec<f64> = self.reports.iter().map(|it| it.overall.throughput).collect();
@@ -289,7 +285,7 @@ impl Subject {
         let fsyncs_per_put = added.and_then(Counters::fsyncs_per_write);
         ensure!(row.mix.put == 0 || fsyncs_per_put.is_some(), "{name} has counted no write");
         support::show_errors(&format!("{}: {name}", row.name), &self.reports);
-        Ok(Figures {
+        Ok(Stats {
             server: name,
             per_second: Spread::of(runs.iter().copied()),
             p50_us: Spread::of(self.reports.iter().map(|it| it.overall.latency_us.p50)),
@@ -303,15 +299,15 @@ impl Subject {
     }
 }
 
-fn result(row: &Row, subject: Figures, yardstick: Figures, beside: Option<Figures>) -> RowResult {
+fn result(row: &Row, subject: Stats, baseline: Stats, beside: Option<Stats>) -> RowResult {
     let ratio_of = |a: f64, b: f64| if b > 0.0 { a / b } else { 0.0 };
-    let ratio = ratio_of(subject.per_second.median, yardstick.per_second.median);
-    let pairs = subject.runs.iter().zip(&yardstick.runs);
+    let ratio = ratio_of(subject.per_second.median, baseline.per_second.median);
+    let pairs = subject.runs.iter().zip(&baseline.runs);
     let ratio_spread = Spread::of(pairs.map(|(a, b)| ratio_of(*a, *b)));
-    let is_clean = subject.errors == 0 && yardstick.errors == 0;
+    let is_clean = subject.errors == 0 && baseline.errors == 0;
     let pass = ratio >= row.target && is_clean;
     let (name, target) = (row.name.clone(), row.target);
-    RowResult { name, ratio, ratio_spread, target, pass, subject, yardstick, beside }
+    RowResult { name, ratio, ratio_spread, target, pass, subject, baseline, beside }
 }
 
 fn text(report: &RatioReport) -> String {
@@ -339,29 +335,29 @@ fn text(report: &RatioReport) -> String {
     let mut cells: Vec<Vec<String>> =
         vec![head.into_iter().chain(Usage::HEADS).map(str::to_owned).collect()];
     for row in &report.rows {
-        let (node, yardstick) = (&row.subject, &row.yardstick);
+        let (node, baseline) = (&row.subject, &row.baseline);
         let line = [
             row.name.clone(),
             short(node.per_second.median),
             short(node.per_second.min),
             short(node.per_second.max),
-            yardstick.server.to_owned(),
-            short(yardstick.per_second.median),
-            short(yardstick.per_second.min),
-            short(yardstick.per_second.max),
+            baseline.server.to_owned(),
+            short(baseline.per_second.median),
+            short(baseline.per_second.min),
+            short(baseline.per_second.max),
             format!("{:.2}", row.ratio),
             format!("{:.2}-{:.2}", row.ratio_spread.min, row.ratio_spread.max),
             format!("{:.2}", row.target),
-            mark(row.pass).to_owned(),
+            pass_label(row.pass).to_owned(),
             format!("{:.0}", node.p99_us.median),
-            format!("{:.0}", yardstick.p99_us.median),
+            format!("{:.0}", baseline.p99_us.median),
             count(node.fsyncs_per_put),
-            count(yardstick.fsyncs_per_put),
+            count(baseline.fsyncs_per_put),
             count(node.allocations_per_get),
-            count(yardstick.allocations_per_get),
-            (node.errors + yardstick.errors).to_string(),
+            count(baseline.allocations_per_get),
+            (node.errors + baseline.errors).to_string(),
         ];
-        cells.push(line.into_iter().chain(node.usage.cells(Some(yardstick.usage))).collect());
+        cells.push(line.into_iter().chain(node.usage.cells(Some(baseline.usage))).collect());
     }
     let mut text = format!(
         "{} rounds of {} ms, order alternating, {} cores, medians{}\n\n{}",

@@ -18,14 +18,14 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use nomad::cli::bench::{BenchPlan, BenchReport, Mix, fill, run};
 use serde::Serialize;
-use slow::{Held, HoldArgs, Style};
+use slow::{ConnectionStats, HoldArgs, Style};
 use support::{
     args::{CommonArgs, Output},
-    figures::{Spread, mark, table},
+    figures::{Spread, pass_label, table},
     process::Process,
     resident::resident,
     server::{Kind, Server},
-    yardstick::Yardstick,
+    yardstick::Baseline,
 };
 
 const RATIO_MAX: f64 = 2.0;
@@ -36,8 +36,8 @@ const KEY_COUNT: u64 = 10_000;
 const OPENING_SECONDS_MAX: u32 = 60;
 /// The count is steady when it did not rise for so many seconds.
 const STEADY_SECONDS: u32 = 5;
-const LINE_LIMIT: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_secs(2);
+const LINE_TIMEOUT: Duration = Duration::from_secs(30);
+const COOLDOWN: Duration = Duration::from_secs(2);
 
 /// Compares the p99 of normal clients with and without slow connections.
 #[derive(Debug, Clone, Parser)]
@@ -73,11 +73,11 @@ struct Row {
     is_rest: bool,
     style: Style,
     /// The most slow connections, whatever is asked for.
-    most: u32,
+    connections_max: u32,
 }
 
-const fn row(name: &'static str, is_rest: bool, style: Style, most: u32) -> Row {
-    Row { name, is_rest, style, most }
+const fn row(name: &'static str, is_rest: bool, style: Style, connections_max: u32) -> Row {
+    Row { name, is_rest, style, connections_max }
 }
 
 const ROWS: [Row; 7] = [
@@ -111,18 +111,18 @@ struct RowResult {
     resident_mib: f64,
     pass: bool,
     /// Slow connections at the end of each measurement with them.
-    held: Vec<Held>,
+    held: Vec<ConnectionStats>,
 }
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
-    if let (Some(yardstick), Some(dir)) = (flags.common.serve, &flags.common.dir) {
-        return support::yardstick::serve(yardstick, dir);
+    if let (Some(baseline), Some(dir)) = (flags.common.serve, &flags.common.dir) {
+        return support::yardstick::serve(baseline, dir);
     }
     if let Some(address) = flags.hold.hold {
         return support::run(slow::hold(address, flags.hold.style, flags.connections));
     }
-    if !flags.common.is_wanted() {
+    if !flags.common.should_run() {
         return ExitCode::SUCCESS;
     }
     support::run(bench(flags))
@@ -146,8 +146,8 @@ async fn bench(flags: Flags) -> Result<()> {
 async fn measure(row: Row, flags: &Flags) -> Result<RowResult> {
     let kind = match (flags.common.calibrate, row.is_rest) {
         (false, _) => Kind::Node,
-        (true, true) => Kind::Yardstick(Yardstick::BareWarp),
-        (true, false) => Kind::Yardstick(Yardstick::Minimal),
+        (true, true) => Kind::Baseline(Baseline::BareWarp),
+        (true, false) => Kind::Baseline(Baseline::Minimal),
     };
     let server = Server::start(kind, &flags.common.scratch)?;
     let (target, address) = match row.is_rest {
@@ -163,7 +163,7 @@ async fn measure(row: Row, flags: &Flags) -> Result<RowResult> {
         warmup: flags.duration / 5,
         ..BenchPlan::new(target)
     };
-    if kind != Kind::Yardstick(Yardstick::BareWarp) {
+    if kind != Kind::Baseline(Baseline::BareWarp) {
         fill(plan.clone(), |_| {}).await?;
         let large = BenchPlan {
             key_count: 1,
@@ -173,23 +173,23 @@ async fn measure(row: Row, flags: &Flags) -> Result<RowResult> {
         };
         fill(large, |_| {}).await?;
     }
-    let wanted = flags.connections.min(row.most);
+    let wanted = flags.connections.min(row.connections_max);
     let mut resident_mib = 0.0_f64;
     let (mut without, mut with, mut held) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..flags.rounds.max(1) {
         eprintln!("measuring {}, round {} of {} ...", row.name, round + 1, flags.rounds.max(1));
         without.push(run(plan.clone(), |_| {}).await?);
-        let mut holder = start_holder(row, address, wanted)?;
-        let open = wait_until_open(&mut holder, wanted)?;
+        let mut slow_client = start_slow_client(row, address, wanted)?;
+        let open = wait_until_open(&mut slow_client, wanted)?;
         eprintln!("{} slow connections are open, {} were refused", open.open, open.refused);
         for _ in 0..2 {
             with.push(run(plan.clone(), |_| {}).await?);
             resident_mib = resident_mib.max(resident(server.pid())?.total);
-            holder.forget_lines();
-            held.push(next_line(&mut holder)?);
+            slow_client.discard_lines();
+            held.push(next_line(&mut slow_client)?);
         }
-        drop(holder);
-        tokio::time::sleep(PAUSE).await;
+        drop(slow_client);
+        tokio::time::sleep(COOLDOWN).await;
         without.push(run(plan.clone(), |_| {}).await?);
     }
     support::show_errors(row.name, &without);
@@ -197,7 +197,7 @@ async fn measure(row: Row, flags: &Flags) -> Result<RowResult> {
     Ok(result(row, (&without, &with), resident_mib, held))
 }
 
-fn start_holder(row: Row, address: &str, connections: u32) -> Result<Process> {
+fn start_slow_client(row: Row, address: &str, connections: u32) -> Result<Process> {
     let mut command = Command::new(env::current_exe()?);
     command.args(["--hold", address, "--style", row.style.name()]);
     command.arg("--connections").arg(connections.to_string());
@@ -205,14 +205,14 @@ fn start_holder(row: Row, address: &str, connections: u32) -> Result<Process> {
 }
 
 /// Waits until all slow connections are open, or as many as the server lets in.
-fn wait_until_open(holder: &mut Process, wanted: u32) -> Result<Held> {
-    let mut best = next_line(holder)?;
+fn wait_until_open(slow_client: &mut Process, wanted: u32) -> Result<ConnectionStats> {
+    let mut best = next_line(slow_client)?;
     let mut steady_seconds = 0;
     for _ in 0..OPENING_SECONDS_MAX {
         if best.open >= wanted || steady_seconds >= STEADY_SECONDS {
             break;
         }
-        let now = next_line(holder)?;
+        let now = next_line(slow_client)?;
         steady_seconds = if now.open > best.open { 0 } else { steady_seconds + 1 };
         if now.open >= best.open {
             best = now;
@@ -222,15 +222,15 @@ fn wait_until_open(holder: &mut Process, wanted: u32) -> Result<Held> {
 }
 
 /// What the holder says each second.
-fn next_line(holder: &mut Process) -> Result<Held> {
-    holder.wait_for(LINE_LIMIT, |line| serde_json::from_str(line).ok())
+fn next_line(slow_client: &mut Process) -> Result<ConnectionStats> {
+    slow_client.wait_for(LINE_TIMEOUT, |line| serde_json::from_str(line).ok())
 }
 
 fn result(
     row: Row,
     (without, with): (&[BenchReport], &[BenchReport]),
     resident_mib: f64,
-    held: Vec<Held>,
+    held: Vec<ConnectionStats>,
 ) -> RowResult {
     let side = |reports: &[BenchReport]| Side {
         p99_us: Spread::of(reports.iter().map(|it| it.overall.latency_us.p99)),
@@ -244,8 +244,8 @@ fn result(
         false => f64::INFINITY,
     };
     // Percentiles of nothing are zero, so a server that answers nobody must not pass.
-    let answers = with.per_second.min > 0.0 && without.errors + with.errors == 0;
-    let pass = ratio <= RATIO_MAX && answers && resident_mib <= RESIDENT_MIB_MAX;
+    let is_serving = with.per_second.min > 0.0 && without.errors + with.errors == 0;
+    let pass = ratio <= RATIO_MAX && is_serving && resident_mib <= RESIDENT_MIB_MAX;
     let (name, target) = (row.name, RATIO_MAX);
     RowResult { name, without, with, ratio, target, resident_mib, pass, held }
 }
@@ -286,7 +286,7 @@ fn text(results: &[RowResult], flags: &Flags) -> String {
             format!("{:.2}", row.ratio),
             format!("<= {RATIO_MAX:.1}"),
             whole(row.resident_mib),
-            mark(row.pass).to_owned(),
+            pass_label(row.pass).to_owned(),
             whole(without.per_second.median),
             whole(with.per_second.median),
             (without.errors + with.errors).to_string(),

@@ -30,19 +30,20 @@ use nomad_core::{
     model::object::{ObjectId, Version},
     spatial::{PlacedObject, PositionIndex},
 };
-use peers::{Programs, START_LIMIT, now, until};
+use peers::{Programs, START_TIMEOUT, now, retry_until_ok};
 use places::{
     Kind, bare,
     grpc::GrpcClient,
-    load::{Done, Load, Protocol, drive},
-    name, place,
-    redis::RedisPlaces,
+    initial_position,
+    load::{Load, Protocol, RunResult, drive},
+    name,
+    redis::RedisGeo,
 };
 use serde::Serialize;
 use support::{
-    args::{RowArgs, note_failure},
+    args::{RowArgs, record_failure},
     counters::Counters,
-    figures::{Spread, mark, short, table},
+    figures::{Spread, pass_label, short, table},
     process::Process,
     resident::resident,
     server::{self, Server},
@@ -54,16 +55,16 @@ const BARE_TARGET: f64 = 0.8;
 const INDEX_MIB_MAX: f64 = 192.0;
 const READY_SECONDS_MAX: f64 = 5.0;
 /// How long a node is left alone before its memory is looked at: what only its start has needed is given back by then.
-const SETTLE: Duration = Duration::from_secs(10);
+const QUIESCE_TIME: Duration = Duration::from_secs(10);
 /// How many objects the row about that is about.
-const CLAIMED_OBJECTS: u64 = 1_000_000;
+const TARGET_OBJECTS: u64 = 1_000_000;
 /// Rest between two measurements.
-const PAUSE: Duration = Duration::from_millis(200);
+const COOLDOWN: Duration = Duration::from_millis(200);
 /// A load that has taken more of a core was the limit, and not the server.
 const CLIENT_MAX: f64 = 0.9;
 /// Objects that are put with one request, and such requests at the same time.
-const PART: u64 = 1_000;
-const PARTS: u64 = 8;
+const BATCH_SIZE: u64 = 1_000;
+const CONCURRENT_BATCHES: u64 = 8;
 
 /// Prints the speed table of positions.
 #[derive(Debug, Clone, Parser)]
@@ -86,7 +87,7 @@ impl Flags {
     }
 
     fn objects(&self) -> u64 {
-        self.common.objects(CLAIMED_OBJECTS, 20_000).max(PART)
+        self.common.objects(TARGET_OBJECTS, 20_000).max(BATCH_SIZE)
     }
 }
 
@@ -111,7 +112,7 @@ const ROWS: [Row; 6] = [
 /// How one system did.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Figures {
+struct Stats {
     system: &'static str,
     per_second: Spread,
     p50_us: Spread,
@@ -132,7 +133,8 @@ struct RowResult {
     bare_ratio: Option<f64>,
     pass: bool,
     /// The node, Redis, the bare yardstick.
-    figures: Vec<Figures>,
+    #[serde(rename = "figures")]
+    stats: Vec<Stats>,
     fsyncs_per_move: Option<f64>,
 }
 
@@ -174,7 +176,7 @@ fn main() -> ExitCode {
             }
         };
     }
-    if !flags.common.is_wanted() {
+    if !flags.common.should_run() {
         return ExitCode::SUCCESS;
     }
     support::run(bench(flags))
@@ -200,7 +202,7 @@ async fn bench(flags: Flags) -> Result<()> {
         eprintln!("measuring {} ...", row.name);
         match systems.measure(row, &flags).await {
             Ok(result) => report.rows.push(result),
-            Err(error) => note_failure(&mut report.failures, row.name, &error),
+            Err(error) => record_failure(&mut report.failures, row.name, &error),
         }
     }
     flags.common.print(&report, text, &report.failures)
@@ -209,7 +211,7 @@ async fn bench(flags: Flags) -> Result<()> {
 /// Everything that runs.
 struct Systems {
     node: Server,
-    redis: RedisPlaces,
+    redis: RedisGeo,
     _bare: Process,
     bare_address: String,
     run: u64,
@@ -221,34 +223,33 @@ impl Systems {
         let objects = flags.objects();
         let mib = index_mib(objects)?;
         eprintln!("putting {objects} objects into redis ...");
-        let redis =
-            RedisPlaces::start(&Programs::in_dir(&flags.common.peers), dir, objects).await?;
+        let redis = RedisGeo::start(&Programs::in_dir(&flags.common.peers), dir, objects).await?;
         let mut command = Command::new(env::current_exe()?);
         command.args(["--serve", &objects.to_string()]);
         let mut bare = Process::start("the bare yardstick", command)?;
-        let bare_address = bare.wait_for(START_LIMIT, |line| Some(line.to_owned()))?;
+        let bare_address = bare.wait_for(START_TIMEOUT, |line| Some(line.to_owned()))?;
 
         eprintln!("putting {objects} objects into a node ...");
         let node = Server::start(server::Kind::Node, dir)?;
-        answers(&node).await?;
+        wait_until_serving(&node).await?;
         let empty = resident(node.pid())?;
         fill(node.storage()?, objects).await?;
         let begin = now();
         let node = node.restart()?;
-        answers(&node).await?;
+        wait_until_serving(&node).await?;
         let ready_seconds = begin.elapsed().as_secs_f64();
         if !flags.common.quick && "index".contains(&flags.common.only) {
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(QUIESCE_TIME).await;
         }
         let node_mib = resident(node.pid())?.total - empty.total;
-        let is_claimed = objects >= CLAIMED_OBJECTS;
+        let is_full_size = objects >= TARGET_OBJECTS;
         let index = IndexResult {
             objects,
             mib,
             node_mib,
             redis_mib: resident(redis.pid())?.total,
             ready_seconds,
-            pass: is_claimed && mib <= INDEX_MIB_MAX && ready_seconds <= READY_SECONDS_MAX,
+            pass: is_full_size && mib <= INDEX_MIB_MAX && ready_seconds <= READY_SECONDS_MAX,
         };
         Ok((Self { node, redis, _bare: bare, bare_address, run: 0 }, index))
     }
@@ -270,7 +271,7 @@ impl Systems {
                 turn.reverse();
             }
             for ((name, protocol, address), runs) in turn {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(COOLDOWN).await;
                 self.run += 1;
                 let load = Load {
                     kind: row.kind,
@@ -287,53 +288,55 @@ impl Systems {
                 counted.writes += added.writes;
             }
         }
-        let figures: Vec<_> =
-            systems.iter().zip(&runs).map(|((name, ..), runs)| Figures::of(name, runs)).collect();
-        row.result(figures, counted)
+        let stats: Vec<_> =
+            systems.iter().zip(&runs).map(|((name, ..), runs)| Stats::of(name, runs)).collect();
+        row.result(stats, counted)
     }
 }
 
 /// Returns how much memory the places of so many objects take.
 fn index_mib(objects: u64) -> Result<f64> {
     let before = resident(std::process::id())?.anonymous;
-    let placed = (0..objects).filter_map(|number| {
-        let ((x, y), version) = (place(number), Version { time: number, node: 1 });
+    let positioned = (0..objects).filter_map(|number| {
+        let ((x, y), version) = (initial_position(number), Version { time: number, node: 1 });
         let (at, z, expires_at) = (nomad_core::world::Position { x, y }, None, None);
         let id = ObjectId::parse(&name(number)).ok()?;
         Some(PlacedObject { id, at, z, moved: version, version, expires_at })
     });
-    let index = PositionIndex::load(placed);
+    let index = PositionIndex::load(positioned);
     let after = resident(std::process::id())?.anonymous;
     ensure!(index.len() as u64 == objects, "the index has {} objects", index.len());
     Ok(after - before)
 }
 
 /// Waits until a node can be asked who is near.
-async fn answers(node: &Server) -> Result<()> {
+async fn wait_until_serving(node: &Server) -> Result<()> {
     let storage = node.storage()?;
     let mut rng = rand::SeedableRng::seed_from_u64(0);
-    let question = Kind::Nearest.question(1, &mut rng);
-    let ask = async || GrpcClient::connect(storage).await?.ask(question).await;
-    until("an answer about places", ask).await.map(drop)
+    let query = Kind::Nearest.query(1, &mut rng);
+    let ask = async || GrpcClient::connect(storage).await?.ask(query).await;
+    retry_until_ok("an answer about places", ask).await.map(drop)
 }
 
 /// Puts the objects into a node.
 async fn fill(storage: &str, objects: u64) -> Result<()> {
     let client = GroupStorageServiceClient::connect(format!("http://{storage}")).await?;
     let put = |number| {
-        let (x, y) = place(number);
+        let (x, y) = initial_position(number);
         let position = Some(Position { x, y, z: None });
         let object = GameObjectGrpc { id: name(number), position, ..GameObjectGrpc::default() };
         let put = BatchPut { object: Some(object), create: true };
         BatchOperation { operation: Some(Operation::Put(put)) }
     };
-    try_join_all((0..PARTS).map(|worker| {
+    try_join_all((0..CONCURRENT_BATCHES).map(|worker| {
         let mut client = client.clone();
         async move {
-            for first in (worker * PART..objects).step_by((PARTS * PART) as usize) {
-                let operations = (first..(first + PART).min(objects)).map(put).collect();
-                let answer = client.batch(BatchRequest { operations }).await?.into_inner();
-                let refused = answer.results.into_iter().find(|result| result.status != 201);
+            for first in
+                (worker * BATCH_SIZE..objects).step_by((CONCURRENT_BATCHES * BATCH_SIZE) as usize)
+            {
+                let operations = (first..(first + BATCH_SIZE).min(objects)).map(put).collect();
+                let response = client.batch(BatchRequest { operations }).await?.into_inner();
+                let refused = response.results.into_iter().find(|result| result.status != 201);
                 ensure!(refused.is_none(), "an object was not put: {refused:?}");
             }
             anyhow::Ok(())
@@ -343,9 +346,9 @@ async fn fill(storage: &str, objects: u64) -> Result<()> {
     Ok(())
 }
 
-impl Figures {
-    fn of(system: &'static str, runs: &[Done]) -> Self {
-        let of = |what: fn(&Done) -> f64| Spread::of(runs.iter().map(what));
+impl Stats {
+    fn of(system: &'static str, runs: &[RunResult]) -> Self {
+        let of = |what: fn(&RunResult) -> f64| Spread::of(runs.iter().map(what));
         Self {
             system,
             per_second: of(|run| run.per_second),
@@ -358,9 +361,9 @@ impl Figures {
 }
 
 impl Row {
-    fn result(&self, figures: Vec<Figures>, counted: Counters) -> Result<RowResult> {
-        let [node, redis, bare @ ..] = &*figures else { anyhow::bail!("two systems at least") };
-        for other in &figures {
+    fn result(&self, stats: Vec<Stats>, counted: Counters) -> Result<RowResult> {
+        let [node, redis, bare @ ..] = &*stats else { anyhow::bail!("two systems at least") };
+        for other in &stats {
             let (system, hits) = (other.system, other.hits);
             let is_same = (hits - node.hits).abs() <= 0.05 * node.hits && hits > 0.0;
             ensure!(is_same, "{system} has found {hits:.1} objects, a node {:.1}", node.hits);
@@ -383,7 +386,7 @@ impl Row {
             aim: self.aim,
             bare_ratio,
             pass: ratio >= self.target && bare_ratio.is_none_or(|ratio| ratio >= BARE_TARGET),
-            figures,
+            stats,
             fsyncs_per_move,
         })
     }
@@ -414,12 +417,12 @@ fn text(report: &Report) -> String {
         "client",
     ];
     let mut cells: Vec<Vec<String>> = vec![head.map(str::to_owned).to_vec()];
-    cells.extend(report.rows.iter().map(cells_of));
+    cells.extend(report.rows.iter().map(row_cells));
     if !report.rows.is_empty() {
         text += &table(&cells);
     }
     if let Some(index) = &report.index {
-        let is_claimed = index.objects >= CLAIMED_OBJECTS;
+        let is_full_size = index.objects >= TARGET_OBJECTS;
         text += &format!(
             "\nindex: the places of {} objects take {:.0} MiB (target {INDEX_MIB_MAX}); a node with the objects has {:.0} more than an empty \
              one, redis {:.0} in all; {:.1} s after its start a node that was killed knows who is near (target {READY_SECONDS_MAX}): {}\n",
@@ -428,7 +431,7 @@ fn text(report: &Report) -> String {
             index.node_mib,
             index.redis_mib,
             index.ready_seconds,
-            if is_claimed { mark(index.pass) } else { "too few objects to judge" }
+            if is_full_size { pass_label(index.pass) } else { "too few objects to judge" }
         );
     }
     for failure in &report.failures {
@@ -437,13 +440,13 @@ fn text(report: &Report) -> String {
     text
 }
 
-fn cells_of(row: &RowResult) -> Vec<String> {
+fn row_cells(row: &RowResult) -> Vec<String> {
     let dash = || "-".to_owned();
     let ratio = |ratio: Option<f64>| ratio.map_or_else(dash, |ratio| format!("{ratio:.2}"));
-    let of = |index: usize, what: fn(&Figures) -> f64| {
-        row.figures.get(index).map_or_else(dash, |figures| short(what(figures)))
+    let of = |index: usize, what: fn(&Stats) -> f64| {
+        row.stats.get(index).map_or_else(dash, |stats| short(what(stats)))
     };
-    let client = row.figures.iter().map(|figures| figures.client).fold(0.0, f64::max);
+    let client = row.stats.iter().map(|stats| stats.client).fold(0.0, f64::max);
     vec![
         row.name.to_owned(),
         of(0, |it| it.per_second.median),
@@ -454,7 +457,7 @@ fn cells_of(row: &RowResult) -> Vec<String> {
         of(2, |it| it.per_second.median),
         ratio(row.bare_ratio),
         ratio(row.bare_ratio.map(|_| BARE_TARGET)),
-        mark(row.pass).to_owned(),
+        pass_label(row.pass).to_owned(),
         of(0, |it| it.hits),
         of(0, |it| it.p50_us.median),
         of(1, |it| it.p50_us.median),

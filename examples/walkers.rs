@@ -42,7 +42,7 @@ impl Player {
     }
 
     /// Asks for the ten nearest players in sight. The player itself is one of them.
-    fn look(&self) -> anyhow::Result<SpatialQuery> {
+    fn nearby_query(&self) -> anyhow::Result<SpatialQuery> {
         let sight = Area::new(Shape::Circle(Circle { centre: self.at, radius: SIGHT }))?;
         let prefix = "player:".to_owned();
         Ok(SpatialQuery { area: Some(sight), prefix, ..SpatialQuery::near(self.at, 10) })
@@ -74,10 +74,10 @@ pub async fn main() -> anyhow::Result<()> {
             }))
             .await?;
         }
-        let looks = players.iter().zip(nodes.iter().cycle()).map(async |(player, node)| {
-            anyhow::Ok(node.find_places(player.look()?, ReadOptions::fast()).await?)
+        let queries = players.iter().zip(nodes.iter().cycle()).map(async |(player, node)| {
+            anyhow::Ok(node.find_spatial(player.nearby_query()?, ReadOptions::fast()).await?)
         });
-        let seen = try_join_all(looks).await?;
+        let seen = try_join_all(queries).await?;
         let pairs: usize = seen.iter().map(|seen| seen.items.len().saturating_sub(1)).sum();
         println!("second {second}: {PLAYERS} players see {pairs} others");
         // An answer says whether it is all: a group may be silent, above all when nobody has asked it before.
@@ -88,7 +88,7 @@ pub async fn main() -> anyhow::Result<()> {
         let (player, seen) = players.iter().zip(&seen).next().context("there are players")?;
         for (group, other) in seen.items.iter().filter(|(_, other)| other.id.as_str() != player.id)
         {
-            let distance = player.at.square_to(other.at).sqrt();
+            let distance = player.at.distance_squared(other.at).sqrt();
             println!("  {} sees {}, {distance:.2} away, of {group}", player.id, other.id);
         }
     }

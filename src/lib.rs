@@ -51,9 +51,20 @@ pub use nomad_core::{
 };
 pub use nomad_node::{Node, NodeAddresses, NodeStatus, StartError, StartOptions, WriteReceipt};
 pub use nomad_service::{
-    Assurance, ErrorKind, PlacesAnswer, Reach, ReadOptions, ServiceError, WriteOptions,
+    DurabilityGuarantee, DurabilityScope, ErrorKind, ReadOptions, ServiceError, SpatialResult,
+    WriteOptions,
 };
 pub use nomad_storage::{Store, StoreOptions};
+
+/// Former name of [`DurabilityGuarantee`].
+#[deprecated(since = "0.2.0", note = "renamed to `DurabilityGuarantee`")]
+pub type Assurance = DurabilityGuarantee;
+/// Former name of [`SpatialResult`].
+#[deprecated(since = "0.2.0", note = "renamed to `SpatialResult`")]
+pub type PlacesAnswer = SpatialResult;
+// A re-export, because variants cannot be imported through a type alias.
+/// Deprecated: former name of [`DurabilityScope`].
+pub use nomad_service::DurabilityScope as Reach;
 
 #[doc(hidden)]
 pub use nomad_cli as cli;

@@ -19,7 +19,7 @@ use tonic_prost::ProstCodec;
 use super::{
     Programs, free_ports,
     load::{Client, Kind, Request},
-    start, subdir, until,
+    retry_until_ok, start, subdir,
 };
 use crate::support::process::Process;
 
@@ -114,7 +114,7 @@ impl Etcd {
         }
         let mut endpoints: Vec<_> =
             clients.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
-        let leader = until("an etcd leader", async || leader(&endpoints).await).await?;
+        let leader = retry_until_ok("an etcd leader", async || leader(&endpoints).await).await?;
         endpoints.swap(0, leader);
         Ok(Some(Self { servers, endpoints }))
     }
@@ -175,8 +175,8 @@ impl Client for EtcdClient {
         let key = Bytes::from(request.key);
         if request.kind == Kind::Get {
             let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
-            let answer: RangeResponse = self.unary(path, RangeRequest { key }).await?;
-            let found = answer.kvs.first().is_some_and(|kv| !kv.value.is_empty());
+            let response: RangeResponse = self.unary(path, RangeRequest { key }).await?;
+            let found = response.kvs.first().is_some_and(|kv| !kv.value.is_empty());
             return if found { Ok(()) } else { bail!("the key is not there") };
         }
         let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");

@@ -15,9 +15,9 @@ use super::now;
 /// Values are cut from this many random bytes more than one needs.
 const POOL_EXTRA_BYTES: usize = 64 * 1024;
 /// A worker whose request failed waits so long.
-const PAUSE: Duration = Duration::from_millis(5);
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 /// The longest that a request may take.
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a request does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -85,12 +85,12 @@ pub struct Run {
 
 /// Bytes that values are cut from.
 #[derive(Clone)]
-pub struct Values {
+pub struct ValuePool {
     pool: Bytes,
     size_bytes: usize,
 }
 
-impl Values {
+impl ValuePool {
     /// Values of this size.
     pub fn of(size_bytes: usize) -> Self {
         let mut pool = vec![0; size_bytes + POOL_EXTRA_BYTES];
@@ -99,7 +99,7 @@ impl Values {
     }
 
     /// One of them.
-    pub fn cut(&self, rng: &mut SmallRng) -> Bytes {
+    pub fn sample(&self, rng: &mut SmallRng) -> Bytes {
         let start = rng.random_range(0..POOL_EXTRA_BYTES);
         self.pool.slice(start..start + self.size_bytes)
     }
@@ -110,7 +110,7 @@ pub fn key(size_bytes: usize, index: u64) -> String {
     format!("bench:{size_bytes}:k{index:07}")
 }
 
-struct Tally {
+struct WorkerStats {
     histogram: Histogram<u64>,
     counted: u64,
     done: u64,
@@ -121,7 +121,7 @@ struct Tally {
 /// Runs one plan with a worker for each client, and gives the clients back.
 pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<C>)> {
     let plan = Arc::new(plan.clone());
-    let values = Values::of(plan.size_bytes);
+    let values = ValuePool::of(plan.size_bytes);
     let begin = now() + plan.warmup;
     let end = begin + plan.duration;
     let mut workers = JoinSet::new();
@@ -130,7 +130,8 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
         let mut rng = SmallRng::seed_from_u64(plan.run.rotate_left(32) ^ number as u64);
         workers.spawn(async move {
             let histogram = Histogram::new_with_bounds(100, 600_000_000_000, 3)?;
-            let mut tally = Tally { histogram, counted: 0, done: 0, errors: 0, first_error: None };
+            let mut tally =
+                WorkerStats { histogram, counted: 0, done: 0, errors: 0, first_error: None };
             let mut next = 0_u64;
             while now() < end {
                 next += 1;
@@ -142,14 +143,14 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
                 };
                 let value = match plan.kind {
                     Kind::Get => Bytes::new(),
-                    Kind::Create | Kind::Update => values.cut(&mut rng),
+                    Kind::Create | Kind::Update => values.sample(&mut rng),
                 };
                 let started = now();
                 let request = Request { kind: plan.kind, key, value };
-                let ended = match tokio::time::timeout(LIMIT, client.call(request)).await {
+                let ended = match tokio::time::timeout(TIMEOUT, client.call(request)).await {
                     Ok(ended) => ended,
                     // What it waits for may still come, as the answer to another request.
-                    Err(_) => bail!("no answer within {LIMIT:?}"),
+                    Err(_) => bail!("no answer within {TIMEOUT:?}"),
                 };
                 let back = now();
                 match ended {
@@ -164,7 +165,7 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
                     Err(error) => {
                         tally.errors += 1;
                         tally.first_error.get_or_insert_with(|| format!("{error:#}"));
-                        tokio::time::sleep(PAUSE).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                     }
                 }
             }
@@ -191,7 +192,7 @@ pub async fn drive<C: Client>(clients: Vec<C>, plan: &Plan) -> Result<(Run, Vec<
 
 /// Writes all keys of a size, each once.
 pub async fn fill<C: Client>(clients: Vec<C>, size_bytes: usize, keys: u64) -> Result<Vec<C>> {
-    let values = Values::of(size_bytes);
+    let values = ValuePool::of(size_bytes);
     let count = clients.len() as u64;
     let mut workers = JoinSet::new();
     for (first, mut client) in (0..).zip(clients) {
@@ -199,7 +200,7 @@ pub async fn fill<C: Client>(clients: Vec<C>, size_bytes: usize, keys: u64) -> R
         workers.spawn(async move {
             let mut rng = SmallRng::seed_from_u64(first);
             for index in (first..keys).step_by(count as usize) {
-                let (key, value) = (key(size_bytes, index), values.cut(&mut rng));
+                let (key, value) = (key(size_bytes, index), values.sample(&mut rng));
                 client.call(Request { kind: Kind::Create, key, value }).await?;
             }
             anyhow::Ok(client)

@@ -24,10 +24,10 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use crate::support::process::Process;
 
 /// How long a system may take until it serves.
-pub const START_LIMIT: Duration = Duration::from_secs(60);
+pub const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long one attempt may take.
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where the peers' programs are.
 #[derive(Debug, Clone)]
@@ -93,16 +93,19 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Tries `attempt` until it succeeds, and fails with its last error after [`START_LIMIT`].
-pub async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+/// Tries `attempt` until it succeeds, and fails with its last error after [`START_TIMEOUT`].
+pub async fn retry_until_ok<T>(
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
     let begin = now();
     loop {
         // One that is never answered is given up like one that fails.
-        let tried = tokio::time::timeout(ATTEMPT_LIMIT, attempt()).await;
-        match tried.unwrap_or_else(|_| Err(anyhow!("no answer within {ATTEMPT_LIMIT:?}"))) {
+        let tried = tokio::time::timeout(ATTEMPT_TIMEOUT, attempt()).await;
+        match tried.unwrap_or_else(|_| Err(anyhow!("no answer within {ATTEMPT_TIMEOUT:?}"))) {
             Ok(done) => return Ok(done),
-            Err(error) if begin.elapsed() > START_LIMIT => {
-                return Err(error).with_context(|| format!("{what}: not within {START_LIMIT:?}"));
+            Err(error) if begin.elapsed() > START_TIMEOUT => {
+                return Err(error).with_context(|| format!("{what}: not within {START_TIMEOUT:?}"));
             }
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
@@ -117,9 +120,9 @@ pub fn subdir(dir: &Path, name: &str) -> Result<PathBuf> {
 }
 
 /// A word of an answer that has to be this.
-pub fn expect(answer: &str, wanted: &str) -> Result<()> {
-    if answer.starts_with(wanted) {
+pub fn expect_prefix(response: &str, wanted: &str) -> Result<()> {
+    if response.starts_with(wanted) {
         return Ok(());
     }
-    bail!("{:?} is no {wanted:?}", answer.chars().take(200).collect::<String>())
+    bail!("{:?} is no {wanted:?}", response.chars().take(200).collect::<String>())
 }

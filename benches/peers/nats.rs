@@ -13,9 +13,9 @@ use tokio::{
 };
 
 use super::{
-    Programs, expect, free_ports,
+    Programs, expect_prefix, free_ports,
     load::{Client, Kind, Request},
-    start, subdir, until,
+    retry_until_ok, start, subdir,
 };
 use crate::support::process::Process;
 
@@ -52,15 +52,15 @@ impl Nats {
         });
         let config = config.to_string();
         let [first, ..] = ports;
-        until("the bucket of NATS", async || {
+        retry_until_ok("the bucket of NATS", async || {
             let mut client = NatsClient::connect(first).await?;
-            let answer = client.ask(CREATE, "", config.as_bytes()).await?;
-            let answer: serde_json::Value = serde_json::from_slice(&answer)?;
+            let response = client.ask(CREATE, "", config.as_bytes()).await?;
+            let response: serde_json::Value = serde_json::from_slice(&response)?;
             // Of several tries the first one may have made it.
-            let is_there =
+            let already_exists =
                 |error: &serde_json::Value| error.get("err_code") == Some(&json!(10_058));
-            if answer.get("error").is_some_and(|error| !is_there(error)) {
-                bail!("{answer}");
+            if response.get("error").is_some_and(|error| !already_exists(error)) {
+                bail!("{response}");
             }
             client
                 .call(Request { kind: Kind::Update, key: "ready".into(), value: "yes".into() })
@@ -93,14 +93,14 @@ impl NatsClient {
         stream.set_nodelay(true)?;
         let inbox = format!("_INBOX.{:x}", rand::random::<u128>());
         let mut client = Self { stream: BufReader::new(stream), inbox };
-        expect(&client.line().await?, "INFO")?;
+        expect_prefix(&client.line().await?, "INFO")?;
         let options = json!({
             "verbose": false, "pedantic": false, "headers": true, "no_responders": true,
             "protocol": 1, "lang": "rust", "version": "0", "name": "bench",
         });
         let hello = format!("CONNECT {options}\r\nSUB {} 1\r\nPING\r\n", client.inbox);
         client.stream.get_mut().write_all(hello.as_bytes()).await?;
-        expect(&client.line().await?, "PONG")?;
+        expect_prefix(&client.line().await?, "PONG")?;
         Ok(client)
     }
 
@@ -120,8 +120,8 @@ impl NatsClient {
         self.stream.get_mut().write_all(&out).await?;
         loop {
             let line = self.line().await?;
-            let words: Vec<_> = line.split(' ').collect();
-            match words.as_slice() {
+            let fields: Vec<_> = line.split(' ').collect();
+            match fields.as_slice() {
                 ["MSG", .., length] => return self.payload(0, length.parse()?).await,
                 ["HMSG", .., head, length] => {
                     return self.payload(head.parse()?, length.parse()?).await;
@@ -155,8 +155,8 @@ impl Client for NatsClient {
             let value = self.ask(GET, &request.key, b"").await?;
             return if value.is_empty() { bail!("the key is not there") } else { Ok(()) };
         }
-        let answer = self.ask(PUT, &request.key, &request.value).await?;
-        let text = String::from_utf8(answer).context("an answer that is no text")?;
+        let response = self.ask(PUT, &request.key, &request.value).await?;
+        let text = String::from_utf8(response).context("an answer that is no text")?;
         if text.contains("\"seq\"") { Ok(()) } else { bail!("nats answers {text}") }
     }
 }

@@ -27,9 +27,9 @@ use tonic::{
 };
 
 use super::{
-    START_LIMIT, free_port,
+    START_TIMEOUT, free_port,
     load::{Client, Kind, Request},
-    start, subdir, until,
+    retry_until_ok, start, subdir,
 };
 use crate::support::{allocations, counters, process::Process};
 
@@ -65,7 +65,7 @@ pub struct Nodes {
     bootstrap: String,
     started: usize,
     /// Whether their allocators count.
-    counts: bool,
+    counts_allocations: bool,
     /// Those that run.
     pub nodes: Vec<Node>,
 }
@@ -95,15 +95,16 @@ impl Nodes {
         self.nodes.iter().map(|node| node.process.pid()).collect()
     }
 
-    async fn start_with(count: usize, dir: &Path, counts: bool) -> Result<Self> {
+    async fn start_with(count: usize, dir: &Path, counts_allocations: bool) -> Result<Self> {
         let network = format!("bench-{}-{}", std::process::id(), free_port()?);
         let bootstrap = format!("127.0.0.1:{}", free_port()?);
         let dir = dir.to_owned();
-        let mut group = Self { dir, network, bootstrap, started: 0, counts, nodes: Vec::new() };
+        let mut group =
+            Self { dir, network, bootstrap, started: 0, counts_allocations, nodes: Vec::new() };
         for _ in 0..count {
             group.add()?;
         }
-        group.agree().await?;
+        group.wait_for_group().await?;
         Ok(group)
     }
 
@@ -127,13 +128,13 @@ impl Nodes {
             command.args(["--bootstrap", &self.bootstrap]);
         }
         self.started += 1;
-        let mut process = if self.counts {
+        let mut process = if self.counts_allocations {
             allocations::count(command.current_dir(&dir), &dir)?;
             Process::start(&name, command)?
         } else {
             start(&name, command, &dir)?
         };
-        let running = process.wait_for(START_LIMIT, |line| {
+        let running = process.wait_for(START_TIMEOUT, |line| {
             let line: Value = serde_json::from_str(line).ok()?;
             (line.get("msg")? == "Node running").then_some(line)
         })?;
@@ -147,7 +148,7 @@ impl Nodes {
     }
 
     /// Kills one for good, with its disk.
-    pub fn kill_for_good(&mut self, number: usize) -> Result<String> {
+    pub fn kill_permanently(&mut self, number: usize) -> Result<String> {
         ensure!(number < self.nodes.len(), "there is no node {number}");
         let Node { process, id, .. } = self.nodes.remove(number);
         drop(process);
@@ -156,8 +157,8 @@ impl Nodes {
 
     /// Tells the group that a member does not come back.
     pub async fn remove(&self, id: String) -> Result<()> {
-        let asked = self.nodes.first().context("no node")?;
-        let mut client = PeerServiceClient::connect(format!("http://{}", asked.peer)).await?;
+        let target = self.nodes.first().context("no node")?;
+        let mut client = PeerServiceClient::connect(format!("http://{}", target.peer)).await?;
         let is_out =
             client.remove_peer(RemovePeerRequest { host: id }).await?.into_inner().response;
         ensure!(is_out, "the group does not know the member that was lost");
@@ -165,8 +166,8 @@ impl Nodes {
     }
 
     /// Waits until each says that those that run are the group.
-    pub async fn agree(&self) -> Result<()> {
-        until("a group of nomad's", async || {
+    pub async fn wait_for_group(&self) -> Result<()> {
+        retry_until_ok("a group of nomad's", async || {
             for node in &self.nodes {
                 let status: Value =
                     serde_json::from_str(&counters::get(&node.rest, "/nomad/v1/status").await?)?;
@@ -188,7 +189,7 @@ impl Nodes {
     }
 
     /// The sum of every counter and gauge over all nodes, by its name without labels. Those of actors are left out.
-    pub async fn figures(&self) -> Result<BTreeMap<String, f64>> {
+    pub async fn metrics(&self) -> Result<BTreeMap<String, f64>> {
         let mut sums = BTreeMap::new();
         for node in &self.nodes {
             let text = counters::get(&node.rest, "/metrics").await?;
@@ -205,16 +206,16 @@ impl Nodes {
 
     /// Waits until no outbox holds anything: what a row left behind is not the next one's to pay for. A node that shows no
     /// such figure is given a second.
-    pub async fn drained(&self) -> Result<()> {
+    pub async fn wait_until_drained(&self) -> Result<()> {
         let outbox = |name: &&String| name.contains("outbox") && !name.ends_with("_total");
-        let shown = self.figures().await?.keys().any(|name| outbox(&name) && holds(name));
+        let shown = self.metrics().await?.keys().any(|name| outbox(&name) && is_size_metric(name));
         if !shown {
             tokio::time::sleep(Duration::from_secs(1)).await;
             return Ok(());
         }
-        until("empty outboxes", async || {
-            let figures = self.figures().await?;
-            let full = figures.iter().filter(|(name, _)| outbox(name) && holds(name));
+        retry_until_ok("empty outboxes", async || {
+            let metrics = self.metrics().await?;
+            let full = metrics.iter().filter(|(name, _)| outbox(name) && is_size_metric(name));
             let left: f64 = full.map(|(_, value)| value).sum();
             ensure!(left == 0.0, "{left} left in outboxes");
             Ok(())
@@ -224,7 +225,7 @@ impl Nodes {
 }
 
 /// Whether a figure of an outbox says how much it holds, and not how old that is or how much it may be.
-fn holds(name: &str) -> bool {
+fn is_size_metric(name: &str) -> bool {
     ["bytes", "entries", "objects"].iter().any(|unit| name.ends_with(unit)) && !name.contains("max")
 }
 
@@ -250,7 +251,7 @@ impl NodeClient {
         Ok(all.iter().cycle().take(count).map(|it| Self { client: it.clone(), mode }).collect())
     }
 
-    fn asked<T>(&self, message: T) -> Call<T> {
+    fn with_mode<T>(&self, message: T) -> Call<T> {
         let mut call = Call::new(message);
         let mode = self.mode.map(|mode| match mode {
             Mode::Fast => MetadataValue::from_static("fast"),
@@ -268,17 +269,17 @@ impl Client for NodeClient {
         let Request { kind, key: id, value } = request;
         let done = match kind {
             Kind::Get => {
-                let call = self.asked(GetObjectRequest { id });
+                let call = self.with_mode(GetObjectRequest { id });
                 self.client.get(call).await?.into_inner().result
             }
             Kind::Create => {
                 let object = Some(GameObjectGrpc { id, value, ..GameObjectGrpc::default() });
-                let call = self.asked(PutObjectRequest { object });
+                let call = self.with_mode(PutObjectRequest { object });
                 self.client.put(call).await?.into_inner().result
             }
             Kind::Update => {
                 let object = Some(GameObjectGrpc { id, value, ..GameObjectGrpc::default() });
-                let call = self.asked(UpdateObjectRequest { object });
+                let call = self.with_mode(UpdateObjectRequest { object });
                 self.client.update(call).await?.into_inner().result
             }
         };

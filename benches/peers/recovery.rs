@@ -24,9 +24,9 @@ const WORKERS: usize = 8;
 const SAMPLES: usize = 16;
 const SAMPLE: Duration = Duration::from_millis(250);
 /// Entries of the ledger that are looked at in each sample.
-const LOOKED_AT: usize = 500;
+const LEDGER_SAMPLE_SIZE: usize = 500;
 /// When it is given up.
-const LIMIT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The share of their throughput that clients are to keep.
 pub const SHARE_MIN: f64 = 0.5;
@@ -38,7 +38,8 @@ pub struct Replacement {
     /// Objects in the group.
     pub objects: u64,
     /// Whether the group is told that the old member is gone. Else it waits for it to come back.
-    pub is_told: bool,
+    #[serde(rename = "isTold")]
+    pub is_notified: bool,
     /// The longest time from the loss to the last replica.
     pub seconds_max: f64,
 }
@@ -46,12 +47,12 @@ pub struct Replacement {
 impl Replacement {
     /// Its name in tables.
     pub fn name(self) -> String {
-        format!("recovery-{}-{}", self.objects, if self.is_told { "told" } else { "untold" })
+        format!("recovery-{}-{}", self.objects, if self.is_notified { "told" } else { "untold" })
     }
 
     /// For how long the group waits for the old member.
     pub fn wait_seconds(self) -> f64 {
-        if self.is_told { 0.0 } else { REMOVE_AFTER.as_secs_f64() }
+        if self.is_notified { 0.0 } else { REMOVE_AFTER.as_secs_f64() }
     }
 }
 
@@ -124,8 +125,8 @@ pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
     }
     load.errors = 0;
     let lost = now();
-    let old = group.kill_for_good(2)?;
-    if replacement.is_told {
+    let old = group.kill_permanently(2)?;
+    if replacement.is_notified {
         group.remove(old).await?;
     }
     let mut group = tokio::task::spawn_blocking(move || group.add().map(|()| group)).await??;
@@ -135,11 +136,13 @@ pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
     loop {
         during.push(load.sample().await?);
         let from = rng.random_range(0..objects);
-        if ledger_is_complete(&rest, from, &new.id).await? && all(&rest, objects, &new.id).await? {
+        if ledger_is_complete(&rest, from, &new.id).await?
+            && whole_ledger_is_complete(&rest, objects, &new.id).await?
+        {
             break;
         }
-        if lost.elapsed() > LIMIT {
-            bail!("not every object has {REPLICAS} replicas after {LIMIT:?}");
+        if lost.elapsed() > TIMEOUT {
+            bail!("not every object has {REPLICAS} replicas after {TIMEOUT:?}");
         }
     }
     let seconds = lost.elapsed().as_secs_f64();
@@ -160,27 +163,28 @@ pub async fn recover(dir: &Path, replacement: Replacement) -> Result<Recovery> {
 /// Whether a part of the ledger, from this object on, shows all replicas, the new member's among them.
 async fn ledger_is_complete(rest: &str, from: u64, new: &str) -> Result<bool> {
     let after = URL_SAFE_NO_PAD.encode(key(SIZE_BYTES, from));
-    let path = format!("/nomad/storage/get/object-ledger?limit={LOOKED_AT}&cursor={after}");
+    let path =
+        format!("/nomad/storage/get/object-ledger?limit={LEDGER_SAMPLE_SIZE}&cursor={after}");
     let page: BTreeMap<String, Vec<Value>> =
         serde_json::from_str(&counters::get(rest, &path).await?)?;
-    Ok(page.values().all(|holders| is_whole(holders, new)))
+    Ok(page.values().all(|replicas| is_fully_replicated(replicas, new)))
 }
 
-fn is_whole(holders: &[Value], new: &str) -> bool {
+fn is_fully_replicated(replicas: &[Value], new: &str) -> bool {
     let has_new =
-        holders.iter().any(|holder| holder.get("id").and_then(Value::as_str) == Some(new));
-    holders.len() == REPLICAS && has_new
+        replicas.iter().any(|replica| replica.get("id").and_then(Value::as_str) == Some(new));
+    replicas.len() == REPLICAS && has_new
 }
 
 /// Whether the whole ledger does.
-async fn all(rest: &str, objects: u64, new: &str) -> Result<bool> {
+async fn whole_ledger_is_complete(rest: &str, objects: u64, new: &str) -> Result<bool> {
     let (mut after, mut seen) = (String::new(), 0);
     loop {
         let path = format!("/nomad/storage/get/object-ledger?limit=5000&cursor={after}");
         let page: BTreeMap<String, Vec<Value>> =
             serde_json::from_str(&counters::get(rest, &path).await?)?;
         let Some((last, _)) = page.last_key_value() else { return Ok(seen >= objects) };
-        if !page.values().all(|holders| is_whole(holders, new)) {
+        if !page.values().all(|replicas| is_fully_replicated(replicas, new)) {
             return Ok(false);
         }
         seen += page.len() as u64;

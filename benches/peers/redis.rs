@@ -13,9 +13,9 @@ use tokio::{
 };
 
 use super::{
-    Programs, expect, free_ports,
+    Programs, expect_prefix, free_ports,
     load::{Client, Kind, Request},
-    start, subdir, until,
+    retry_until_ok, start, subdir,
 };
 use crate::support::process::Process;
 
@@ -45,13 +45,13 @@ impl Redis {
             }
             servers.push(start(&name, command, &subdir(dir, &name)?)?);
         }
-        until("two replicas of redis", async || {
+        retry_until_ok("two replicas of redis", async || {
             let mut client = RedisClient::connect(first).await?;
             client.send(&[b"SET", b"ready", b"yes"]).await?;
             client.send(&[b"WAIT", b"2", b"1000"]).await?;
             client.flush().await?;
-            expect(&client.line().await?, "+OK")?;
-            expect(&client.line().await?, ":2")
+            expect_prefix(&client.line().await?, "+OK")?;
+            expect_prefix(&client.line().await?, ":2")
         })
         .await?;
         Ok(Some(Self { _servers: servers, first }))
@@ -81,11 +81,11 @@ impl RedisClient {
     }
 
     /// Appends a command to what is sent next.
-    async fn send(&mut self, words: &[&[u8]]) -> Result<()> {
-        self.out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
-        for word in words {
-            self.out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            self.out.extend_from_slice(word);
+    async fn send(&mut self, args: &[&[u8]]) -> Result<()> {
+        self.out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
+        for arg in args {
+            self.out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+            self.out.extend_from_slice(arg);
             self.out.extend_from_slice(b"\r\n");
         }
         Ok(())
@@ -131,7 +131,7 @@ impl Client for RedisClient {
         self.send(&[b"SET", request.key.as_bytes(), &request.value]).await?;
         self.send(&[b"WAIT", b"1", wait.as_bytes()]).await?;
         self.flush().await?;
-        expect(&self.line().await?, "+OK")?;
+        expect_prefix(&self.line().await?, "+OK")?;
         match self.line().await?.as_str() {
             ":1\r\n" | ":2\r\n" => Ok(()),
             other => bail!("no replica within {WAIT:?}: {other:?}"),

@@ -20,7 +20,7 @@ use crate::support::{
 };
 
 /// Rest between two measurements, in which what the last one left can end.
-const PAUSE: Duration = Duration::from_millis(200);
+const COOLDOWN: Duration = Duration::from_millis(200);
 /// Workers that fill a system before it is measured.
 const FILLERS: usize = 64;
 
@@ -165,9 +165,9 @@ pub struct Row {
     /// What is judged.
     pub subject: Subject,
     /// What it is judged by.
-    pub yardstick: Subject,
+    pub baseline: Subject,
     /// What stands beside them.
-    pub beside: Vec<Subject>,
+    pub references: Vec<Subject>,
     /// The least ratio that is wanted.
     pub target: f64,
     /// The ratio that is hoped for.
@@ -188,8 +188,8 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
                 rows.push(Row {
                     name: format!("safe-{verb}-{size}-{concurrency}"),
                     subject: Subject::Safe,
-                    yardstick: Subject::Etcd,
-                    beside: vec![Subject::Redis, Subject::Nats],
+                    baseline: Subject::Etcd,
+                    references: vec![Subject::Redis, Subject::Nats],
                     target,
                     aim: Some(aim),
                     kind,
@@ -204,8 +204,8 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
             rows.push(Row {
                 name: format!("fast-{verb}-100B-{concurrency}"),
                 subject: Subject::Fast,
-                yardstick: Subject::Single,
-                beside: Vec::new(),
+                baseline: Subject::Single,
+                references: Vec::new(),
                 target: 0.8,
                 aim: None,
                 kind,
@@ -220,7 +220,7 @@ pub fn rows(concurrencies: &[usize]) -> Vec<Row> {
 /// How one subject did.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Figures {
+pub struct Stats {
     /// Which.
     pub subject: Subject,
     /// Requests per second.
@@ -238,7 +238,7 @@ pub struct Figures {
     runs: Vec<f64>,
 }
 
-impl Figures {
+impl Stats {
     fn of(subject: Subject, runs: &[Run], usages: Option<&[Usage]>) -> Self {
         Self {
             subject,
@@ -286,7 +286,8 @@ pub struct RowResult {
     /// Whether it is reached, without a failed request.
     pub pass: Option<bool>,
     /// The subject, the yardstick, and those beside.
-    pub figures: Vec<Figures>,
+    #[serde(rename = "figures")]
+    pub stats: Vec<Stats>,
     /// What a request cost the group.
     pub cost: Cost,
 }
@@ -300,7 +301,7 @@ pub async fn measure(
     keys: u64,
     run: &mut u64,
 ) -> Result<RowResult> {
-    let all = [row.subject, row.yardstick].into_iter().chain(row.beside.iter().copied());
+    let all = [row.subject, row.baseline].into_iter().chain(row.references.iter().copied());
     let subjects: Vec<_> = all.filter(|subject| systems.has(*subject)).collect();
     let mut clients = BTreeMap::new();
     for subject in &subjects {
@@ -308,14 +309,14 @@ pub async fn measure(
     }
     let mut runs: BTreeMap<Subject, Vec<Run>> = BTreeMap::new();
     let mut usages: BTreeMap<Subject, Vec<Usage>> = BTreeMap::new();
-    let mut cost = Costs::default();
+    let mut cost = CostAccumulator::default();
     for round in 0..rounds {
         let mut turn = subjects.clone();
         if round % 2 == 1 {
             turn.reverse();
         }
         for subject in turn {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(COOLDOWN).await;
             *run += 1;
             let plan = Plan {
                 kind: row.kind,
@@ -326,43 +327,43 @@ pub async fn measure(
                 run: *run,
             };
             let own = subject == row.subject;
-            let before = if own { Some(systems.group.figures().await?) } else { None };
+            let before = if own { Some(systems.group.metrics().await?) } else { None };
             let workers = clients.remove(&subject).unwrap_or_default();
             let meter = systems.pids(subject).map(Meter::begin).transpose()?;
             let measured = drive(workers, &plan).await;
             let (done, workers) = measured.with_context(|| subject.name())?;
             clients.insert(subject, workers);
             if subject == Subject::Fast && row.kind != Kind::Get {
-                systems.group.drained().await?;
+                systems.group.wait_until_drained().await?;
             }
             if let Some(meter) = meter {
                 usages.entry(subject).or_default().push(meter.end(done.done as f64)?);
             }
             if let Some(before) = before {
-                cost.add(&before, &systems.group.figures().await?, done.done);
+                cost.add(&before, &systems.group.metrics().await?, done.done);
             }
             runs.entry(subject).or_default().push(done);
         }
     }
-    let figures: Vec<_> = subjects
+    let stats: Vec<_> = subjects
         .iter()
         .map(|subject| {
             let runs = runs.get(subject).map_or(&[][..], Vec::as_slice);
-            Figures::of(*subject, runs, usages.get(subject).map(Vec::as_slice))
+            Stats::of(*subject, runs, usages.get(subject).map(Vec::as_slice))
         })
         .collect();
     let cost = cost.per_request(systems.group.nodes.len())?;
-    Ok(verdict_of(row, figures, cost))
+    Ok(row_result(row, stats, cost))
 }
 
 /// Counts what a get of this row costs a group, in a group of its own: to count takes time. `None` = the row is of no gets.
-pub async fn allocations_of(row: &Row, scratch: &Path) -> Result<Option<f64>> {
+pub async fn count_allocations(row: &Row, scratch: &Path) -> Result<Option<f64>> {
     const KEYS: u64 = 100;
     if row.kind != Kind::Get {
         return Ok(None);
     }
     let mode = if row.subject == Subject::Fast { Mode::Fast } else { Mode::Safe };
-    let life = async |duration| {
+    let lifecycle = async |duration| {
         let dir = tempfile::tempdir_in(scratch)?;
         let group = Nodes::start_counted(3, dir.path()).await?;
         fill(group.clients(1, Mode::Safe, false).await?, row.size_bytes, KEYS).await?;
@@ -371,12 +372,12 @@ pub async fn allocations_of(row: &Row, scratch: &Path) -> Result<Option<f64>> {
         let (run, _) = drive(group.clients(row.concurrency, mode, false).await?, &plan).await?;
         Ok((run.done, group.end()?))
     };
-    allocations::of_lives("a group", life).await.map(Some)
+    allocations::per_request_over_runs("a group", lifecycle).await.map(Some)
 }
 
-fn verdict_of(row: &Row, figures: Vec<Figures>, cost: Cost) -> RowResult {
-    let of = |subject| figures.iter().find(|it| it.subject == subject);
-    let pair = of(row.subject).zip(of(row.yardstick));
+fn row_result(row: &Row, stats: Vec<Stats>, cost: Cost) -> RowResult {
+    let of = |subject| stats.iter().find(|it| it.subject == subject);
+    let pair = of(row.subject).zip(of(row.baseline));
     let ratio_of = |a: f64, b: f64| if b > 0.0 { a / b } else { 0.0 };
     let ratio = pair.map(|(a, b)| ratio_of(a.per_second.median, b.per_second.median));
     let rounds = pair.map(|(a, b)| a.runs.iter().zip(&b.runs).map(|(a, b)| ratio_of(*a, *b)));
@@ -384,17 +385,17 @@ fn verdict_of(row: &Row, figures: Vec<Figures>, cost: Cost) -> RowResult {
     let clean = pair.is_some_and(|(a, b)| a.errors + b.errors == 0);
     let pass = ratio.map(|ratio| clean && ratio >= row.target);
     let (name, target, aim) = (row.name.clone(), row.target, row.aim);
-    RowResult { name, ratio, ratio_spread, target, aim, pass, cost, figures }
+    RowResult { name, ratio, ratio_spread, target, aim, pass, cost, stats }
 }
 
 /// What the nodes counted while a row's subject was measured.
 #[derive(Default)]
-struct Costs {
+struct CostAccumulator {
     added: BTreeMap<String, f64>,
     requests: u64,
 }
 
-impl Costs {
+impl CostAccumulator {
     fn add(
         &mut self,
         before: &BTreeMap<String, f64>,

@@ -20,7 +20,7 @@ use tonic::{
     transport::{Server, server::TcpIncoming},
 };
 
-use super::{name, place};
+use super::{initial_position, name};
 use crate::support;
 
 /// As long as those of a node.
@@ -74,7 +74,7 @@ impl SpatialService for Bare {
 /// Says where it serves, and serves until its input is closed.
 pub fn serve(objects: u64) -> Result<()> {
     let points = (0..objects).map(|number| {
-        let (x, y) = place(number);
+        let (x, y) = initial_position(number);
         GeomWithData::new([x, y], number)
     });
     let service = SpatialServiceServer::new(Bare(RTree::bulk_load(points.collect())));

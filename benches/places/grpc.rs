@@ -12,7 +12,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{Question, name};
+use super::{Query, name};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The largest window that there is: answers never wait for one.
@@ -69,9 +69,9 @@ impl GrpcClient {
     }
 
     /// Asks, and returns how many objects the answer has.
-    pub async fn ask(&mut self, question: Question) -> Result<usize> {
-        match question {
-            Question::Near { at: (x, y), radius, limit } => {
+    pub async fn ask(&mut self, query: Query) -> Result<usize> {
+        match query {
+            Query::Near { at: (x, y), radius, limit } => {
                 // Ten are asked for without a radius: that is for those who have to know one.
                 let radius = (limit == 0).then_some(radius);
                 let limit = if limit == 0 { 1_000 } else { limit };
@@ -81,7 +81,7 @@ impl GrpcClient {
                 ensure!(is_complete, "the answer is not complete");
                 Ok(items)
             }
-            Question::Move(number, (x, y)) => {
+            Query::Move(number, (x, y)) => {
                 let position = Some(Position { x, y, z: None });
                 let request =
                     SetPositionRequest { id: name(number), position, ..Default::default() };

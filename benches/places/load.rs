@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use rand::{SeedableRng as _, rngs::SmallRng};
 use tokio::task::LocalSet;
 
-use super::{Kind, Question, grpc::GrpcClient, redis::RedisClient};
+use super::{Kind, Query, grpc::GrpcClient, redis::RedisClient};
 use crate::peers::now;
 
 /// Who is asked.
@@ -33,10 +33,10 @@ impl AnyClient {
         })
     }
 
-    async fn ask(&mut self, question: Question) -> Result<usize> {
+    async fn ask(&mut self, query: Query) -> Result<usize> {
         match self {
-            Self::Grpc(client) => client.ask(question).await,
-            Self::Redis(client) => client.ask(question).await,
+            Self::Grpc(client) => client.ask(query).await,
+            Self::Redis(client) => client.ask(query).await,
         }
     }
 }
@@ -58,7 +58,7 @@ pub struct Load {
 
 /// What came of it.
 #[derive(Debug, Clone, Copy)]
-pub struct Done {
+pub struct RunResult {
     /// Answers per second.
     pub per_second: f64,
     /// Objects in an answer, on average.
@@ -71,13 +71,13 @@ pub struct Done {
     pub client: f64,
 }
 
-struct Tally {
+struct Samples {
     times: Histogram<u64>,
     hits: usize,
 }
 
 /// Sends it, on a thread of its own. A single failure ends it.
-pub async fn drive(protocol: Protocol, address: String, load: Load) -> Result<Done> {
+pub async fn drive(protocol: Protocol, address: String, load: Load) -> Result<RunResult> {
     let driving = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         LocalSet::new().block_on(&runtime, run(protocol, &address, &load))
@@ -85,9 +85,9 @@ pub async fn drive(protocol: Protocol, address: String, load: Load) -> Result<Do
     driving.await?
 }
 
-async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<Done> {
+async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<RunResult> {
     let times = Histogram::new_with_bounds(100, 600_000_000_000, 3)?;
-    let tally = Rc::new(RefCell::new(Tally { times, hits: 0 }));
+    let tally = Rc::new(RefCell::new(Samples { times, hits: 0 }));
     let mut clients = Vec::new();
     for _ in 0..load.connections {
         clients.push(AnyClient::connect(protocol, address).await?);
@@ -102,7 +102,7 @@ async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<Done> {
             tokio::task::spawn_local(async move {
                 let mut started = now();
                 while started < end {
-                    let hits = client.ask(load.kind.question(load.objects, &mut rng)).await?;
+                    let hits = client.ask(load.kind.query(load.objects, &mut rng)).await?;
                     let back = now();
                     if started >= begin && back < end {
                         let mut tally = tally.borrow_mut();
@@ -115,15 +115,15 @@ async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<Done> {
             })
         })
         .collect();
-    let before = busy()?;
+    let before = thread_cpu_time()?;
     for worker in workers {
         worker.await??;
     }
-    let took = busy()? - before;
+    let took = thread_cpu_time()? - before;
     let tally = tally.borrow();
     let count = tally.times.len() as f64;
     let at = |quantile| tally.times.value_at_quantile(quantile) as f64 / 1_000.0;
-    Ok(Done {
+    Ok(RunResult {
         per_second: count / load.duration.as_secs_f64(),
         hits: tally.hits as f64 / count.max(1.0),
         p50_us: at(0.5),
@@ -133,7 +133,7 @@ async fn run(protocol: Protocol, address: &str, load: &Load) -> Result<Done> {
 }
 
 /// How long this thread has had a core.
-fn busy() -> Result<Duration> {
+fn thread_cpu_time() -> Result<Duration> {
     let path = "/proc/thread-self/schedstat";
     let text = fs::read_to_string(path).with_context(|| format!("{path} cannot be read"))?;
     let nanos = text.split(' ').next().and_then(|nanos| nanos.parse().ok());

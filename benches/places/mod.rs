@@ -13,7 +13,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 /// The sides of the world: those that a node has without a configuration. For Redis they are degrees, beside the equator.
 pub const SIDE: f64 = 10.0;
 /// How far from the border questions are asked, so that there is an answer all around.
-const RIM: f64 = 0.5;
+const BORDER_MARGIN: f64 = 0.5;
 
 /// The name of an object.
 pub fn name(number: u64) -> String {
@@ -21,7 +21,7 @@ pub fn name(number: u64) -> String {
 }
 
 /// Where an object stands at first.
-pub fn place(number: u64) -> (f64, f64) {
+pub fn initial_position(number: u64) -> (f64, f64) {
     let mut rng = SmallRng::seed_from_u64(number);
     (rng.random_range(0.0..SIDE), rng.random_range(0.0..SIDE))
 }
@@ -39,7 +39,7 @@ pub enum Kind {
 
 /// One question.
 #[derive(Debug, Clone, Copy)]
-pub enum Question {
+pub enum Query {
     /// The objects near a point, nearest first.
     Near {
         /// The point.
@@ -55,18 +55,18 @@ pub enum Question {
 
 impl Kind {
     /// Makes one about so many objects.
-    pub fn question(self, objects: u64, rng: &mut SmallRng) -> Question {
+    pub fn query(self, objects: u64, rng: &mut SmallRng) -> Query {
         // The radius that has so many objects on average.
         let with = |hits: f64| (hits * SIDE * SIDE / objects as f64 / PI).sqrt();
         let mut at =
             |rim: f64| (rng.random_range(rim..SIDE - rim), rng.random_range(rim..SIDE - rim));
         match self {
             // Redis has to be told how far to look: that one of a million times there are fewer than ten.
-            Self::Nearest => Question::Near { at: at(RIM), radius: with(30.0), limit: 10 },
-            Self::Radius => Question::Near { at: at(RIM), radius: with(100.0), limit: 0 },
+            Self::Nearest => Query::Near { at: at(BORDER_MARGIN), radius: with(30.0), limit: 10 },
+            Self::Radius => Query::Near { at: at(BORDER_MARGIN), radius: with(100.0), limit: 0 },
             Self::Move => {
                 let to = at(0.0);
-                Question::Move(rng.random_range(0..objects), to)
+                Query::Move(rng.random_range(0..objects), to)
             }
         }
     }

@@ -8,9 +8,9 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::{Question, name, place};
+use super::{Query, initial_position, name};
 use crate::{
-    peers::{Programs, free_port, start, subdir, until},
+    peers::{Programs, free_port, retry_until_ok, start, subdir},
     support::process::Process,
 };
 
@@ -19,15 +19,15 @@ const KEY: &str = "world";
 /// Kilometres in a degree, by the radius that Redis gives the earth.
 const DEGREE_KM: f64 = 6372.797560856 * std::f64::consts::PI / 180.0;
 /// How many places are written with one command.
-const PART: u64 = 1_000;
+const BATCH_SIZE: u64 = 1_000;
 
 /// A server.
-pub struct RedisPlaces {
+pub struct RedisGeo {
     process: Process,
     address: String,
 }
 
-impl RedisPlaces {
+impl RedisGeo {
     /// Starts it, and gives it so many objects.
     pub async fn start(programs: &Programs, dir: &Path, objects: u64) -> Result<Self> {
         let missing = "redis-server is missing: run benches/peers/install.sh";
@@ -40,14 +40,14 @@ impl RedisPlaces {
         let process = start("redis", command, &subdir(dir, "redis")?)?;
         let address = format!("127.0.0.1:{port}");
         let connect = async || RedisClient::connect(&address).await;
-        let mut client = until("redis", connect).await?;
-        for first in (0..objects).step_by(PART as usize) {
-            let mut words = vec!["GEOADD".to_owned(), KEY.to_owned()];
-            for number in first..(first + PART).min(objects) {
-                let (x, y) = place(number);
-                words.extend([x.to_string(), y.to_string(), name(number)]);
+        let mut client = retry_until_ok("redis", connect).await?;
+        for first in (0..objects).step_by(BATCH_SIZE as usize) {
+            let mut args = vec!["GEOADD".to_owned(), KEY.to_owned()];
+            for number in first..(first + BATCH_SIZE).min(objects) {
+                let (x, y) = initial_position(number);
+                args.extend([x.to_string(), y.to_string(), name(number)]);
             }
-            client.call(&words.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+            client.call(&args.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         }
         Ok(Self { process, address })
     }
@@ -79,40 +79,40 @@ impl RedisClient {
     }
 
     /// Asks, and returns how many objects the answer has.
-    pub async fn ask(&mut self, question: Question) -> Result<usize> {
-        match question {
-            Question::Near { at: (x, y), radius, limit } => {
+    pub async fn ask(&mut self, query: Query) -> Result<usize> {
+        match query {
+            Query::Near { at: (x, y), radius, limit } => {
                 let (x, y, radius) =
                     (x.to_string(), y.to_string(), (radius * DEGREE_KM).to_string());
                 let limit = limit.to_string();
-                let mut words =
+                let mut args =
                     vec!["GEOSEARCH", KEY, "FROMLONLAT", &x, &y, "BYRADIUS", &radius, "km"];
-                words.push("ASC");
+                args.push("ASC");
                 if limit != "0" {
-                    words.extend(["COUNT", &limit]);
+                    args.extend(["COUNT", &limit]);
                 }
                 // A node tells both too.
-                words.extend(["WITHCOORD", "WITHDIST"]);
-                self.call(&words).await
+                args.extend(["WITHCOORD", "WITHDIST"]);
+                self.call(&args).await
             }
-            Question::Move(number, (x, y)) => {
+            Query::Move(number, (x, y)) => {
                 self.call(&["GEOADD", KEY, &x.to_string(), &y.to_string(), &name(number)]).await
             }
         }
     }
 
     /// Sends a command. Returns how many parts the answer has.
-    async fn call(&mut self, words: &[&str]) -> Result<usize> {
+    async fn call(&mut self, args: &[&str]) -> Result<usize> {
         self.out.clear();
-        self.out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
-        for word in words {
-            self.out.extend_from_slice(format!("${}\r\n{word}\r\n", word.len()).as_bytes());
+        self.out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
+        for arg in args {
+            self.out.extend_from_slice(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
         }
         self.stream.write_all(&self.out).await?;
         self.input.clear();
         loop {
             ensure!(self.stream.read_buf(&mut self.input).await? > 0, "redis hung up");
-            if let Some((parts, _)) = answer(&self.input)? {
+            if let Some((parts, _)) = parse_reply(&self.input)? {
                 return Ok(parts);
             }
         }
@@ -120,7 +120,7 @@ impl RedisClient {
 }
 
 /// Reads an answer: how many parts it has, and what is behind it. `None` = it has not all arrived.
-fn answer(input: &[u8]) -> Result<Option<(usize, &[u8])>> {
+fn parse_reply(input: &[u8]) -> Result<Option<(usize, &[u8])>> {
     let Some(end) = input.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
     let (line, mut rest) = input.split_at(end + 1);
     let line = std::str::from_utf8(line)?.trim_end();
@@ -131,7 +131,7 @@ fn answer(input: &[u8]) -> Result<Option<(usize, &[u8])>> {
         Some(b'*') => {
             let parts = number()?;
             for _ in 0..parts {
-                let Some((_, behind)) = answer(rest)? else { return Ok(None) };
+                let Some((_, behind)) = parse_reply(rest)? else { return Ok(None) };
                 rest = behind;
             }
             Ok(Some((parts, rest)))

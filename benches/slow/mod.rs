@@ -104,7 +104,7 @@ pub struct HoldArgs {
 
 /// What the holder says each second.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub struct Held {
+pub struct ConnectionStats {
     /// Connections open now.
     pub open: u32,
     /// Connections that could not be opened, since the start.
@@ -131,7 +131,7 @@ pub async fn hold(address: SocketAddr, style: Style, count: u32) -> Result<()> {
     let mut ticks = interval(SECOND);
     loop {
         ticks.tick().await;
-        let held = Held {
+        let held = ConnectionStats {
             open: counts.open.load(Relaxed),
             refused: counts.refused.load(Relaxed),
             closed: counts.closed.load(Relaxed),
@@ -163,8 +163,8 @@ async fn hold_one(
             Ok(stream) => {
                 counts.open.fetch_add(1, Relaxed);
                 match style {
-                    Style::ClosedWindow => ask_without_window(stream).await,
-                    _ => stay(stream, style).await,
+                    Style::ClosedWindow => request_with_zero_window(stream).await,
+                    _ => stay_connected(stream, style).await,
                 }
                 counts.open.fetch_sub(1, Relaxed);
                 counts.closed.fetch_add(1, Relaxed);
@@ -184,17 +184,17 @@ async fn open(address: SocketAddr, source: Ipv4Addr) -> io::Result<TcpStream> {
 }
 
 /// Stays connected until the server closes the connection.
-async fn stay(mut stream: TcpStream, style: Style) {
+async fn stay_connected(mut stream: TcpStream, style: Style) {
     let mut ticks = interval(SECOND);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut answer = [0; 256];
+    let mut response = [0; 256];
     let mut sent = 0;
     if stream.write_all(style.first()).await.is_err() {
         return;
     }
     loop {
         tokio::select! {
-            read = stream.read(&mut answer), if style != Style::Unread => {
+            read = stream.read(&mut response), if style != Style::Unread => {
                 if !matches!(read, Ok(1..)) {
                     return;
                 }
@@ -211,12 +211,12 @@ async fn stay(mut stream: TcpStream, style: Style) {
 }
 
 /// Asks as often as the server allows, and takes none of the answers, until it closes the connection.
-async fn ask_without_window(stream: TcpStream) {
+async fn request_with_zero_window(stream: TcpStream) {
     let mut builder = h2::client::Builder::new();
     let opened = builder.initial_window_size(0).handshake::<_, Bytes>(stream).await;
     let Ok((send, connection)) = opened else { return };
-    let asking = async move {
-        let mut answers = Vec::new();
+    let requesting = async move {
+        let mut responses = Vec::new();
         for _ in 0..CALLS_MAX {
             let request =
                 Request::post("http://localhost/grpc.groupstorage.GroupStorageService/get")
@@ -224,16 +224,16 @@ async fn ask_without_window(stream: TcpStream) {
                     .header("te", "trailers")
                     .body(());
             let (Ok(mut ready), Ok(request)) = (send.clone().ready().await, request) else { break };
-            let Ok((answer, mut body)) = ready.send_request(request, false) else { break };
+            let Ok((response, mut body)) = ready.send_request(request, false) else { break };
             if body.send_data(Bytes::from_static(GET_LARGE), true).is_err() {
                 break;
             }
-            answers.push(answer);
+            responses.push(response);
         }
         std::future::pending::<()>().await;
     };
     tokio::select! {
         _ = connection => {}
-        () = asking => {}
+        () = requesting => {}
     }
 }

@@ -13,9 +13,9 @@ use serde_json::{Deserializer, Value};
 use super::server::{Kind, Server};
 
 /// A short load and a longer one. Their difference is what requests cost, without the start.
-const LOADS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
+const LOAD_DURATIONS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
 /// The file in the directory of a server that its allocator's figures go to.
-const PRINTED: &str = "allocations.json";
+const STATS_FILE: &str = "allocations.json";
 
 /// Returns the allocations of a server for each request. `load` loads it for a time, and says with how many requests.
 pub async fn per_request(
@@ -23,22 +23,22 @@ pub async fn per_request(
     scratch: &Path,
     load: impl AsyncFn(&Server, Duration) -> Result<u64>,
 ) -> Result<f64> {
-    let life = async |length| {
+    let lifecycle = async |length| {
         let server = Server::start_counted(kind, scratch)?;
         let requests = load(&server, length).await?;
         Ok((requests, server.end()?))
     };
-    of_lives(kind.name(), life).await
+    per_request_over_runs(kind.name(), lifecycle).await
 }
 
-/// The same of any servers. `life` starts them, loads them for a time and ends them; it says how many requests and allocations there were.
-pub async fn of_lives(
+/// The same of any servers. `lifecycle` starts them, loads them for a time and ends them; it says how many requests and allocations there were.
+pub async fn per_request_over_runs(
     name: &str,
-    life: impl AsyncFn(Duration) -> Result<(u64, u64)>,
+    lifecycle: impl AsyncFn(Duration) -> Result<(u64, u64)>,
 ) -> Result<f64> {
     let mut seen = Vec::new();
-    for length in LOADS {
-        let (requests, allocations) = life(length).await?;
+    for length in LOAD_DURATIONS {
+        let (requests, allocations) = lifecycle(length).await?;
         seen.push((requests as f64, allocations as f64));
     }
     let [(few, least), (many, most)] = seen[..] else { unreachable!("there are two loads") };
@@ -49,20 +49,20 @@ pub async fn of_lives(
 /// Has a server print the figures of its allocator when it ends: as JSON, those of all arenas together.
 pub fn count(command: &mut Command, dir: &Path) -> Result<()> {
     command.env("_RJEM_MALLOC_CONF", "stats_print:true,stats_print_opts:Jdablxehgc");
-    command.stderr(File::create(dir.join(PRINTED))?);
+    command.stderr(File::create(dir.join(STATS_FILE))?);
     Ok(())
 }
 
 /// Reads how many allocations a server has made that has ended.
 pub fn read(dir: &Path) -> Result<u64> {
-    let mut printed = fs::read_to_string(dir.join(PRINTED))?;
+    let mut printed = fs::read_to_string(dir.join(STATS_FILE))?;
     let begin = printed.find("{\"jemalloc\"").context("the allocator has printed no figures")?;
-    let figures = printed.split_off(begin);
-    let figures = Deserializer::from_str(&figures).into_iter::<Value>().next();
-    let figures = figures.context("the allocator's figures are empty")??;
+    let stats = printed.split_off(begin);
+    let stats = Deserializer::from_str(&stats).into_iter::<Value>().next();
+    let stats = stats.context("the allocator's figures are empty")??;
     let of = |size: &str| {
         let path = format!("/jemalloc/stats.arenas/merged/{size}/nrequests");
-        figures.pointer(&path).and_then(Value::as_u64).with_context(|| format!("no {path}"))
+        stats.pointer(&path).and_then(Value::as_u64).with_context(|| format!("no {path}"))
     };
     Ok(of("small")? + of("large")?)
 }

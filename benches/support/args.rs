@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 use tempfile::TempDir;
 
-use super::yardstick::Yardstick;
+use super::yardstick::Baseline;
 
 /// How a bench prints its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -37,7 +37,7 @@ pub struct CommonArgs {
     pub bench: bool,
     /// Become this server instead of measuring.
     #[arg(long, hide = true, value_enum)]
-    pub serve: Option<Yardstick>,
+    pub serve: Option<Baseline>,
     /// The served data's directory.
     #[arg(long, hide = true)]
     pub dir: Option<PathBuf>,
@@ -45,7 +45,7 @@ pub struct CommonArgs {
 
 impl CommonArgs {
     /// Whether to measure; says so when not.
-    pub fn is_wanted(&self) -> bool {
+    pub fn should_run(&self) -> bool {
         if !self.bench {
             println!("nothing measured: run it with cargo bench");
         }
@@ -87,7 +87,7 @@ pub struct RowArgs {
 
 impl RowArgs {
     /// Whether to measure; says so when not.
-    pub fn is_wanted(&self) -> bool {
+    pub fn should_run(&self) -> bool {
         if !self.bench {
             println!("nothing measured: run it with cargo bench");
         }
@@ -135,7 +135,7 @@ impl RowArgs {
 }
 
 /// Takes note of what did not run, and goes on.
-pub fn note_failure(failures: &mut Vec<String>, what: &str, error: &anyhow::Error) {
+pub fn record_failure(failures: &mut Vec<String>, what: &str, error: &anyhow::Error) {
     eprintln!("error: {what}: {error:#}");
     failures.push(format!("{what}: {error:#}"));
 }

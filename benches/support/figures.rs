@@ -34,7 +34,7 @@ pub fn short(value: f64) -> String {
 }
 
 /// `pass` or `FAIL`.
-pub fn mark(is_passed: bool) -> &'static str {
+pub fn pass_label(is_passed: bool) -> &'static str {
     if is_passed { "pass" } else { "FAIL" }
 }
 

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 /// Output lines that nobody has waited for yet; later ones are dropped, so that a talkative child is never blocked.
 const LINES_MAX: usize = 1024;
 /// The longest silence of a child that is to end.
-const END_LIMIT: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running child.
 pub struct Process {
@@ -65,7 +65,7 @@ impl Process {
     }
 
     /// Sends one line to the child.
-    pub fn tell(&mut self, line: &str) -> Result<()> {
+    pub fn send_line(&mut self, line: &str) -> Result<()> {
         let stdin = self.stdin.as_mut().ok_or_else(|| anyhow!("{} takes no input", self.name))?;
         writeln!(stdin, "{line}")?;
         stdin.flush().with_context(|| format!("{} has closed its input", self.name))
@@ -78,7 +78,7 @@ impl Process {
             kill_process(Pid::from_child(&self.child), signal)?;
         }
         loop {
-            match self.lines.recv_timeout(END_LIMIT) {
+            match self.lines.recv_timeout(EXIT_TIMEOUT) {
                 Ok(_) => {}
                 Err(RecvTimeoutError::Timeout) => bail!("{} does not end", self.name),
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -89,7 +89,7 @@ impl Process {
     }
 
     /// Drops the lines that nobody has waited for.
-    pub fn forget_lines(&mut self) {
+    pub fn discard_lines(&mut self) {
         while self.lines.try_recv().is_ok() {}
     }
 }

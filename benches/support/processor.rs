@@ -34,15 +34,15 @@ impl Usage {
     }
 
     /// Shows it beside that of a yardstick.
-    pub fn cells(self, yardstick: Option<Usage>) -> [String; 5] {
+    pub fn cells(self, baseline: Option<Usage>) -> [String; 5] {
         let time = |us: f64| format!("{us:.0}");
         let share = |share: f64| format!("{:.0}%", share * 100.0);
         [
             time(self.server_us),
-            yardstick.map_or_else(|| "-".to_owned(), |it| time(it.server_us)),
+            baseline.map_or_else(|| "-".to_owned(), |it| time(it.server_us)),
             time(self.load_us),
             share(self.idle),
-            yardstick.map_or_else(|| "-".to_owned(), |it| share(it.idle)),
+            baseline.map_or_else(|| "-".to_owned(), |it| share(it.idle)),
         ]
     }
 }

@@ -12,13 +12,13 @@ use super::{
     allocations,
     counters::{self, Counters},
     process::Process,
-    yardstick::{Ready, Yardstick},
+    yardstick::{Baseline, Ready},
 };
 
 /// The node's command line.
 const NODE: &str = env!("CARGO_BIN_EXE_nomad");
-const START_LIMIT: Duration = Duration::from_secs(30);
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What kind of server it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum Kind {
     /// The node of this package.
     Node,
     /// A server of the bench itself.
-    Yardstick(Yardstick),
+    Baseline(Baseline),
 }
 
 impl Kind {
@@ -34,7 +34,7 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Kind::Node => "node",
-            Kind::Yardstick(yardstick) => yardstick.name(),
+            Kind::Baseline(baseline) => baseline.name(),
         }
     }
 }
@@ -75,12 +75,12 @@ impl Server {
         allocations::read(dir.path())
     }
 
-    fn start_with(kind: Kind, scratch: &Path, counts: bool) -> Result<Server> {
+    fn start_with(kind: Kind, scratch: &Path, counts_allocations: bool) -> Result<Server> {
         let dir = tempfile::Builder::new()
             .prefix("nomad-bench-")
             .tempdir_in(scratch)
             .with_context(|| format!("cannot make a directory in {}", scratch.display()))?;
-        Server::start_in(dir, kind, counts)
+        Server::start_in(dir, kind, counts_allocations)
     }
 
     /// Kills it, and starts it again with the data that it had.
@@ -90,14 +90,14 @@ impl Server {
         Server::start_in(dir, kind, false)
     }
 
-    fn start_in(dir: TempDir, kind: Kind, counts: bool) -> Result<Server> {
+    fn start_in(dir: TempDir, kind: Kind, counts_allocations: bool) -> Result<Server> {
         match kind {
-            Kind::Node => Server::start_node(dir, counts),
-            Kind::Yardstick(yardstick) => Server::start_yardstick(dir, yardstick, counts),
+            Kind::Node => Server::start_node(dir, counts_allocations),
+            Kind::Baseline(baseline) => Server::start_baseline(dir, baseline, counts_allocations),
         }
     }
 
-    fn start_node(dir: TempDir, counts: bool) -> Result<Server> {
+    fn start_node(dir: TempDir, counts_allocations: bool) -> Result<Server> {
         let mut command = Command::new(NODE);
         command.arg("start").arg("--data-dir").arg(dir.path().join("data"));
         // Nothing of the caller's environment configures the node, and its own directory holds no configuration.
@@ -107,26 +107,31 @@ impl Server {
             .env("LOG_FORMAT", "json")
             .env("BOOTSTRAP_MDNS", "false")
             .current_dir(dir.path());
-        if counts {
+        if counts_allocations {
             allocations::count(&mut command, dir.path())?;
         }
         let mut process = Process::start("the node", command)?;
-        let running = process.wait_for(START_LIMIT, |line| {
+        let running = process.wait_for(START_TIMEOUT, |line| {
             serde_json::from_str::<NodeRunning>(line).ok().filter(|it| it.msg == "Node running")
         })?;
         let (rest, storage) = (Some(running.rest), Some(running.storage));
         Ok(Server { kind: Kind::Node, process, rest, storage, dir })
     }
 
-    fn start_yardstick(dir: TempDir, yardstick: Yardstick, counts: bool) -> Result<Server> {
+    fn start_baseline(
+        dir: TempDir,
+        baseline: Baseline,
+        counts_allocations: bool,
+    ) -> Result<Server> {
         let mut command = Command::new(env::current_exe()?);
-        if counts {
+        if counts_allocations {
             allocations::count(&mut command, dir.path())?;
         }
-        command.args(["--serve", yardstick.name(), "--dir"]).arg(dir.path());
-        let mut process = Process::start(yardstick.name(), command)?;
-        let ready: Ready = process.wait_for(START_LIMIT, |line| serde_json::from_str(line).ok())?;
-        let kind = Kind::Yardstick(yardstick);
+        command.args(["--serve", baseline.name(), "--dir"]).arg(dir.path());
+        let mut process = Process::start(baseline.name(), command)?;
+        let ready: Ready =
+            process.wait_for(START_TIMEOUT, |line| serde_json::from_str(line).ok())?;
+        let kind = Kind::Baseline(baseline);
         Ok(Server { kind, process, rest: ready.rest, storage: ready.storage, dir })
     }
 
@@ -166,13 +171,14 @@ impl Server {
     pub async fn counters(&mut self) -> Result<Option<Counters>> {
         match self.kind {
             Kind::Node => counters::scrape(self.rest()?).await.map(Some),
-            Kind::Yardstick(Yardstick::Minimal) => {
-                self.process.tell("counters")?;
-                let answer =
-                    self.process.wait_for(ANSWER_LIMIT, |line| serde_json::from_str(line).ok())?;
-                Ok(Some(answer))
+            Kind::Baseline(Baseline::Minimal) => {
+                self.process.send_line("counters")?;
+                let response = self
+                    .process
+                    .wait_for(RESPONSE_TIMEOUT, |line| serde_json::from_str(line).ok())?;
+                Ok(Some(response))
             }
-            Kind::Yardstick(Yardstick::BareWarp | Yardstick::BareTonic) => Ok(None),
+            Kind::Baseline(Baseline::BareWarp | Baseline::BareTonic) => Ok(None),
         }
     }
 }

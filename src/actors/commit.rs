@@ -4,41 +4,41 @@ use std::sync::Arc;
 
 use super::{
     recorder::{Outcome, TraceRecord},
-    shell::{ActorMessage, Handling, Kit},
+    shell::{ActorContext, ActorMessage, ActorSystem},
 };
 use nomad_core::model::{object::ObjectId, time::MonotonicUs, trace::TraceContext};
 
 /// Work that was handed to the writer.
-pub(super) struct Commit {
-    kit: Kit,
+pub(super) struct CommitSpan {
+    system: ActorSystem,
     trace: TraceContext,
     from: Arc<str>,
     object: Option<ObjectId>,
-    begun: MonotonicUs,
+    started_at: MonotonicUs,
 }
 
-impl Commit {
+impl CommitSpan {
     /// Begins with work that belongs to the request of `cx`.
-    pub fn begin<M: ActorMessage>(cx: &Handling<'_, M>, object: Option<ObjectId>) -> Self {
-        let (kit, from) = (cx.kit.clone(), Arc::clone(cx.me.name()));
-        let begun = kit.clock.monotonic();
-        Self { kit, trace: cx.cx.trace, from, object, begun }
+    pub fn begin<M: ActorMessage>(cx: &ActorContext<'_, M>, object: Option<ObjectId>) -> Self {
+        let (system, from) = (cx.system.clone(), Arc::clone(cx.me.name()));
+        let started_at = system.clock.monotonic();
+        Self { system, trace: cx.request.trace, from, object, started_at }
     }
 
     /// Records what became of it, in a batch of so many.
     pub fn end(self, batch_len: u32, outcome: Outcome) {
-        let run_us = self.kit.clock.monotonic().since(self.begun);
-        self.end_after(0, run_us, batch_len, outcome);
+        let run_us = self.system.clock.monotonic().since(self.started_at);
+        self.end_with_timing(0, run_us, batch_len, outcome);
     }
 
     /// The same where the writer says how long the work has waited and taken.
-    pub fn end_after(self, wait_us: u64, run_us: u64, batch_len: u32, outcome: Outcome) {
-        let now = self.kit.clock.monotonic();
-        self.kit.recorder.add(TraceRecord {
+    pub fn end_with_timing(self, wait_us: u64, run_us: u64, batch_len: u32, outcome: Outcome) {
+        let now = self.system.clock.monotonic();
+        self.system.recorder.add(TraceRecord {
             seq: 0,
             trace: self.trace.trace,
-            asked: self.trace.asked,
-            span: self.kit.recorder.new_span(),
+            from_client: self.trace.is_client_request,
+            span: self.system.recorder.new_span(),
             parent: self.trace.span,
             from: self.from,
             to: "writer".into(),

@@ -9,53 +9,53 @@ use tracing::debug;
 
 use super::{
     codec,
-    shell::{ActorMessage, Address, Context, Kit, Reply},
+    shell::{ActorMessage, ActorSystem, Address, Reply, RequestContext},
 };
 use nomad_core::model::{node_id::NodeId, trace::TraceContext};
 use nomad_ports::{PeerHandler, PeerTransport, peer_transport::Service};
 
 /// The most messages that wait for an actor before notices for it are dropped.
-const WAITING_MAX: u64 = 1_024;
+const MAILBOX_LEN_MAX: u64 = 1_024;
 
 /// The messages of an actor that other nodes speak to.
 pub trait PeerMessage: ActorMessage + Sized {
     /// What they ask.
-    type Question: DeserializeOwned + Send + 'static;
+    type Request: DeserializeOwned + Send + 'static;
     /// What they are answered.
-    type Answer: Serialize + Send + 'static;
+    type Response: Serialize + Send + 'static;
     /// What they call it by.
     const SERVICE: Service;
     /// The version of the encoding.
     const VERSION: u8;
     /// The most bytes of a message that are read.
-    const BODY_MAX: usize;
+    const BODY_BYTES_MAX: usize;
 
     /// Returns how long an answer is waited for.
-    fn limit(question: &Self::Question) -> Duration;
+    fn timeout(request: &Self::Request) -> Duration;
 
     /// Makes the message of a question. The node has proved who it is.
-    fn asked(from: NodeId, question: Self::Question, reply: Reply<Self::Answer>) -> Self;
+    fn from_request(from: NodeId, request: Self::Request, reply: Reply<Self::Response>) -> Self;
 
     /// Makes the message of a notice.
     ///
     /// # Errors
     /// Says why it cannot be read.
-    fn heard(_: NodeId, _: &[u8]) -> Result<Self, String> {
+    fn from_notification(_: NodeId, _: &[u8]) -> Result<Self, String> {
         Err("this actor has no notices".to_owned())
     }
 }
 
 /// The door of an actor.
-pub struct Door<M: PeerMessage> {
-    kit: Kit,
+pub struct RpcHandler<M: PeerMessage> {
+    system: ActorSystem,
     actor: Address<M>,
     from: Arc<str>,
 }
 
-impl<M: PeerMessage> Door<M> {
+impl<M: PeerMessage> RpcHandler<M> {
     /// Makes the door of this actor.
-    pub fn new(kit: Kit, actor: Address<M>) -> Self {
-        Self { kit, actor, from: "link".into() }
+    pub fn new(system: ActorSystem, actor: Address<M>) -> Self {
+        Self { system, actor, from: "link".into() }
     }
 }
 
@@ -64,52 +64,53 @@ pub(super) fn ask<M: PeerMessage>(
     transport: &Arc<dyn PeerTransport>,
     to: NodeId,
     trace: TraceContext,
-    question: &M::Question,
-    limit: Duration,
-) -> BoxFuture<'static, Result<M::Answer, String>>
+    request: &M::Request,
+    timeout: Duration,
+) -> BoxFuture<'static, Result<M::Response, String>>
 where
-    M::Question: Serialize,
-    M::Answer: DeserializeOwned,
+    M::Request: Serialize,
+    M::Response: DeserializeOwned,
 {
-    let (transport, body) = (Arc::clone(transport), codec::encode(M::VERSION, question));
+    let (transport, body) = (Arc::clone(transport), codec::encode(M::VERSION, request));
     Box::pin(async move {
-        let asked = transport.ask(to, M::SERVICE, trace, body?, limit).await;
+        let asked = transport.ask(to, M::SERVICE, trace, body?, timeout).await;
         codec::decode(M::VERSION, &asked.map_err(|error| error.to_string())?)
     })
 }
 
 /// Decodes what another node sent to an actor.
 pub(super) fn decode<M: PeerMessage, T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    if body.len() > M::BODY_MAX {
-        let (len, most) = (body.len(), M::BODY_MAX);
-        return Err(format!("the message has {len} bytes; at most {most} are read"));
+    if body.len() > M::BODY_BYTES_MAX {
+        let (len, max) = (body.len(), M::BODY_BYTES_MAX);
+        return Err(format!("the message has {len} bytes; at most {max} are read"));
     }
     codec::decode(M::VERSION, body)
 }
 
-impl<M: PeerMessage> PeerHandler for Door<M> {
-    fn answer(
+impl<M: PeerMessage> PeerHandler for RpcHandler<M> {
+    fn handle_request(
         &self,
         from: NodeId,
         trace: TraceContext,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
-        let question = decode::<M, M::Question>(&body);
-        let now = self.kit.clock.monotonic();
+        let request = decode::<M, M::Request>(&body);
+        let now = self.system.clock.monotonic();
         let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
         Box::pin(async move {
-            let question = question?;
-            let deadline = now.plus_us(M::limit(&question).as_micros() as u64);
-            let cx = Context { trace, deadline: Some(deadline) };
-            let answer = actor.ask(&name, cx, |reply| M::asked(from, question, reply)).await;
-            codec::encode(M::VERSION, &answer.map_err(|error| error.to_string())?)
+            let request = request?;
+            let deadline = now.plus_us(M::timeout(&request).as_micros() as u64);
+            let cx = RequestContext { trace, deadline: Some(deadline) };
+            let response =
+                actor.ask(&name, cx, |reply| M::from_request(from, request, reply)).await;
+            codec::encode(M::VERSION, &response.map_err(|error| error.to_string())?)
         })
     }
 
-    fn heard(&self, from: NodeId, trace: TraceContext, body: Bytes) {
-        match M::heard(from, &body) {
-            Ok(message) if self.actor.waiting() < WAITING_MAX => {
-                self.actor.tell(&self.from, Context { trace, deadline: None }, message);
+    fn handle_notification(&self, from: NodeId, trace: TraceContext, body: Bytes) {
+        match M::from_notification(from, &body) {
+            Ok(message) if self.actor.mailbox_len() < MAILBOX_LEN_MAX => {
+                self.actor.tell(&self.from, RequestContext { trace, deadline: None }, message);
             }
             Ok(_) => {}
             Err(reason) => debug!(%from, reason, "a notice of a member cannot be read"),
@@ -124,11 +125,11 @@ mod tests {
     use nomad_core::group::membership::MembershipRequest;
 
     #[test]
-    fn a_message_reads_back_and_a_damaged_one_is_refused() {
+    fn decode_round_trips_and_rejects_corrupt_message() {
         let decode = decode::<MembershipMsg, MembershipRequest>;
-        let question = MembershipRequest::Confirm { group: "group-x".into(), claim: 3 };
-        let bytes = codec::encode(MembershipMsg::VERSION, &question).unwrap();
-        assert_eq!(decode(&bytes), Ok(question));
+        let request = MembershipRequest::Confirm { group: "group-x".into(), incarnation: 3 };
+        let bytes = codec::encode(MembershipMsg::VERSION, &request).unwrap();
+        assert_eq!(decode(&bytes), Ok(request));
         assert!(decode(&[]).is_err());
         assert!(decode(&[99, 0]).unwrap_err().contains("encoding 99"));
         for cut in 1..bytes.len() {

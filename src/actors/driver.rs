@@ -11,23 +11,23 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     group_view::GroupView,
     recorder::Outcome,
-    shell::{ActorMessage, Address, Context, Described, Handling},
+    shell::{ActorContext, ActorMessage, Address, RequestContext, Traceable},
 };
 use nomad_core::{
-    machine::{Core, NoAnswer, Now},
+    machine::{NoResponse, Now, StateMachine},
     model::{object::ObjectId, time::MonotonicUs},
 };
 use nomad_ports::clock::ClockReading;
 
 /// What an actor with a driver learns in its mailbox from its own work.
 #[derive(Debug)]
-pub enum Told<N> {
+pub enum DriverMessage<N> {
     /// What became of an effect. Later lives leave it unread.
-    Happened {
+    Completed {
         /// The life of the actor that it is owed to.
-        life: u64,
+        generation: u64,
         /// What.
-        news: N,
+        completion: N,
     },
     /// The node's view of its group has changed.
     ViewChanged,
@@ -35,10 +35,10 @@ pub enum Told<N> {
     Tick,
 }
 
-impl<N: Described> Described for Told<N> {
+impl<N: Traceable> Traceable for DriverMessage<N> {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Happened { news, .. } => news.kind(),
+            Self::Completed { completion, .. } => completion.kind(),
             Self::ViewChanged => "ViewChanged",
             Self::Tick => "Tick",
         }
@@ -46,14 +46,14 @@ impl<N: Described> Described for Told<N> {
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Happened { news, .. } => news.object(),
+            Self::Completed { completion, .. } => completion.object(),
             Self::ViewChanged | Self::Tick => None,
         }
     }
 
     fn detail(&self) -> String {
         match self {
-            Self::Happened { news, .. } => news.detail(),
+            Self::Completed { completion, .. } => completion.detail(),
             Self::ViewChanged | Self::Tick => self.kind().to_owned(),
         }
     }
@@ -62,17 +62,17 @@ impl<N: Described> Described for Told<N> {
 /// A message of an actor that has a driver.
 pub trait DrivenMessage: ActorMessage {
     /// What its effects bring.
-    type News: Described + fmt::Debug + Send + 'static;
+    type Completion: Traceable + fmt::Debug + Send + 'static;
 
     /// Makes the message of what the driver tells.
-    fn told(told: Told<Self::News>) -> Self;
+    fn from_driver(driver_message: DriverMessage<Self::Completion>) -> Self;
 }
 
 /// What belongs to this life and is to be looked at now.
 #[derive(Debug)]
-pub(super) enum News<N> {
+pub(super) enum DriverEvent<N> {
     /// What became of an effect.
-    Happened(N),
+    Completed(N),
     /// The view has changed.
     ViewChanged,
     /// A time has come that was waited for.
@@ -80,39 +80,39 @@ pub(super) enum News<N> {
 }
 
 /// A core in its actor. It ends with it.
-pub(super) struct Driver<C: Core> {
-    core: C,
-    life: u64,
+pub(super) struct Driver<C: StateMachine> {
+    machine: C,
+    generation: u64,
     /// When the actor itself wants to be woken, beside its core.
-    pause: Option<MonotonicUs>,
-    alarm: Option<(MonotonicUs, AbortOnDropHandle<()>)>,
+    wake_at: Option<MonotonicUs>,
+    timer: Option<(MonotonicUs, AbortOnDropHandle<()>)>,
     watches: Vec<AbortOnDropHandle<()>>,
 }
 
-impl<C: Core> Driver<C> {
+impl<C: StateMachine> Driver<C> {
     /// Begins a life.
-    pub fn new<M: DrivenMessage>(cx: &Handling<'_, M>, core: C) -> Self {
-        let life = cx.kit.entropy.next_u64();
-        Self { core, life, pause: None, alarm: None, watches: Vec::new() }
+    pub fn new<M: DrivenMessage>(cx: &ActorContext<'_, M>, machine: C) -> Self {
+        let generation = cx.system.entropy.next_u64();
+        Self { machine, generation, wake_at: None, timer: None, watches: Vec::new() }
     }
 
     /// Begins another life with another core: nothing reaches it any more of what is under way.
-    pub fn start_over<M: DrivenMessage>(&mut self, cx: &Handling<'_, M>, core: C) {
-        self.core = core;
-        self.life = cx.kit.entropy.next_u64();
-        self.pause = None;
-        self.alarm = None;
+    pub fn reset<M: DrivenMessage>(&mut self, cx: &ActorContext<'_, M>, machine: C) {
+        self.machine = machine;
+        self.generation = cx.system.entropy.next_u64();
+        self.wake_at = None;
+        self.timer = None;
     }
 
     /// Tells the actor of each new view.
-    pub fn watch_view<M: DrivenMessage>(&mut self, cx: &Handling<'_, M>, view: &GroupView) {
-        self.watch(cx, view.watch(), |()| M::told(Told::ViewChanged));
+    pub fn watch_view<M: DrivenMessage>(&mut self, cx: &ActorContext<'_, M>, view: &GroupView) {
+        self.watch(cx, view.watch(), |()| M::from_driver(DriverMessage::ViewChanged));
     }
 
     /// Tells the actor of each change of something.
     pub fn watch<M: DrivenMessage, T: Clone + Send + Sync + 'static>(
         &mut self,
-        cx: &Handling<'_, M>,
+        cx: &ActorContext<'_, M>,
         mut changes: watch::Receiver<T>,
         message: fn(T) -> M,
     ) {
@@ -120,38 +120,38 @@ impl<C: Core> Driver<C> {
         let watch = async move {
             while changes.changed().await.is_ok() {
                 let now = changes.borrow_and_update().clone();
-                me.tell(me.name(), Context::default(), message(now));
+                me.tell(me.name(), RequestContext::default(), message(now));
             }
         };
         self.watches.push(AbortOnDropHandle::new(tokio::spawn(watch)));
     }
 
     /// Returns the core, to look at.
-    pub fn core(&self) -> &C {
-        &self.core
+    pub fn machine(&self) -> &C {
+        &self.machine
     }
 
     /// Takes in what was told, or says why there is nothing to be done about it.
-    pub fn take<M: DrivenMessage>(
+    pub fn accept<M: DrivenMessage>(
         &mut self,
-        cx: &Handling<'_, M>,
-        told: Told<M::News>,
-    ) -> Result<News<M::News>, Outcome> {
-        match told {
-            Told::Happened { life, .. } if life != self.life => {
+        cx: &ActorContext<'_, M>,
+        driver_message: DriverMessage<M::Completion>,
+    ) -> Result<DriverEvent<M::Completion>, Outcome> {
+        match driver_message {
+            DriverMessage::Completed { generation, .. } if generation != self.generation => {
                 Err(Outcome::Dropped("it was owed to an earlier life"))
             }
-            Told::Happened { news, .. } => Ok(News::Happened(news)),
-            Told::ViewChanged => Ok(News::ViewChanged),
-            Told::Tick => {
-                self.alarm = None;
-                let now = cx.kit.clock.monotonic();
+            DriverMessage::Completed { completion, .. } => Ok(DriverEvent::Completed(completion)),
+            DriverMessage::ViewChanged => Ok(DriverEvent::ViewChanged),
+            DriverMessage::Tick => {
+                self.timer = None;
+                let now = cx.system.clock.monotonic();
                 if self.next_due().is_none_or(|due| now < due) {
-                    self.set_alarm(cx);
+                    self.arm_timer(cx);
                     return Err(Outcome::Done("nothing is due"));
                 }
-                self.pause = self.pause.filter(|until| now < *until);
-                Ok(News::Due)
+                self.wake_at = self.wake_at.filter(|until| now < *until);
+                Ok(DriverEvent::Due)
             }
         }
     }
@@ -159,126 +159,142 @@ impl<C: Core> Driver<C> {
     /// Advances the core by an event. The effects are to be carried out in order.
     pub fn step<M: DrivenMessage>(
         &mut self,
-        cx: &Handling<'_, M>,
+        cx: &ActorContext<'_, M>,
         event: C::Event,
-        shelf: &C::Shelf<'_>,
+        env: &C::Env<'_>,
     ) -> Vec<C::Effect> {
-        self.with(cx, |core, now| core.step(now, event, shelf))
+        self.with_machine(cx, |machine, now| machine.step(now, event, env))
     }
 
     /// Lets the core do something that is no event.
-    pub fn with<M: DrivenMessage, T>(
+    pub fn with_machine<M: DrivenMessage, T>(
         &mut self,
-        cx: &Handling<'_, M>,
+        cx: &ActorContext<'_, M>,
         change: impl FnOnce(&mut C, Now) -> T,
     ) -> T {
-        let ClockReading { monotonic, wall, standing } = cx.kit.clock.reading();
+        let ClockReading { monotonic, wall, status: clock_status } = cx.system.clock.reading();
         let now = Now {
             monotonic,
             wall,
-            clock: standing,
-            skew: cx.kit.clock.skew(),
-            entropy: cx.kit.entropy.next_u64(),
+            clock: clock_status,
+            skew: cx.system.clock.skew(),
+            entropy: cx.system.entropy.next_u64(),
         };
-        let changed = change(&mut self.core, now);
-        self.set_alarm(cx);
+        let changed = change(&mut self.machine, now);
+        self.arm_timer(cx);
         changed
     }
 
     /// Has the actor woken after a pause, whatever its core says.
-    pub fn pause_for<M: DrivenMessage>(&mut self, cx: &Handling<'_, M>, pause_us: u64) {
-        let until = cx.kit.clock.monotonic().plus_us(pause_us);
-        self.pause = Some(self.pause.map_or(until, |set| set.min(until)));
-        self.set_alarm(cx);
+    pub fn wake_after<M: DrivenMessage>(&mut self, cx: &ActorContext<'_, M>, delay_us: u64) {
+        let until = cx.system.clock.monotonic().plus_us(delay_us);
+        self.wake_at = Some(self.wake_at.map_or(until, |set| set.min(until)));
+        self.arm_timer(cx);
     }
 
     // ---- what is owed ----
 
     /// Owes this life news: they come once, as `failure` if nobody pays.
-    pub fn owed<M: DrivenMessage>(&self, cx: &Handling<'_, M>, failure: M::News) -> Owed<M> {
-        let mut owed = self.optional(cx);
-        owed.news = Some(failure);
-        owed
+    pub fn completion_guard<M: DrivenMessage>(
+        &self,
+        cx: &ActorContext<'_, M>,
+        failure: M::Completion,
+    ) -> CompletionGuard<M> {
+        let mut guard = self.optional_guard(cx);
+        guard.completion = Some(failure);
+        guard
     }
 
     /// The same for news that need not come.
-    pub fn optional<M: DrivenMessage>(&self, cx: &Handling<'_, M>) -> Owed<M> {
+    pub fn optional_guard<M: DrivenMessage>(&self, cx: &ActorContext<'_, M>) -> CompletionGuard<M> {
         // Whoever caused the step may have gone by the time it is paid; the step itself still wants the answer.
-        let context = Context { deadline: None, ..cx.cx };
-        Owed { to: cx.me.clone(), cx: context, life: self.life, news: None }
+        let context = RequestContext { deadline: None, ..cx.request };
+        CompletionGuard {
+            to: cx.me.clone(),
+            cx: context,
+            generation: self.generation,
+            completion: None,
+        }
     }
 
     /// Tells this life something at once, as a message: its core is in the middle of a step.
-    pub fn tell<M: DrivenMessage>(&self, cx: &Handling<'_, M>, news: M::News) {
-        self.optional(cx).pay(news);
+    pub fn complete_now<M: DrivenMessage>(
+        &self,
+        cx: &ActorContext<'_, M>,
+        completion: M::Completion,
+    ) {
+        self.optional_guard(cx).complete(completion);
     }
 
     /// Waits for an answer on a task of its own; `news` says what it means.
-    pub fn wait_for<M: DrivenMessage, T>(
+    pub fn spawn<M: DrivenMessage, T>(
         &self,
-        cx: &Handling<'_, M>,
-        answer: impl Future<Output = Result<T, NoAnswer>> + Send + 'static,
-        news: impl Fn(Result<T, NoAnswer>) -> M::News + Send + 'static,
+        cx: &ActorContext<'_, M>,
+        result: impl Future<Output = Result<T, NoResponse>> + Send + 'static,
+        to_completion: impl Fn(Result<T, NoResponse>) -> M::Completion + Send + 'static,
     ) {
-        let owed = self.owed(cx, news(Err(NoAnswer)));
-        tokio::spawn(answer.map(move |answer| owed.pay(news(answer))));
+        let guard = self.completion_guard(cx, to_completion(Err(NoResponse)));
+        tokio::spawn(result.map(move |result| guard.complete(to_completion(result))));
     }
 
     /// Reads something on a thread that may wait; `news` says what it means.
-    pub fn read<M: DrivenMessage, T>(
+    pub fn spawn_blocking<M: DrivenMessage, T>(
         &self,
-        cx: &Handling<'_, M>,
-        read: impl FnOnce() -> Result<T, NoAnswer> + Send + 'static,
-        news: impl Fn(Result<T, NoAnswer>) -> M::News + Send + 'static,
+        cx: &ActorContext<'_, M>,
+        read: impl FnOnce() -> Result<T, NoResponse> + Send + 'static,
+        to_completion: impl Fn(Result<T, NoResponse>) -> M::Completion + Send + 'static,
     ) {
-        let owed = self.owed(cx, news(Err(NoAnswer)));
-        tokio::task::spawn_blocking(move || owed.pay(news(read())));
+        let guard = self.completion_guard(cx, to_completion(Err(NoResponse)));
+        tokio::task::spawn_blocking(move || guard.complete(to_completion(read())));
     }
 
     // ---- the timer ----
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        self.core.next_due().into_iter().chain(self.pause).min()
+        self.machine.next_due().into_iter().chain(self.wake_at).min()
     }
 
     /// Has the timer ring when something is due, or before: then it is set again. It would cost more to set it at each step.
-    fn set_alarm<M: DrivenMessage>(&mut self, cx: &Handling<'_, M>) {
+    fn arm_timer<M: DrivenMessage>(&mut self, cx: &ActorContext<'_, M>) {
         let Some(due) = self.next_due() else { return };
-        if self.alarm.as_ref().is_some_and(|(at, _)| *at <= due) {
+        if self.timer.as_ref().is_some_and(|(at, _)| *at <= due) {
             return;
         }
-        let pause = Duration::from_micros(due.since(cx.kit.clock.monotonic()));
-        let ring = cx.tick_after(pause, M::told(Told::Tick));
-        self.alarm = Some((due, AbortOnDropHandle::new(ring)));
+        let delay = Duration::from_micros(due.since(cx.system.clock.monotonic()));
+        let task = cx.tick_after(delay, M::from_driver(DriverMessage::Tick));
+        self.timer = Some((due, AbortOnDropHandle::new(task)));
     }
 }
 
 /// News that are owed to one life of an actor. Dropped unpaid, also by an actor that is killed, they tell of a failure.
-pub struct Owed<M: DrivenMessage> {
+pub struct CompletionGuard<M: DrivenMessage> {
     to: Address<M>,
-    cx: Context,
-    life: u64,
-    news: Option<M::News>,
+    cx: RequestContext,
+    generation: u64,
+    completion: Option<M::Completion>,
 }
 
-impl<M: DrivenMessage> fmt::Debug for Owed<M> {
+impl<M: DrivenMessage> fmt::Debug for CompletionGuard<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Owed({:?})", self.news)
+        write!(f, "Owed({:?})", self.completion)
     }
 }
 
-impl<M: DrivenMessage> Owed<M> {
+impl<M: DrivenMessage> CompletionGuard<M> {
     /// Pays.
-    pub fn pay(mut self, news: M::News) {
-        self.news = Some(news);
+    pub fn complete(mut self, completion: M::Completion) {
+        self.completion = Some(completion);
     }
 }
 
-impl<M: DrivenMessage> Drop for Owed<M> {
+impl<M: DrivenMessage> Drop for CompletionGuard<M> {
     fn drop(&mut self) {
         // An actor that is down starts a new life, which is owed nothing.
-        if let Some(news) = self.news.take() {
-            let message = M::told(Told::Happened { life: self.life, news });
+        if let Some(completion) = self.completion.take() {
+            let message = M::from_driver(DriverMessage::Completed {
+                generation: self.generation,
+                completion,
+            });
             self.to.tell(self.to.name(), self.cx, message);
         }
     }
@@ -292,26 +308,26 @@ mod tests {
 
     use super::*;
     use crate::{
-        Kit, Reply, Worker,
-        recorder::Filter,
-        shell::{Handled, worker},
-        supervisor::{Root, nested},
-        test_kit::kit,
+        ActorSystem, Reply, Worker,
+        recorder::TraceFilter,
+        shell::{HandlerResult, worker},
+        supervisor::{RootSupervisor, nested},
+        test_kit::test_system,
     };
 
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Wants to be woken at one time, and counts its steps.
     #[derive(Default)]
-    struct Bell {
+    struct TimerMachine {
         due: Option<MonotonicUs>,
         steps: u32,
     }
 
-    impl Core for Bell {
+    impl StateMachine for TimerMachine {
         type Event = Option<MonotonicUs>;
         type Effect = ();
-        type Shelf<'a> = ();
+        type Env<'a> = ();
 
         fn step(&mut self, _: Now, due: Self::Event, (): &()) -> Vec<()> {
             self.due = due;
@@ -325,83 +341,84 @@ mod tests {
     }
 
     #[derive(Debug, Clone, PartialEq)]
-    struct Word(&'static str);
+    struct Label(&'static str);
 
-    impl Described for Word {
+    impl Traceable for Label {
         fn kind(&self) -> &'static str {
             self.0
         }
     }
 
     #[derive(Debug)]
-    enum RingerMsg {
+    enum TimerMsg {
         /// Wakes it after so many microseconds.
         Set(u64),
         /// Pays after a second, or panics then.
         Work(&'static str),
         /// Owes something, and forgets it.
-        Forget,
-        StartOver,
-        Look(Reply<(Vec<Word>, u32)>),
-        Told(Told<Word>),
+        DropGuard,
+        Reset,
+        GetState(Reply<(Vec<Label>, u32)>),
+        Driver(DriverMessage<Label>),
     }
 
-    impl Described for RingerMsg {
+    impl Traceable for TimerMsg {
         fn kind(&self) -> &'static str {
             match self {
-                Self::Told(told) => told.kind(),
+                Self::Driver(driver_message) => driver_message.kind(),
                 _ => "Other",
             }
         }
     }
 
-    impl ActorMessage for RingerMsg {}
+    impl ActorMessage for TimerMsg {}
 
-    impl DrivenMessage for RingerMsg {
-        type News = Word;
+    impl DrivenMessage for TimerMsg {
+        type Completion = Label;
 
-        fn told(told: Told<Word>) -> Self {
-            Self::Told(told)
+        fn from_driver(driver_message: DriverMessage<Label>) -> Self {
+            Self::Driver(driver_message)
         }
     }
 
-    struct Ringer {
-        driver: Driver<Bell>,
-        heard: Vec<Word>,
+    struct TimerActor {
+        driver: Driver<TimerMachine>,
+        received: Vec<Label>,
     }
 
-    impl Worker for Ringer {
-        type Msg = RingerMsg;
+    impl Worker for TimerActor {
+        type Msg = TimerMsg;
         type Args = ();
 
-        fn start((): &(), cx: &Handling<'_, RingerMsg>) -> Result<Self, String> {
-            Ok(Self { driver: Driver::new(cx, Bell::default()), heard: Vec::new() })
+        fn start((): &(), cx: &ActorContext<'_, TimerMsg>) -> Result<Self, String> {
+            Ok(Self { driver: Driver::new(cx, TimerMachine::default()), received: Vec::new() })
         }
 
-        fn handle(&mut self, cx: &Handling<'_, RingerMsg>, message: RingerMsg) -> Handled {
+        fn handle(&mut self, cx: &ActorContext<'_, TimerMsg>, message: TimerMsg) -> HandlerResult {
             match message {
-                RingerMsg::Set(us) => {
-                    let due = cx.kit.clock.monotonic().plus_us(us);
+                TimerMsg::Set(us) => {
+                    let due = cx.system.clock.monotonic().plus_us(us);
                     self.driver.step(cx, Some(due), &());
                 }
-                RingerMsg::Work(word) => {
+                TimerMsg::Work(label) => {
                     let work = async move {
                         tokio::time::sleep(SECOND).await;
-                        assert_ne!(word, "panic");
-                        Ok(word)
+                        assert_ne!(label, "panic");
+                        Ok(label)
                     };
-                    let news = |word: Result<_, NoAnswer>| Word(word.unwrap_or("failure"));
-                    self.driver.wait_for(cx, work, news);
+                    let completion =
+                        |label: Result<_, NoResponse>| Label(label.unwrap_or("failure"));
+                    self.driver.spawn(cx, work, completion);
                 }
-                RingerMsg::Forget => drop(self.driver.owed(cx, Word("forgotten"))),
-                RingerMsg::StartOver => self.driver.start_over(cx, Bell::default()),
-                RingerMsg::Look(reply) => {
-                    reply.send((self.heard.clone(), self.driver.core().steps))
+                TimerMsg::DropGuard => drop(self.driver.completion_guard(cx, Label("forgotten"))),
+                TimerMsg::Reset => self.driver.reset(cx, TimerMachine::default()),
+                TimerMsg::GetState(reply) => {
+                    reply.send((self.received.clone(), self.driver.machine().steps))
                 }
-                RingerMsg::Told(told) => match self.driver.take(cx, told) {
+                TimerMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                     Err(outcome) => return Ok(outcome),
-                    Ok(News::Happened(word)) => self.heard.push(word),
-                    Ok(News::Due | News::ViewChanged) => {
+                    Ok(DriverEvent::Completed(label)) => self.received.push(label),
+                    Ok(DriverEvent::Due | DriverEvent::ViewChanged) => {
                         self.driver.step(cx, None, &());
                     }
                 },
@@ -410,77 +427,77 @@ mod tests {
         }
     }
 
-    struct Bench {
-        kit: Kit,
-        ringer: Address<RingerMsg>,
-        root: Root,
+    struct Harness {
+        system: ActorSystem,
+        actor: Address<TimerMsg>,
+        root: RootSupervisor,
         from: Arc<str>,
     }
 
-    impl Bench {
+    impl Harness {
         async fn start() -> Self {
-            let kit = kit();
-            let (ringer, spec) = worker::<Ringer>(&kit, "ringer", "storage", ());
-            let storage = nested(&kit, "storage", "node", vec![spec]);
-            let root = Root::start(&kit, "node", vec![storage]).await.unwrap();
-            Self { kit, ringer, root, from: "test".into() }
+            let system = test_system();
+            let (actor, spec) = worker::<TimerActor>(&system, "ringer", "storage", ());
+            let storage = nested(&system, "storage", "node", vec![spec]);
+            let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+            Self { system, actor, root, from: "test".into() }
         }
 
-        fn tell(&self, message: RingerMsg) {
-            assert!(self.ringer.tell(&self.from, Context::default(), message));
+        fn tell(&self, message: TimerMsg) {
+            assert!(self.actor.tell(&self.from, RequestContext::default(), message));
         }
 
-        async fn look(&self) -> (Vec<Word>, u32) {
-            self.ringer.ask(&self.from, Context::default(), RingerMsg::Look).await.unwrap()
+        async fn state(&self) -> (Vec<Label>, u32) {
+            self.actor.ask(&self.from, RequestContext::default(), TimerMsg::GetState).await.unwrap()
         }
 
         fn outcomes(&self, kind: &str) -> Vec<Outcome> {
-            let all = self.kit.recorder.find(&Filter::default(), 100);
+            let all = self.system.recorder.find(&TraceFilter::default(), 100);
             let of_kind = all.into_iter().filter(|record| record.kind == kind);
             of_kind.map(|record| record.outcome).collect()
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_owed_comes_once_also_from_a_task_that_panics() {
-        let bench = Bench::start().await;
-        for message in [RingerMsg::Work("done"), RingerMsg::Work("panic"), RingerMsg::Forget] {
-            bench.tell(message);
+    async fn completion_is_delivered_once_even_on_panic() {
+        let harness = Harness::start().await;
+        for message in [TimerMsg::Work("done"), TimerMsg::Work("panic"), TimerMsg::DropGuard] {
+            harness.tell(message);
         }
         tokio::time::sleep(2 * SECOND).await;
-        let (mut heard, _) = bench.look().await;
-        heard.sort_by_key(|word| word.0);
-        assert_eq!(heard, [Word("done"), Word("failure"), Word("forgotten")]);
-        bench.root.stop().await;
+        let (mut received, _) = harness.state().await;
+        received.sort_by_key(|label| label.0);
+        assert_eq!(received, [Label("done"), Label("failure"), Label("forgotten")]);
+        harness.root.stop().await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_owed_to_an_earlier_life_is_left_unread() {
-        let bench = Bench::start().await;
-        bench.tell(RingerMsg::Work("late"));
-        bench.tell(RingerMsg::StartOver);
+    async fn completion_for_earlier_generation_is_dropped() {
+        let harness = Harness::start().await;
+        harness.tell(TimerMsg::Work("late"));
+        harness.tell(TimerMsg::Reset);
         tokio::time::sleep(2 * SECOND).await;
-        assert_eq!(bench.look().await.0, []);
-        assert_eq!(bench.outcomes("late"), [Outcome::Dropped("it was owed to an earlier life")]);
-        bench.root.stop().await;
+        assert_eq!(harness.state().await.0, []);
+        assert_eq!(harness.outcomes("late"), [Outcome::Dropped("it was owed to an earlier life")]);
+        harness.root.stop().await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_core_is_woken_when_something_is_due_and_not_before() {
-        let bench = Bench::start().await;
-        bench.tell(RingerMsg::Set(1_000_000));
+    async fn timer_fires_when_due_and_not_before() {
+        let harness = Harness::start().await;
+        harness.tell(TimerMsg::Set(1_000_000));
         // The timer stays where it is set, and is set again when it has rung.
-        bench.tell(RingerMsg::Set(3_000_000));
+        harness.tell(TimerMsg::Set(3_000_000));
         tokio::time::sleep(2 * SECOND).await;
-        assert_eq!(bench.look().await.1, 2);
+        assert_eq!(harness.state().await.1, 2);
         tokio::time::sleep(2 * SECOND).await;
-        assert_eq!(bench.look().await.1, 3);
-        assert_eq!(bench.outcomes("Tick").len(), 2);
+        assert_eq!(harness.state().await.1, 3);
+        assert_eq!(harness.outcomes("Tick").len(), 2);
         // One that is wanted sooner than the timer rings sets it at once.
-        bench.tell(RingerMsg::Set(9_000_000));
-        bench.tell(RingerMsg::Set(1_000_000));
+        harness.tell(TimerMsg::Set(9_000_000));
+        harness.tell(TimerMsg::Set(1_000_000));
         tokio::time::sleep(2 * SECOND).await;
-        assert_eq!(bench.look().await.1, 6);
-        bench.root.stop().await;
+        assert_eq!(harness.state().await.1, 6);
+        harness.root.stop().await;
     }
 }

@@ -7,15 +7,15 @@ use strum::IntoStaticStr;
 use super::{
     local_store::LocalStoreMsg,
     recorder::Outcome,
-    shell::{ActorMessage, Address, Described, Handled, Handling, Worker},
+    shell::{ActorContext, ActorMessage, Address, HandlerResult, Traceable, Worker},
 };
-use nomad_ports::object_store::{StoreError, Swept};
+use nomad_ports::object_store::{StoreError, SweepResult};
 
 /// The most objects that one batch removes, so that writes wait little behind it.
 const BATCH_MAX: usize = 500;
 
 /// A sweep that has not answered by this tick is taken for lost.
-const LOST_TICKS: u32 = 2;
+const SWEEP_TIMEOUT_TICKS: u32 = 2;
 
 // ---- messages ----
 
@@ -25,10 +25,10 @@ pub enum ExpiryMsg {
     /// Timer of the incarnation that has this number: sweep now.
     Tick(u64),
     /// Tell: a batch has been removed.
-    Swept(Result<Swept, StoreError>),
+    Swept(Result<SweepResult, StoreError>),
 }
 
-impl Described for ExpiryMsg {
+impl Traceable for ExpiryMsg {
     fn kind(&self) -> &'static str {
         self.into()
     }
@@ -53,13 +53,13 @@ pub struct ExpiryArgs {
 pub struct ExpiryActor {
     args: ExpiryArgs,
     /// Tells the timers of this incarnation from those of one that failed.
-    incarnation: u64,
+    generation: u64,
     /// How many ticks have passed since the running sweep last had an answer; `None` = none is running.
     waiting_ticks: Option<u32>,
 }
 
 impl ExpiryActor {
-    fn sweep(&mut self, cx: &Handling<'_, ExpiryMsg>) {
+    fn sweep(&mut self, cx: &ActorContext<'_, ExpiryMsg>) {
         self.waiting_ticks = Some(0);
         let message = LocalStoreMsg::Sweep { limit: BATCH_MAX, to: cx.me.clone() };
         cx.tell(&self.args.store, message);
@@ -72,31 +72,33 @@ impl Worker for ExpiryActor {
     type Msg = ExpiryMsg;
     type Args = ExpiryArgs;
 
-    fn start(args: &ExpiryArgs, me: &Handling<'_, ExpiryMsg>) -> Result<Self, String> {
-        let incarnation = me.kit.entropy.next_u64();
-        me.tick_after(args.interval, ExpiryMsg::Tick(incarnation));
-        Ok(Self { args: args.clone(), incarnation, waiting_ticks: None })
+    fn start(args: &ExpiryArgs, me: &ActorContext<'_, ExpiryMsg>) -> Result<Self, String> {
+        let generation = me.system.entropy.next_u64();
+        me.tick_after(args.interval, ExpiryMsg::Tick(generation));
+        Ok(Self { args: args.clone(), generation, waiting_ticks: None })
     }
 
-    fn handle(&mut self, cx: &Handling<'_, Self::Msg>, message: Self::Msg) -> Handled {
+    fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
         match message {
-            ExpiryMsg::Tick(of) if of != self.incarnation => {
+            ExpiryMsg::Tick(tick_generation) if tick_generation != self.generation => {
                 Ok(Outcome::Dropped("a timer of an earlier incarnation"))
             }
             ExpiryMsg::Tick(_) => {
-                cx.tick_after(self.args.interval, ExpiryMsg::Tick(self.incarnation));
-                if !cx.kit.clock.standing().is_confirmed() {
+                cx.tick_after(self.args.interval, ExpiryMsg::Tick(self.generation));
+                if !cx.system.clock.status().is_confirmed() {
                     return Ok(Outcome::Refused("this node's clock is not confirmed"));
                 }
                 // A sweep whose answer is lost, with a killed writer, is forgotten in time.
-                if let Some(ticks) = self.waiting_ticks.filter(|&ticks| ticks < LOST_TICKS - 1) {
+                if let Some(ticks) =
+                    self.waiting_ticks.filter(|&ticks| ticks < SWEEP_TIMEOUT_TICKS - 1)
+                {
                     self.waiting_ticks = Some(ticks + 1);
                     return Ok(Outcome::Done("the last sweep is still under way"));
                 }
                 self.sweep(cx);
                 Ok(Outcome::Done("sweep asked for"))
             }
-            ExpiryMsg::Swept(Ok(Swept { removed, more })) => {
+            ExpiryMsg::Swept(Ok(SweepResult { removed, more })) => {
                 if removed > 0 {
                     tracing::debug!(removed, "expired objects were removed");
                 }
@@ -119,43 +121,43 @@ impl Worker for ExpiryActor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{shell::worker, test_kit::Tree};
+    use crate::{shell::worker, test_kit::TestTree};
     use nomad_ports::ObjectStore as _;
 
-    async fn tree() -> Tree {
-        Tree::with(|kit, store| {
+    async fn tree() -> TestTree {
+        TestTree::with(|system, store| {
             let args = ExpiryArgs { store: store.clone(), interval: Duration::from_secs(60) };
-            vec![worker::<ExpiryActor>(kit, "expiry", "storage", args).1]
+            vec![worker::<ExpiryActor>(system, "expiry", "storage", args).1]
         })
         .await
     }
 
     #[tokio::test(start_paused = true)]
-    async fn expired_objects_leave_the_store_in_bounded_batches() {
+    async fn expired_objects_are_swept_in_bounded_batches() {
         let tree = tree().await;
         for index in 0..BATCH_MAX * 2 + 1 {
             tree.put(&format!("k{index}"), Some(30)).await.unwrap().unwrap().unwrap();
         }
         tree.put("kept", None).await.unwrap().unwrap().unwrap();
         tokio::time::sleep(Duration::from_secs(59)).await;
-        assert_eq!(tree.store.counts().swept, 0);
+        assert_eq!(tree.store.stats().swept, 0);
         tokio::time::sleep(Duration::from_secs(2)).await;
-        assert_eq!(tree.store.counts().swept, BATCH_MAX as u64 * 2 + 1);
+        assert_eq!(tree.store.stats().swept, BATCH_MAX as u64 * 2 + 1);
         tree.root.stop().await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn killed_under_load_it_sweeps_on_and_its_timers_do_not_multiply() {
+    async fn sweep_resumes_after_kill_without_duplicate_timers() {
         let tree = tree().await;
         for round in 0..4 {
             tree.put(&format!("k{round}"), Some(1)).await.unwrap().unwrap().unwrap();
-            assert!(tree.kit.census.kill("expiry"));
+            assert!(tree.system.registry.kill("expiry"));
             tree.until_restarted("expiry", round + 1).await;
             tokio::time::sleep(Duration::from_secs(61)).await;
-            assert_eq!(tree.store.counts().swept, round + 1);
+            assert_eq!(tree.store.stats().swept, round + 1);
         }
-        let handled = |tree: &Tree| {
-            let actors = tree.kit.census.read();
+        let handled = |tree: &TestTree| {
+            let actors = tree.system.registry.read();
             actors.iter().find(|actor| &*actor.name == "expiry").map(|actor| actor.handled)
         };
         let before = handled(&tree).unwrap();

@@ -4,9 +4,9 @@ use parking_lot::Mutex;
 
 /// A value that one actor sets and anybody reads. It outlives the actor's restarts.
 #[derive(Debug, Default)]
-pub struct Gauge<T>(Mutex<T>);
+pub struct StatusCell<T>(Mutex<T>);
 
-impl<T: Clone> Gauge<T> {
+impl<T: Clone> StatusCell<T> {
     /// Returns the value.
     pub fn read(&self) -> T {
         self.0.lock().clone()

@@ -14,17 +14,17 @@ use crate::{
     replica_writer::wire,
 };
 use nomad_core::{
-    group::membership::{MembershipAnswer, MembershipRequest},
+    group::membership::{MembershipRequest, MembershipResponse},
     home::{
-        neighbour::{MemberPlace, NeighbourAnswer, NeighbourQuestion, ReplicaPlace},
-        request::{GroupAnswer, GroupRequest},
+        neighbour::{MemberPosition, NeighbourRequest, NeighbourResponse, ReplicaLocation},
+        request::{GroupRequest, GroupResponse},
     },
-    ledger::{LedgerAnswer, LedgerRequest, Notice},
-    listing::{ListingAnswer, ListingRequest},
+    ledger::{LedgerNotification, LedgerRequest, LedgerResponse},
+    listing::{ListingRequest, ListingResponse},
     model::object::ObjectId,
     register::{RegisterMessage, shard_of},
-    repair::{RepairAnswer, RepairRequest},
-    spatial::{PlacesQuestion, PlacesReply},
+    repair::{RepairRequest, RepairResponse},
+    spatial::{GroupSpatialRequest, GroupSpatialResponse},
 };
 use nomad_doubles::golden::check_type;
 
@@ -49,36 +49,36 @@ fn replica_reads_match() {
 #[test]
 fn membership_messages_match() {
     check::<MembershipRequest>("membership-request", MembershipMsg::VERSION);
-    check::<MembershipAnswer>("membership-response", MembershipMsg::VERSION);
+    check::<MembershipResponse>("membership-response", MembershipMsg::VERSION);
 }
 
 #[test]
 fn ledger_messages_match() {
     check::<LedgerRequest>("ledger-request", LedgerMsg::VERSION);
-    check::<LedgerAnswer>("ledger-response", LedgerMsg::VERSION);
-    check::<Notice>("ledger-notification", LedgerMsg::VERSION);
+    check::<LedgerResponse>("ledger-response", LedgerMsg::VERSION);
+    check::<LedgerNotification>("ledger-notification", LedgerMsg::VERSION);
 }
 
 #[test]
 fn repair_messages_match() {
     check::<RepairRequest>("repair-request", RepairSweeperMsg::VERSION);
-    check::<RepairAnswer>("repair-response", RepairSweeperMsg::VERSION);
+    check::<RepairResponse>("repair-response", RepairSweeperMsg::VERSION);
 }
 
 #[test]
 fn listing_messages_match() {
     check::<ListingRequest>("listing-request", LISTING_VERSION);
-    check::<ListingAnswer>("listing-response", LISTING_VERSION);
+    check::<ListingResponse>("listing-response", LISTING_VERSION);
 }
 
 #[test]
 fn messages_between_groups_match() {
     let version = neighbours::VERSION;
-    check::<NeighbourQuestion<GroupRequest>>("group-home-request", version);
-    check::<NeighbourAnswer<GroupAnswer>>("group-home-response", version);
-    check::<NeighbourQuestion<PlacesQuestion>>("group-spatial-request", version);
-    check::<NeighbourAnswer<PlacesReply>>("group-spatial-response", version);
-    check::<NeighbourQuestion<ObjectId>>("group-location-request", version);
-    check::<NeighbourAnswer<Vec<ReplicaPlace>>>("group-location-response", version);
-    check::<NeighbourAnswer<Vec<MemberPlace>>>("group-members-response", version);
+    check::<NeighbourRequest<GroupRequest>>("group-home-request", version);
+    check::<NeighbourResponse<GroupResponse>>("group-home-response", version);
+    check::<NeighbourRequest<GroupSpatialRequest>>("group-spatial-request", version);
+    check::<NeighbourResponse<GroupSpatialResponse>>("group-spatial-response", version);
+    check::<NeighbourRequest<ObjectId>>("group-location-request", version);
+    check::<NeighbourResponse<Vec<ReplicaLocation>>>("group-location-response", version);
+    check::<NeighbourResponse<Vec<MemberPosition>>>("group-members-response", version);
 }

@@ -8,14 +8,14 @@ use strum::IntoStaticStr;
 use tokio::task::JoinSet;
 
 use super::{
-    driver::Owed,
+    driver::CompletionGuard,
     membership::MembershipMsg,
     recorder::Outcome,
-    shell::{ActorMessage, Described, Handled, Handling, Worker},
+    shell::{ActorContext, ActorMessage, HandlerResult, Traceable, Worker},
 };
 use nomad_core::{
     group::{
-        deed::GroupDeed,
+        deed::GroupCredentials,
         membership::{MembershipEvent, ProposeFailure},
         table::{GroupTable, TableCommand},
     },
@@ -25,7 +25,7 @@ use nomad_core::{
 use nomad_ports::{Consensus, consensus::ConsensusError};
 
 /// How soon a log whose store has failed is tried again.
-const RESUME: Duration = Duration::from_secs(5);
+const RESUME_INTERVAL: Duration = Duration::from_secs(5);
 
 // ---- messages ----
 
@@ -40,7 +40,7 @@ pub enum LogTask {
         command: TableCommand,
     },
     /// Set who votes and who follows.
-    Arrange {
+    ChangeMembership {
         /// Named by the answer.
         ticket: Ticket,
         /// Who votes.
@@ -62,9 +62,9 @@ pub enum LogTask {
         /// The group.
         group: String,
         /// The claim under which it took this node in.
-        claim: u64,
+        incarnation: u64,
         /// The group's deed.
-        deed: Option<Box<GroupDeed>>,
+        credentials: Option<Box<GroupCredentials>>,
     },
     /// Stop, and delete the log.
     Leave {
@@ -81,17 +81,17 @@ pub enum GroupTableMsg {
         /// What.
         task: Box<LogTask>,
         /// Who waits for its end.
-        owed: Box<Owed<MembershipMsg>>,
+        guard: Box<CompletionGuard<MembershipMsg>>,
     },
     /// Tell: start an election.
     Campaign,
     /// Tell: stop the heartbeats, or start them again.
     PauseHeartbeats(Option<NodeId>),
     /// Timer: look whether the log's store has failed.
-    Look,
+    CheckLog,
 }
 
-impl Described for GroupTableMsg {
+impl Traceable for GroupTableMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Log { task, .. } => (&**task).into(),
@@ -102,7 +102,7 @@ impl Described for GroupTableMsg {
     fn detail(&self) -> String {
         match self {
             Self::Log { task, .. } => format!("{task:?}"),
-            Self::Campaign | Self::PauseHeartbeats(_) | Self::Look => format!("{self:?}"),
+            Self::Campaign | Self::PauseHeartbeats(_) | Self::CheckLog => format!("{self:?}"),
         }
     }
 }
@@ -132,29 +132,29 @@ impl Worker for GroupTableActor {
     type Msg = GroupTableMsg;
     type Args = GroupTableArgs;
 
-    fn start(args: &GroupTableArgs, cx: &Handling<'_, GroupTableMsg>) -> Result<Self, String> {
-        cx.tick_after(RESUME, GroupTableMsg::Look);
+    fn start(args: &GroupTableArgs, cx: &ActorContext<'_, GroupTableMsg>) -> Result<Self, String> {
+        cx.tick_after(RESUME_INTERVAL, GroupTableMsg::CheckLog);
         Ok(Self { consensus: Arc::clone(&args.consensus), tasks: JoinSet::new() })
     }
 
-    fn handle(&mut self, cx: &Handling<'_, Self::Msg>, message: Self::Msg) -> Handled {
+    fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
         while self.tasks.try_join_next().is_some() {}
         match message {
-            GroupTableMsg::Log { task, owed } => {
+            GroupTableMsg::Log { task, guard } => {
                 let consensus = Arc::clone(&self.consensus);
-                self.tasks.spawn(async move { owed.pay(run(&*consensus, *task).await) });
+                self.tasks.spawn(async move { guard.complete(run(&*consensus, *task).await) });
                 Ok(Outcome::Done("begun"))
             }
             GroupTableMsg::Campaign => {
                 self.consensus.campaign();
                 Ok(Outcome::Done("begun"))
             }
-            GroupTableMsg::PauseHeartbeats(heir) => {
-                self.consensus.pause_heartbeats(heir);
-                Ok(Outcome::Done(if heir.is_some() { "paused" } else { "resumed" }))
+            GroupTableMsg::PauseHeartbeats(transfer_target) => {
+                self.consensus.pause_heartbeats(transfer_target);
+                Ok(Outcome::Done(if transfer_target.is_some() { "paused" } else { "resumed" }))
             }
-            GroupTableMsg::Look => {
-                cx.tick_after(RESUME, GroupTableMsg::Look);
+            GroupTableMsg::CheckLog => {
+                cx.tick_after(RESUME_INTERVAL, GroupTableMsg::CheckLog);
                 if self.consensus.watch().borrow().failed.is_none() {
                     return Ok(Outcome::Done("the log is well"));
                 }
@@ -177,24 +177,24 @@ async fn run(consensus: &dyn Consensus, task: LogTask) -> MembershipEvent {
                 ConsensusError::NotLeader { .. } => ProposeFailure::NotLeader,
                 ConsensusError::Unknown => ProposeFailure::Unknown,
                 ConsensusError::NoGroup
-                | ConsensusError::NoSeat { .. }
+                | ConsensusError::NotAMember { .. }
                 | ConsensusError::Failed { .. } => ProposeFailure::NoLog,
             });
             MembershipEvent::Proposed { ticket, outcome }
         }
-        LogTask::Arrange { ticket, voters, learners } => {
-            let done = consensus.arrange(voters, learners).await.is_ok();
-            MembershipEvent::Arranged { ticket, done }
+        LogTask::ChangeMembership { ticket, voters, learners } => {
+            let done = consensus.change_membership(voters, learners).await.is_ok();
+            MembershipEvent::MembershipChanged { ticket, done }
         }
-        LogTask::Found { ticket, table } => ready(ticket, consensus.found(*table).await),
-        LogTask::Follow { ticket, group, claim, deed } => {
-            ready(ticket, consensus.follow(group, claim, deed).await)
+        LogTask::Found { ticket, table } => log_ready_event(ticket, consensus.found(*table).await),
+        LogTask::Follow { ticket, group, incarnation, credentials } => {
+            log_ready_event(ticket, consensus.follow(group, incarnation, credentials).await)
         }
-        LogTask::Leave { ticket } => ready(ticket, consensus.leave().await),
+        LogTask::Leave { ticket } => log_ready_event(ticket, consensus.leave().await),
     }
 }
 
-fn ready(ticket: Ticket, done: Result<(), ConsensusError>) -> MembershipEvent {
+fn log_ready_event(ticket: Ticket, done: Result<(), ConsensusError>) -> MembershipEvent {
     if let Err(error) = &done {
         tracing::error!(%error, "the group's log is not ready");
     }

@@ -10,29 +10,32 @@ use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::{
-    driver::{DrivenMessage, Driver, News, Told},
-    gauge::Gauge,
-    neighbours::{GroupAsker, NeighbourService, NoReply, OwnGroup},
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    gauge::StatusCell,
+    neighbours::{GroupCallError, GroupClient, GroupService, LocalGroup},
     recorder::Outcome,
-    replica_writer::Writers,
-    settler::CellsOfGroups,
-    shell::{ActorMessage, Address, Context, Described, Handled, Handling, Kit, Reply, Worker},
+    replica_writer::ShardRouter,
+    settler::CellsProvider,
+    shell::{
+        ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Reply, RequestContext,
+        Traceable, Worker,
+    },
 };
 use nomad_core::{
-    group::deed::GroupDeed,
+    group::deed::GroupCredentials,
     home::{
-        Adopted, GroupName, HomeEpoch, Tenure,
-        desk::{ErrandCounts, HomeDesk},
-        event::{GroupSilence, HomeEffect, HomeEnd, HomeEvent, HomeOptions, HomeShelf},
+        Adopted, GroupName, HomeEpoch, Ownership,
+        desk::{HomeCoordinator, HomeOpStats},
+        event::{GroupRpcError, HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
         losses::LostGroups,
-        message::{Entry, HolderAnswer, HolderRequest},
-        request::{GroupAnswer, GroupRequest, HomeOrder, HomeRefusal},
+        message::{HolderRequest, HolderResponse, HomeClaim},
+        request::{GroupRequest, GroupResponse, HomeError, ObjectOp},
     },
-    machine::{NoAnswer, Ticket},
+    machine::{NoResponse, Ticket},
     model::{
         node_id::NodeId,
         object::ObjectId,
-        sparing::Sparing,
+        sparing::LogLimiter,
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
     },
@@ -42,15 +45,15 @@ use nomad_core::{
 use nomad_ports::{Holders, Overlay};
 
 /// How long a holder has to answer. It has to write a claim to its disk first.
-const HOLDER_LIMIT: Duration = Duration::from_secs(2);
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long another group's question is of use; its sender waits no longer.
-const ASKED_US: u64 = 5_000_000;
+const REQUEST_TIMEOUT_US: u64 = 5_000_000;
 /// How often it looks which groups there are, if it hears of none.
-const AROUND_US: u64 = 1_000_000;
+const GROUP_REFRESH_INTERVAL_US: u64 = 1_000_000;
 /// How often a group is asked again whose answer was lost with a link.
-const AGAIN_MAX: u32 = 4;
+const RETRIES_MAX: u32 = 4;
 /// How often the actor looks whether somebody still waits for what it does.
-const LOOK_US: u64 = 100_000;
+const ABANDON_CHECK_INTERVAL_US: u64 = 100_000;
 
 // ---- messages ----
 
@@ -62,46 +65,46 @@ pub enum HomesMsg {
         /// The object.
         id: ObjectId,
         /// What is wanted.
-        order: HomeOrder,
+        operation: ObjectOp,
         /// What the object's register in this group has said, if it was asked.
-        tenure: Option<Box<Tenure>>,
+        ownership: Option<Box<Ownership>>,
         /// Takes how it ended.
-        reply: Reply<HomeEnd>,
+        reply: Reply<HomeOutcome>,
     },
     /// Ask: another group wants something.
-    Asked {
+    GroupRequest {
         /// The group.
         from: GroupName,
         /// What it wants.
         request: Box<GroupRequest>,
         /// Takes the answer.
-        reply: Reply<GroupAnswer>,
+        reply: Reply<GroupResponse>,
     },
     /// Tell: other groups have still to hear of these objects, which are on their way from here or have come from there, and perhaps nobody
     /// sees to it.
-    Unsettled {
+    ResumeTransfers {
         /// The objects: all that this node looks after.
         ids: Vec<ObjectId>,
     },
     /// Tell: holders have a copy of this object from another home, which may live too.
-    Rival {
+    ForkSuspected {
         /// The object.
         id: ObjectId,
         /// That home.
-        home: Entry,
+        home: HomeClaim,
     },
     /// Tell: what its own work has brought.
-    Told(Told<HomeEvent>),
+    Driver(DriverMessage<HomeEvent>),
 }
 
-impl Described for HomeEvent {
+impl Traceable for HomeEvent {
     fn kind(&self) -> &'static str {
         match self {
             Self::HoldersFound { .. } => "HoldersFound",
-            Self::HolderAnswered { .. } => "HolderAnswered",
-            Self::GroupAnswered { .. } => "GroupAnswered",
-            Self::Ran { .. } => "Ran",
-            Self::Kept { .. } => "ForkKept",
+            Self::HolderResponded { .. } => "HolderAnswered",
+            Self::GroupResponded { .. } => "GroupAnswered",
+            Self::Executed { .. } => "Ran",
+            Self::LoserPersisted { .. } => "ForkKept",
             _ => "Other",
         }
     }
@@ -109,50 +112,50 @@ impl Described for HomeEvent {
     fn detail(&self) -> String {
         match self {
             Self::HoldersFound { nodes, .. } => format!("{} nodes", nodes.len()),
-            Self::HolderAnswered { answer: Err(_), .. } => "no answer".to_owned(),
-            Self::GroupAnswered { answer: Err(silence), .. } => format!("{silence:?}"),
+            Self::HolderResponded { response: Err(_), .. } => "no answer".to_owned(),
+            Self::GroupResponded { response: Err(silence), .. } => format!("{silence:?}"),
             _ => self.kind().to_owned(),
         }
     }
 }
 
-impl Described for HomesMsg {
+impl Traceable for HomesMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Begin { order, .. } => match order {
-                HomeOrder::Change(_) => "WriteElsewhere",
-                HomeOrder::Read => "ReadElsewhere",
-                HomeOrder::Merge(_) => "MergeElsewhere",
-                HomeOrder::Carry(_) => "CarryElsewhere",
-                HomeOrder::Move { .. } => "Move",
+            Self::Begin { operation, .. } => match operation {
+                ObjectOp::Change(_) => "WriteElsewhere",
+                ObjectOp::Read => "ReadElsewhere",
+                ObjectOp::Merge(_) => "MergeElsewhere",
+                ObjectOp::Salvage(_) => "CarryElsewhere",
+                ObjectOp::Transfer { .. } => "Move",
             },
-            Self::Asked { request, .. } => match &**request {
-                GroupRequest::Run { .. } => "RunForGroup",
-                GroupRequest::Host { .. } => "Host",
-                GroupRequest::Stand { .. } => "Stand",
+            Self::GroupRequest { request, .. } => match &**request {
+                GroupRequest::Execute { .. } => "RunForGroup",
+                GroupRequest::ExecuteOrCreate { .. } => "Host",
+                GroupRequest::QueryOwnership { .. } => "Stand",
                 GroupRequest::Install(_) => "Install",
                 GroupRequest::Release { .. } => "Release",
             },
-            Self::Unsettled { .. } => "Unsettled",
-            Self::Rival { .. } => "Rival",
-            Self::Told(told) => told.kind(),
+            Self::ResumeTransfers { .. } => "Unsettled",
+            Self::ForkSuspected { .. } => "Rival",
+            Self::Driver(driver_message) => driver_message.kind(),
         }
     }
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Begin { id, .. } | Self::Rival { id, .. } => Some(id),
-            Self::Asked { request, .. } => Some(request.id()),
-            Self::Unsettled { .. } | Self::Told(_) => None,
+            Self::Begin { id, .. } | Self::ForkSuspected { id, .. } => Some(id),
+            Self::GroupRequest { request, .. } => Some(request.id()),
+            Self::ResumeTransfers { .. } | Self::Driver(_) => None,
         }
     }
 
     fn detail(&self) -> String {
         match self {
-            Self::Asked { from, .. } => format!("from {from}"),
-            Self::Rival { home, .. } => format!("in {}", home.group),
-            Self::Unsettled { ids } => format!("{} objects", ids.len()),
-            Self::Told(told) => told.detail(),
+            Self::GroupRequest { from, .. } => format!("from {from}"),
+            Self::ForkSuspected { home, .. } => format!("in {}", home.group),
+            Self::ResumeTransfers { ids } => format!("{} objects", ids.len()),
+            Self::Driver(driver_message) => driver_message.detail(),
             _ => self.kind().to_owned(),
         }
     }
@@ -162,17 +165,17 @@ impl ActorMessage for HomesMsg {
     fn is_abandoned(&self) -> bool {
         match self {
             Self::Begin { reply, .. } => reply.is_closed(),
-            Self::Asked { reply, .. } => reply.is_closed(),
-            Self::Unsettled { .. } | Self::Rival { .. } | Self::Told(_) => false,
+            Self::GroupRequest { reply, .. } => reply.is_closed(),
+            Self::ResumeTransfers { .. } | Self::ForkSuspected { .. } | Self::Driver(_) => false,
         }
     }
 }
 
 impl DrivenMessage for HomesMsg {
-    type News = HomeEvent;
+    type Completion = HomeEvent;
 
-    fn told(told: Told<HomeEvent>) -> Self {
-        Self::Told(told)
+    fn from_driver(driver_message: DriverMessage<HomeEvent>) -> Self {
+        Self::Driver(driver_message)
     }
 }
 
@@ -185,56 +188,56 @@ pub struct ForkedObject {
     /// What goes.
     pub value: Value,
     /// What stays.
-    pub stays: Value,
+    pub winner: Value,
     /// Where.
     pub home: GroupName,
 }
 
 /// Keeps such a value. Says whether it is on disk.
-pub type KeepForked = Arc<dyn Fn(ForkedObject) -> BoxFuture<'static, bool> + Send + Sync>;
+pub type SaveForkLoser = Arc<dyn Fn(ForkedObject) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// What the actor is started with.
 #[derive(Clone)]
 pub struct HomesArgs {
     /// The node's group, and its deed.
-    pub own: OwnGroup,
+    pub own: LocalGroup,
     /// The way to the registers of the group.
-    pub writers: Writers,
+    pub router: ShardRouter,
     /// The way to other groups.
-    pub groups: GroupAsker,
+    pub groups: GroupClient,
     /// The way to the holders of objects.
     pub holders: Arc<dyn Holders>,
     /// The groups that are known.
     pub overlay: Arc<dyn Overlay>,
     /// Returns the groups' cells.
-    pub cells: CellsOfGroups,
+    pub cells: CellsProvider,
     /// Which groups were declared lost.
     pub lost: watch::Receiver<Arc<LostGroups>>,
     /// The way to the lost-and-found.
-    pub keep: KeepForked,
+    pub save_fork_loser: SaveForkLoser,
     /// Where others read what has come of it.
-    pub gauge: Arc<HomesGauge>,
+    pub status_cell: Arc<HomesStatusCell>,
 }
 
 /// What has come of it, since the node's start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HomeFigures {
+pub struct HomeStats {
     /// How many requests are in hand.
-    pub in_hand: u64,
+    pub in_flight: u64,
     /// Requests of this node that another group has done.
     pub forwarded: u64,
     /// Those that ended in this node's group, as births do, and those of objects that there are not.
-    pub ended_here: u64,
+    pub completed_locally: u64,
     /// Requests that came to nothing: no home was found in time, say.
     pub refused: u64,
     /// Requests of other groups.
-    pub asked: u64,
+    pub requests_received: u64,
     /// Questions to holders.
-    pub holders_asked: u64,
+    pub holder_requests: u64,
     /// Questions to other groups.
-    pub groups_asked: u64,
+    pub group_requests: u64,
     /// Those of them without an answer.
-    pub groups_silent: u64,
+    pub group_requests_failed: u64,
     /// Objects that this group has taken over from lost ones.
     pub adoptions: u64,
     /// Those of them of which nobody had a copy.
@@ -242,90 +245,90 @@ pub struct HomeFigures {
     /// Objects that had a home in this group, and another one that goes before it.
     pub forks: u64,
     /// Look-ups, claims and moves.
-    pub errands: ErrandCounts,
+    pub operations: HomeOpStats,
 }
 
 /// Where they stand.
-pub type HomesGauge = Gauge<HomeFigures>;
+pub type HomesStatusCell = StatusCell<HomeStats>;
 
 // ---- state ----
 
 /// Who waits.
 enum Waiter {
-    Here(Reply<HomeEnd>),
-    Group(Reply<GroupAnswer>),
+    Local(Reply<HomeOutcome>),
+    Group(Reply<GroupResponse>),
 }
 
 impl Waiter {
     fn is_closed(&self) -> bool {
         match self {
-            Self::Here(reply) => reply.is_closed(),
+            Self::Local(reply) => reply.is_closed(),
             Self::Group(reply) => reply.is_closed(),
         }
     }
 }
 
 /// What the desk knows of the world.
-struct Shelf {
-    deed: Option<Arc<GroupDeed>>,
+struct WorldEnv {
+    credentials: Option<Arc<GroupCredentials>>,
     /// This node's group.
     group: GroupName,
-    heir: Option<GroupName>,
+    successor: Option<GroupName>,
     cells: Arc<Cells>,
-    implied: Arc<[Entry]>,
+    implied: Arc<[HomeClaim]>,
     lost: Arc<LostGroups>,
 }
 
-impl HomeShelf for Shelf {
-    fn lost(&self, group: &str) -> Option<UnixMs> {
-        self.lost.since(group)
+impl HomeEnv for WorldEnv {
+    fn lost_at(&self, group: &str) -> Option<UnixMs> {
+        self.lost.lost_at(group)
     }
 
     fn has_ended(&self, group: &str) -> bool {
         self.lost.has_ended(group)
     }
 
-    fn heir(&self) -> Option<GroupName> {
-        self.heir.clone()
+    fn successor(&self) -> Option<GroupName> {
+        self.successor.clone()
     }
 
-    fn cell_of(&self, place: Position) -> Option<GroupName> {
-        self.cells.beyond(&self.group, place, 0.0).map(|site| site.group.as_str().into())
+    fn cell_owner(&self, position: Position) -> Option<GroupName> {
+        self.cells.better_owner(&self.group, position, 0.0).map(|site| site.group.as_str().into())
     }
 
-    fn implied(&self) -> Vec<Entry> {
+    fn implied_claims(&self) -> Vec<HomeClaim> {
         self.implied.to_vec()
     }
 
-    fn deed(&self) -> Option<&GroupDeed> {
-        self.deed.as_deref()
+    fn credentials(&self) -> Option<&GroupCredentials> {
+        self.credentials.as_deref()
     }
 }
 
 /// The groups that may be the home of any object, as they were known last.
-struct Unpublished {
-    entries: Arc<[Entry]>,
-    heard: watch::Receiver<u64>,
-    at: MonotonicUs,
+struct UnpublishedGroups {
+    entries: Arc<[HomeClaim]>,
+    advert_changes: watch::Receiver<u64>,
+    refreshed_at: MonotonicUs,
 }
 
 /// The actor.
 pub struct HomesActor {
     args: HomesArgs,
     /// Has a desk while the node has a group.
-    driver: Driver<Option<HomeDesk>>,
+    driver: Driver<Option<HomeCoordinator>>,
     group: Option<GroupName>,
     waiting: HashMap<OpId, Waiter>,
     next_op: OpId,
-    looked: MonotonicUs,
-    unpublished: Unpublished,
-    figures: HomeFigures,
-    log: Sparing,
+    abandon_checked_at: MonotonicUs,
+    unpublished: UnpublishedGroups,
+    stats: HomeStats,
+    log_limiter: LogLimiter,
 }
 
 // ---- handler ----
 
-type HomesCx<'a> = Handling<'a, HomesMsg>;
+type HomesCx<'a> = ActorContext<'a, HomesMsg>;
 
 impl Worker for HomesActor {
     type Msg = HomesMsg;
@@ -340,65 +343,72 @@ impl Worker for HomesActor {
             group: None,
             waiting: HashMap::new(),
             next_op: 0,
-            looked: MonotonicUs(0),
-            unpublished: Unpublished {
+            abandon_checked_at: MonotonicUs(0),
+            unpublished: UnpublishedGroups {
                 entries: Arc::default(),
-                heard: args.overlay.heard(),
-                at: MonotonicUs(0),
+                advert_changes: args.overlay.advert_changes(),
+                refreshed_at: MonotonicUs(0),
             },
-            figures: args.gauge.read(),
-            log: Sparing::default(),
+            stats: args.status_cell.read(),
+            log_limiter: LogLimiter::default(),
         };
-        actor.follow_group(cx);
+        actor.sync_group(cx);
         Ok(actor)
     }
 
-    fn handle(&mut self, cx: &HomesCx<'_>, message: HomesMsg) -> Handled {
-        let now = cx.kit.clock.monotonic();
+    fn handle(&mut self, cx: &HomesCx<'_>, message: HomesMsg) -> HandlerResult {
+        let now = cx.system.clock.monotonic();
         let event = match message {
             HomesMsg::Begin { reply, .. } if self.group.is_none() => {
-                let end = HomeEnd::refused(HomeRefusal::NotReady);
+                let end = HomeOutcome::refused(HomeError::NotReady);
                 return Ok(reply.end(end, Outcome::Refused("the node has no group")));
             }
-            HomesMsg::Asked { reply, .. } if self.group.is_none() => {
-                let answer = GroupAnswer::NotDone(HomeRefusal::NotReady);
-                return Ok(reply.end(answer, Outcome::Refused("the node has no group")));
+            HomesMsg::GroupRequest { reply, .. } if self.group.is_none() => {
+                let response = GroupResponse::Failed(HomeError::NotReady);
+                return Ok(reply.end(response, Outcome::Refused("the node has no group")));
             }
-            HomesMsg::Begin { id, order, tenure, reply } => {
-                let op = self.wait(Waiter::Here(reply));
-                let deadline = cx.cx.deadline.unwrap_or(now.plus_us(ASKED_US));
-                HomeEvent::Begin { op, id, order, name: cx.cx.trace.name, tenure, deadline }
+            HomesMsg::Begin { id, operation, ownership, reply } => {
+                let op = self.register_waiter(Waiter::Local(reply));
+                let deadline = cx.request.deadline.unwrap_or(now.plus_us(REQUEST_TIMEOUT_US));
+                HomeEvent::Begin {
+                    op,
+                    id,
+                    operation,
+                    idempotency_key: cx.request.trace.idempotency_key,
+                    ownership,
+                    deadline,
+                }
             }
-            HomesMsg::Asked { from, request, reply } => {
-                self.figures.asked += 1;
-                let op = self.wait(Waiter::Group(reply));
-                let deadline = cx.cx.deadline.unwrap_or(now.plus_us(ASKED_US));
-                HomeEvent::Asked { op, from, request, deadline }
+            HomesMsg::GroupRequest { from, request, reply } => {
+                self.stats.requests_received += 1;
+                let op = self.register_waiter(Waiter::Group(reply));
+                let deadline = cx.request.deadline.unwrap_or(now.plus_us(REQUEST_TIMEOUT_US));
+                HomeEvent::GroupRequest { op, from, request, deadline }
             }
-            HomesMsg::Unsettled { ids } => HomeEvent::Unsettled { ids },
-            HomesMsg::Rival { id, home } => HomeEvent::Rival { id, home },
-            HomesMsg::Told(told) => match self.driver.take(cx, told) {
+            HomesMsg::ResumeTransfers { ids } => HomeEvent::UnfinishedTransfers { ids },
+            HomesMsg::ForkSuspected { id, home } => HomeEvent::RivalHome { id, home },
+            HomesMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
-                Ok(News::Happened(event)) => event,
-                Ok(News::Due) => HomeEvent::Tick,
-                Ok(News::ViewChanged) => {
-                    self.follow_group(cx);
+                Ok(DriverEvent::Completed(event)) => event,
+                Ok(DriverEvent::Due) => HomeEvent::Tick,
+                Ok(DriverEvent::ViewChanged) => {
+                    self.sync_group(cx);
                     HomeEvent::Tick
                 }
             },
         };
-        if matches!(event, HomeEvent::GroupAnswered { answer: Err(_), .. }) {
-            self.figures.groups_silent += 1;
+        if matches!(event, HomeEvent::GroupResponded { response: Err(_), .. }) {
+            self.stats.group_requests_failed += 1;
         }
         self.step(cx, event);
-        self.abandon(cx);
+        self.cancel_abandoned(cx);
         Ok(Outcome::Done("stepped"))
     }
 }
 
 impl HomesActor {
     /// Opens a desk for the group that the node has now. What was under way for an earlier one has an unknown outcome.
-    fn follow_group(&mut self, cx: &HomesCx<'_>) {
+    fn sync_group(&mut self, cx: &HomesCx<'_>) {
         let view = self.args.own.view.load_full();
         let group = view.group().map(|table| table.name.as_str());
         if self.group.as_deref() == group {
@@ -407,105 +417,110 @@ impl HomesActor {
         self.group = group.map(GroupName::from);
         // Dropped, their askers learn that nothing is known.
         self.waiting.clear();
-        let tag = cx.kit.entropy.next_u64();
+        let tag = cx.system.entropy.next_u64();
         let options = self.group.clone().map(|group| HomeOptions::new(group, tag));
-        let desk = |options| HomeDesk::new(options).counting_from(self.figures.errands);
-        self.driver.start_over(cx, options.map(desk));
+        let coordinator = |options| HomeCoordinator::new(options).with_stats(self.stats.operations);
+        self.driver.reset(cx, options.map(coordinator));
     }
 
-    fn wait(&mut self, waiter: Waiter) -> OpId {
+    fn register_waiter(&mut self, waiter: Waiter) -> OpId {
         self.next_op += 1;
         self.waiting.insert(self.next_op, waiter);
         self.next_op
     }
 
     /// Looks which groups there are, if that may have changed: offers also end by silence.
-    fn look_around(&mut self, now: MonotonicUs) {
-        let Unpublished { heard, at, .. } = &mut self.unpublished;
-        if now.since(*at) < AROUND_US && !heard.has_changed().unwrap_or(false) {
+    fn refresh_unpublished(&mut self, now: MonotonicUs) {
+        let UnpublishedGroups { advert_changes, refreshed_at, .. } = &mut self.unpublished;
+        if now.since(*refreshed_at) < GROUP_REFRESH_INTERVAL_US
+            && !advert_changes.has_changed().unwrap_or(false)
+        {
             return;
         }
-        heard.mark_unchanged();
-        *at = now;
+        advert_changes.mark_unchanged();
+        *refreshed_at = now;
         let own = self.group.as_ref();
         let unpublished = self.args.overlay.unpublished().into_iter();
         self.unpublished.entries = unpublished.filter(|entry| Some(&entry.group) != own).collect();
     }
 
     fn step(&mut self, cx: &HomesCx<'_>, event: HomeEvent) {
-        self.look_around(cx.kit.clock.monotonic());
-        let deed = self.args.own.log.borrow().deed.clone();
+        self.refresh_unpublished(cx.system.clock.monotonic());
+        let credentials = self.args.own.log.borrow().credentials.clone();
         let view = self.args.own.view.load();
-        let heir = view.group().and_then(|table| table.closing.as_deref()).map(GroupName::from);
+        let successor =
+            view.group().and_then(|table| table.draining_into.as_deref()).map(GroupName::from);
         let lost = Arc::clone(&self.args.lost.borrow());
         let (cells, implied) = ((self.args.cells)(), Arc::clone(&self.unpublished.entries));
         let group = self.group.clone().unwrap_or_else(|| "".into());
-        let shelf = Shelf { deed, group, heir, cells, implied, lost };
-        let effects = self.driver.step(cx, event, &shelf);
+        let env = WorldEnv { credentials, group, successor, cells, implied, lost };
+        let effects = self.driver.step(cx, event, &env);
         for effect in effects {
-            self.carry_out(cx, effect);
+            self.execute(cx, effect);
         }
-        let desk = self.driver.core().as_ref();
-        self.figures.errands = desk.map_or(self.figures.errands, HomeDesk::counts);
-        self.figures.in_hand = desk.map_or(0, |desk| desk.len() as u64);
-        self.args.gauge.set(self.figures);
+        let coordinator = self.driver.machine().as_ref();
+        self.stats.operations = coordinator.map_or(self.stats.operations, HomeCoordinator::stats);
+        self.stats.in_flight = coordinator.map_or(0, |coordinator| coordinator.len() as u64);
+        self.args.status_cell.set(self.stats);
     }
 
-    fn carry_out(&mut self, cx: &HomesCx<'_>, effect: HomeEffect) {
+    fn execute(&mut self, cx: &HomesCx<'_>, effect: HomeEffect) {
         match effect {
             HomeEffect::FindHolders { ticket, id } => {
                 let holders = Arc::clone(&self.args.holders);
-                let found = async move { Ok((holders.closest(&id).await, holders.are_new(&id))) };
-                let event = move |found: Result<(Vec<NodeId>, bool), NoAnswer>| {
+                let found =
+                    async move { Ok((holders.closest(&id).await, holders.recently_changed(&id))) };
+                let event = move |found: Result<(Vec<NodeId>, bool), NoResponse>| {
                     let (nodes, are_new) = found.unwrap_or_default();
                     HomeEvent::HoldersFound { ticket, nodes, are_new }
                 };
-                self.driver.wait_for(cx, found, event);
+                self.driver.spawn(cx, found, event);
             }
             HomeEffect::AskHolder { ticket, node, request } => {
-                self.figures.holders_asked += 1;
-                let answer = self.ask_holder(cx, node, request);
-                let event = move |answer| HomeEvent::HolderAnswered { ticket, answer };
-                self.driver.wait_for(cx, answer, event);
+                self.stats.holder_requests += 1;
+                let response = self.ask_holder(cx, node, request);
+                let event = move |response| HomeEvent::HolderResponded { ticket, response };
+                self.driver.spawn(cx, response, event);
             }
             HomeEffect::AskGroup { ticket, group, request, deadline } => {
-                self.figures.groups_asked += 1;
+                self.stats.group_requests += 1;
                 self.ask_group(cx, (ticket, group, request), deadline);
             }
-            HomeEffect::Run { ticket, id, order, name, deadline } => {
-                let (writers, from) = (self.args.writers.clone(), Arc::clone(cx.me.name()));
-                let trace = TraceContext { name, ..cx.cx.trace };
-                let cx_of_round = Context { trace, deadline: Some(deadline) };
-                let ran = async move { Ok(writers.outcome(&from, cx_of_round, &id, order).await) };
-                let event = move |outcome: Result<_, NoAnswer>| HomeEvent::Ran {
+            HomeEffect::Execute { ticket, id, operation, idempotency_key, deadline } => {
+                let (router, from) = (self.args.router.clone(), Arc::clone(cx.me.name()));
+                let trace = TraceContext { idempotency_key, ..cx.request.trace };
+                let round_cx = RequestContext { trace, deadline: Some(deadline) };
+                let ran =
+                    async move { Ok(router.run_to_outcome(&from, round_cx, &id, operation).await) };
+                let event = move |outcome: Result<_, NoResponse>| HomeEvent::Executed {
                     ticket,
                     outcome: outcome.unwrap_or(RegisterOutcome::Unknown),
                 };
-                self.driver.wait_for(cx, ran, event);
+                self.driver.spawn(cx, ran, event);
             }
-            HomeEffect::Keep { ticket, id, value, stays, home } => {
-                let kept = (self.args.keep)(ForkedObject { id, value, stays, home });
-                let event = move |kept: Result<bool, NoAnswer>| HomeEvent::Kept {
+            HomeEffect::PersistLoser { ticket, id, value, winner, home } => {
+                let saved = (self.args.save_fork_loser)(ForkedObject { id, value, winner, home });
+                let event = move |saved: Result<bool, NoResponse>| HomeEvent::LoserPersisted {
                     ticket,
-                    is_kept: kept.unwrap_or(false),
+                    is_persisted: saved.unwrap_or(false),
                 };
-                self.driver.wait_for(cx, async move { Ok(kept.await) }, event);
+                self.driver.spawn(cx, async move { Ok(saved.await) }, event);
             }
             HomeEffect::Yielded { id, home } => {
-                self.figures.forks += 1;
-                let now = cx.kit.clock.monotonic();
-                if let Some(count) = self.log.count(now, &format!("fork {home}")) {
+                self.stats.forks += 1;
+                let now = cx.system.clock.monotonic();
+                if let Some(count) = self.log_limiter.admit(now, &format!("fork {home}")) {
                     warn!(object = %id, %home, count, "an object lived in two groups: from now on it lives in the other one");
                 }
             }
             HomeEffect::Adopted { id, adopted } => {
-                self.figures.adoptions += 1;
+                self.stats.adoptions += 1;
                 let Adopted { group, epoch, version } = &adopted;
                 let has_copy = *epoch != HomeEpoch::NONE;
-                self.figures.adopted_without_copy += u64::from(!has_copy);
-                let (now, line) = (cx.kit.clock.monotonic(), format!("{group} {has_copy}"));
+                self.stats.adopted_without_copy += u64::from(!has_copy);
+                let (now, log_key) = (cx.system.clock.monotonic(), format!("{group} {has_copy}"));
                 // There may be thousands.
-                if let Some(count) = self.log.count(now, &line) {
+                if let Some(count) = self.log_limiter.admit(now, &log_key) {
                     match has_copy {
                         true => {
                             info!(object = %id, %group, %version, count, "an object of a lost group was taken over")
@@ -516,20 +531,20 @@ impl HomesActor {
                     }
                 }
             }
-            HomeEffect::End { op, end } => {
+            HomeEffect::Complete { op, outcome: end } => {
                 let is_here = end.home.is_none() || end.home == self.group;
-                match &end.ended {
-                    Err(_) => self.figures.refused += 1,
-                    Ok(_) if is_here => self.figures.ended_here += 1,
-                    Ok(_) => self.figures.forwarded += 1,
+                match &end.result {
+                    Err(_) => self.stats.refused += 1,
+                    Ok(_) if is_here => self.stats.completed_locally += 1,
+                    Ok(_) => self.stats.forwarded += 1,
                 }
-                if let Some(Waiter::Here(reply)) = self.waiting.remove(&op) {
+                if let Some(Waiter::Local(reply)) = self.waiting.remove(&op) {
                     reply.send(end);
                 }
             }
-            HomeEffect::Answer { op, answer } => {
+            HomeEffect::Respond { op, response } => {
                 if let Some(Waiter::Group(reply)) = self.waiting.remove(&op) {
-                    reply.send(answer);
+                    reply.send(response);
                 }
             }
         }
@@ -540,21 +555,21 @@ impl HomesActor {
         cx: &HomesCx<'_>,
         node: NodeId,
         request: HolderRequest,
-    ) -> impl Future<Output = Result<HolderAnswer, NoAnswer>> + Send + 'static {
+    ) -> impl Future<Output = Result<HolderResponse, NoResponse>> + Send + 'static {
         let (id, holders) = (request.id().cloned(), Arc::clone(&self.args.holders));
-        let now = cx.kit.clock.wall();
+        let now = cx.system.clock.wall();
         async move {
-            let answer = holders.ask(node, request, HOLDER_LIMIT).await;
-            let checked = answer.and_then(|answer| {
-                let checked = id.map_or(Ok(()), |id| answer.check(&id, now));
-                checked.map(|()| answer).map_err(|fault| {
-                    holders.doubt(node, fault);
+            let response = holders.ask(node, request, HOLDER_TIMEOUT).await;
+            let checked = response.and_then(|response| {
+                let checked = id.map_or(Ok(()), |id| response.check(&id, now));
+                checked.map(|()| response).map_err(|fault| {
+                    holders.report_invalid(node, fault);
                     fault.to_string()
                 })
             });
             checked.map_err(|reason| {
                 debug!(holder = %node, reason, "a holder has not answered");
-                NoAnswer
+                NoResponse
             })
         }
     }
@@ -566,38 +581,40 @@ impl HomesActor {
         deadline: MonotonicUs,
     ) {
         let groups = self.args.groups.clone();
-        let cx_of_question = Context { deadline: Some(deadline), ..cx.cx };
+        let request_cx = RequestContext { deadline: Some(deadline), ..cx.request };
         let asked = async move {
-            let mut answer = groups.ask(cx_of_question, &group, &*request).await;
+            let mut response = groups.ask(request_cx, &group, &*request).await;
             // A node that has just come from that group still has links which its former members are closing.
-            for _ in 0..AGAIN_MAX {
-                if !matches!(answer, Err(NoReply::Unanswered(_))) || !request.is_repeatable() {
+            for _ in 0..RETRIES_MAX {
+                if !matches!(response, Err(GroupCallError::NoResponse(_)))
+                    || !request.is_repeatable()
+                {
                     break;
                 }
-                answer = groups.ask(cx_of_question, &group, &*request).await;
+                response = groups.ask(request_cx, &group, &*request).await;
             }
-            Ok(answer.map_err(|silence| {
+            Ok(response.map_err(|silence| {
                 debug!(%group, reason = %silence, "another group has not answered");
                 match silence {
-                    NoReply::Unheard(_) => GroupSilence::Unheard,
-                    NoReply::Unanswered(_) => GroupSilence::Unanswered,
+                    GroupCallError::Unreachable(_) => GroupRpcError::NotDelivered,
+                    GroupCallError::NoResponse(_) => GroupRpcError::NoResponse,
                 }
             }))
         };
-        let event = move |answer: Result<_, NoAnswer>| HomeEvent::GroupAnswered {
+        let event = move |response: Result<_, NoResponse>| HomeEvent::GroupResponded {
             ticket,
-            answer: answer.unwrap_or(Err(GroupSilence::Unanswered)),
+            response: response.unwrap_or(Err(GroupRpcError::NoResponse)),
         };
-        self.driver.wait_for(cx, asked, event);
+        self.driver.spawn(cx, asked, event);
     }
 
     /// Gives up what nobody waits for any more.
-    fn abandon(&mut self, cx: &HomesCx<'_>) {
-        let now = cx.kit.clock.monotonic();
-        if now.since(self.looked) < LOOK_US {
+    fn cancel_abandoned(&mut self, cx: &HomesCx<'_>) {
+        let now = cx.system.clock.monotonic();
+        if now.since(self.abandon_checked_at) < ABANDON_CHECK_INTERVAL_US {
             return;
         }
-        self.looked = now;
+        self.abandon_checked_at = now;
         let gone = self.waiting.extract_if(|_, waiter| waiter.is_closed());
         let gone: Vec<_> = gone.map(|(op, _)| op).collect();
         for op in gone {
@@ -607,34 +624,34 @@ impl HomesActor {
 }
 
 /// Hands what other groups want to the actor.
-pub struct HomesDoor {
-    kit: Kit,
+pub struct HomesRpcHandler {
+    system: ActorSystem,
     homes: Address<HomesMsg>,
     from: Arc<str>,
 }
 
-impl HomesDoor {
+impl HomesRpcHandler {
     /// Makes the way in.
-    pub fn new(kit: Kit, homes: Address<HomesMsg>) -> Self {
-        Self { kit, homes, from: "link".into() }
+    pub fn new(system: ActorSystem, homes: Address<HomesMsg>) -> Self {
+        Self { system, homes, from: "link".into() }
     }
 }
 
-impl NeighbourService for HomesDoor {
-    type Question = Box<GroupRequest>;
-    type Answer = GroupAnswer;
+impl GroupService for HomesRpcHandler {
+    type Request = Box<GroupRequest>;
+    type Response = GroupResponse;
 
     fn serve(
         &self,
         from: GroupName,
         trace: TraceContext,
         request: Box<GroupRequest>,
-    ) -> BoxFuture<'static, Result<GroupAnswer, String>> {
-        let deadline = Some(self.kit.clock.monotonic().plus_us(ASKED_US));
+    ) -> BoxFuture<'static, Result<GroupResponse, String>> {
+        let deadline = Some(self.system.clock.monotonic().plus_us(REQUEST_TIMEOUT_US));
         let (homes, sender) = (self.homes.clone(), Arc::clone(&self.from));
         Box::pin(async move {
-            let make = |reply| HomesMsg::Asked { from, request, reply };
-            let asked = homes.ask(&sender, Context { trace, deadline }, make).await;
+            let make = |reply| HomesMsg::GroupRequest { from, request, reply };
+            let asked = homes.ask(&sender, RequestContext { trace, deadline }, make).await;
             asked.map_err(|error| error.to_string())
         })
     }

@@ -1,4 +1,4 @@
-//! The ledger: the shell around `core::ledger`, which decides everything. Takes in what this node holds and what others say,
+//! The ledger: the shell around `machine::ledger`, which decides everything. Takes in what this node holds and what others say,
 //! asks them, and answers who holds what.
 //!
 //! A node that keeps no ledger of its group asks the super-peer. Killed, it begins again: with this node's store, then with
@@ -14,21 +14,24 @@ use parking_lot::Mutex;
 use strum::IntoStaticStr;
 
 use super::{
-    door::{self, Door, PeerMessage},
-    driver::{DrivenMessage, Driver, News, Told},
-    gauge::Gauge,
+    door::{self, PeerMessage, RpcHandler},
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    gauge::StatusCell,
     group_view::GroupView,
     membership::ControlReply,
     recorder::Outcome,
-    shell::{ActorMessage, Address, Context, Described, Handled, Handling, Reply, Worker},
+    shell::{
+        ActorContext, ActorMessage, Address, HandlerResult, Reply, RequestContext, Traceable,
+        Worker,
+    },
 };
 use nomad_core::{
     group::control::ControlError,
     ledger::{
-        Bookkeeper, HeldObject, LedgerAnswer, LedgerChange, LedgerEffect, LedgerEvent, LedgerPage,
-        LedgerRequest, LedgerScope, LedgerStanding, Notice,
+        HeldObject, LedgerChange, LedgerEffect, LedgerEvent, LedgerNotification, LedgerPage,
+        LedgerRequest, LedgerResponse, LedgerScope, LedgerSync, LedgerSyncStatus,
     },
-    machine::{NoAnswer, Ticket},
+    machine::{NoResponse, Ticket},
     model::{node_id::NodeId, object::ObjectId},
 };
 use nomad_ports::{
@@ -38,11 +41,11 @@ use nomad_ports::{
 };
 
 /// The longest that another member waits for an answer.
-const ASK_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many registers are read at a time.
 const SCAN_MAX: usize = 1_000;
 /// How long changes of this node wait for more, so that not each write has a step of the ledger.
-const UNREAD_US: u64 = 10_000;
+const BATCH_DELAY_US: u64 = 10_000;
 
 // ---- messages ----
 
@@ -50,36 +53,36 @@ const UNREAD_US: u64 = 10_000;
 #[derive(Debug, IntoStaticStr)]
 pub enum LedgerMsg {
     /// Tell: what this node holds has changed, durably.
-    Changed(UnreadChanges),
+    Changed(PendingChanges),
     /// Tell: read what this node holds from its store again.
     Recount,
     /// Tell: another member says something.
-    Heard {
+    PeerNotification {
         /// The member; it has proved that.
         from: NodeId,
         /// What.
-        notice: Notice,
+        notification: LedgerNotification,
     },
     /// Ask: another member's question.
-    Asked {
+    PeerRequest {
         /// The member; it has proved that.
         from: NodeId,
         /// Its question.
-        question: LedgerRequest,
+        request: LedgerRequest,
         /// Takes the answer.
-        reply: Reply<LedgerAnswer>,
+        reply: Reply<LedgerResponse>,
     },
     /// Ask: a part of the ledger.
-    Page {
+    List {
         /// Behind which id.
         after: Option<String>,
-        /// The most holders, at most [`LIMIT_ENTRIES`](nomad_core::ledger::LIMIT_ENTRIES).
+        /// The most holders, at most [`ENTRIES_MAX`](nomad_core::ledger::ENTRIES_MAX).
         limit: usize,
         /// Takes the part.
         reply: Reply<Result<LedgerPage, ControlError>>,
     },
     /// Ask: enter that a member holds an object.
-    Refer {
+    AddReference {
         /// The object.
         id: ObjectId,
         /// The member's id, or one of its addresses.
@@ -95,10 +98,10 @@ pub enum LedgerMsg {
         reply: ControlReply,
     },
     /// Tell: what its own work has brought.
-    Told(Told<LedgerEvent>),
+    Driver(DriverMessage<LedgerEvent>),
 }
 
-impl Described for LedgerEvent {
+impl Traceable for LedgerEvent {
     fn kind(&self) -> &'static str {
         match self {
             Self::Scanned { .. } => "Scanned",
@@ -107,34 +110,40 @@ impl Described for LedgerEvent {
     }
 }
 
-impl Described for LedgerMsg {
+impl Traceable for LedgerMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Asked { question, .. } => question.kind(),
-            Self::Told(told) => told.kind(),
+            Self::PeerRequest { request, .. } => request.kind(),
+            Self::Driver(driver_message) => driver_message.kind(),
             other => other.into(),
         }
     }
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Refer { id, .. } => Some(id),
+            Self::AddReference { id, .. } => Some(id),
             _ => None,
         }
     }
 
     fn detail(&self) -> String {
         match self {
-            Self::Changed(unread) => format!("{} changes", unread.0.lock().changes.len()),
-            Self::Heard { from, notice: Notice::Changed { seq, changes, .. } } => {
+            Self::Changed(pending) => format!("{} changes", pending.0.lock().changes.len()),
+            Self::PeerNotification {
+                from,
+                notification: LedgerNotification::Changed { seq, changes, .. },
+            } => {
                 format!("{} changes in notice {seq} of {from}", changes.len())
             }
-            Self::Heard { from, notice: Notice::Forget { member, .. } } => {
+            Self::PeerNotification {
+                from,
+                notification: LedgerNotification::Forget { member, .. },
+            } => {
                 format!("{from}: forget {member}")
             }
-            Self::Asked { from, .. } => format!("{} of {from}", self.kind()),
-            Self::Page { after, limit, .. } => format!("at most {limit} after {after:?}"),
-            Self::Refer { peer, .. } | Self::Forget { peer, .. } => format!("peer {peer:?}"),
+            Self::PeerRequest { from, .. } => format!("{} of {from}", self.kind()),
+            Self::List { after, limit, .. } => format!("at most {limit} after {after:?}"),
+            Self::AddReference { peer, .. } | Self::Forget { peer, .. } => format!("peer {peer:?}"),
             _ => self.kind().to_owned(),
         }
     }
@@ -143,101 +152,101 @@ impl Described for LedgerMsg {
 impl ActorMessage for LedgerMsg {
     fn is_abandoned(&self) -> bool {
         match self {
-            Self::Asked { reply, .. } => reply.is_closed(),
-            Self::Page { reply, .. } => reply.is_closed(),
-            Self::Refer { reply, .. } | Self::Forget { reply, .. } => reply.is_closed(),
+            Self::PeerRequest { reply, .. } => reply.is_closed(),
+            Self::List { reply, .. } => reply.is_closed(),
+            Self::AddReference { reply, .. } | Self::Forget { reply, .. } => reply.is_closed(),
             _ => false,
         }
     }
 }
 
 impl DrivenMessage for LedgerMsg {
-    type News = LedgerEvent;
+    type Completion = LedgerEvent;
 
-    fn told(told: Told<LedgerEvent>) -> Self {
-        Self::Told(told)
+    fn from_driver(driver_message: DriverMessage<LedgerEvent>) -> Self {
+        Self::Driver(driver_message)
     }
 }
 
 impl PeerMessage for LedgerMsg {
-    type Question = LedgerRequest;
-    type Answer = LedgerAnswer;
+    type Request = LedgerRequest;
+    type Response = LedgerResponse;
     const SERVICE: Service = Service::Ledger;
     const VERSION: u8 = 1;
     /// The most changes, with the longest ids.
-    const BODY_MAX: usize = 2 << 20;
+    const BODY_BYTES_MAX: usize = 2 << 20;
 
-    fn limit(_: &LedgerRequest) -> Duration {
-        ASK_LIMIT
+    fn timeout(_: &LedgerRequest) -> Duration {
+        REQUEST_TIMEOUT
     }
 
-    fn asked(from: NodeId, question: LedgerRequest, reply: Reply<LedgerAnswer>) -> Self {
-        Self::Asked { from, question, reply }
+    fn from_request(from: NodeId, request: LedgerRequest, reply: Reply<LedgerResponse>) -> Self {
+        Self::PeerRequest { from, request, reply }
     }
 
     /// One that is dropped because too many wait is missed by a comparison.
-    fn heard(from: NodeId, body: &[u8]) -> Result<Self, String> {
-        Ok(Self::Heard { from, notice: door::decode::<Self, _>(body)? })
+    fn from_notification(from: NodeId, body: &[u8]) -> Result<Self, String> {
+        Ok(Self::PeerNotification { from, notification: door::decode::<Self, _>(body)? })
     }
 }
 
 /// Where other members' notices and questions about the ledger come in.
-pub type LedgerDoor = Door<LedgerMsg>;
+pub type LedgerRpcHandler = RpcHandler<LedgerMsg>;
 
 /// Is told how what a node holds has changed, once that is durable. With nothing named, registers went that nobody has named.
-pub type HoldsListener = Arc<dyn Fn(Vec<LedgerChange>) + Send + Sync>;
+pub type InventoryListener = Arc<dyn Fn(Vec<LedgerChange>) + Send + Sync>;
 
 /// Changes that the ledger has not taken in yet, oldest first.
 #[derive(Debug, Default)]
 struct LedgerBacklog {
     changes: Vec<LedgerChange>,
     /// Whether a message that leads here is on its way. Then more changes need none.
-    is_told: bool,
+    is_notified: bool,
 }
 
 /// Leads to what has changed of what this node holds by the time that the ledger looks.
 #[derive(Debug)]
-pub struct UnreadChanges(Arc<Mutex<LedgerBacklog>>);
+pub struct PendingChanges(Arc<Mutex<LedgerBacklog>>);
 
-impl From<Vec<LedgerChange>> for UnreadChanges {
+impl From<Vec<LedgerChange>> for PendingChanges {
     fn from(changes: Vec<LedgerChange>) -> Self {
-        Self(Arc::new(Mutex::new(LedgerBacklog { changes, is_told: true })))
+        Self(Arc::new(Mutex::new(LedgerBacklog { changes, is_notified: true })))
     }
 }
 
-impl UnreadChanges {
+impl PendingChanges {
     fn take(self) -> Vec<LedgerChange> {
-        let mut unread = self.0.lock();
-        unread.is_told = false;
-        std::mem::take(&mut unread.changes)
+        let mut pending = self.0.lock();
+        pending.is_notified = false;
+        std::mem::take(&mut pending.changes)
     }
 }
 
-impl Drop for UnreadChanges {
+impl Drop for PendingChanges {
     /// Also of a ledger that was killed: the next change leads it here again.
     fn drop(&mut self) {
-        self.0.lock().is_told = false;
+        self.0.lock().is_notified = false;
     }
 }
 
 /// Returns what those call who change what this node holds.
-pub fn holds_listener(ledger: Address<LedgerMsg>) -> HoldsListener {
+pub fn inventory_listener(ledger: Address<LedgerMsg>) -> InventoryListener {
     let from: Arc<str> = "writer".into();
-    let unread = Arc::<Mutex<LedgerBacklog>>::default();
+    let pending = Arc::<Mutex<LedgerBacklog>>::default();
     Arc::new(move |mut changes| {
         if changes.is_empty() {
-            ledger.tell(&from, Context::default(), LedgerMsg::Recount);
+            ledger.tell(&from, RequestContext::default(), LedgerMsg::Recount);
             return;
         }
-        let was_told = {
-            let mut unread = unread.lock();
-            unread.changes.append(&mut changes);
-            std::mem::replace(&mut unread.is_told, true)
+        let was_notified = {
+            let mut pending = pending.lock();
+            pending.changes.append(&mut changes);
+            std::mem::replace(&mut pending.is_notified, true)
         };
-        let message = || LedgerMsg::Changed(UnreadChanges(Arc::clone(&unread)));
-        if !was_told && !ledger.tell(&from, Context::default(), message()) {
+        let message = || LedgerMsg::Changed(PendingChanges(Arc::clone(&pending)));
+        if !was_notified && !ledger.tell(&from, RequestContext::default(), message()) {
             // A ledger that is down reads the store when it is started again.
-            unread.lock().changes.clear();
+            pending.lock().changes.clear();
         }
     })
 }
@@ -256,25 +265,25 @@ pub struct LedgerArgs {
     /// How often digests are compared, and expired entries removed.
     pub cleanup: Duration,
     /// Where others read how the objects stand.
-    pub gauge: Arc<LedgerGauge>,
+    pub status_cell: Arc<LedgerStatusCell>,
 }
 
 /// How the objects stand as the ledger has it, for whoever wants to see it.
-pub type LedgerGauge = Gauge<LedgerStanding>;
+pub type LedgerStatusCell = StatusCell<LedgerSyncStatus>;
 
 // ---- state ----
 
 /// The actor.
 pub struct LedgerActor {
-    driver: Driver<Bookkeeper>,
+    driver: Driver<LedgerSync>,
     args: LedgerArgs,
-    unread: Vec<UnreadChanges>,
+    pending: Vec<PendingChanges>,
 }
 
 // ---- handler ----
 
 /// What a step of this actor has at hand.
-type LedgerCx<'a> = Handling<'a, LedgerMsg>;
+type LedgerCx<'a> = ActorContext<'a, LedgerMsg>;
 
 impl Worker for LedgerActor {
     type Msg = LedgerMsg;
@@ -283,43 +292,47 @@ impl Worker for LedgerActor {
     fn start(args: &LedgerArgs, cx: &LedgerCx<'_>) -> Result<Self, String> {
         let this = args.view.load().this.node;
         let cleanup_us = args.cleanup.as_micros() as u64;
-        let run = cx.kit.entropy.next_u64();
-        let core = Bookkeeper::new(this, run, cleanup_us, cx.kit.clock.monotonic());
-        let mut driver = Driver::new(cx, core);
+        let run_id = cx.system.entropy.next_u64();
+        let machine = LedgerSync::new(this, run_id, cleanup_us, cx.system.clock.monotonic());
+        let mut driver = Driver::new(cx, machine);
         driver.watch_view(cx, &args.view);
-        let mut actor = Self { driver, args: args.clone(), unread: Vec::new() };
-        actor.look(cx);
+        let mut actor = Self { driver, args: args.clone(), pending: Vec::new() };
+        actor.on_view_changed(cx);
         Ok(actor)
     }
 
-    fn handle(&mut self, cx: &LedgerCx<'_>, message: LedgerMsg) -> Handled {
+    fn handle(&mut self, cx: &LedgerCx<'_>, message: LedgerMsg) -> HandlerResult {
         if !matches!(message, LedgerMsg::Changed(_)) {
-            self.read_changes(cx);
+            self.apply_pending_changes(cx);
         }
         let event = match message {
-            LedgerMsg::Changed(unread) => {
-                self.unread.push(unread);
-                self.driver.pause_for(cx, UNREAD_US);
+            LedgerMsg::Changed(pending) => {
+                self.pending.push(pending);
+                self.driver.wake_after(cx, BATCH_DELAY_US);
                 return Ok(Outcome::Done("waits for more"));
             }
             LedgerMsg::Recount => LedgerEvent::Recount,
-            LedgerMsg::Heard { from, notice } => LedgerEvent::Noticed { from, notice },
-            LedgerMsg::Asked { from, question, reply } => {
-                return Ok(self.on_asked(cx, from, question, reply));
+            LedgerMsg::PeerNotification { from, notification } => {
+                LedgerEvent::Notification { from, notification }
             }
-            LedgerMsg::Page { after, limit, reply } => {
-                return Ok(self.on_page(cx, after, limit, reply));
+            LedgerMsg::PeerRequest { from, request, reply } => {
+                return Ok(self.on_peer_request(cx, from, request, reply));
             }
-            LedgerMsg::Refer { id, peer, reply } => return Ok(self.on_refer(cx, id, &peer, reply)),
+            LedgerMsg::List { after, limit, reply } => {
+                return Ok(self.on_list(cx, after, limit, reply));
+            }
+            LedgerMsg::AddReference { id, peer, reply } => {
+                return Ok(self.on_add_reference(cx, id, &peer, reply));
+            }
             LedgerMsg::Forget { peer, reply } => return Ok(self.on_forget(cx, &peer, reply)),
-            LedgerMsg::Told(told) => match self.driver.take(cx, told) {
+            LedgerMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
-                Ok(News::ViewChanged) => {
-                    self.look(cx);
+                Ok(DriverEvent::ViewChanged) => {
+                    self.on_view_changed(cx);
                     return Ok(Outcome::Done("looked"));
                 }
-                Ok(News::Happened(event)) => event,
-                Ok(News::Due) => LedgerEvent::Tick,
+                Ok(DriverEvent::Completed(event)) => event,
+                Ok(DriverEvent::Due) => LedgerEvent::Tick,
             },
         };
         self.step(cx, event);
@@ -329,51 +342,51 @@ impl Worker for LedgerActor {
 
 impl LedgerActor {
     /// Takes in what this node holds by now: whoever asks for it does not wait.
-    fn read_changes(&mut self, cx: &LedgerCx<'_>) {
-        let changes: Vec<_> = self.unread.drain(..).flat_map(UnreadChanges::take).collect();
+    fn apply_pending_changes(&mut self, cx: &LedgerCx<'_>) {
+        let changes: Vec<_> = self.pending.drain(..).flat_map(PendingChanges::take).collect();
         if !changes.is_empty() {
             self.step(cx, LedgerEvent::Changed(changes));
         }
     }
 
-    fn look(&mut self, cx: &LedgerCx<'_>) {
-        let site = LedgerScope::of(&self.args.view.load());
-        self.step(cx, LedgerEvent::Viewed(site));
+    fn on_view_changed(&mut self, cx: &LedgerCx<'_>) {
+        let scope = LedgerScope::from_view(&self.args.view.load());
+        self.step(cx, LedgerEvent::ViewChanged(scope));
     }
 
     fn step(&mut self, cx: &LedgerCx<'_>, event: LedgerEvent) {
         let effects = self.driver.step(cx, event, &());
-        self.carry_out(cx, effects);
+        self.execute(cx, effects);
     }
 
-    fn carry_out(&mut self, cx: &LedgerCx<'_>, effects: Vec<LedgerEffect>) {
+    fn execute(&mut self, cx: &LedgerCx<'_>, effects: Vec<LedgerEffect>) {
         for effect in effects {
             match effect {
-                LedgerEffect::Tell { to, notice } => self.tell(cx, to, &notice),
-                LedgerEffect::Ask { ticket, to, question } => {
-                    self.ask_for(cx, ticket, to, &question)
+                LedgerEffect::Tell { to, notification } => self.notify(cx, to, &notification),
+                LedgerEffect::Ask { ticket, to, request } => {
+                    self.execute_request(cx, ticket, to, &request)
                 }
                 LedgerEffect::Scan { ticket, shard, after } => self.scan(cx, ticket, shard, after),
             }
         }
-        self.args.gauge.set(self.driver.core().standing());
+        self.args.status_cell.set(self.driver.machine().status());
     }
 
     /// Reads a part of the store on a thread that may wait.
     fn scan(&self, cx: &LedgerCx<'_>, ticket: Ticket, shard: u8, after: Option<ObjectId>) {
         let store = Arc::clone(&self.args.store);
         let read = move || {
-            read_part(&*store, shard, after.as_ref()).map_err(|error| {
+            scan_page(&*store, shard, after.as_ref()).map_err(|error| {
                 tracing::debug!(%error, "the ledger cannot read the store; it tries again");
-                NoAnswer
+                NoResponse
             })
         };
-        self.driver.read(cx, read, move |part| LedgerEvent::Scanned { ticket, part });
+        self.driver.spawn_blocking(cx, read, move |part| LedgerEvent::Scanned { ticket, part });
     }
 }
 
 /// Reads the live objects of a part of a shard, and up to where; `None` = to its end.
-fn read_part(
+fn scan_page(
     store: &dyn ObjectStore,
     shard: u8,
     after: Option<&ObjectId>,

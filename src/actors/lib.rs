@@ -43,11 +43,13 @@ mod test_group;
 mod test_kit;
 pub mod vitals;
 
-pub use gauge::Gauge;
+pub use gauge::StatusCell;
 pub use recorder::TraceRecorder;
 pub use shared::{codec, group_view, local_read};
 use shared::{own_objects, readings};
-pub use shell::{ActorMessage, Address, AskError, Context, Described, Kit, Reply, Worker};
+pub use shell::{
+    ActorMessage, ActorSystem, Address, AskError, Reply, RequestContext, Traceable, Worker,
+};
 
 #[cfg(test)]
 mod golden;

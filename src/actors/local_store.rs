@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use super::{
-    commit::Commit,
+    commit::CommitSpan,
     expiry::ExpiryMsg,
     recorder::Outcome,
-    shell::{ActorMessage, Address, Described, Handled, Handling, Reply, Worker},
+    shell::{ActorContext, ActorMessage, Address, HandlerResult, Reply, Traceable, Worker},
 };
 use nomad_core::model::{
     change::{Change, Written},
@@ -47,7 +47,7 @@ pub enum LocalStoreMsg {
     },
 }
 
-impl Described for LocalStoreMsg {
+impl Traceable for LocalStoreMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Write { change: Change::Write { .. }, .. } => "Write",
@@ -98,14 +98,14 @@ pub struct LocalStore {
 }
 
 /// A caller waiting for its batch, with what the batch's record needs.
-struct Waiting {
+struct PendingWrite {
     reply: Reply<WriteResult>,
     clock: Arc<dyn Clock>,
     deadline: Option<MonotonicUs>,
-    commit: Commit,
+    commit: CommitSpan,
 }
 
-impl Completion for Waiting {
+impl Completion for PendingWrite {
     fn is_abandoned(&self) -> bool {
         self.reply.is_closed()
             || self.deadline.is_some_and(|deadline| self.clock.monotonic() >= deadline)
@@ -114,14 +114,14 @@ impl Completion for Waiting {
     fn complete(self: Box<Self>, receipt: Receipt) {
         let Receipt { result, queued_us, commit_us, batch_len } = receipt;
         let outcome = match &result {
-            Ok(Ok(Written::Kept { created: true, .. })) => Outcome::Done("created"),
-            Ok(Ok(Written::Kept { created: false, .. })) => Outcome::Done("replaced"),
+            Ok(Ok(Written::Stored { created: true, .. })) => Outcome::Done("created"),
+            Ok(Ok(Written::Stored { created: false, .. })) => Outcome::Done("replaced"),
             Ok(Ok(Written::Removed)) => Outcome::Done("removed"),
             Ok(Err(_)) => Outcome::Refused("its condition does not hold"),
             Err(StoreError::Abandoned) => Outcome::Dropped("its caller had gone"),
             Err(error) => Outcome::Failed(error.to_string().into()),
         };
-        self.commit.end_after(queued_us, commit_us, batch_len as u32, outcome);
+        self.commit.end_with_timing(queued_us, commit_us, batch_len as u32, outcome);
         self.reply.send(result);
     }
 }
@@ -132,25 +132,25 @@ impl Worker for LocalStore {
     type Msg = LocalStoreMsg;
     type Args = LocalStoreArgs;
 
-    fn start(args: &LocalStoreArgs, _: &Handling<'_, LocalStoreMsg>) -> Result<Self, String> {
-        check(&*args.store)?;
+    fn start(args: &LocalStoreArgs, _: &ActorContext<'_, LocalStoreMsg>) -> Result<Self, String> {
+        check_health(&*args.store)?;
         Ok(Self { store: Arc::clone(&args.store) })
     }
 
-    fn handle(&mut self, cx: &Handling<'_, Self::Msg>, message: Self::Msg) -> Handled {
-        check(&*self.store)?;
+    fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
+        check_health(&*self.store)?;
         match message {
             LocalStoreMsg::Write { tier, id, change, reply } => {
-                let done = Box::new(Waiting {
+                let done = Box::new(PendingWrite {
                     reply,
-                    clock: Arc::clone(&cx.kit.clock),
-                    deadline: cx.cx.deadline,
-                    commit: Commit::begin(cx, Some(id.clone())),
+                    clock: Arc::clone(&cx.system.clock),
+                    deadline: cx.request.deadline,
+                    commit: CommitSpan::begin(cx, Some(id.clone())),
                 });
                 self.store.submit(StoreJob::Write(WriteJob { tier, id, change, done }));
             }
             LocalStoreMsg::Sweep { limit, to } => {
-                let (from, context) = (Arc::clone(cx.me.name()), cx.cx);
+                let (from, context) = (Arc::clone(cx.me.name()), cx.request);
                 let done = move |swept| {
                     to.tell(&from, context, ExpiryMsg::Swept(swept));
                 };
@@ -162,7 +162,7 @@ impl Worker for LocalStore {
 }
 
 /// A store without its writer is not mended by a restart of this actor: it fails until the process is given up.
-fn check(store: &dyn ObjectStore) -> Result<(), String> {
+fn check_health(store: &dyn ObjectStore) -> Result<(), String> {
     match store.health() {
         StoreHealth::Failed { reason } => Err(reason),
         StoreHealth::Up | StoreHealth::ForDeletions { .. } | StoreHealth::ReadOnly { .. } => Ok(()),
@@ -176,17 +176,17 @@ mod tests {
     use super::Written;
     use crate::{
         AskError,
-        recorder::{Filter, Outcome},
-        test_kit::Tree,
+        recorder::{Outcome, TraceFilter},
+        test_kit::TestTree,
     };
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_leaves_a_record_of_the_message_and_one_of_its_batch() {
-        let tree = Tree::start().await;
+    async fn write_records_message_and_commit_spans() {
+        let tree = TestTree::start().await;
         let written = tree.put("a", None).await.unwrap().unwrap().unwrap();
-        assert!(matches!(written, Written::Kept { created: true, .. }));
-        let filter = Filter { object: Some("a".into()), ..Filter::default() };
-        let records = tree.kit.recorder.find(&filter, 10);
+        assert!(matches!(written, Written::Stored { created: true, .. }));
+        let filter = TraceFilter { object: Some("a".into()), ..TraceFilter::default() };
+        let records = tree.system.recorder.find(&filter, 10);
         let steps: Vec<_> = records.iter().map(|r| (&*r.from, &*r.to, r.kind)).collect();
         // A memory store answers within the handler, so its batch ends first.
         assert_eq!(steps, [("local_store", "writer", "Commit"), ("test", "local_store", "Write")]);
@@ -195,11 +195,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_whose_deadline_has_passed_is_dropped_before_it_changes_anything() {
-        let tree = Tree::start().await;
+    async fn write_after_deadline_is_dropped() {
+        let tree = TestTree::start().await;
         let late = {
             let mut cx = tree.context(0);
-            cx.deadline = Some(tree.kit.clock.monotonic());
+            cx.deadline = Some(tree.system.clock.monotonic());
             let id = crate::test_kit::object("late");
             let change = nomad_core::model::change::Change::Delete {
                 condition: nomad_core::model::change::Condition::Any,
@@ -216,18 +216,18 @@ mod tests {
         assert!(matches!(late, Err(AskError::DeadlinePassed { .. })), "{late:?}");
         // The message is taken after the ask has given up.
         tree.put("other", None).await.unwrap().unwrap().unwrap();
-        let records = tree.kit.recorder.find(&Filter::default(), 100);
+        let records = tree.system.recorder.find(&TraceFilter::default(), 100);
         assert!(records.iter().any(|r| matches!(r.outcome, Outcome::Dropped(_))), "{records:?}");
         tree.root.stop().await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn killed_under_load_it_loses_no_acknowledged_write_and_comes_back() {
-        let tree = Tree::start().await;
+    async fn kill_under_load_loses_no_acknowledged_write() {
+        let tree = TestTree::start().await;
         let mut acknowledged = Vec::new();
         for index in 0..200 {
             if index % 50 == 25 {
-                assert!(tree.kit.census.kill("local_store"));
+                assert!(tree.system.registry.kill("local_store"));
             }
             let id = format!("k{index}");
             match tree.put(&id, None).await {
@@ -239,13 +239,14 @@ mod tests {
             }
         }
         assert!(acknowledged.len() >= 190, "{}", acknowledged.len());
-        let now = tree.kit.clock.wall();
+        let now = tree.system.clock.wall();
         for id in acknowledged {
             let id = crate::test_kit::object(&id);
-            let kept = super::ObjectStore::get(&*tree.store, super::Tier::Group, &id, now).unwrap();
-            assert!(kept.is_some(), "{id}");
+            let stored =
+                super::ObjectStore::get(&*tree.store, super::Tier::Group, &id, now).unwrap();
+            assert!(stored.is_some(), "{id}");
         }
-        let restarts = tree.kit.census.read();
+        let restarts = tree.system.registry.read();
         let actor = restarts.iter().find(|actor| &*actor.name == "local_store").unwrap();
         assert_eq!(actor.restarts, 4);
         assert!(actor.causes.iter().all(|cause| cause.text.contains("kill")), "{actor:?}");
@@ -254,8 +255,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_store_without_its_writer_ends_the_tree() {
-        let mut tree = Tree::start().await;
+    async fn failed_store_writer_stops_supervision_tree() {
+        let mut tree = TestTree::start().await;
         let reason = "its writer has ended".to_owned();
         tree.store.set_health(nomad_ports::object_store::StoreHealth::Failed { reason });
         assert!(tree.put("a", None).await.is_err());

@@ -1,6 +1,6 @@
 //! Groups that are lost for good: what this node knows of them, and the actor that tells all other nodes.
 //!
-//! [`LossBook`] is no actor: whatever another node says is on disk before that node gets its answer, and no message is in between.
+//! [`LostGroupStore`] is no actor: whatever another node says is on disk before that node gets its answer, and no message is in between.
 
 use std::{
     io,
@@ -21,132 +21,144 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{
-    driver::{DrivenMessage, Driver, News, Told},
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
     homes::HomesMsg,
-    neighbours::{GroupAsker, OwnGroup},
+    neighbours::{GroupClient, LocalGroup},
     recorder::Outcome,
-    shell::{ActorMessage, Address, Context, Described, Handled, Handling, Worker},
+    shell::{
+        ActorContext, ActorMessage, Address, HandlerResult, RequestContext, Traceable, Worker,
+    },
 };
 use nomad_core::{
-    group::deed::GroupDeed,
+    group::deed::GroupCredentials,
     home::{
         GroupName, HomeEpoch,
-        event::HomeEnd,
+        event::HomeOutcome,
         losses::{
-            LossEvidence, LossTeller, LossWord, LostGroups, TOLD_MAX, TellerEffect, TellerEvent,
-            TellerStanding,
+            BroadcasterEffect, BroadcasterEvent, BroadcasterStatus, DECLARATIONS_PER_MESSAGE_MAX,
+            LossBroadcaster, LossDeclaration, LossEvidence, LostGroups,
         },
-        message::{HolderAnswer, HolderRequest, Signed},
-        request::{GroupAnswer, GroupRequest, HomeOrder},
-        roster::Roster,
+        message::{HolderRequest, HolderResponse, Signed},
+        request::{GroupRequest, GroupResponse, ObjectOp},
+        roster::KnownPeers,
     },
-    machine::NoAnswer,
-    model::{node_id::NodeId, object::ObjectId, sparing::Sparing},
+    machine::NoResponse,
+    model::{node_id::NodeId, object::ObjectId, sparing::LogLimiter},
 };
-use nomad_ports::{Clock, HolderBook, Holders, LossKeeper};
+use nomad_ports::{Clock, Holders, LocationStore, LostGroupSink};
 
 /// How long a node has to answer. It looks whether that is so, and writes to its disk, first.
-const TELL_LIMIT: Duration = Duration::from_secs(3);
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How many pages of what this node holds are read at a time, how many objects are taken over at the same time, and how long one may take.
-const PAGE: usize = 256;
-const ADOPTED_AT_ONCE: usize = 4;
-const ADOPT_US: u64 = 10_000_000;
+const PAGE_SIZE: usize = 256;
+const ADOPT_CONCURRENCY: usize = 4;
+const ADOPT_TIMEOUT_US: u64 = 10_000_000;
 
 /// How long a group has to answer that is said to be lost, and a node that is asked whether it holds it for lost.
-const LOOK_LIMIT: Duration = Duration::from_secs(1);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many nodes are asked that, how many groups are looked at at the same time, and for how many who tell of them. The others tell it again.
-const ASKED_MAX: usize = 16;
-const LOOKS_MAX: usize = 16;
-const DOUBTS_MAX: usize = 8;
+const VERIFY_PEERS_MAX: usize = 16;
+const VERIFY_CONCURRENCY: usize = 16;
+const VERIFICATIONS_MAX: usize = 8;
 
 /// Writes all that is known, durably.
 pub type LossWriter = Box<dyn Fn(&LostGroups) -> io::Result<()> + Send + Sync>;
 
 /// Finds out whether a word that a group is lost can be true. `None` = that cannot be told now.
-pub type LossWitness =
-    Box<dyn Fn(Signed<LossWord>) -> BoxFuture<'static, Option<LossEvidence>> + Send + Sync>;
+pub type LossVerifier =
+    Box<dyn Fn(Signed<LossDeclaration>) -> BoxFuture<'static, Option<LossEvidence>> + Send + Sync>;
 
 /// Tells whether a majority of a group answers. A member alone cannot: then the group may be given up.
-pub async fn answers(groups: &GroupAsker, cx: Context, group: &GroupName) -> bool {
+pub async fn is_group_reachable(
+    groups: &GroupClient,
+    cx: RequestContext,
+    group: &GroupName,
+) -> bool {
     let Ok(id) = ObjectId::parse("is-anybody-there") else { return false };
-    let question = GroupRequest::Stand { id, refuse: HomeEpoch::NONE };
-    let answer = groups.ask::<_, GroupAnswer>(cx, group, &question).await;
-    matches!(answer, Ok(GroupAnswer::Stands(_)))
+    let request = GroupRequest::QueryOwnership { id, refuse: HomeEpoch::NONE };
+    let response = groups.ask::<_, GroupResponse>(cx, group, &request).await;
+    matches!(response, Ok(GroupResponse::Ownership(_)))
 }
 
 /// Makes the witness of a node: it asks the group, or if that is its own, the nodes of other groups.
-pub fn witness(
-    (own, groups): (OwnGroup, GroupAsker),
+pub fn verifier(
+    (own, groups): (LocalGroup, GroupClient),
     holders: Arc<dyn Holders>,
     clock: Arc<dyn Clock>,
-) -> LossWitness {
+) -> LossVerifier {
     Box::new(move |signed| {
         let (view, groups, holders) = (own.view.load_full(), groups.clone(), Arc::clone(&holders));
-        let deadline = Some(clock.monotonic().plus_us(LOOK_LIMIT.as_micros() as u64));
+        let deadline = Some(clock.monotonic().plus_us(VERIFY_TIMEOUT.as_micros() as u64));
         Box::pin(async move {
-            let (lost, table) = (Arc::clone(&signed.word.lost), view.group()?);
+            let (lost, table) = (Arc::clone(&signed.payload.lost), view.group()?);
             if table.name != *lost {
-                let cx = Context { deadline, ..Context::default() };
-                return Some(LossEvidence::Outside { answers: answers(&groups, cx, &lost).await });
+                let cx = RequestContext { deadline, ..RequestContext::default() };
+                return Some(LossEvidence::Outside {
+                    responds: is_group_reachable(&groups, cx, &lost).await,
+                });
             }
-            let (members, roster) =
-                (table.configuration().everybody(), Arc::clone(&holders.roster().borrow()));
-            let others = roster.others().filter(|node| !members.contains(node)).take(ASKED_MAX);
+            let (members, known_peers) =
+                (table.configuration().participants(), Arc::clone(&holders.known_peers().borrow()));
+            let others =
+                known_peers.others().filter(|node| !members.contains(node)).take(VERIFY_PEERS_MAX);
             // Whoever holds the group for lost says that it has heard so.
             let asked = others.map(|node| {
-                holders.ask(node, HolderRequest::Losses(vec![signed.clone()]), LOOK_LIMIT)
+                holders.ask(node, HolderRequest::Losses(vec![signed.clone()]), VERIFY_TIMEOUT)
             });
-            let (mut agree, mut differ) = (0, 0);
-            for answer in join_all(asked).await.into_iter().flatten() {
-                let counted = if answer == HolderAnswer::Done { &mut agree } else { &mut differ };
+            let (mut agree, mut disagree) = (0, 0);
+            for response in join_all(asked).await.into_iter().flatten() {
+                let counted =
+                    if response == HolderResponse::Done { &mut agree } else { &mut disagree };
                 *counted += 1;
             }
-            Some(LossEvidence::Inside { has_majority: view.has_majority, agree, differ })
+            Some(LossEvidence::Inside { has_majority: view.has_majority, agree, disagree })
         })
     })
 }
 
 /// The lost groups that this node knows of.
-pub struct LossBook {
+pub struct LostGroupStore {
     known: watch::Sender<Arc<LostGroups>>,
     /// Locked for as long as a write takes.
     write: Mutex<LossWriter>,
     /// Set once, when the node has its network.
-    witness: OnceLock<LossWitness>,
-    doubts: Semaphore,
-    log: Mutex<Sparing>,
+    verifier: OnceLock<LossVerifier>,
+    verify_permits: Semaphore,
+    log_limiter: Mutex<LogLimiter>,
     clock: Arc<dyn Clock>,
 }
 
-impl std::fmt::Debug for LossBook {
+impl std::fmt::Debug for LostGroupStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "LossBook({} groups)", self.known.borrow().len())
     }
 }
 
-impl LossBook {
+impl LostGroupStore {
     /// Opens it with what is on disk.
     pub fn new(known: LostGroups, write: LossWriter, clock: Arc<dyn Clock>) -> Arc<Self> {
         let (known, write) = (watch::Sender::new(Arc::new(known)), Mutex::new(write));
-        let (witness, doubts) = (OnceLock::new(), Semaphore::new(DOUBTS_MAX));
-        let log = Mutex::default();
-        Arc::new(Self { known, write, witness, doubts, log, clock })
+        let (verifier, verify_permits) = (OnceLock::new(), Semaphore::new(VERIFICATIONS_MAX));
+        let log_limiter = Mutex::default();
+        Arc::new(Self { known, write, verifier, verify_permits, log_limiter, clock })
     }
 
     /// Says how the node finds out whether what others say is true. The first one counts.
-    pub fn look_with(&self, witness: LossWitness) {
-        let _ = self.witness.set(witness);
+    pub fn set_verifier(&self, verifier: LossVerifier) {
+        let _ = self.verifier.set(verifier);
     }
 
     /// Writes down that a group has ended of which this node was a member (home rule 19). All nodes are told. If the last members are killed
     /// before that, an operator can still declare the group lost. May block.
-    pub fn end(&self, deed: &GroupDeed, node: NodeId) {
-        let group = GroupName::from(deed.group());
-        let word = LossWord { lost: Arc::clone(&group), by: group, node, at: self.clock.wall() };
-        let said = Signed::new(word, deed).ok_or("the group's key cannot sign".to_owned());
-        if let Err(reason) = said.and_then(|signed| self.keep(vec![signed])) {
-            warn!(group = %deed.group(), reason, "nobody hears that the group has ended");
+    pub fn record_group_end(&self, credentials: &GroupCredentials, node: NodeId) {
+        let group = GroupName::from(credentials.group());
+        let declaration =
+            LossDeclaration { lost: Arc::clone(&group), by: group, node, at: self.clock.wall() };
+        let signed_result =
+            Signed::new(declaration, credentials).ok_or("the group's key cannot sign".to_owned());
+        if let Err(reason) = signed_result.and_then(|signed| self.persist(vec![signed])) {
+            warn!(group = %credentials.group(), reason, "nobody hears that the group has ended");
         }
     }
 
@@ -156,48 +168,51 @@ impl LossBook {
     }
 
     /// Returns which of these words can be true, and why one is not believed. May block.
-    fn believed(
+    fn verify(
         &self,
-        words: Vec<Signed<LossWord>>,
-    ) -> (Vec<Signed<LossWord>>, Result<(), String>) {
-        let (mut believed, said): (Vec<_>, Vec<_>) =
-            words.into_iter().partition(|signed| signed.word.is_end());
-        if said.is_empty() {
-            return (believed, Ok(()));
+        declarations: Vec<Signed<LossDeclaration>>,
+    ) -> (Vec<Signed<LossDeclaration>>, Result<(), String>) {
+        let (mut verified, unverified): (Vec<_>, Vec<_>) =
+            declarations.into_iter().partition(|signed| signed.payload.is_end());
+        if unverified.is_empty() {
+            return (verified, Ok(()));
         }
-        let (Some(witness), Ok(_place)) = (self.witness.get(), self.doubts.try_acquire()) else {
-            return (believed, Err("it cannot be told now which groups are lost".to_owned()));
+        let (Some(verifier), Ok(_permit)) =
+            (self.verifier.get(), self.verify_permits.try_acquire())
+        else {
+            return (verified, Err("it cannot be told now which groups are lost".to_owned()));
         };
-        let looked = stream::iter(said).map(async |signed| (witness(signed.clone()).await, signed));
-        let looked: Vec<_> =
-            Handle::current().block_on(looked.buffer_unordered(LOOKS_MAX).collect());
+        let checked =
+            stream::iter(unverified).map(async |signed| (verifier(signed.clone()).await, signed));
+        let checked: Vec<_> =
+            Handle::current().block_on(checked.buffer_unordered(VERIFY_CONCURRENCY).collect());
         let mut refused = Ok(());
-        for (seen, signed) in looked {
-            if seen.is_some_and(LossEvidence::is_convincing) {
-                believed.push(signed);
+        for (evidence, signed) in checked {
+            if evidence.is_some_and(LossEvidence::is_convincing) {
+                verified.push(signed);
                 continue;
             }
-            let LossWord { lost, node, by, .. } = &signed.word;
+            let LossDeclaration { lost, node, by, .. } = &signed.payload;
             refused = Err(format!("{lost} is not lost, as far as this node can see"));
-            if let Some(count) = self.log.lock().count(self.clock.monotonic(), lost) {
-                warn!(group = %lost, said_by = %node, of_group = %by, ?seen, count, "a group is said to be lost, and is not believed to be");
+            if let Some(count) = self.log_limiter.lock().admit(self.clock.monotonic(), lost) {
+                warn!(group = %lost, said_by = %node, of_group = %by, seen = ?evidence, count, "a group is said to be lost, and is not believed to be");
             }
         }
-        (believed, refused)
+        (verified, refused)
     }
 
     /// Writes down what is true. May block.
-    fn keep(&self, words: Vec<Signed<LossWord>>) -> Result<(), String> {
-        if words.is_empty() {
+    fn persist(&self, declarations: Vec<Signed<LossDeclaration>>) -> Result<(), String> {
+        if declarations.is_empty() {
             return Ok(());
         }
         let write = self.write.lock();
         let mut known = LostGroups::clone(&self.known.borrow());
-        let Some(new) = known.hear(words) else {
+        let Some(new) = known.merge(declarations) else {
             return Err(format!("{} lost groups are known, and there may be no more", known.len()));
         };
         write(&known).map_err(|error| format!("it cannot be written down: {error}"))?;
-        for LossWord { lost, by, node, at } in new {
+        for LossDeclaration { lost, by, node, at } in new {
             if lost == by {
                 info!(group = %lost, "a group has ended: all that it had is elsewhere");
                 continue;
@@ -209,52 +224,56 @@ impl LossBook {
     }
 }
 
-impl LossKeeper for LossBook {
-    fn hear(&self, words: Vec<Signed<LossWord>>) -> Result<(), String> {
+impl LostGroupSink for LostGroupStore {
+    fn receive(&self, declarations: Vec<Signed<LossDeclaration>>) -> Result<(), String> {
         let now = self.clock.wall();
         let known = Arc::clone(&self.known.borrow());
-        let words: Vec<_> =
-            words.into_iter().filter(|signed| !known.has(&signed.word.lost)).collect();
-        for signed in &words {
+        let declarations: Vec<_> = declarations
+            .into_iter()
+            .filter(|signed| !known.contains(&signed.payload.lost))
+            .collect();
+        for signed in &declarations {
             signed.check_loss(now)?;
         }
-        let (believed, refused) = self.believed(words);
-        self.keep(believed)?;
+        let (verified, refused) = self.verify(declarations);
+        self.persist(verified)?;
         refused
     }
 }
 
 /// The way to declare a group lost. Cheap to clone.
 #[derive(Clone)]
-pub struct LossDesk {
+pub struct LostGroupHandle {
     /// Where it is written down.
-    pub book: Arc<LossBook>,
+    pub store: Arc<LostGroupStore>,
     /// Who says so.
-    pub own: OwnGroup,
+    pub own: LocalGroup,
     /// How far the other nodes have heard of it.
-    pub standing: watch::Receiver<TellerStanding>,
+    pub status: watch::Receiver<BroadcasterStatus>,
 }
 
-impl LossDesk {
+impl LostGroupHandle {
     /// Declares a group lost, and waits until each node has heard that which answers in time. Returns how many have not.
     ///
     /// # Errors
     /// Says, for people, why it is not declared.
     pub async fn declare(&self, lost: &GroupName, limit: Duration) -> Result<usize, String> {
-        let deed = self.own.log.borrow().deed.clone();
-        let deed = deed.ok_or("this node is no member of a group that it can speak for")?;
-        let (by, node) = (deed.group().into(), self.own.view.load().this.node);
-        let word = LossWord { lost: Arc::clone(lost), by, node, at: self.book.clock.wall() };
-        let signed = Signed::new(word, &deed).ok_or("the group's key cannot sign")?;
-        let book = Arc::clone(&self.book);
-        let heard = tokio::task::spawn_blocking(move || book.keep(vec![signed])).await;
-        heard.map_err(|error| error.to_string())??;
-        let (count, mut standing) = (self.book.known.borrow().len(), self.standing.clone());
-        let is_over = |now: &TellerStanding| now.known >= count && now.under_way == 0;
+        let credentials = self.own.log.borrow().credentials.clone();
+        let credentials =
+            credentials.ok_or("this node is no member of a group that it can speak for")?;
+        let (by, node) = (credentials.group().into(), self.own.view.load().this.node);
+        let declaration =
+            LossDeclaration { lost: Arc::clone(lost), by, node, at: self.store.clock.wall() };
+        let signed = Signed::new(declaration, &credentials).ok_or("the group's key cannot sign")?;
+        let store = Arc::clone(&self.store);
+        let persisted = tokio::task::spawn_blocking(move || store.persist(vec![signed])).await;
+        persisted.map_err(|error| error.to_string())??;
+        let (count, mut status) = (self.store.known.borrow().len(), self.status.clone());
+        let is_done = |now: &BroadcasterStatus| now.known >= count && now.in_flight == 0;
         // Those that are late are told all the same.
-        let _ = tokio::time::timeout(limit, standing.wait_for(is_over)).await;
-        let TellerStanding { under_way, silent, .. } = *standing.borrow();
-        Ok(under_way + silent)
+        let _ = tokio::time::timeout(limit, status.wait_for(is_done)).await;
+        let BroadcasterStatus { in_flight, unreachable, .. } = *status.borrow();
+        Ok(in_flight + unreachable)
     }
 }
 
@@ -264,17 +283,17 @@ impl LossDesk {
 #[derive(Debug)]
 pub enum LossesMsg {
     /// Tell: so many groups are lost.
-    Known(usize),
+    LostGroupsChanged(usize),
     /// Tell: these nodes are there.
-    Nodes(Arc<Roster>),
+    PeersChanged(Arc<KnownPeers>),
     /// Tell: what its own work has brought.
-    Told(Told<TellerEvent>),
+    Driver(DriverMessage<BroadcasterEvent>),
 }
 
-impl Described for TellerEvent {
+impl Traceable for BroadcasterEvent {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Looked { .. } => "Looked",
+            Self::Scanned { .. } => "Looked",
             _ => "NodeTold",
         }
     }
@@ -284,20 +303,20 @@ impl Described for TellerEvent {
     }
 }
 
-impl Described for LossesMsg {
+impl Traceable for LossesMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Known(_) => "Known",
-            Self::Nodes(_) => "Nodes",
-            Self::Told(told) => told.kind(),
+            Self::LostGroupsChanged(_) => "Known",
+            Self::PeersChanged(_) => "Nodes",
+            Self::Driver(driver_message) => driver_message.kind(),
         }
     }
 
     fn detail(&self) -> String {
         match self {
-            Self::Known(count) => format!("{count} groups"),
-            Self::Nodes(nodes) => format!("{} nodes", nodes.count()),
-            Self::Told(told) => told.detail(),
+            Self::LostGroupsChanged(count) => format!("{count} groups"),
+            Self::PeersChanged(nodes) => format!("{} nodes", nodes.count()),
+            Self::Driver(driver_message) => driver_message.detail(),
         }
     }
 }
@@ -305,10 +324,10 @@ impl Described for LossesMsg {
 impl ActorMessage for LossesMsg {}
 
 impl DrivenMessage for LossesMsg {
-    type News = TellerEvent;
+    type Completion = BroadcasterEvent;
 
-    fn told(told: Told<TellerEvent>) -> Self {
-        Self::Told(told)
+    fn from_driver(driver_message: DriverMessage<BroadcasterEvent>) -> Self {
+        Self::Driver(driver_message)
     }
 }
 
@@ -318,56 +337,56 @@ impl DrivenMessage for LossesMsg {
 #[derive(Clone)]
 pub struct LossesArgs {
     /// What it tells of.
-    pub book: Arc<LossBook>,
+    pub store: Arc<LostGroupStore>,
     /// The way to the other nodes.
     pub holders: Arc<dyn Holders>,
     /// What this node keeps as a holder.
-    pub held: Arc<dyn HolderBook>,
+    pub location_store: Arc<dyn LocationStore>,
     /// Who takes objects over.
     pub homes: Address<HomesMsg>,
     /// This node.
     pub node: NodeId,
     /// Where others see how far it is.
-    pub standing: watch::Sender<TellerStanding>,
+    pub status: watch::Sender<BroadcasterStatus>,
 }
 
 // ---- state ----
 
 /// The actor.
 pub struct LossesActor {
-    driver: Driver<LossTeller>,
+    driver: Driver<LossBroadcaster>,
     args: LossesArgs,
 }
 
 // ---- handler ----
 
-type LossesCx<'a> = Handling<'a, LossesMsg>;
+type LossesCx<'a> = ActorContext<'a, LossesMsg>;
 
 impl Worker for LossesActor {
     type Msg = LossesMsg;
     type Args = LossesArgs;
 
     fn start(args: &LossesArgs, cx: &LossesCx<'_>) -> Result<Self, String> {
-        let mut driver = Driver::new(cx, LossTeller::default());
-        let (mut nodes, mut known) = (args.holders.roster(), args.book.watch());
-        let (roster, count) =
+        let mut driver = Driver::new(cx, LossBroadcaster::default());
+        let (mut nodes, mut known) = (args.holders.known_peers(), args.store.watch());
+        let (known_peers, count) =
             (Arc::clone(&nodes.borrow_and_update()), known.borrow_and_update().len());
-        driver.watch(cx, nodes, LossesMsg::Nodes);
-        driver.watch(cx, known, |known| LossesMsg::Known(known.len()));
+        driver.watch(cx, nodes, LossesMsg::PeersChanged);
+        driver.watch(cx, known, |known| LossesMsg::LostGroupsChanged(known.len()));
         let mut actor = Self { driver, args: args.clone() };
-        actor.step(cx, TellerEvent::Nodes(roster));
-        actor.step(cx, TellerEvent::Known(count));
+        actor.step(cx, BroadcasterEvent::Nodes(known_peers));
+        actor.step(cx, BroadcasterEvent::Known(count));
         Ok(actor)
     }
 
-    fn handle(&mut self, cx: &LossesCx<'_>, message: LossesMsg) -> Handled {
+    fn handle(&mut self, cx: &LossesCx<'_>, message: LossesMsg) -> HandlerResult {
         let event = match message {
-            LossesMsg::Known(count) => TellerEvent::Known(count),
-            LossesMsg::Nodes(nodes) => TellerEvent::Nodes(nodes),
-            LossesMsg::Told(told) => match self.driver.take(cx, told) {
+            LossesMsg::LostGroupsChanged(count) => BroadcasterEvent::Known(count),
+            LossesMsg::PeersChanged(nodes) => BroadcasterEvent::Nodes(nodes),
+            LossesMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
-                Ok(News::Happened(event)) => event,
-                Ok(News::Due | News::ViewChanged) => TellerEvent::Tick,
+                Ok(DriverEvent::Completed(event)) => event,
+                Ok(DriverEvent::Due | DriverEvent::ViewChanged) => BroadcasterEvent::Tick,
             },
         };
         self.step(cx, event);
@@ -376,45 +395,47 @@ impl Worker for LossesActor {
 }
 
 impl LossesActor {
-    fn step(&mut self, cx: &LossesCx<'_>, event: TellerEvent) {
+    fn step(&mut self, cx: &LossesCx<'_>, event: BroadcasterEvent) {
         for effect in self.driver.step(cx, event, &()) {
             let node = match effect {
-                TellerEffect::Tell(node) => node,
-                TellerEffect::Adopt { among } => {
-                    let adopted = adopt(self.args.clone(), among, Arc::clone(&cx.kit.clock));
-                    let event =
-                        |left: Result<usize, NoAnswer>| TellerEvent::Looked { left: left.ok() };
-                    self.driver.wait_for(cx, adopted, event);
+                BroadcasterEffect::Notify(node) => node,
+                BroadcasterEffect::Adopt { among } => {
+                    let adopted =
+                        adopt_orphans(self.args.clone(), among, Arc::clone(&cx.system.clock));
+                    let event = |left: Result<usize, NoResponse>| BroadcasterEvent::Scanned {
+                        left: left.ok(),
+                    };
+                    self.driver.spawn(cx, adopted, event);
                     continue;
                 }
             };
-            let known = Arc::clone(&self.args.book.known.borrow());
-            let (told, count) =
-                (tell(Arc::clone(&self.args.holders), node, known.clone()), known.len());
-            let event = move |told: Result<(), NoAnswer>| TellerEvent::Told {
+            let known = Arc::clone(&self.args.store.known.borrow());
+            let (sent, count) =
+                (notify_peer(Arc::clone(&self.args.holders), node, known.clone()), known.len());
+            let event = move |sent: Result<(), NoResponse>| BroadcasterEvent::Notified {
                 node,
-                count: told.is_ok().then_some(count),
+                count: sent.is_ok().then_some(count),
             };
-            self.driver.wait_for(cx, told, event);
+            self.driver.spawn(cx, sent, event);
         }
-        let standing = self.driver.core().standing();
-        self.args.standing.send_if_modified(|old| std::mem::replace(old, standing) != standing);
+        let status = self.driver.machine().status();
+        self.args.status.send_if_modified(|old| std::mem::replace(old, status) != status);
     }
 }
 
 /// Tells a node of all lost groups.
-async fn tell(
+async fn notify_peer(
     holders: Arc<dyn Holders>,
     node: NodeId,
     known: Arc<LostGroups>,
-) -> Result<(), NoAnswer> {
-    let words: Vec<_> = known.words().cloned().collect();
-    for part in words.chunks(TOLD_MAX) {
-        match holders.ask(node, HolderRequest::Losses(part.to_vec()), TELL_LIMIT).await {
-            Ok(HolderAnswer::Done) => {}
+) -> Result<(), NoResponse> {
+    let declarations: Vec<_> = known.declarations().cloned().collect();
+    for part in declarations.chunks(DECLARATIONS_PER_MESSAGE_MAX) {
+        match holders.ask(node, HolderRequest::Losses(part.to_vec()), NOTIFY_TIMEOUT).await {
+            Ok(HolderResponse::Done) => {}
             other => {
                 debug!(%node, answer = ?other, "a node has not heard yet that a group is lost");
-                return Err(NoAnswer);
+                return Err(NoResponse);
             }
         }
     }
@@ -422,34 +443,44 @@ async fn tell(
 }
 
 /// Has objects of lost groups taken over that this node holds, as one of the `among` nearest. Returns how many are left.
-async fn adopt(args: LossesArgs, among: usize, clock: Arc<dyn Clock>) -> Result<usize, NoAnswer> {
-    let known = Arc::clone(&args.book.known.borrow());
+async fn adopt_orphans(
+    args: LossesArgs,
+    among: usize,
+    clock: Arc<dyn Clock>,
+) -> Result<usize, NoResponse> {
+    let known = Arc::clone(&args.store.known.borrow());
     if !known.has_losses() {
         return Ok(0);
     }
-    let roster = Arc::clone(&args.holders.roster().borrow());
+    let known_peers = Arc::clone(&args.holders.known_peers().borrow());
     let (args, from): (_, Arc<str>) = (&args, "losses".into());
     let (mut after, mut left, mut count) = (None, 0, 0);
     loop {
-        let (held, last) = (Arc::clone(&args.held), after.take());
-        let read = tokio::task::spawn_blocking(move || held.pages(last.as_ref(), PAGE)).await;
-        let Ok(Ok(pages)) = read else { return Err(NoAnswer) };
+        let (location_store, last) = (Arc::clone(&args.location_store), after.take());
+        let read = tokio::task::spawn_blocking(move || {
+            location_store.location_records(last.as_ref(), PAGE_SIZE)
+        })
+        .await;
+        let Ok(Ok(pages)) = read else { return Err(NoResponse) };
         let Some((last, _)) = pages.last() else { break };
         after = Some(last.clone());
         let orphans = pages
             .into_iter()
-            .filter(|(id, page)| known.is_orphan((id, page), (args.node, among), &roster));
+            .filter(|(id, page)| known.is_orphan((id, page), (args.node, among), &known_peers));
         // Whoever reads it safely takes it over.
         let asked = stream::iter(orphans).map(|(id, _)| {
-            let deadline = Some(clock.monotonic().plus_us(ADOPT_US));
-            let cx = Context { deadline, ..Context::default() };
-            let order = HomeOrder::Read;
-            let make = |reply| HomesMsg::Begin { id, order, tenure: None, reply };
+            let deadline = Some(clock.monotonic().plus_us(ADOPT_TIMEOUT_US));
+            let cx = RequestContext { deadline, ..RequestContext::default() };
+            let operation = ObjectOp::Read;
+            let make = |reply| HomesMsg::Begin { id, operation, ownership: None, reply };
             args.homes.ask(&from, cx, make)
         });
-        let ended: Vec<_> = asked.buffer_unordered(ADOPTED_AT_ONCE).collect().await;
+        let ended: Vec<_> = asked.buffer_unordered(ADOPT_CONCURRENCY).collect().await;
         count += ended.len();
-        left += ended.iter().filter(|end| !matches!(end, Ok(HomeEnd { ended: Ok(_), .. }))).count();
+        left += ended
+            .iter()
+            .filter(|end| !matches!(end, Ok(HomeOutcome { result: Ok(_), .. })))
+            .count();
     }
     if count > 0 {
         info!(count, left, "objects of lost groups were looked after, so that some group has them");
@@ -464,55 +495,64 @@ mod tests {
     use libp2p_identity::ed25519::{Keypair, SecretKey};
     use nomad_core::{
         group::{
-            deed::{GroupDeed, certificate},
-            membership::name_of,
+            deed::{GroupCredentials, certificate_payload},
+            membership::group_name,
         },
         model::time::UnixMs,
     };
 
     use super::*;
-    use crate::test_kit::kit;
+    use crate::test_kit::test_system;
 
-    fn word(lost: &str, at: UnixMs) -> Signed<LossWord> {
+    fn declaration(lost: &str, at: UnixMs) -> Signed<LossDeclaration> {
         let key = |n: u8| Keypair::from(SecretKey::try_from_bytes([n; 32]).unwrap());
         let node = NodeId::from_key(key(1).public().to_bytes());
-        let by = name_of(&node, 1);
-        let signature = key(1).sign(&certificate(&by, &key(2).public().to_bytes()));
-        let deed = GroupDeed { founder: node, claim: 1, secret: [2; 32], signature };
-        Signed::new(LossWord { lost: lost.into(), by: by.into(), node, at }, &deed).unwrap()
+        let by = group_name(&node, 1);
+        let signature = key(1).sign(&certificate_payload(&by, &key(2).public().to_bytes()));
+        let credentials =
+            GroupCredentials { founder: node, incarnation: 1, secret: [2; 32], signature };
+        Signed::new(LossDeclaration { lost: lost.into(), by: by.into(), node, at }, &credentials)
+            .unwrap()
     }
 
     /// Says the same of every group.
-    fn seen(answers: bool) -> LossWitness {
-        let seen = Some(LossEvidence::Outside { answers });
-        Box::new(move |_| Box::pin(std::future::ready(seen)))
+    fn evidence(is_reachable: bool) -> LossVerifier {
+        let evidence = Some(LossEvidence::Outside { responds: is_reachable });
+        Box::new(move |_| Box::pin(std::future::ready(evidence)))
     }
 
     /// Hears a word as it comes from another node.
-    async fn hear(book: &Arc<LossBook>, word: Signed<LossWord>) -> Result<(), String> {
-        let book = Arc::clone(book);
-        tokio::task::spawn_blocking(move || book.hear(vec![word])).await.unwrap()
+    async fn hear(
+        store: &Arc<LostGroupStore>,
+        declaration: Signed<LossDeclaration>,
+    ) -> Result<(), String> {
+        let store = Arc::clone(store);
+        tokio::task::spawn_blocking(move || store.receive(vec![declaration])).await.unwrap()
     }
 
     #[tokio::test]
-    async fn a_group_that_answers_is_not_lost_whoever_says_so() {
-        let clock = kit().clock;
+    async fn loss_declaration_is_rejected_for_reachable_group() {
+        let clock = test_system().clock;
         let now = clock.wall();
-        let open = || LossBook::new(LostGroups::default(), Box::new(|_| Ok(())), kit().clock);
-        let book = open();
-        assert!(hear(&book, word("group-x", now)).await.is_err(), "it cannot be told yet");
-        book.look_with(seen(true));
-        assert!(hear(&book, word("group-x", now)).await.unwrap_err().contains("is not lost"));
-        assert!(book.watch().borrow().is_empty());
-        let book = open();
-        book.look_with(seen(false));
-        assert_eq!(hear(&book, word("group-x", now)).await, Ok(()));
-        assert!(book.watch().borrow().has("group-x"));
+        let open = || {
+            LostGroupStore::new(LostGroups::default(), Box::new(|_| Ok(())), test_system().clock)
+        };
+        let store = open();
+        assert!(hear(&store, declaration("group-x", now)).await.is_err(), "it cannot be told yet");
+        store.set_verifier(evidence(true));
+        assert!(
+            hear(&store, declaration("group-x", now)).await.unwrap_err().contains("is not lost")
+        );
+        assert!(store.watch().borrow().is_empty());
+        let store = open();
+        store.set_verifier(evidence(false));
+        assert_eq!(hear(&store, declaration("group-x", now)).await, Ok(()));
+        assert!(store.watch().borrow().contains("group-x"));
     }
 
     #[tokio::test]
-    async fn what_is_not_written_down_is_not_known() {
-        let (disk, clock) = (Arc::<Mutex<Option<LostGroups>>>::default(), kit().clock);
+    async fn loss_is_not_applied_unless_persisted() {
+        let (disk, clock) = (Arc::<Mutex<Option<LostGroups>>>::default(), test_system().clock);
         let now = clock.wall();
         let write: LossWriter = Box::new({
             let disk = Arc::clone(&disk);
@@ -524,15 +564,15 @@ mod tests {
                 _ => Err(io::Error::other("the disk is full")),
             }
         });
-        let book = LossBook::new(LostGroups::default(), write, clock);
-        book.look_with(seen(false));
-        assert_eq!(hear(&book, word("group-x", now)).await, Ok(()));
-        let full = hear(&book, word("group-y", now)).await;
+        let store = LostGroupStore::new(LostGroups::default(), write, clock);
+        store.set_verifier(evidence(false));
+        assert_eq!(hear(&store, declaration("group-x", now)).await, Ok(()));
+        let full = hear(&store, declaration("group-y", now)).await;
         assert!(full.unwrap_err().contains("the disk is full"));
-        let forged = Signed { signature: Vec::new(), ..word("group-z", now) };
-        assert!(hear(&book, forged).await.is_err());
-        let known = book.watch();
-        assert!(known.borrow().has("group-x") && known.borrow().len() == 1);
+        let forged = Signed { signature: Vec::new(), ..declaration("group-z", now) };
+        assert!(hear(&store, forged).await.is_err());
+        let known = store.watch();
+        assert!(known.borrow().contains("group-x") && known.borrow().len() == 1);
         assert_eq!(disk.lock().as_ref(), Some(&**known.borrow()));
     }
 }

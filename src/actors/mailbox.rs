@@ -9,70 +9,70 @@ use parking_lot::Mutex;
 use ractor::ActorRef;
 
 /// For how many messages an empty mailbox keeps room.
-const ROOM: usize = 1_024;
+const RETAINED_CAPACITY: usize = 1_024;
 
 /// Tells an actor that something waits in its mailbox.
 #[derive(Debug, Clone, Copy)]
-pub struct MailNotice;
+pub struct Wakeup;
 
 /// The mailbox of one life.
 pub struct Mailbox<T> {
-    actor: ActorRef<MailNotice>,
+    actor: ActorRef<Wakeup>,
     queue: Mutex<MailQueue<T>>,
 }
 
 struct MailQueue<T> {
     waiting: VecDeque<T>,
     /// Whether the actor was told, and has not found the mailbox empty since.
-    is_told: bool,
-    has_ended: bool,
+    is_notified: bool,
+    is_closed: bool,
 }
 
 impl<T> Mailbox<T> {
     /// Makes the mailbox of an actor that begins.
-    pub fn new(actor: ActorRef<MailNotice>) -> Self {
-        let queue = MailQueue { waiting: VecDeque::new(), is_told: false, has_ended: false };
+    pub fn new(actor: ActorRef<Wakeup>) -> Self {
+        let queue = MailQueue { waiting: VecDeque::new(), is_notified: false, is_closed: false };
         Self { actor, queue: Mutex::new(queue) }
     }
 
     /// Puts a message in. Returns whether there is an actor to take it.
-    pub fn put(&self, message: T) -> bool {
-        let was_told = {
+    pub fn push(&self, message: T) -> bool {
+        let was_notified = {
             let mut queue = self.queue.lock();
-            if queue.has_ended {
+            if queue.is_closed {
                 return false;
             }
             queue.waiting.push_back(message);
-            std::mem::replace(&mut queue.is_told, true)
+            std::mem::replace(&mut queue.is_notified, true)
         };
-        was_told || self.tell()
+        was_notified || self.wake()
     }
 
     /// Tells the actor that there is something. Returns whether it lives.
-    pub fn tell(&self) -> bool {
-        let is_there = self.actor.send_message(MailNotice).is_ok();
-        if !is_there {
-            self.end();
+    pub fn wake(&self) -> bool {
+        let is_alive = self.actor.send_message(Wakeup).is_ok();
+        if !is_alive {
+            self.close();
         }
-        is_there
+        is_alive
     }
 
     /// Takes the oldest message out.
-    pub fn take(&self) -> Option<T> {
+    pub fn pop(&self) -> Option<T> {
         let mut queue = self.queue.lock();
         let next = queue.waiting.pop_front();
-        queue.is_told = next.is_some();
+        queue.is_notified = next.is_some();
         if next.is_none() {
-            queue.waiting.shrink_to(ROOM);
+            queue.waiting.shrink_to(RETAINED_CAPACITY);
         }
         next
     }
 
     /// Drops what waits, and takes nothing more.
-    pub fn end(&self) {
+    pub fn close(&self) {
         let left = {
             let mut queue = self.queue.lock();
-            queue.has_ended = true;
+            queue.is_closed = true;
             std::mem::take(&mut queue.waiting)
         };
         // Without the lock: what is dropped may tell its sender, which may be this actor.
@@ -85,65 +85,77 @@ mod tests {
     use std::sync::Arc;
 
     use crate::{
-        AskError, Context, Reply, Worker,
+        AskError, Reply, RequestContext, Worker,
         recorder::Outcome,
-        shell::{ActorMessage, Described, Handled, Handling, worker},
-        supervisor::{Root, nested},
-        test_kit::{kit, until_restarted},
+        shell::{ActorContext, ActorMessage, HandlerResult, Traceable, worker},
+        supervisor::{RootSupervisor, nested},
+        test_kit::{test_system, until_restarted},
     };
 
     /// Remembers what it was told.
     struct Listener(Vec<u32>);
 
-    enum Word {
+    enum ListenerMsg {
         Number(u32),
-        Break,
-        Say(Reply<Vec<u32>>),
+        Fail,
+        GetReceived(Reply<Vec<u32>>),
     }
 
-    impl Described for Word {
+    impl Traceable for ListenerMsg {
         fn kind(&self) -> &'static str {
             "Word"
         }
     }
 
-    impl ActorMessage for Word {}
+    impl ActorMessage for ListenerMsg {}
 
     impl Worker for Listener {
-        type Msg = Word;
+        type Msg = ListenerMsg;
         type Args = ();
 
-        fn start((): &(), _: &Handling<'_, Word>) -> Result<Self, String> {
+        fn start((): &(), _: &ActorContext<'_, ListenerMsg>) -> Result<Self, String> {
             Ok(Self(Vec::new()))
         }
 
-        fn handle(&mut self, _: &Handling<'_, Word>, word: Word) -> Handled {
-            match word {
-                Word::Number(number) => self.0.push(number),
-                Word::Break => return Err("told to".into()),
-                Word::Say(reply) => reply.send(self.0.clone()),
+        fn handle(
+            &mut self,
+            _: &ActorContext<'_, ListenerMsg>,
+            message: ListenerMsg,
+        ) -> HandlerResult {
+            match message {
+                ListenerMsg::Number(number) => self.0.push(number),
+                ListenerMsg::Fail => return Err("told to".into()),
+                ListenerMsg::GetReceived(reply) => reply.send(self.0.clone()),
             }
             Ok(Outcome::Done("heard"))
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn messages_keep_their_order_and_those_of_a_life_end_with_it() {
-        let (kit, from) = (kit(), Arc::<str>::from("test"));
-        let (listener, spec) = worker::<Listener>(&kit, "listener", "storage", ());
-        let root = Root::start(&kit, "node", vec![nested(&kit, "storage", "node", vec![spec])]);
+    async fn mailbox_is_fifo_and_cleared_on_restart() {
+        let (system, from) = (test_system(), Arc::<str>::from("test"));
+        let (listener, spec) = worker::<Listener>(&system, "listener", "storage", ());
+        let root = RootSupervisor::start(
+            &system,
+            "node",
+            vec![nested(&system, "storage", "node", vec![spec])],
+        );
         let root = root.await.unwrap();
-        let tell = |word| assert!(listener.tell(&from, Context::default(), word));
-        (0..200).for_each(|number| tell(Word::Number(number)));
-        let heard = listener.ask(&from, Context::default(), Word::Say).await;
-        assert_eq!(heard, Ok((0..200).collect()), "more than are taken together");
-        tell(Word::Break);
-        tell(Word::Number(1));
-        let lost = listener.ask(&from, Context::default(), Word::Say).await;
+        let tell = |message| assert!(listener.tell(&from, RequestContext::default(), message));
+        (0..200).for_each(|number| tell(ListenerMsg::Number(number)));
+        let received =
+            listener.ask(&from, RequestContext::default(), ListenerMsg::GetReceived).await;
+        assert_eq!(received, Ok((0..200).collect()), "more than are taken together");
+        tell(ListenerMsg::Fail);
+        tell(ListenerMsg::Number(1));
+        let lost = listener.ask(&from, RequestContext::default(), ListenerMsg::GetReceived).await;
         assert_eq!(lost, Err(AskError::Gone { actor: "listener".into() }));
-        until_restarted(&kit, "listener", 1).await;
-        assert_eq!(listener.ask(&from, Context::default(), Word::Say).await, Ok(Vec::new()));
-        assert_eq!(listener.waiting(), 0);
+        until_restarted(&system, "listener", 1).await;
+        assert_eq!(
+            listener.ask(&from, RequestContext::default(), ListenerMsg::GetReceived).await,
+            Ok(Vec::new())
+        );
+        assert_eq!(listener.mailbox_len(), 0);
         root.stop().await;
     }
 }

@@ -1,8 +1,8 @@
-//! Membership: the shell around `core::membership`, which decides everything. Turns messages into events and effects into
+//! Membership: the shell around `machine::membership`, which decides everything. Turns messages into events and effects into
 //! sends, timers and a published view.
 //!
 //! Every effect that wants an answer gets exactly one, also when the actor that was to give it is killed: see
-//! [`Owed`](super::driver::Owed).
+//! [`CompletionGuard`](super::driver::CompletionGuard).
 
 mod effects;
 
@@ -13,45 +13,45 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    door::{Door, PeerMessage},
-    driver::{DrivenMessage, Driver, News, Told},
+    door::{PeerMessage, RpcHandler},
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
     group_table::GroupTableMsg,
     group_view::GroupView,
-    losses::LossBook,
+    losses::LostGroupStore,
     recorder::Outcome,
-    replica_writer::{Endings, Rescans},
-    settler::ObjectsStood,
-    shell::{ActorMessage, Address, Described, Handled, Handling, Reply, Worker},
+    replica_writer::{FormerGroups, RescanProgress},
+    settler::GroupExtent,
+    shell::{ActorContext, ActorMessage, Address, HandlerResult, Reply, Traceable, Worker},
 };
 use nomad_core::{
     group::{
         SettingChange,
-        clocks::ClockStanding,
+        clocks::ClockStatus,
         control::{ControlError, ControlRequest},
         decision::{ControlDecision, decide, decide_setting},
         log_state::LogState,
         membership::{
-            Durable, Membership, MembershipAnswer, MembershipConfig, MembershipEvent,
-            MembershipOrder, MembershipRequest, RequestId,
+            AdminCommand, Membership, MembershipConfig, MembershipEvent, MembershipHardState,
+            MembershipRequest, MembershipResponse, RequestId,
         },
-        offer::Offer,
-        view::{Sighting, View},
+        offer::GroupAdvert,
+        view::{LivenessObservation, View},
     },
     home::losses::LostGroups,
     model::{node_id::NodeId, time::MonotonicUs},
     world::World,
 };
 use nomad_ports::{
-    DurableState, Overlay, PeerTransport,
+    MembershipStore, Overlay, PeerTransport,
     peer_transport::{LinkEvent, Service},
 };
 
 /// The longest that a question waits for the core's answer: as long as its sender does.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for an order that is passed on, which the super-peer may have to ask others about.
-const ORDER_LIMIT: Duration = Duration::from_secs(20);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The most questions that wait for an answer of the core.
-const WAITING_MAX: usize = 1_024;
+const IN_FLIGHT_MAX: usize = 1_024;
 
 // ---- messages ----
 
@@ -76,30 +76,30 @@ pub enum MembershipMsg {
         reply: ControlReply,
     },
     /// Ask: another node's question.
-    Asked {
+    PeerRequest {
         /// The node; it has proved that.
         from: NodeId,
         /// Its question.
-        question: MembershipRequest,
+        request: MembershipRequest,
         /// Takes the answer.
-        reply: Reply<MembershipAnswer>,
+        reply: Reply<MembershipResponse>,
     },
     /// Tell: a link stands, or stands no more.
     Link(LinkEvent),
     /// Tell: the log has changed.
     LogChanged(LogState),
     /// Tell: other groups are known than before.
-    Heard,
+    AdvertsChanged,
     /// Tell: these groups were declared lost.
-    Lost(Arc<LostGroups>),
+    LostGroupsChanged(Arc<LostGroups>),
     /// Tell: of this group the holders know all that this node has to tell them, since this epoch began.
     Published(Option<(String, u64)>),
     /// Where the objects stand that this node keeps.
-    Stood(ObjectsStood),
+    ExtentReported(GroupExtent),
     /// Tell: what its own work has brought.
-    Told(Told<MembershipEvent>),
+    Driver(DriverMessage<MembershipEvent>),
     /// Tell: the durable state cannot be kept.
-    NotKept {
+    PersistFailed {
         /// Why.
         reason: String,
     },
@@ -109,15 +109,15 @@ pub enum MembershipMsg {
     Stop,
 }
 
-impl Described for MembershipMsg {
+impl Traceable for MembershipMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Control { request, .. } => request.kind(),
-            Self::Asked { question, .. } => question.kind(),
+            Self::PeerRequest { request: req, .. } => req.kind(),
             Self::Link(LinkEvent::Up(_)) => "LinkUp",
             Self::Link(LinkEvent::Down { .. }) => "LinkDown",
             Self::Link(LinkEvent::Clock) => "ClockChanged",
-            Self::Told(told) => told.kind(),
+            Self::Driver(driver_message) => driver_message.kind(),
             other => other.into(),
         }
     }
@@ -126,15 +126,15 @@ impl Described for MembershipMsg {
         match self {
             Self::Control { request, .. } => format!("{request:?}"),
             Self::Set { change, .. } => format!("{change:?}"),
-            Self::Asked { from, question, .. } => format!("{from}: {question:?}"),
+            Self::PeerRequest { from, request: req, .. } => format!("{from}: {req:?}"),
             Self::Link(event) => format!("{event:?}"),
-            Self::Told(told) => told.detail(),
-            Self::NotKept { reason } => reason.clone(),
+            Self::Driver(driver_message) => driver_message.detail(),
+            Self::PersistFailed { reason } => reason.clone(),
             Self::LogChanged(log) => format!("term {}, applied {}", log.term, log.applied),
             Self::Published(what) => format!("{what:?}"),
-            Self::Stood(of) => format!("{:?}", of.as_ref().map(|(group, _)| group)),
-            Self::Lost(groups) => format!("{} groups", groups.len()),
-            Self::Heard | Self::LeftBehind | Self::Stop => self.kind().to_owned(),
+            Self::ExtentReported(of) => format!("{:?}", of.as_ref().map(|(group, _)| group)),
+            Self::LostGroupsChanged(groups) => format!("{} groups", groups.len()),
+            Self::AdvertsChanged | Self::LeftBehind | Self::Stop => self.kind().to_owned(),
         }
     }
 }
@@ -143,42 +143,46 @@ impl ActorMessage for MembershipMsg {
     fn is_abandoned(&self) -> bool {
         match self {
             Self::Control { reply, .. } | Self::Set { reply, .. } => reply.is_closed(),
-            Self::Asked { reply, .. } => reply.is_closed(),
+            Self::PeerRequest { reply, .. } => reply.is_closed(),
             _ => false,
         }
     }
 }
 
 impl DrivenMessage for MembershipMsg {
-    type News = MembershipEvent;
+    type Completion = MembershipEvent;
 
-    fn told(told: Told<MembershipEvent>) -> Self {
-        Self::Told(told)
+    fn from_driver(driver_message: DriverMessage<MembershipEvent>) -> Self {
+        Self::Driver(driver_message)
     }
 }
 
 impl PeerMessage for MembershipMsg {
-    type Question = MembershipRequest;
-    type Answer = MembershipAnswer;
+    type Request = MembershipRequest;
+    type Response = MembershipResponse;
     const SERVICE: Service = Service::Membership;
     const VERSION: u8 = 6;
     /// As much as a link carries.
-    const BODY_MAX: usize = usize::MAX;
+    const BODY_BYTES_MAX: usize = usize::MAX;
 
-    fn limit(question: &MembershipRequest) -> Duration {
-        match question {
-            MembershipRequest::Order { .. } => ORDER_LIMIT,
-            _ => ANSWER_LIMIT,
+    fn timeout(request: &MembershipRequest) -> Duration {
+        match request {
+            MembershipRequest::Admin { .. } => ADMIN_TIMEOUT,
+            _ => RESPONSE_TIMEOUT,
         }
     }
 
-    fn asked(from: NodeId, question: MembershipRequest, reply: Reply<MembershipAnswer>) -> Self {
-        Self::Asked { from, question, reply }
+    fn from_request(
+        from: NodeId,
+        request: MembershipRequest,
+        reply: Reply<MembershipResponse>,
+    ) -> Self {
+        Self::PeerRequest { from, request, reply }
     }
 }
 
 /// Where other nodes' questions about membership come in.
-pub type MembershipDoor = Door<MembershipMsg>;
+pub type MembershipRpcHandler = RpcHandler<MembershipMsg>;
 
 // ---- arguments ----
 
@@ -190,7 +194,7 @@ pub struct MembershipArgs {
     /// The view that it publishes; what it says of the node itself is what it starts from, also after a failure.
     pub view: GroupView,
     /// What the node has kept of its membership.
-    pub durable: Arc<dyn DurableState>,
+    pub store: Arc<dyn MembershipStore>,
     /// The log.
     pub log: watch::Receiver<LogState>,
     /// Who writes to the log.
@@ -200,23 +204,23 @@ pub struct MembershipArgs {
     /// The network.
     pub overlay: Arc<dyn Overlay>,
     /// Says which rescans of the node's objects are done.
-    pub rescans: Arc<Rescans>,
+    pub rescans: Arc<RescanProgress>,
     /// Is told which groups are no more.
-    pub endings: Arc<Endings>,
+    pub former_groups: Arc<FormerGroups>,
     /// Of which group the holders know all that this node has to tell them, and since the beginning of which epoch.
     pub published: watch::Receiver<Option<(String, u64)>>,
     /// Where the objects stand that this node keeps.
-    pub stood: watch::Receiver<ObjectsStood>,
+    pub extent_watch: watch::Receiver<GroupExtent>,
     /// Which groups were declared lost, or have ended.
-    pub losses: Arc<LossBook>,
+    pub lost_groups: Arc<LostGroupStore>,
 }
 
 // ---- state ----
 
 /// A client that waits for what it ordered.
-struct Ordered {
+struct PendingAdmin {
     /// The address or the node that the order is about.
-    about: String,
+    subject: String,
     reply: ControlReply,
 }
 
@@ -225,12 +229,12 @@ pub struct MembershipActor {
     driver: Driver<Membership>,
     args: MembershipArgs,
     log: LogState,
-    keeper: effects::Keeper,
+    persister: effects::Persister,
     /// Clients that wait for what they ordered.
-    orders: BTreeMap<RequestId, Ordered>,
+    pending_admin: BTreeMap<RequestId, PendingAdmin>,
     /// Nodes that wait for an answer.
-    questions: BTreeMap<RequestId, Reply<MembershipAnswer>>,
-    next_request: u64,
+    pending_requests: BTreeMap<RequestId, Reply<MembershipResponse>>,
+    next_request_id: u64,
     /// Waits for the end of the running rescan.
     rescan: Option<AbortOnDropHandle<()>>,
 }
@@ -238,75 +242,76 @@ pub struct MembershipActor {
 // ---- handler ----
 
 /// What a step of this actor has at hand.
-type MembershipCx<'a> = Handling<'a, MembershipMsg>;
+type MembershipCx<'a> = ActorContext<'a, MembershipMsg>;
 
 impl Worker for MembershipActor {
     type Msg = MembershipMsg;
     type Args = MembershipArgs;
 
     fn start(args: &MembershipArgs, cx: &MembershipCx<'_>) -> Result<Self, String> {
-        let durable: Durable =
-            args.durable.load().map_err(|error| error.to_string())?.unwrap_or_default();
+        let hard_state: MembershipHardState =
+            args.store.load().map_err(|error| error.to_string())?.unwrap_or_default();
         let (this, permanent) = {
             let view = args.view.load();
             (view.this.clone(), view.permanent)
         };
-        let seed = cx.kit.entropy.next_u64();
-        let core = Membership::new(args.config.clone(), this, permanent, durable, seed);
+        let seed = cx.system.entropy.next_u64();
+        let machine = Membership::new(args.config.clone(), this, permanent, hard_state, seed);
         let mut watched = args.log.clone();
         let log = watched.borrow_and_update().clone();
-        let mut driver = Driver::new(cx, core);
+        let mut driver = Driver::new(cx, machine);
         driver.watch(cx, watched, MembershipMsg::LogChanged);
-        driver.watch(cx, args.overlay.heard(), |_| MembershipMsg::Heard);
+        driver.watch(cx, args.overlay.advert_changes(), |_| MembershipMsg::AdvertsChanged);
         let mut published = args.published.clone();
         cx.tell(cx.me, MembershipMsg::Published(published.borrow_and_update().clone()));
         driver.watch(cx, published, MembershipMsg::Published);
-        let mut stood = args.stood.clone();
-        cx.tell(cx.me, MembershipMsg::Stood(stood.borrow_and_update().clone()));
-        driver.watch(cx, stood, MembershipMsg::Stood);
-        let mut lost = args.losses.watch();
+        let mut extent_watch = args.extent_watch.clone();
+        cx.tell(cx.me, MembershipMsg::ExtentReported(extent_watch.borrow_and_update().clone()));
+        driver.watch(cx, extent_watch, MembershipMsg::ExtentReported);
+        let mut lost = args.lost_groups.watch();
         let known_lost = Arc::clone(&lost.borrow_and_update());
-        driver.watch(cx, lost, MembershipMsg::Lost);
-        let keeper = effects::Keeper::start(Arc::clone(&args.durable), cx.me.clone());
+        driver.watch(cx, lost, MembershipMsg::LostGroupsChanged);
+        let persister = effects::Persister::start(Arc::clone(&args.store), cx.me.clone());
         let mut actor = Self {
             driver,
             args: args.clone(),
             log: log.clone(),
-            keeper,
-            orders: BTreeMap::new(),
-            questions: BTreeMap::new(),
-            next_request: 0,
+            persister,
+            pending_admin: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
+            next_request_id: 0,
             rescan: None,
         };
         actor.step(cx, MembershipEvent::Lost(known_lost));
         let migration = args.view.load().settings.migration;
         actor.step(cx, MembershipEvent::MigrationSet(migration));
-        actor.step(cx, MembershipEvent::Heard(actor.known()));
+        actor.step(cx, MembershipEvent::AdvertsReceived(actor.known_adverts()));
         actor.step(cx, MembershipEvent::Started { log });
         // Links outlive this actor, and what stands is not told again.
-        let standing = args.transport.readings().into_iter().filter(|link| link.up_since.is_some());
-        for link in standing {
+        let links_up =
+            args.transport.link_stats().into_iter().filter(|link| link.up_since.is_some());
+        for link in links_up {
             actor.step(cx, MembershipEvent::LinkUp(link.node));
         }
         Ok(actor)
     }
 
-    fn handle(&mut self, cx: &MembershipCx<'_>, message: MembershipMsg) -> Handled {
+    fn handle(&mut self, cx: &MembershipCx<'_>, message: MembershipMsg) -> HandlerResult {
         let event = match message {
-            MembershipMsg::Control { request, reply } => {
-                return Ok(self.on_control(cx, request, reply));
+            MembershipMsg::Control { request: request_id, reply } => {
+                return Ok(self.on_control(cx, request_id, reply));
             }
             MembershipMsg::Set { change, reply } => {
                 let decision = decide_setting(change, &self.args.view.load());
                 return Ok(self.on_decision(cx, decision, reply));
             }
-            MembershipMsg::Asked { from, question, reply } => {
-                let Some(request) = self.admit() else {
-                    reply.send(MembershipAnswer::Later { after_ms: 1_000 });
+            MembershipMsg::PeerRequest { from, request, reply } => {
+                let Some(request_id) = self.next_id_if_capacity() else {
+                    reply.send(MembershipResponse::Later { after_ms: 1_000 });
                     return Ok(Outcome::Refused("too many questions wait"));
                 };
-                self.questions.insert(request, reply);
-                MembershipEvent::Asked { from, request, question }
+                self.pending_requests.insert(request_id, reply);
+                MembershipEvent::Request { from, request_id, request }
             }
             MembershipMsg::Link(LinkEvent::Up(node)) => MembershipEvent::LinkUp(node),
             MembershipMsg::Link(LinkEvent::Down { node, .. }) => MembershipEvent::LinkDown(node),
@@ -316,26 +321,26 @@ impl Worker for MembershipActor {
                 self.log = log.clone();
                 MembershipEvent::LogChanged(log)
             }
-            MembershipMsg::Told(told) => match self.driver.take(cx, told) {
+            MembershipMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
-                Ok(News::Happened(event)) => {
-                    self.catch_up(cx);
+                Ok(DriverEvent::Completed(event)) => {
+                    self.sync_log_state(cx);
                     event
                 }
-                Ok(News::Due | News::ViewChanged) => MembershipEvent::Tick,
+                Ok(DriverEvent::Due | DriverEvent::ViewChanged) => MembershipEvent::Tick,
             },
-            MembershipMsg::Heard => MembershipEvent::Heard(self.known()),
-            MembershipMsg::Lost(groups) => MembershipEvent::Lost(groups),
-            MembershipMsg::Published(None) | MembershipMsg::Stood(None) => {
+            MembershipMsg::AdvertsChanged => MembershipEvent::AdvertsReceived(self.known_adverts()),
+            MembershipMsg::LostGroupsChanged(groups) => MembershipEvent::Lost(groups),
+            MembershipMsg::Published(None) | MembershipMsg::ExtentReported(None) => {
                 return Ok(Outcome::Done("nothing to be told"));
             }
-            MembershipMsg::Stood(Some((group, extent))) => {
-                MembershipEvent::Stood { group: group.as_ref().to_owned(), extent }
+            MembershipMsg::ExtentReported(Some((group, extent))) => {
+                MembershipEvent::ExtentReported { group: group.as_ref().to_owned(), extent }
             }
             MembershipMsg::Published(Some((group, epoch))) => {
                 MembershipEvent::PublishedSince { group, epoch }
             }
-            MembershipMsg::NotKept { reason } => return Err(reason),
+            MembershipMsg::PersistFailed { reason } => return Err(reason),
             MembershipMsg::LeftBehind => MembershipEvent::LeftBehind,
             MembershipMsg::Stop => MembershipEvent::Stopping,
         };
@@ -346,7 +351,7 @@ impl Worker for MembershipActor {
 
 impl MembershipActor {
     /// Takes in what the log says by now, which the result of a task may rest on.
-    fn catch_up(&mut self, cx: &MembershipCx<'_>) {
+    fn sync_log_state(&mut self, cx: &MembershipCx<'_>) {
         let log = self.args.log.borrow().clone();
         if log != self.log {
             self.log = log.clone();
@@ -355,7 +360,7 @@ impl MembershipActor {
     }
 
     /// Returns the groups that this node has heard of.
-    fn known(&self) -> Vec<Offer> {
+    fn known_adverts(&self) -> Vec<GroupAdvert> {
         self.args.overlay.known(self.args.view.load().this.position)
     }
 
@@ -365,7 +370,7 @@ impl MembershipActor {
         request: ControlRequest,
         reply: ControlReply,
     ) -> Outcome {
-        let decision = decide(&request, &self.args.view.load(), &self.known());
+        let decision = decide(&request, &self.args.view.load(), &self.known_adverts());
         self.on_decision(cx, decision, reply)
     }
 
@@ -375,68 +380,68 @@ impl MembershipActor {
         decision: Result<ControlDecision, ControlError>,
         reply: ControlReply,
     ) -> Outcome {
-        let order = match decision {
+        let command = match decision {
             Err(error) => return reply.end(Err(error), Outcome::Refused("not granted")),
-            Ok(ControlDecision::Answer(answer)) => {
-                return reply.end(Ok(answer), Outcome::Done("answered at once"));
+            Ok(ControlDecision::Respond(response)) => {
+                return reply.end(Ok(response), Outcome::Done("answered at once"));
             }
             Ok(ControlDecision::Settings(settings)) => {
-                self.republish(|view| view.settings = settings);
+                self.update_view(|view| view.settings = settings);
                 self.step(cx, MembershipEvent::MigrationSet(settings.migration));
                 return reply.end(Ok(true), Outcome::Done("changed"));
             }
-            Ok(ControlDecision::Order(order)) => order,
+            Ok(ControlDecision::Admin(command)) => command,
         };
-        self.order(cx, order, reply)
+        self.submit_admin(cx, command, reply)
     }
 
-    fn order(
+    fn submit_admin(
         &mut self,
         cx: &MembershipCx<'_>,
-        order: MembershipOrder,
+        command: AdminCommand,
         reply: ControlReply,
     ) -> Outcome {
-        let Some(request) = self.admit() else {
+        let Some(request_id) = self.next_id_if_capacity() else {
             let busy = ControlError::Busy { what: "much else".to_owned() };
             return reply.end(Err(busy), Outcome::Refused("too many orders wait"));
         };
-        let about = match &order {
-            MembershipOrder::AddPeer { address } => address.clone(),
-            MembershipOrder::Migrate { node, .. }
-            | MembershipOrder::RemovePeer(node)
-            | MembershipOrder::PeerLeaves(node)
-            | MembershipOrder::Look(node)
-            | MembershipOrder::Stand { node, .. } => node.to_string(),
-            MembershipOrder::Leave
-            | MembershipOrder::SuperPeerLeave
-            | MembershipOrder::Write(_) => String::new(),
+        let subject = match &command {
+            AdminCommand::AddPeer { address } => address.clone(),
+            AdminCommand::Migrate { node, .. }
+            | AdminCommand::RemovePeer(node)
+            | AdminCommand::PeerLeaves(node)
+            | AdminCommand::Probe(node)
+            | AdminCommand::SetPosition { node, .. } => node.to_string(),
+            AdminCommand::Leave | AdminCommand::SuperPeerLeave | AdminCommand::Write(_) => {
+                String::new()
+            }
         };
-        self.orders.insert(request, Ordered { about, reply });
-        self.step(cx, MembershipEvent::Ordered { request, order });
+        self.pending_admin.insert(request_id, PendingAdmin { subject, reply });
+        self.step(cx, MembershipEvent::Admin { request_id, command });
         Outcome::Done("stepped")
     }
 
     /// Draws the number of a question, unless too many wait already.
-    fn admit(&mut self) -> Option<RequestId> {
-        self.orders.retain(|_, order| !order.reply.is_closed());
-        self.questions.retain(|_, reply| !reply.is_closed());
-        if self.orders.len() + self.questions.len() >= WAITING_MAX {
+    fn next_id_if_capacity(&mut self) -> Option<RequestId> {
+        self.pending_admin.retain(|_, command| !command.reply.is_closed());
+        self.pending_requests.retain(|_, reply| !reply.is_closed());
+        if self.pending_admin.len() + self.pending_requests.len() >= IN_FLIGHT_MAX {
             return None;
         }
-        self.next_request += 1;
-        Some(RequestId(self.next_request))
+        self.next_request_id += 1;
+        Some(RequestId(self.next_request_id))
     }
 
     fn step(&mut self, cx: &MembershipCx<'_>, event: MembershipEvent) {
         let effects = self.driver.step(cx, event, &());
-        self.publish(cx);
+        self.publish_view(cx);
         for effect in effects {
-            self.carry_out(cx, effect);
+            self.execute(cx, effect);
         }
     }
 
     /// Changes what the node says of itself, which outlives this actor in the view.
-    fn republish(&self, change: impl FnOnce(&mut View)) {
+    fn update_view(&self, change: impl FnOnce(&mut View)) {
         let mut view = View::clone(&self.args.view.load());
         change(&mut view);
         self.args.view.publish(view);
@@ -444,40 +449,40 @@ impl MembershipActor {
 
     /// Returns the world that its group is in; without a group, the one of this node's configuration.
     fn world(&self) -> World {
-        let has_group = self.driver.core().durable().home.is_some();
+        let has_group = self.driver.machine().hard_state().group.is_some();
         let table = self.log.table.as_ref().filter(|_| has_group);
         table.and_then(|table| table.world).unwrap_or(self.args.config.world)
     }
 
-    fn publish(&self, cx: &MembershipCx<'_>) {
-        let (now, wall) = (cx.kit.clock.monotonic(), cx.kit.clock.wall());
-        let at = |heard: MonotonicUs| {
-            nomad_core::model::time::UnixMs(wall.0.saturating_sub(now.since(heard) / 1_000))
+    fn publish_view(&self, cx: &MembershipCx<'_>) {
+        let (now, wall) = (cx.system.clock.monotonic(), cx.system.clock.wall());
+        let at = |received_at: MonotonicUs| {
+            nomad_core::model::time::UnixMs(wall.0.saturating_sub(now.since(received_at) / 1_000))
         };
-        let core = self.driver.core();
-        let seen = core.sightings();
-        let sightings = seen.iter().map(|(node, seen)| {
-            let last_seen = seen.last_heard.map(at);
-            (*node, Sighting { liveness: seen.liveness, last_seen })
+        let machine = self.driver.machine();
+        let seen = machine.observations();
+        let observations = seen.iter().map(|(node, seen)| {
+            let last_seen = seen.last_seen.map(at);
+            (*node, LivenessObservation { liveness: seen.liveness, last_seen })
         });
         let old = self.args.view.load();
-        let has_group = core.durable().home.is_some();
+        let has_group = machine.hard_state().group.is_some();
         let view = View {
-            this: core.this().clone(),
+            this: machine.this().clone(),
             permanent: old.permanent,
-            state: core.state(),
-            waits_for: core.waits_for(),
-            refused: core.refused().cloned(),
-            away: core.away().cloned(),
+            state: machine.state(),
+            waits_for: machine.waits_for(),
+            refused: machine.refused().cloned(),
+            away: machine.away().cloned(),
             table: self.log.table.clone().filter(|_| has_group),
             super_peer: self.log.leader.filter(|_| has_group),
             term: self.log.term,
-            voters: self.log.settled_voters.clone(),
-            sightings: sightings.collect(),
-            has_majority: core.has_majority(),
-            has_wrong_clock: cx.kit.clock.standing() == ClockStanding::Wrong,
-            has_voters: core.has_voters(),
-            lease: core.lease(),
+            voters: self.log.stable_voters.clone(),
+            observations: observations.collect(),
+            has_majority: machine.has_majority(),
+            has_wrong_clock: cx.system.clock.status() == ClockStatus::Skewed,
+            has_voters: machine.has_voters(),
+            lease: machine.lease(),
             world: self.world(),
             settings: old.settings,
         };

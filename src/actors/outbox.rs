@@ -1,4 +1,4 @@
-//! The outbox: the shell around `core::outbox`, which decides everything. Fast writes are durable here before they are
+//! The outbox: the shell around `machine::outbox`, which decides everything. Fast writes are durable here before they are
 //! acknowledged, and go from here to their registers.
 //!
 //! The store keeps the entries; the actor knows them by version and reads them back for their merge. A caller is answered by
@@ -14,26 +14,26 @@ use strum::IntoStaticStr;
 use thiserror::Error;
 use tracing::warn;
 
-pub use self::merging::{ActiveMerges, Drain, PendingMerge};
+pub use self::merging::{ActiveMerges, MergeSink, PendingMerge};
 use super::{
-    commit::Commit,
-    driver::{DrivenMessage, Driver, News, Told},
-    gauge::Gauge,
+    commit::CommitSpan,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    gauge::StatusCell,
     recorder::Outcome,
-    shell::{ActorMessage, Context, Described, Handled, Handling, Reply, Worker},
+    shell::{ActorContext, ActorMessage, HandlerResult, Reply, RequestContext, Traceable, Worker},
 };
 use nomad_core::{
-    machine::{NoAnswer, Ticket},
+    machine::{NoResponse, Ticket},
     model::{
         change::{Change, WriteRefusal, Written},
         object::{ObjectId, Version},
         trace::TraceContext,
     },
     outbox::{
-        self, Draft, Figures, Limits, LoadedEntry, MergeEnd, OutboxEffect, OutboxEvent,
-        OutboxRefusal, OutboxShelf,
+        self, FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent,
+        OutboxLimits, OutboxRefusal, OutboxStats,
     },
-    register::{Ancestry, OpId, Value},
+    register::{GroupVersionVector, OpId, Value},
 };
 use nomad_ports::{
     ObjectStore,
@@ -41,11 +41,11 @@ use nomad_ports::{
 };
 
 /// How long a merge may take before it counts as failed.
-const MERGE_US: u64 = 10_000_000;
+const MERGE_TIMEOUT_US: u64 = 10_000_000;
 /// How long merges wait for others to begin with, while some are under way.
-const GATHER_US: u64 = 5_000;
+const BATCH_DELAY_US: u64 = 5_000;
 /// The most entries of an earlier life that are read at a time.
-const PAGE: usize = 256;
+const PAGE_SIZE: usize = 256;
 
 // ---- messages ----
 
@@ -73,18 +73,18 @@ pub enum OutboxMsg {
         /// What to do.
         change: Change,
         /// The newest value of the object that the caller can read, deleted and expired ones too.
-        seen: Value,
+        current: Value,
         /// Takes how it ended.
         reply: Reply<PutResult>,
     },
     /// Ask: take over what this node kept of a group that is no more; answered once it is durable here, or something newer.
-    Carry {
+    Salvage {
         /// The object.
         id: ObjectId,
         /// What was kept.
         value: Value,
         /// What its line has in it: what that group had, and earlier ones.
-        ancestry: Ancestry,
+        version_vector: GroupVersionVector,
         /// Takes how it ended.
         reply: Reply<PutResult>,
     },
@@ -93,34 +93,34 @@ pub enum OutboxMsg {
         /// Takes the version. It is durable: it holds across restarts.
         reply: Reply<Result<Version, OutboxError>>,
     },
-    /// Ask: drop what is not newer than `upto`, which others have gone on without (rule 12).
+    /// Ask: drop what is not newer than `up_to`, which others have gone on without (rule 12).
     Discard {
         /// The version.
-        upto: Version,
+        up_to: Version,
         /// Takes that nothing is left of it.
         reply: Reply<Result<(), OutboxError>>,
     },
     /// Tell: merges may succeed again, so that none should wait for its time.
-    Nudge,
+    RetryNow,
     /// Tell: what its own work has brought.
-    Told(Told<OutboxNews>),
+    Driver(DriverMessage<OutboxCompletion>),
 }
 
 /// What the outbox's own work brings.
 #[derive(Debug)]
-pub struct OutboxNews {
+pub struct OutboxCompletion {
     /// The object that it is about, if it is about one.
-    about: Option<ObjectId>,
+    object_id: Option<ObjectId>,
     event: OutboxEvent,
 }
 
-impl From<OutboxEvent> for OutboxNews {
+impl From<OutboxEvent> for OutboxCompletion {
     fn from(event: OutboxEvent) -> Self {
-        Self { about: None, event }
+        Self { object_id: None, event }
     }
 }
 
-impl Described for OutboxNews {
+impl Traceable for OutboxCompletion {
     fn kind(&self) -> &'static str {
         match self.event {
             OutboxEvent::Merged { .. } => "Merged",
@@ -130,7 +130,7 @@ impl Described for OutboxNews {
     }
 
     fn object(&self) -> Option<&ObjectId> {
-        self.about.as_ref()
+        self.object_id.as_ref()
     }
 
     fn detail(&self) -> String {
@@ -143,31 +143,31 @@ impl Described for OutboxNews {
     }
 }
 
-impl Described for OutboxMsg {
+impl Traceable for OutboxMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Told(told) => told.kind(),
+            Self::Driver(driver_message) => driver_message.kind(),
             other => other.into(),
         }
     }
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Put { id, .. } | Self::Carry { id, .. } => Some(id),
-            Self::Told(told) => told.object(),
+            Self::Put { id, .. } | Self::Salvage { id, .. } => Some(id),
+            Self::Driver(driver_message) => driver_message.object(),
             _ => None,
         }
     }
 
     fn detail(&self) -> String {
         match self {
-            Self::Put { change, seen, .. } => {
+            Self::Put { change, current, .. } => {
                 let condition = change.condition();
                 let bytes = change.value_bytes();
-                format!("{bytes} bytes, condition {condition:?}, seen {:?}", seen.version())
+                format!("{bytes} bytes, condition {condition:?}, seen {:?}", current.version())
             }
-            Self::Discard { upto, .. } => format!("up to {upto}"),
-            Self::Told(told) => told.detail(),
+            Self::Discard { up_to, .. } => format!("up to {up_to}"),
+            Self::Driver(driver_message) => driver_message.detail(),
             _ => self.kind().to_owned(),
         }
     }
@@ -176,7 +176,7 @@ impl Described for OutboxMsg {
 impl ActorMessage for OutboxMsg {
     fn is_abandoned(&self) -> bool {
         match self {
-            Self::Put { reply, .. } | Self::Carry { reply, .. } => reply.is_closed(),
+            Self::Put { reply, .. } | Self::Salvage { reply, .. } => reply.is_closed(),
             Self::Watermark { reply } => reply.is_closed(),
             // What is to be discarded is, whether somebody waits for it or not.
             _ => false,
@@ -185,10 +185,10 @@ impl ActorMessage for OutboxMsg {
 }
 
 impl DrivenMessage for OutboxMsg {
-    type News = OutboxNews;
+    type Completion = OutboxCompletion;
 
-    fn told(told: Told<OutboxNews>) -> Self {
-        Self::Told(told)
+    fn from_driver(driver_message: DriverMessage<OutboxCompletion>) -> Self {
+        Self::Driver(driver_message)
     }
 }
 
@@ -200,25 +200,25 @@ pub struct OutboxArgs {
     /// The store.
     pub store: Arc<dyn ObjectStore>,
     /// The way to the registers.
-    pub drain: Arc<dyn Drain>,
+    pub drain: Arc<dyn MergeSink>,
     /// What the outbox may hold.
-    pub limits: Limits,
+    pub limits: OutboxLimits,
     /// The tag of this node in the versions that it gives.
     pub node_tag: u64,
     /// Where others read what it holds.
-    pub gauge: Arc<OutboxGauge>,
+    pub status_cell: Arc<OutboxStatusCell>,
     /// What is being merged, by any life of the actor.
-    pub running: ActiveMerges,
+    pub active_merges: ActiveMerges,
 }
 
 /// What the outbox holds and has done since the node started, for whoever wants to see it.
-pub type OutboxGauge = Gauge<Figures>;
+pub type OutboxStatusCell = StatusCell<OutboxStats>;
 
 // ---- state ----
 
 /// Who waits for an answer of the core.
-enum Asker {
-    Put(Reply<PutResult>, Context),
+enum Caller {
+    Put(Reply<PutResult>, RequestContext),
     Watermark(Reply<Result<Version, OutboxError>>),
     Discard(Reply<Result<(), OutboxError>>),
 }
@@ -228,15 +228,15 @@ pub struct OutboxActor {
     driver: Driver<outbox::Outbox>,
     args: OutboxArgs,
     /// What the lives before this one have done.
-    before: Figures,
-    askers: HashMap<OpId, Asker>,
+    stats_before: OutboxStats,
+    callers: HashMap<OpId, Caller>,
     next_op: OpId,
 }
 
 /// What the core reads of the store.
-struct Kept<'a>(&'a dyn ObjectStore);
+struct StoreEnv<'a>(&'a dyn ObjectStore);
 
-impl OutboxShelf for Kept<'_> {
+impl OutboxEnv for StoreEnv<'_> {
     fn entry(&self, id: &ObjectId) -> Result<Option<Value>, String> {
         self.0.outbox_entry(id).map_err(|error| {
             if matches!(error, StoreError::Damaged { .. }) {
@@ -254,47 +254,50 @@ impl OutboxShelf for Kept<'_> {
 // ---- handler ----
 
 /// What a step of this actor has at hand.
-type OutboxCx<'a> = Handling<'a, OutboxMsg>;
+type OutboxCx<'a> = ActorContext<'a, OutboxMsg>;
 
 impl Worker for OutboxActor {
     type Msg = OutboxMsg;
     type Args = OutboxArgs;
 
     fn start(args: &OutboxArgs, cx: &OutboxCx<'_>) -> Result<Self, String> {
-        let core = outbox::Outbox::new(args.node_tag, args.limits).gathering(GATHER_US);
+        let machine =
+            outbox::Outbox::new(args.node_tag, args.limits).with_batch_window(BATCH_DELAY_US);
         let mut actor = Self {
-            driver: Driver::new(cx, core),
+            driver: Driver::new(cx, machine),
             args: args.clone(),
-            before: args.gauge.read(),
-            askers: HashMap::new(),
+            stats_before: args.status_cell.read(),
+            callers: HashMap::new(),
             next_op: 0,
         };
         actor.step(cx, OutboxEvent::Tick);
         Ok(actor)
     }
 
-    fn handle(&mut self, cx: &OutboxCx<'_>, message: OutboxMsg) -> Handled {
+    fn handle(&mut self, cx: &OutboxCx<'_>, message: OutboxMsg) -> HandlerResult {
         let event = match message {
-            OutboxMsg::Put { id, change, seen, reply } => {
-                let op = self.ask(Asker::Put(reply, cx.cx));
-                let (draft, trace) = (Box::new(Draft { change, seen }), cx.cx.trace);
-                OutboxEvent::Put { op, id, draft, trace }
+            OutboxMsg::Put { id, change, current, reply } => {
+                let op = self.register_caller(Caller::Put(reply, cx.request));
+                let (write, trace) =
+                    (Box::new(FastWrite { change, seen: current }), cx.request.trace);
+                OutboxEvent::Put { op, id, write, trace }
             }
-            OutboxMsg::Carry { id, value, ancestry, reply } => {
-                let op = self.ask(Asker::Put(reply, cx.cx));
-                OutboxEvent::Carry { op, id, value: Box::new(value), ancestry }
+            OutboxMsg::Salvage { id, value, version_vector, reply } => {
+                let op = self.register_caller(Caller::Put(reply, cx.request));
+                OutboxEvent::Salvage { op, id, value: Box::new(value), version_vector }
             }
             OutboxMsg::Watermark { reply } => {
-                OutboxEvent::Watermark { op: self.ask(Asker::Watermark(reply)) }
+                OutboxEvent::Watermark { op: self.register_caller(Caller::Watermark(reply)) }
             }
-            OutboxMsg::Discard { upto, reply } => {
-                OutboxEvent::Discard { op: self.ask(Asker::Discard(reply)), upto }
-            }
-            OutboxMsg::Nudge => OutboxEvent::Nudge,
-            OutboxMsg::Told(told) => match self.driver.take(cx, told) {
+            OutboxMsg::Discard { up_to, reply } => OutboxEvent::Discard {
+                op: self.register_caller(Caller::Discard(reply)),
+                upto: up_to,
+            },
+            OutboxMsg::RetryNow => OutboxEvent::RetryNow,
+            OutboxMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
-                Ok(News::Happened(OutboxNews { event, .. })) => event,
-                Ok(News::Due | News::ViewChanged) => OutboxEvent::Tick,
+                Ok(DriverEvent::Completed(OutboxCompletion { event, .. })) => event,
+                Ok(DriverEvent::Due | DriverEvent::ViewChanged) => OutboxEvent::Tick,
             },
         };
         self.step(cx, event);
@@ -303,83 +306,88 @@ impl Worker for OutboxActor {
 }
 
 impl OutboxActor {
-    fn ask(&mut self, asker: Asker) -> OpId {
+    fn register_caller(&mut self, caller: Caller) -> OpId {
         self.next_op += 1;
-        self.askers.insert(self.next_op, asker);
+        self.callers.insert(self.next_op, caller);
         self.next_op
     }
 
     fn step(&mut self, cx: &OutboxCx<'_>, event: OutboxEvent) {
         let store = Arc::clone(&self.args.store);
-        for effect in self.driver.step(cx, event, &Kept(&*store)) {
-            self.perform(cx, effect);
+        for effect in self.driver.step(cx, event, &StoreEnv(&*store)) {
+            self.execute(cx, effect);
         }
-        let mut figures = self.driver.core().figures();
-        figures.drained += self.before.drained;
-        figures.retried += self.before.retried;
-        figures.discarded += self.before.discarded;
-        self.args.gauge.set(figures);
+        let mut stats = self.driver.machine().stats();
+        stats.drained += self.stats_before.drained;
+        stats.retried += self.stats_before.retried;
+        stats.discarded += self.stats_before.discarded;
+        self.args.status_cell.set(stats);
     }
 
-    fn perform(&mut self, cx: &OutboxCx<'_>, effect: OutboxEffect) {
+    fn execute(&mut self, cx: &OutboxCx<'_>, effect: OutboxEffect) {
         match effect {
-            OutboxEffect::Keep { ticket, asked, id, value, ancestry, over } => {
+            OutboxEffect::Persist { ticket, reply: asked, id, value, version_vector, replaces } => {
                 let done = match asked {
-                    Some((op, written)) => self.kept(cx, (ticket, op), id.clone(), written),
-                    None => self.stored(cx, Some(id.clone()), ticket),
+                    Some((op, written)) => self.put_callback(cx, (ticket, op), id.clone(), written),
+                    None => self.persist_callback(cx, Some(id.clone()), ticket),
                 };
-                let carried = match ancestry.is_empty() {
+                let salvaged = match version_vector.is_empty() {
                     true => Vec::new(),
-                    false => vec![(id.clone(), ancestry)],
+                    false => vec![(id.clone(), version_vector)],
                 };
-                let remove = over.map(|version| (id.clone(), version)).into_iter().collect();
+                let remove = replaces.map(|version| (id.clone(), version)).into_iter().collect();
                 let put = vec![(id, value)];
-                self.change(OutboxChange { put, carried, remove, watermark: None }, done);
+                self.submit(
+                    OutboxChange { put, version_vectors: salvaged, remove, watermark: None },
+                    done,
+                );
             }
             OutboxEffect::Remove { ticket, entries } => {
-                let done = self.stored(cx, None, ticket);
-                self.change(OutboxChange { remove: entries, ..OutboxChange::default() }, done);
+                let done = self.persist_callback(cx, None, ticket);
+                self.submit(OutboxChange { remove: entries, ..OutboxChange::default() }, done);
             }
-            OutboxEffect::Raise { ticket, watermark } => {
-                let done = self.stored(cx, None, ticket);
-                self.change(
+            OutboxEffect::RaiseWatermark { ticket, watermark } => {
+                let done = self.persist_callback(cx, None, ticket);
+                self.submit(
                     OutboxChange { watermark: Some(watermark), ..OutboxChange::default() },
                     done,
                 );
             }
             OutboxEffect::Load { after } => self.load(cx, after),
             OutboxEffect::Merge { id, value, trace } => {
-                let trace = trace.unwrap_or_else(|| cx.kit.recorder.new_trace());
+                let trace = trace.unwrap_or_else(|| cx.system.recorder.new_trace());
                 self.merge(cx, trace, id, value);
             }
             OutboxEffect::Refuse { op, refused } => self.refuse(op, refused),
             OutboxEffect::Promised { op, watermark } => {
-                if let Some(Asker::Watermark(reply)) = self.askers.remove(&op) {
+                if let Some(Caller::Watermark(reply)) = self.callers.remove(&op) {
                     reply.send(Ok(watermark));
                 }
             }
             OutboxEffect::Discarded { op } => {
-                if let Some(Asker::Discard(reply)) = self.askers.remove(&op) {
+                if let Some(Caller::Discard(reply)) = self.callers.remove(&op) {
                     reply.send(Ok(()));
                 }
             }
         }
     }
 
-    fn change(&self, change: OutboxChange, done: JobDone) {
+    fn submit(&self, change: OutboxChange, done: JobDone) {
         self.args.store.submit(StoreJob::Outbox(OutboxJob { change, done }));
     }
 
     fn refuse(&mut self, op: OpId, refused: OutboxRefusal) {
-        match (self.askers.remove(&op), refused) {
-            (Some(Asker::Put(reply, _)), OutboxRefusal::Condition(refusal)) => {
+        match (self.callers.remove(&op), refused) {
+            (Some(Caller::Put(reply, _)), OutboxRefusal::Condition(refusal)) => {
                 reply.send(Ok(Err(refusal)));
             }
-            (Some(Asker::Put(reply, _)), refused) => reply.send(Err(OutboxError::Refused(refused))),
-            (Some(Asker::Watermark(reply)), refused) => {
+            (Some(Caller::Put(reply, _)), refused) => {
                 reply.send(Err(OutboxError::Refused(refused)))
             }
-            (Some(Asker::Discard(reply)), refused) => {
+            (Some(Caller::Watermark(reply)), refused) => {
+                reply.send(Err(OutboxError::Refused(refused)))
+            }
+            (Some(Caller::Discard(reply)), refused) => {
                 reply.send(Err(OutboxError::Refused(refused)));
             }
             (None, _) => {}
@@ -387,62 +395,72 @@ impl OutboxActor {
     }
 
     /// Answers a put from the store's writer, and leaves a record of the batch.
-    fn kept(
+    fn put_callback(
         &mut self,
         cx: &OutboxCx<'_>,
         (ticket, op): (Ticket, OpId),
         id: ObjectId,
         written: Written,
     ) -> JobDone {
-        let asker = self.askers.remove(&op);
-        let asked = match &asker {
-            Some(Asker::Put(_, asked)) => *asked,
-            _ => Context::default(),
+        let caller = self.callers.remove(&op);
+        let asked = match &caller {
+            Some(Caller::Put(_, asked)) => *asked,
+            _ => RequestContext::default(),
         };
-        let cx = cx.of(asked);
-        let commit = Commit::begin(&cx, Some(id.clone()));
-        let stored = self.stored(&cx, Some(id), ticket);
+        let cx = cx.with_request(asked);
+        let commit = CommitSpan::begin(&cx, Some(id.clone()));
+        let stored = self.persist_callback(&cx, Some(id), ticket);
         Box::new(move |result| {
-            if let Some(Asker::Put(reply, _)) = asker {
-                commit.end(0, Outcome::of(&result, "kept in the outbox"));
+            if let Some(Caller::Put(reply, _)) = caller {
+                commit.end(0, Outcome::from_result(&result, "kept in the outbox"));
                 reply.send(result.clone().map(|()| Ok(written)).map_err(OutboxError::Store));
             }
             stored(result);
         })
     }
 
-    fn stored(&self, cx: &OutboxCx<'_>, about: Option<ObjectId>, ticket: Ticket) -> JobDone {
-        let news = move |is_durable| OutboxNews {
-            about: about.clone(),
+    fn persist_callback(
+        &self,
+        cx: &OutboxCx<'_>,
+        object_id: Option<ObjectId>,
+        ticket: Ticket,
+    ) -> JobDone {
+        let completion = move |is_durable| OutboxCompletion {
+            object_id: object_id.clone(),
             event: OutboxEvent::Stored { ticket, is_durable },
         };
-        let owed = self.driver.owed(cx, news(false));
-        Box::new(move |result| owed.pay(news(result.is_ok())))
+        let guard = self.driver.completion_guard(cx, completion(false));
+        Box::new(move |result| guard.complete(completion(result.is_ok())))
     }
 
     /// Reads a page of what an earlier life has kept.
     fn load(&self, cx: &OutboxCx<'_>, after: Option<ObjectId>) {
         let store = Arc::clone(&self.args.store);
         let read = move || {
-            let entries = store.outbox(after.as_ref(), PAGE).map_err(|_| NoAnswer)?;
+            let entries = store.outbox(after.as_ref(), PAGE_SIZE).map_err(|_| NoResponse)?;
             let page = entries.into_iter().filter_map(|(id, value)| {
                 let bytes = value.len_bytes();
                 value.version().map(|version| LoadedEntry { id, version, bytes })
             });
-            Ok::<Vec<_>, NoAnswer>(page.collect())
+            Ok::<Vec<_>, NoResponse>(page.collect())
         };
-        let news = |page: Result<_, NoAnswer>| {
+        let completion = |page: Result<_, NoResponse>| {
             page.map_or(OutboxEvent::LoadFailed, |page| OutboxEvent::Loaded { page }).into()
         };
-        self.driver.read(cx, read, news);
+        self.driver.spawn_blocking(cx, read, completion);
     }
 
     fn merge(&self, cx: &OutboxCx<'_>, trace: TraceContext, id: ObjectId, value: Value) {
-        let deadline = Some(cx.kit.clock.monotonic().plus_us(MERGE_US));
-        let context = Context { trace, deadline };
-        let owed = self.driver.owed(&cx.of(context), merging::ended(&id, MergeEnd::Busy));
-        if let Some(merging) = PendingMerge::begin(&self.args.running, owed, id.clone()) {
-            self.args.drain.merge(context, id, value, merging);
+        let deadline = Some(cx.system.clock.monotonic().plus_us(MERGE_TIMEOUT_US));
+        let context = RequestContext { trace, deadline };
+        let guard = self.driver.completion_guard(
+            &cx.with_request(context),
+            merging::merge_completion(&id, MergeOutcome::Busy),
+        );
+        if let Some(pending_merge) =
+            PendingMerge::begin(&self.args.active_merges, guard, id.clone())
+        {
+            self.args.drain.merge(context, id, value, pending_merge);
         }
     }
 }

@@ -9,7 +9,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     recorder::Outcome,
-    shell::{ActorMessage, Described, Handled, Handling, Worker},
+    shell::{ActorContext, ActorMessage, HandlerResult, Traceable, Worker},
 };
 use nomad_ports::OverlayRun;
 
@@ -21,13 +21,13 @@ pub enum OverlayMsg {
     /// Tell: the run of the incarnation that has this number has ended, and why.
     Ended {
         /// The incarnation.
-        of: u64,
+        run_generation: u64,
         /// Why.
         reason: String,
     },
 }
 
-impl Described for OverlayMsg {
+impl Traceable for OverlayMsg {
     fn kind(&self) -> &'static str {
         "Ended"
     }
@@ -54,7 +54,7 @@ pub struct OverlayArgs {
 /// The actor. Dropping it ends the run.
 pub struct OverlayActor {
     /// Tells the end of this incarnation's run from that of an earlier one.
-    incarnation: u64,
+    generation: u64,
     _watch: AbortOnDropHandle<()>,
 }
 
@@ -64,20 +64,20 @@ impl Worker for OverlayActor {
     type Msg = OverlayMsg;
     type Args = OverlayArgs;
 
-    fn start(args: &OverlayArgs, me: &Handling<'_, OverlayMsg>) -> Result<Self, String> {
-        let incarnation = me.kit.entropy.next_u64();
+    fn start(args: &OverlayArgs, me: &ActorContext<'_, OverlayMsg>) -> Result<Self, String> {
+        let generation = me.system.entropy.next_u64();
         // A task of its own, so that its panic is seen.
         let run = AbortOnDropHandle::new(tokio::spawn(args.run.run()));
         let ended = run.map(move |ended| {
             let reason = ended.unwrap_or_else(|error| error.to_string());
-            OverlayMsg::Ended { of: incarnation, reason }
+            OverlayMsg::Ended { run_generation: generation, reason }
         });
-        Ok(Self { incarnation, _watch: AbortOnDropHandle::new(me.tell_me(me.cx, ended)) })
+        Ok(Self { generation, _watch: AbortOnDropHandle::new(me.pipe_to_self(me.request, ended)) })
     }
 
-    fn handle(&mut self, _: &Handling<'_, Self::Msg>, message: Self::Msg) -> Handled {
-        let OverlayMsg::Ended { of, reason } = message;
-        if of != self.incarnation {
+    fn handle(&mut self, _: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
+        let OverlayMsg::Ended { run_generation, reason } = message;
+        if run_generation != self.generation {
             return Ok(Outcome::Dropped("the end of an earlier run"));
         }
         Err(format!("the overlay ended: {reason}"))
@@ -94,41 +94,41 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::{shell::worker, supervisor::Root, test_kit::kit};
+    use crate::{shell::worker, supervisor::RootSupervisor, test_kit::test_system};
 
     /// How a run ends.
     #[derive(Debug)]
     enum End {
-        Says,
+        Returns,
         Panics,
         Never,
     }
 
     /// Runs that end as they are told, and count how many go on at the same time.
-    struct Runs {
+    struct FakeRuns {
         ends: std::sync::Mutex<Vec<End>>,
         started: mpsc::Sender<()>,
         alive: Arc<AtomicUsize>,
     }
 
-    struct Alive(Arc<AtomicUsize>);
+    struct AliveGuard(Arc<AtomicUsize>);
 
-    impl Drop for Alive {
+    impl Drop for AliveGuard {
         fn drop(&mut self) {
             self.0.fetch_sub(1, SeqCst);
         }
     }
 
-    impl OverlayRun for Runs {
+    impl OverlayRun for FakeRuns {
         fn run(&self) -> BoxFuture<'static, String> {
             let end = self.ends.lock().unwrap().pop().unwrap_or(End::Never);
             let (alive, started) = (Arc::clone(&self.alive), self.started.clone());
             Box::pin(async move {
                 assert_eq!(alive.fetch_add(1, SeqCst), 0, "one run at a time");
-                let _alive = Alive(alive);
+                let _alive = AliveGuard(alive);
                 started.send(()).await.unwrap();
                 match end {
-                    End::Says => "the test says so".into(),
+                    End::Returns => "the test says so".into(),
                     End::Panics => panic!("the test says so"),
                     End::Never => std::future::pending().await,
                 }
@@ -137,20 +137,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_run_that_ends_or_panics_or_is_killed_is_started_again_and_stops_with_the_tree() {
+    async fn overlay_restarts_after_exit_panic_or_kill() {
         let (started, mut starts) = mpsc::channel(8);
         let alive = Arc::default();
-        let ends = vec![End::Never, End::Never, End::Panics, End::Says].into();
-        let run = Arc::new(Runs { ends, started, alive: Arc::clone(&alive) });
-        let kit = kit();
-        let (_, spec) = worker::<OverlayActor>(&kit, "overlay", "node", OverlayArgs { run });
-        let root = Root::start(&kit, "node", vec![spec]).await.unwrap();
+        let ends = vec![End::Never, End::Never, End::Panics, End::Returns].into();
+        let run = Arc::new(FakeRuns { ends, started, alive: Arc::clone(&alive) });
+        let system = test_system();
+        let (_, spec) = worker::<OverlayActor>(&system, "overlay", "node", OverlayArgs { run });
+        let root = RootSupervisor::start(&system, "node", vec![spec]).await.unwrap();
         for _ in 0..3 {
             starts.recv().await.unwrap();
         }
-        assert!(kit.census.kill("overlay"));
+        assert!(system.registry.kill("overlay"));
         starts.recv().await.unwrap();
-        let actors = kit.census.read();
+        let actors = system.registry.read();
         let overlay = actors.iter().find(|actor| &*actor.name == "overlay").unwrap();
         assert_eq!(overlay.restarts, 3, "{overlay:?}");
         root.stop().await;

@@ -11,33 +11,36 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use super::{
-    driver::{DrivenMessage, Driver, News, Told},
-    gauge::Gauge,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    gauge::StatusCell,
     group_view::GroupView,
-    neighbours::OwnGroup,
-    own_objects::{own_page, page_of},
+    neighbours::LocalGroup,
+    own_objects::{filtered_page, primary_page},
     recorder::Outcome,
-    shell::{ActorMessage, Address, Context, Described, Handled, Handling, Reply, Worker},
+    shell::{
+        ActorContext, ActorMessage, Address, HandlerResult, Reply, RequestContext, Traceable,
+        Worker,
+    },
 };
 use nomad_core::{
     group::view::Liveness,
     home::{
         publisher::{
-            Backlog, Legacy, OpenGroup, OverlayMode, Publisher, PublisherEffect, PublisherEvent,
-            PublisherFigures,
+            Backlog, FederatedGroup, HandoffRecord, OverlayMode, Publisher, PublisherEffect,
+            PublisherEvent, PublisherStats,
         },
-        roster::Roster,
+        roster::KnownPeers,
     },
     model::{object::ObjectId, time::UnixMs},
 };
 use nomad_ports::{
-    HolderBook, Holders, Rounds,
-    holders::{Tidy, TidyJob},
+    Holders, LocationStore, RegisterClient,
+    holders::{CleanupJob, LocationCleanup},
     object_store::{RegisterHead, StoreError, StoreJob},
 };
 
 /// The most objects, or pages of objects, that are read at a time.
-const PAGE: usize = 256;
+const PAGE_SIZE: usize = 256;
 
 // ---- messages ----
 
@@ -54,17 +57,17 @@ pub enum PublisherMsg {
         reply: Reply<bool>,
     },
     /// Tell: these nodes are there.
-    Nodes(Arc<Roster>),
+    PeersChanged(Arc<KnownPeers>),
     /// Tell: what its own work has brought.
-    Told(Told<PublisherEvent>),
+    Driver(DriverMessage<PublisherEvent>),
 }
 
-impl Described for PublisherEvent {
+impl Traceable for PublisherEvent {
     fn kind(&self) -> &'static str {
         match self {
             Self::Published { .. } => "Published",
-            Self::Walked { .. } => "Walked",
-            Self::HandedOver { .. } => "HandedOver",
+            Self::HolderScanned { .. } => "Walked",
+            Self::HandoffDone { .. } => "HandedOver",
             Self::Searched { .. } | Self::SearchFailed => "Searched",
             _ => "Listed",
         }
@@ -73,7 +76,7 @@ impl Described for PublisherEvent {
     fn object(&self) -> Option<&ObjectId> {
         match self {
             Self::Published { id, .. } => Some(id),
-            Self::HandedOver { legacy, .. } => Some(&legacy.id),
+            Self::HandoffDone { handoff, .. } => Some(&handoff.id),
             _ => None,
         }
     }
@@ -81,37 +84,37 @@ impl Described for PublisherEvent {
     fn detail(&self) -> String {
         match self {
             Self::Published { bytes, is_done, .. } => format!("{bytes} bytes, done: {is_done}"),
-            Self::HandedOver { legacy, bytes } => {
-                format!("{bytes} bytes, {} nodes have not answered", legacy.to.len())
+            Self::HandoffDone { handoff, bytes } => {
+                format!("{bytes} bytes, {} nodes have not answered", handoff.to.len())
             }
             _ => self.kind().to_owned(),
         }
     }
 }
 
-impl Described for PublisherMsg {
+impl Traceable for PublisherMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Changed(_) => "Changed",
             Self::Confirm { .. } => "Confirm",
-            Self::Nodes(_) => "Nodes",
-            Self::Told(told) => told.kind(),
+            Self::PeersChanged(_) => "Nodes",
+            Self::Driver(driver_message) => driver_message.kind(),
         }
     }
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
             Self::Changed(id) | Self::Confirm { id, .. } => Some(id),
-            Self::Nodes(_) => None,
-            Self::Told(told) => told.object(),
+            Self::PeersChanged(_) => None,
+            Self::Driver(driver_message) => driver_message.object(),
         }
     }
 
     fn detail(&self) -> String {
         match self {
             Self::Changed(_) | Self::Confirm { .. } => self.kind().to_owned(),
-            Self::Nodes(nodes) => format!("{} nodes", nodes.count()),
-            Self::Told(told) => told.detail(),
+            Self::PeersChanged(nodes) => format!("{} nodes", nodes.count()),
+            Self::Driver(driver_message) => driver_message.detail(),
         }
     }
 }
@@ -123,39 +126,39 @@ impl ActorMessage for PublisherMsg {
 }
 
 impl DrivenMessage for PublisherMsg {
-    type News = PublisherEvent;
+    type Completion = PublisherEvent;
 
-    fn told(told: Told<PublisherEvent>) -> Self {
-        Self::Told(told)
+    fn from_driver(driver_message: DriverMessage<PublisherEvent>) -> Self {
+        Self::Driver(driver_message)
     }
 }
 
 /// The way to the publisher, for those who change objects. While the group is alone, or there is no publisher, it costs a look.
 #[derive(Clone, Default)]
-pub struct Publications(Arc<OnceLock<(Address<PublisherMsg>, GroupView)>>);
+pub struct PublisherHandle(Arc<OnceLock<(Address<PublisherMsg>, GroupView)>>);
 
-impl Publications {
+impl PublisherHandle {
     /// Says who publishes. The first one does.
-    pub fn lead_to(&self, publisher: Address<PublisherMsg>, view: GroupView) {
+    pub fn bind(&self, publisher: Address<PublisherMsg>, view: GroupView) {
         let _ = self.0.set((publisher, view));
     }
 
     /// Returns the publisher if an object is to be published at all.
-    fn of(&self, id: &ObjectId) -> Option<&Address<PublisherMsg>> {
+    fn publisher(&self, id: &ObjectId) -> Option<&Address<PublisherMsg>> {
         let (publisher, view) = self.0.get()?;
-        (view.load().is_open() && !id.is_hidden()).then_some(publisher)
+        (view.load().is_federated() && !id.is_hidden()).then_some(publisher)
     }
 
     /// Takes note that this node has changed an object, or may have.
     pub fn changed(&self, from: &Arc<str>, id: &ObjectId) {
-        if let Some(publisher) = self.of(id) {
-            publisher.tell(from, Context::default(), PublisherMsg::Changed(id.clone()));
+        if let Some(publisher) = self.publisher(id) {
+            publisher.tell(from, RequestContext::default(), PublisherMsg::Changed(id.clone()));
         }
     }
 
     /// Publishes an object now. Returns whether enough of its holders have it as it is, or need not.
-    pub async fn confirm(&self, from: &Arc<str>, cx: Context, id: &ObjectId) -> bool {
-        let Some(publisher) = self.of(id) else { return true };
+    pub async fn confirm(&self, from: &Arc<str>, cx: RequestContext, id: &ObjectId) -> bool {
+        let Some(publisher) = self.publisher(id) else { return true };
         let make = |reply| PublisherMsg::Confirm { id: id.clone(), reply };
         publisher.ask(from, cx, make).await.unwrap_or(false)
     }
@@ -167,13 +170,13 @@ impl Publications {
 #[derive(Clone)]
 pub struct PublisherArgs {
     /// The store, with what this node keeps as a holder.
-    pub store: Arc<dyn HolderBook>,
+    pub store: Arc<dyn LocationStore>,
     /// The holders of all objects.
     pub holders: Arc<dyn Holders>,
     /// The way to the registers of the group.
-    pub rounds: Arc<dyn Rounds>,
+    pub registers: Arc<dyn RegisterClient>,
     /// The node, its group, and the deed to sign with.
-    pub own: OwnGroup,
+    pub own: LocalGroup,
     /// What is published.
     pub mode: OverlayMode,
     /// The longest value that is.
@@ -181,14 +184,14 @@ pub struct PublisherArgs {
     /// The most bytes that may be sent in a second.
     pub bandwidth: u64,
     /// Where others read what it has done.
-    pub gauge: Arc<PublisherGauge>,
+    pub status: Arc<PublisherStatus>,
 }
 
 /// What the publisher shows of itself.
 #[derive(Debug, Default)]
-pub struct PublisherGauge {
+pub struct PublisherStatus {
     /// What it has done.
-    pub figures: Gauge<PublisherFigures>,
+    pub stats: StatusCell<PublisherStats>,
     /// The group and the epoch since which all that this node publishes of it has been published.
     pub complete: watch::Sender<Option<(String, u64)>>,
 }
@@ -199,12 +202,12 @@ pub struct PublisherGauge {
 pub struct PublisherActor {
     driver: Driver<Publisher>,
     args: PublisherArgs,
-    before: PublisherFigures,
+    stats_before: PublisherStats,
 }
 
 // ---- handler ----
 
-type PublisherCx<'a> = Handling<'a, PublisherMsg>;
+type PublisherCx<'a> = ActorContext<'a, PublisherMsg>;
 
 impl Worker for PublisherActor {
     type Msg = PublisherMsg;
@@ -213,39 +216,39 @@ impl Worker for PublisherActor {
     fn start(args: &PublisherArgs, cx: &PublisherCx<'_>) -> Result<Self, String> {
         let mut driver = Driver::new(cx, Publisher::new(args.mode, args.bandwidth));
         driver.watch_view(cx, &args.own.view);
-        let mut nodes = args.holders.roster();
+        let mut nodes = args.holders.known_peers();
         let known = Arc::clone(&nodes.borrow_and_update());
-        driver.watch(cx, nodes, PublisherMsg::Nodes);
-        let before = args.gauge.figures.read();
-        let mut actor = Self { driver, args: args.clone(), before };
+        driver.watch(cx, nodes, PublisherMsg::PeersChanged);
+        let stats_before = args.status.stats.read();
+        let mut actor = Self { driver, args: args.clone(), stats_before };
         actor.step(cx, PublisherEvent::Nodes(known));
-        actor.step(cx, actor.group());
-        actor.step(cx, actor.members());
+        actor.step(cx, actor.group_event());
+        actor.step(cx, actor.members_event());
         Ok(actor)
     }
 
-    fn handle(&mut self, cx: &PublisherCx<'_>, message: PublisherMsg) -> Handled {
+    fn handle(&mut self, cx: &PublisherCx<'_>, message: PublisherMsg) -> HandlerResult {
         let event = match message {
             PublisherMsg::Confirm { id, reply } => {
-                let spent = self.driver.optional(cx);
-                let (args, clock) = (self.args.clone(), Arc::clone(&cx.kit.clock));
+                let guard = self.driver.optional_guard(cx);
+                let (args, clock) = (self.args.clone(), Arc::clone(&cx.system.clock));
                 tokio::spawn(async move {
                     let (bytes, is_done) = args.publish(&*clock, &id).await;
-                    spent.pay(PublisherEvent::Spent { bytes });
+                    guard.complete(PublisherEvent::BytesSent { bytes });
                     reply.send(is_done);
                 });
                 return Ok(Outcome::Done("begun"));
             }
             PublisherMsg::Changed(id) => PublisherEvent::Changed(id),
-            PublisherMsg::Nodes(nodes) => PublisherEvent::Nodes(nodes),
-            PublisherMsg::Told(told) => match self.driver.take(cx, told) {
+            PublisherMsg::PeersChanged(nodes) => PublisherEvent::Nodes(nodes),
+            PublisherMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
                 Err(outcome) => return Ok(outcome),
-                Ok(News::Happened(event)) => event,
-                Ok(News::ViewChanged) => {
-                    self.step(cx, self.group());
-                    self.members()
+                Ok(DriverEvent::Completed(event)) => event,
+                Ok(DriverEvent::ViewChanged) => {
+                    self.step(cx, self.group_event());
+                    self.members_event()
                 }
-                Ok(News::Due) => PublisherEvent::Tick,
+                Ok(DriverEvent::Due) => PublisherEvent::Tick,
             },
         };
         self.step(cx, event);
@@ -254,79 +257,81 @@ impl Worker for PublisherActor {
 }
 
 impl PublisherActor {
-    fn group(&self) -> PublisherEvent {
+    fn group_event(&self) -> PublisherEvent {
         let view = self.args.own.view.load();
-        let table = view.group().filter(|table| table.configuration().is_open());
-        PublisherEvent::Group(table.map(|table| OpenGroup {
+        let table = view.group().filter(|table| table.configuration().is_federated());
+        PublisherEvent::Group(table.map(|table| FederatedGroup {
             epoch: table.configuration().epoch,
             is_published: table.is_published,
-            is_closing: table.closing.is_some(),
+            is_draining: table.draining_into.is_some(),
         }))
     }
 
-    fn members(&self) -> PublisherEvent {
+    fn members_event(&self) -> PublisherEvent {
         let view = self.args.own.view.load();
         let nodes = view.members().map(|member| member.node);
-        let there = nodes.filter(|node| view.sighting(node).liveness == Liveness::Alive);
-        PublisherEvent::Members(there.collect())
+        let alive = nodes.filter(|node| view.observation(node).liveness == Liveness::Alive);
+        PublisherEvent::Members(alive.collect())
     }
 
     fn step(&mut self, cx: &PublisherCx<'_>, event: PublisherEvent) {
         for effect in self.driver.step(cx, event, &()) {
-            self.perform(cx, effect);
+            self.execute(cx, effect);
         }
-        let (figures, before) = (self.driver.core().figures(), &self.before);
-        self.args.gauge.figures.set(PublisherFigures {
-            published: before.published + figures.published,
-            failed: before.failed + figures.failed,
-            handed_over: before.handed_over + figures.handed_over,
-            bytes: before.bytes + figures.bytes,
-            ..figures
+        let (stats, before) = (self.driver.machine().stats(), &self.stats_before);
+        self.args.status.stats.set(PublisherStats {
+            published: before.published + stats.published,
+            failed: before.failed + stats.failed,
+            handoffs: before.handoffs + stats.handoffs,
+            bytes: before.bytes + stats.bytes,
+            ..stats
         });
     }
 
-    fn perform(&self, cx: &PublisherCx<'_>, effect: PublisherEffect) {
+    fn execute(&self, cx: &PublisherCx<'_>, effect: PublisherEffect) {
         match effect {
             PublisherEffect::Publish(id) => {
                 let failed = PublisherEvent::Published { id: id.clone(), bytes: 0, is_done: false };
-                let owed = self.driver.owed(cx, failed);
-                let (args, clock) = (self.args.clone(), Arc::clone(&cx.kit.clock));
+                let guard = self.driver.completion_guard(cx, failed);
+                let (args, clock) = (self.args.clone(), Arc::clone(&cx.system.clock));
                 tokio::spawn(async move {
                     let (bytes, is_done) = args.publish(&*clock, &id).await;
-                    owed.pay(PublisherEvent::Published { id, bytes, is_done });
+                    guard.complete(PublisherEvent::Published { id, bytes, is_done });
                 });
             }
-            PublisherEffect::HandOver(legacy) => {
-                let failed = PublisherEvent::HandedOver { legacy: legacy.clone(), bytes: 0 };
-                let (owed, args) = (self.driver.owed(cx, failed), self.args.clone());
+            PublisherEffect::Handoff(handoff) => {
+                let failed = PublisherEvent::HandoffDone { handoff: handoff.clone(), bytes: 0 };
+                let (guard, args) = (self.driver.completion_guard(cx, failed), self.args.clone());
                 tokio::spawn(async move {
-                    let (legacy, bytes) = args.hand_over(legacy).await;
-                    owed.pay(PublisherEvent::HandedOver { legacy, bytes });
+                    let (handoff, bytes) = args.hand_off(handoff).await;
+                    guard.complete(PublisherEvent::HandoffDone { handoff, bytes });
                 });
             }
             PublisherEffect::List { sweep, after } => {
                 let failed = PublisherEvent::ListFailed { sweep };
-                let (owed, args) = (self.driver.owed(cx, failed), self.args.clone());
+                let (guard, args) = (self.driver.completion_guard(cx, failed), self.args.clone());
                 tokio::task::spawn_blocking(move || match args.own(after) {
-                    Ok((ids, next)) => owed.pay(PublisherEvent::Listed { sweep, ids, next }),
+                    Ok((ids, next)) => guard.complete(PublisherEvent::Listed { sweep, ids, next }),
                     Err(error) => warn!(%error, "the objects to publish cannot be read"),
                 });
             }
             PublisherEffect::Search { backlog, after } => {
-                let owed = self.driver.owed(cx, PublisherEvent::SearchFailed);
+                let guard = self.driver.completion_guard(cx, PublisherEvent::SearchFailed);
                 let args = self.args.clone();
-                tokio::task::spawn_blocking(move || match args.search(&backlog, after) {
-                    Ok((ids, next)) => owed.pay(PublisherEvent::Searched { ids, next }),
+                tokio::task::spawn_blocking(move || match args.scan_backlog(&backlog, after) {
+                    Ok((ids, next)) => guard.complete(PublisherEvent::Searched { ids, next }),
                     Err(error) => warn!(%error, "the objects to publish cannot be read"),
                 });
             }
-            PublisherEffect::Walk { after, before, now } => {
-                let ended = PublisherEvent::Walked { legacies: Vec::new(), next: None };
-                let (owed, args) = (self.driver.owed(cx, ended), self.args.clone());
-                let at = cx.kit.clock.wall();
+            PublisherEffect::HolderScan { after, before, now } => {
+                let ended = PublisherEvent::HolderScanned { handoffs: Vec::new(), next: None };
+                let (guard, args) = (self.driver.completion_guard(cx, ended), self.args.clone());
+                let at = cx.system.clock.wall();
                 tokio::task::spawn_blocking(move || {
-                    match args.walk(at, after.as_ref(), &before, &now) {
-                        Ok((legacies, next)) => owed.pay(PublisherEvent::Walked { legacies, next }),
+                    match args.scan_location_records(at, after.as_ref(), &before, &now) {
+                        Ok((handoffs, next)) => {
+                            guard.complete(PublisherEvent::HolderScanned { handoffs, next })
+                        }
                         Err(error) => {
                             warn!(%error, "what this node holds for others cannot be read");
                         }
@@ -336,10 +341,10 @@ impl PublisherActor {
             PublisherEffect::AllPublished { epoch } => {
                 let view = self.args.own.view.load();
                 if let Some(table) = view.group() {
-                    self.args.gauge.complete.send_replace(Some((table.name.clone(), epoch)));
+                    self.args.status.complete.send_replace(Some((table.name.clone(), epoch)));
                 }
             }
-            PublisherEffect::Lags { behind_us, waiting } => warn!(
+            PublisherEffect::Lagging { behind_us, waiting } => warn!(
                 behind_s = behind_us / 1_000_000,
                 waiting,
                 "other groups do not have what has changed in this one: overlay.bandwidth is too low, or too few nodes answer"
@@ -355,59 +360,62 @@ impl PublisherArgs {
         after: Option<ObjectId>,
     ) -> Result<(Vec<ObjectId>, Option<ObjectId>), StoreError> {
         let view = self.own.view.load();
-        let is_closing = view.group().is_some_and(|table| table.closing.is_some());
-        let (heads, next) = own_page(&*self.store, &view, after)?;
+        let is_closing = view.group().is_some_and(|table| table.draining_into.is_some());
+        let (heads, next) = primary_page(&*self.store, &view, after)?;
         // Of those that have gone, others may have still to hear.
-        let is_there = |head: &RegisterHead| {
+        let needs_publishing = |head: &RegisterHead| {
             let is_unsettled = head.forgotten_from.is_none() && !head.is_damaged;
             head.version.is_some() || (is_closing && is_unsettled)
         };
-        let own = heads.into_iter().filter(is_there);
+        let own = heads.into_iter().filter(needs_publishing);
         Ok((own.map(|head| head.id).collect(), next))
     }
 
     /// Reads a page of what a member that has gone may have left, and where the next one begins.
-    fn search(
+    fn scan_backlog(
         &self,
         backlog: &Backlog,
         after: Option<ObjectId>,
     ) -> Result<(Vec<ObjectId>, Option<ObjectId>), StoreError> {
-        let is_left = |head: &RegisterHead| {
+        let is_in_backlog = |head: &RegisterHead| {
             !head.id.is_hidden()
-                && head.version.is_some_and(|version| backlog.has(version, head.accepted))
+                && head.version.is_some_and(|version| backlog.contains(version, head.accepted))
         };
-        let (heads, next) = page_of(&*self.store, after, is_left)?;
+        let (heads, next) = filtered_page(&*self.store, after, is_in_backlog)?;
         Ok((heads.into_iter().map(|head| head.id).collect(), next))
     }
 
     /// Looks through a part of what this node holds for others. Drops what need not stay.
-    fn walk(
+    fn scan_location_records(
         &self,
         at: UnixMs,
         after: Option<&ObjectId>,
-        before: &Roster,
-        now: &Roster,
-    ) -> Result<(Vec<Legacy>, Option<ObjectId>), StoreError> {
+        before: &KnownPeers,
+        now: &KnownPeers,
+    ) -> Result<(Vec<HandoffRecord>, Option<ObjectId>), StoreError> {
         let me = self.own.view.load().this.node;
-        let pages = self.store.pages(after, PAGE)?;
-        let (held, most) = self.store.held();
+        let pages = self.store.location_records(after, PAGE_SIZE)?;
+        let (held, max_bytes) = self.store.location_usage();
         // With an eighth of the room left there is time to make some.
-        let is_short = held.bytes > most - most / 8;
-        let (mut old, mut spare, mut legacies) = (Vec::new(), Vec::new(), Vec::new());
+        let is_low_on_space = held.bytes > max_bytes - max_bytes / 8;
+        let (mut expired, mut evictable, mut handoffs) = (Vec::new(), Vec::new(), Vec::new());
         for (id, page) in &pages {
-            if page.aged(at).is_some() {
-                old.push(id.clone());
-            } else if is_short && page.record.is_some() && !now.holders(id).contains(&me) {
-                spare.push(id.clone());
+            if page.without_expired(at).is_some() {
+                expired.push(id.clone());
+            } else if is_low_on_space && page.record.is_some() && !now.holders(id).contains(&me) {
+                evictable.push(id.clone());
             }
-            legacies.extend(Legacy::of(id, me, before, now));
+            handoffs.extend(HandoffRecord::compute(id, me, before, now));
         }
-        for (ids, is_short) in [(old, false), (spare, true)] {
+        for (ids, is_low_on_space) in [(expired, false), (evictable, true)] {
             if !ids.is_empty() {
                 let done = Box::new(|_| {});
-                self.store.submit(StoreJob::Tidy(TidyJob { tidy: Tidy { ids, is_short }, done }));
+                self.store.submit(StoreJob::Cleanup(CleanupJob {
+                    cleanup: LocationCleanup { ids, is_low_on_space },
+                    done,
+                }));
             }
         }
-        Ok((legacies, pages.last().map(|(id, _)| id.clone())))
+        Ok((handoffs, pages.last().map(|(id, _)| id.clone())))
     }
 }

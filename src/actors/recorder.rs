@@ -30,7 +30,7 @@ pub enum Outcome {
     /// As it should; with a word for what came out of it.
     Done(&'static str),
     /// The edge answered with this HTTP status or gRPC code.
-    Answered(u16),
+    Responded(u16),
     /// With a business refusal.
     Refused(&'static str),
     /// Dropped unread.
@@ -41,7 +41,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Returns `done` for what went as it should.
-    pub fn of<T, E: fmt::Display>(result: &Result<T, E>, done: &'static str) -> Self {
+    pub fn from_result<T, E: fmt::Display>(result: &Result<T, E>, done: &'static str) -> Self {
         match result {
             Ok(_) => Self::Done(done),
             Err(error) => Self::Failed(error.to_string().into()),
@@ -53,7 +53,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done(what) => f.write_str(what),
-            Self::Answered(code) => write!(f, "answered {code}"),
+            Self::Responded(code) => write!(f, "answered {code}"),
             Self::Refused(why) => write!(f, "refused: {why}"),
             Self::Dropped(why) => write!(f, "dropped: {why}"),
             Self::Failed(why) => write!(f, "failed: {why}"),
@@ -69,7 +69,7 @@ pub struct TraceRecord {
     /// The request it belongs to.
     pub trace: TraceId,
     /// Whether a client has asked for that; else the node did it of itself.
-    pub asked: bool,
+    pub from_client: bool,
     /// The step itself.
     pub span: SpanId,
     /// The step that caused it; 0 for a first one.
@@ -98,7 +98,7 @@ pub struct TraceRecord {
 
 /// Which records are wanted. An empty filter wants all.
 #[derive(Debug, Clone, Default)]
-pub struct Filter {
+pub struct TraceFilter {
     /// Of this object, and all else of the requests that touched it.
     pub object: Option<String>,
     /// Of this request.
@@ -108,17 +108,17 @@ pub struct Filter {
     /// Recorded after this one.
     pub after: Option<u64>,
     /// Whether a client has asked for it.
-    pub asked: bool,
+    pub from_client: bool,
 }
 
-impl Filter {
+impl TraceFilter {
     fn matches(&self, record: &TraceRecord) -> bool {
         let object = self.object.as_deref();
         object.is_none_or(|id| record.object.as_ref().is_some_and(|own| own.as_str() == id))
             && self.trace.is_none_or(|trace| trace == record.trace)
             && self.actor.as_deref().is_none_or(|a| &*record.to == a || &*record.from == a)
             && self.after.is_none_or(|after| record.seq > after)
-            && (record.asked || !self.asked)
+            && (record.from_client || !self.from_client)
     }
 }
 
@@ -128,19 +128,19 @@ pub struct CaptureState {
     /// How many records it was asked to keep.
     pub limit: usize,
     /// How many it has kept.
-    pub kept: usize,
+    pub captured: usize,
 }
 
 #[derive(Debug)]
 struct Capture {
-    filter: Filter,
+    filter: TraceFilter,
     limit: usize,
-    kept: Vec<Arc<TraceRecord>>,
+    records: Vec<Arc<TraceRecord>>,
 }
 
 impl Capture {
     fn state(&self) -> CaptureState {
-        CaptureState { limit: self.limit, kept: self.kept.len() }
+        CaptureState { limit: self.limit, captured: self.records.len() }
     }
 }
 
@@ -156,8 +156,8 @@ pub struct TraceRecorder {
     capturing: AtomicBool,
     capture: Mutex<Option<Capture>>,
     /// Wakes those who follow, if there are any.
-    grown: tokio::sync::Notify,
-    followed: AtomicBool,
+    record_added: tokio::sync::Notify,
+    has_followers: AtomicBool,
 }
 
 struct Ring {
@@ -200,8 +200,8 @@ impl TraceRecorder {
             rings: (0..rings).map(ring).collect(),
             capturing: AtomicBool::new(false),
             capture: Mutex::new(None),
-            grown: tokio::sync::Notify::new(),
-            followed: AtomicBool::new(false),
+            record_added: tokio::sync::Notify::new(),
+            has_followers: AtomicBool::new(false),
         }
     }
 
@@ -241,20 +241,20 @@ impl TraceRecorder {
             drop(oldest);
         }
         if let Some(record) = captured {
-            self.keep(record);
+            self.add_to_capture(record);
         }
-        if self.followed.load(Relaxed) && self.followed.swap(false, Relaxed) {
-            self.grown.notify_waiters();
+        if self.has_followers.load(Relaxed) && self.has_followers.swap(false, Relaxed) {
+            self.record_added.notify_waiters();
         }
     }
 
-    fn keep(&self, record: TraceRecord) {
+    fn add_to_capture(&self, record: TraceRecord) {
         let mut capture = self.capture.lock();
         let Some(capture) = capture.as_mut() else { return };
         if capture.filter.matches(&record) {
-            capture.kept.push(Arc::new(record));
+            capture.records.push(Arc::new(record));
         }
-        if capture.kept.len() >= capture.limit {
+        if capture.records.len() >= capture.limit {
             self.capturing.store(false, Relaxed);
         }
     }
@@ -263,13 +263,14 @@ impl TraceRecorder {
     ///
     /// # Errors
     /// Says where one stands that is not.
-    pub fn start_capture(&self, filter: Filter, limit: usize) -> Result<(), CaptureState> {
+    pub fn start_capture(&self, filter: TraceFilter, limit: usize) -> Result<(), CaptureState> {
         let mut capture = self.capture.lock();
-        if let Some(running) = capture.as_ref().map(Capture::state).filter(|s| s.kept < s.limit) {
+        if let Some(running) = capture.as_ref().map(Capture::state).filter(|s| s.captured < s.limit)
+        {
             return Err(running);
         }
         let limit = limit.clamp(1, CAPTURE_MAX);
-        *capture = Some(Capture { filter, limit, kept: Vec::new() });
+        *capture = Some(Capture { filter, limit, records: Vec::new() });
         self.capturing.store(true, Relaxed);
         Ok(())
     }
@@ -284,11 +285,11 @@ impl TraceRecorder {
     pub fn captured(&self) -> Option<(CaptureState, Vec<Arc<TraceRecord>>)> {
         let capture = self.capture.lock();
         let capture = capture.as_ref()?;
-        Some((capture.state(), capture.kept.clone()))
+        Some((capture.state(), capture.records.clone()))
     }
 
     /// Returns the newest `limit` wanted records, oldest first. With an object, the whole requests that touched it.
-    pub fn find(&self, filter: &Filter, limit: usize) -> Vec<TraceRecord> {
+    pub fn find(&self, filter: &TraceFilter, limit: usize) -> Vec<TraceRecord> {
         let Some(object) = &filter.object else { return self.newest(limit, |r| filter.matches(r)) };
         let hits = self.newest(limit, |record| filter.matches(record));
         debug_assert!(
@@ -311,14 +312,14 @@ impl TraceRecorder {
     }
 
     /// Waits until a record is added after this call began.
-    pub fn grown(&self) -> tokio::sync::futures::Notified<'_> {
-        let grown = self.grown.notified();
-        self.followed.store(true, Relaxed);
+    pub fn record_added(&self) -> tokio::sync::futures::Notified<'_> {
+        let grown = self.record_added.notified();
+        self.has_followers.store(true, Relaxed);
         grown
     }
 
     /// Turns a reading of the monotonic clock into wall time, by what both say now.
-    pub fn wall_of(&self, at: MonotonicUs) -> UnixMs {
+    pub fn to_wall_time(&self, at: MonotonicUs) -> UnixMs {
         let age_ms = self.clock.monotonic().since(at) / 1000;
         UnixMs(self.clock.wall().0.saturating_sub(age_ms))
     }
@@ -338,7 +339,7 @@ mod tests {
         TraceRecord {
             seq: 0,
             trace: TraceId(trace),
-            asked: trace % 2 == 1,
+            from_client: trace % 2 == 1,
             span: SpanId(1),
             parent: SpanId(0),
             from: "client".into(),
@@ -355,48 +356,52 @@ mod tests {
     }
 
     #[test]
-    fn the_ring_keeps_the_newest_records_and_never_more_than_its_limit() {
+    fn ring_retains_newest_records_up_to_limit() {
         let recorder = recorder(3);
         (1..=5).for_each(|trace| recorder.add(record(trace, None)));
-        let found = recorder.find(&Filter::default(), 10);
+        let found = recorder.find(&TraceFilter::default(), 10);
         assert_eq!(found.iter().map(|r| r.trace.0).collect::<Vec<_>>(), [3, 4, 5]);
         assert_eq!(found.iter().map(|r| r.seq).collect::<Vec<_>>(), [3, 4, 5]);
-        assert_eq!(recorder.find(&Filter { after: Some(4), ..Filter::default() }, 10).len(), 1);
+        assert_eq!(
+            recorder.find(&TraceFilter { after: Some(4), ..TraceFilter::default() }, 10).len(),
+            1
+        );
     }
 
     #[test]
-    fn what_the_node_does_of_itself_can_be_left_out() {
+    fn filter_excludes_background_work() {
         let recorder = recorder(10);
         (1..=4).for_each(|trace| recorder.add(record(trace, None)));
-        let found = recorder.find(&Filter { asked: true, ..Filter::default() }, 10);
+        let found = recorder.find(&TraceFilter { from_client: true, ..TraceFilter::default() }, 10);
         assert_eq!(found.iter().map(|r| r.trace.0).collect::<Vec<_>>(), [1, 3]);
     }
 
     #[test]
-    fn an_object_brings_the_whole_requests_that_touched_it() {
+    fn object_filter_returns_whole_traces() {
         let recorder = recorder(10);
         recorder.add(record(1, Some("a")));
         recorder.add(record(1, None));
         recorder.add(record(2, Some("b")));
-        let found = recorder.find(&Filter { object: Some("a".into()), ..Filter::default() }, 10);
+        let found =
+            recorder.find(&TraceFilter { object: Some("a".into()), ..TraceFilter::default() }, 10);
         assert_eq!(found.iter().map(|r| r.trace.0).collect::<Vec<_>>(), [1, 1]);
     }
 
     #[test]
-    fn a_capture_keeps_as_many_as_it_was_told_and_then_ends() {
+    fn capture_stops_at_its_limit() {
         let recorder = recorder(1);
-        let filter = Filter { object: Some("a".into()), ..Filter::default() };
+        let filter = TraceFilter { object: Some("a".into()), ..TraceFilter::default() };
         recorder.start_capture(filter, 2).unwrap();
-        let running = recorder.start_capture(Filter::default(), 9);
-        assert_eq!(running, Err(CaptureState { limit: 2, kept: 0 }));
+        let running = recorder.start_capture(TraceFilter::default(), 9);
+        assert_eq!(running, Err(CaptureState { limit: 2, captured: 0 }));
         for (trace, object) in [(1, "a"), (2, "b"), (3, "a"), (4, "a")] {
             recorder.add(record(trace, Some(object)));
         }
-        let (state, kept) = recorder.captured().unwrap();
-        assert_eq!(state, CaptureState { limit: 2, kept: 2 });
-        assert_eq!(kept.iter().map(|r| r.trace.0).collect::<Vec<_>>(), [1, 3]);
-        assert!(kept.iter().all(|record| record.detail.is_some()));
+        let (state, records) = recorder.captured().unwrap();
+        assert_eq!(state, CaptureState { limit: 2, captured: 2 });
+        assert_eq!(records.iter().map(|r| r.trace.0).collect::<Vec<_>>(), [1, 3]);
+        assert!(records.iter().all(|record| record.detail.is_some()));
         assert!(!recorder.wants_detail());
-        assert_eq!(recorder.start_capture(Filter::default(), 1), Ok(()), "it is complete");
+        assert_eq!(recorder.start_capture(TraceFilter::default(), 1), Ok(()), "it is complete");
     }
 }

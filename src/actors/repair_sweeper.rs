@@ -1,4 +1,4 @@
-//! Repair: the shell around `core::repair`, which decides everything. Passes over the registers, asks other members, has
+//! Repair: the shell around `machine::repair`, which decides everything. Passes over the registers, asks other members, has
 //! rounds run, and answers what other members ask to find out whether their replicas differ.
 //!
 //! Killed, it begins again, with a comparison of all soon; nothing that it knows has to be kept.
@@ -13,40 +13,40 @@ use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 
-pub use self::surveys::Surveyed;
-use self::surveys::Surveys;
+pub use self::surveys::CompletedScan;
+use self::surveys::ScanCache;
 use super::{
-    door::{self, Door, PeerMessage},
-    driver::{DrivenMessage, Driver, News, Told},
-    gauge::Gauge,
+    door::{self, PeerMessage, RpcHandler},
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    gauge::StatusCell,
     group_view::GroupView,
-    readings::Readings,
+    readings::BlockingReads,
     recorder::Outcome,
-    shell::{ActorMessage, Described, Handled, Handling, Reply, Worker},
+    shell::{ActorContext, ActorMessage, HandlerResult, Reply, Traceable, Worker},
 };
 use nomad_core::{
-    group::replication::NotDone,
-    machine::{NoAnswer, Ticket},
+    group::replication::ReplicationError,
+    machine::{NoResponse, Ticket},
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
     },
-    register::{RegisterOrder, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome},
     repair::{
-        OUTLIVED_MAX, RepairAnswer, RepairEffect, RepairEvent, RepairOptions, RepairRequest,
-        RepairStatus, Scope, Sweeper,
+        EXPIRED_MAX, RepairEffect, RepairEvent, RepairOptions, RepairRequest, RepairResponse,
+        RepairScope, RepairStatus, Sweeper,
     },
 };
-use nomad_ports::{ObjectStore, PeerTransport, Rounds, peer_transport::Service};
+use nomad_ports::{ObjectStore, PeerTransport, RegisterClient, peer_transport::Service};
 
 /// How long a round of a repair may take.
-const ROUND_LIMIT_US: u64 = 10_000_000;
+const ROUND_TIMEOUT_US: u64 = 10_000_000;
 /// The longest that another member waits for an answer. A pass over all registers has to fit.
-const ASK_LIMIT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many readings of the store for other members run at a time.
-const READINGS_MAX: usize = 2;
+const READS_RUNNING_MAX: usize = 2;
 /// How many of them wait.
-const READINGS_WAITING_MAX: usize = 64;
+const READS_QUEUED_MAX: usize = 64;
 
 // ---- messages ----
 
@@ -58,7 +58,7 @@ pub enum RepairSweeperMsg {
         /// The objects.
         ids: Vec<ObjectId>,
         /// Takes whether all of them are there, and complete; `false` = there is one that no replica knows.
-        reply: Reply<Result<bool, NotDone>>,
+        reply: Reply<Result<bool, ReplicationError>>,
     },
     /// Ask: compare with all members that answer, and look for what can be cleared away, now.
     Sweep {
@@ -66,39 +66,39 @@ pub enum RepairSweeperMsg {
         reply: Reply<u64>,
     },
     /// Ask: another member's question.
-    Asked {
+    PeerRequest {
         /// The member; it has proved that.
         from: NodeId,
         /// Its question.
-        question: RepairRequest,
+        request: RepairRequest,
         /// Takes the answer.
-        reply: Reply<RepairAnswer>,
+        reply: Reply<RepairResponse>,
     },
     /// Tell: what its own work has brought.
-    Told(Told<RepairNews>),
+    Driver(DriverMessage<RepairCompletion>),
 }
 
 /// What the sweeper's own work brings.
 #[derive(Debug)]
-pub enum RepairNews {
+pub enum RepairCompletion {
     /// What the core wants to know.
     Event(RepairEvent),
     /// A pass over the registers has ended.
-    Surveyed(Box<Surveyed>),
+    Scanned(Box<CompletedScan>),
 }
 
-impl Described for RepairNews {
+impl Traceable for RepairCompletion {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Event(RepairEvent::Answered(..)) => "Answered",
+            Self::Event(RepairEvent::Response(..)) => "Answered",
             Self::Event(RepairEvent::Walked(..)) => "Walked",
-            Self::Event(RepairEvent::Looked(..)) => "Looked",
-            Self::Event(RepairEvent::Outlived(..)) => "Outlived",
-            Self::Event(RepairEvent::Damaged(..)) => "Checked",
+            Self::Event(RepairEvent::HeadsRead(..)) => "Looked",
+            Self::Event(RepairEvent::ExpiredListed(..)) => "Outlived",
+            Self::Event(RepairEvent::DamagedListed(..)) => "Checked",
             Self::Event(RepairEvent::Watermark(..)) => "Promised",
             Self::Event(RepairEvent::Ended(..)) => "Ended",
             Self::Event(_) => "Happened",
-            Self::Surveyed(_) => "Surveyed",
+            Self::Scanned(_) => "Surveyed",
         }
     }
 
@@ -110,21 +110,21 @@ impl Described for RepairNews {
     }
 }
 
-impl Described for RepairSweeperMsg {
+impl Traceable for RepairSweeperMsg {
     fn kind(&self) -> &'static str {
         match self {
             Self::Repair { .. } => "Repair",
             Self::Sweep { .. } => "Sweep",
-            Self::Asked { question, .. } => question.kind(),
-            Self::Told(told) => told.kind(),
+            Self::PeerRequest { request, .. } => request.kind(),
+            Self::Driver(driver_message) => driver_message.kind(),
         }
     }
 
     fn detail(&self) -> String {
         match self {
             Self::Repair { ids, .. } => format!("{} objects", ids.len()),
-            Self::Asked { from, .. } => format!("{} of {from}", self.kind()),
-            Self::Told(told) => told.detail(),
+            Self::PeerRequest { from, .. } => format!("{} of {from}", self.kind()),
+            Self::Driver(driver_message) => driver_message.detail(),
             _ => self.kind().to_owned(),
         }
     }
@@ -135,39 +135,39 @@ impl ActorMessage for RepairSweeperMsg {
         match self {
             Self::Repair { reply, .. } => reply.is_closed(),
             Self::Sweep { reply } => reply.is_closed(),
-            Self::Asked { reply, .. } => reply.is_closed(),
+            Self::PeerRequest { reply, .. } => reply.is_closed(),
             _ => false,
         }
     }
 }
 
 impl DrivenMessage for RepairSweeperMsg {
-    type News = RepairNews;
+    type Completion = RepairCompletion;
 
-    fn told(told: Told<RepairNews>) -> Self {
-        Self::Told(told)
+    fn from_driver(driver_message: DriverMessage<RepairCompletion>) -> Self {
+        Self::Driver(driver_message)
     }
 }
 
 impl PeerMessage for RepairSweeperMsg {
-    type Question = RepairRequest;
-    type Answer = RepairAnswer;
+    type Request = RepairRequest;
+    type Response = RepairResponse;
     const SERVICE: Service = Service::Repair;
     const VERSION: u8 = 2;
     /// The most ids, each as long as one may be.
-    const BODY_MAX: usize = 256 << 10;
+    const BODY_BYTES_MAX: usize = 256 << 10;
 
-    fn limit(_: &RepairRequest) -> Duration {
-        ASK_LIMIT
+    fn timeout(_: &RepairRequest) -> Duration {
+        REQUEST_TIMEOUT
     }
 
-    fn asked(from: NodeId, question: RepairRequest, reply: Reply<RepairAnswer>) -> Self {
-        Self::Asked { from, question, reply }
+    fn from_request(from: NodeId, request: RepairRequest, reply: Reply<RepairResponse>) -> Self {
+        Self::PeerRequest { from, request, reply }
     }
 }
 
 /// Where other members' questions about replicas come in.
-pub type RepairDoor = Door<RepairSweeperMsg>;
+pub type RepairRpcHandler = RpcHandler<RepairSweeperMsg>;
 
 // ---- arguments ----
 
@@ -181,11 +181,11 @@ pub struct RepairSweeperArgs {
     /// The node and its group.
     pub view: GroupView,
     /// Who runs rounds.
-    pub rounds: Arc<dyn Rounds>,
+    pub registers: Arc<dyn RegisterClient>,
     /// How much, and how often.
     pub options: RepairOptions,
     /// Where others read what has been done.
-    pub gauge: Arc<RepairGauge>,
+    pub status_cell: Arc<RepairStatusCell>,
 }
 
 /// Returns how much and how often: comparisons every `repair` (`schedule.repair`), and expired objects every `cleanup`
@@ -195,15 +195,15 @@ pub fn options(repair: Duration, cleanup: Duration) -> RepairOptions {
     RepairOptions {
         interval_us: us(repair),
         soon_us: us(Duration::from_secs(2).min(repair)),
-        expire_us: us(cleanup),
-        bury_us: us(repair.min(Duration::from_secs(600))),
+        expiry_interval_us: us(cleanup),
+        gc_interval_us: us(repair.min(Duration::from_secs(600))),
         rounds_max: 32,
         bytes_per_s: 16 << 20,
     }
 }
 
 /// What repair has done since the node was started, for whoever wants to see it.
-pub type RepairGauge = Gauge<RepairStatus>;
+pub type RepairStatusCell = StatusCell<RepairStatus>;
 
 // ---- state ----
 
@@ -211,60 +211,63 @@ pub type RepairGauge = Gauge<RepairStatus>;
 pub struct RepairSweeper {
     driver: Driver<Sweeper>,
     args: RepairSweeperArgs,
-    surveys: Surveys,
+    scans: ScanCache,
     /// For other members.
-    readings: Readings,
+    reads: BlockingReads,
 }
 
 // ---- handler ----
 
 /// What a step of this actor has at hand.
-type SweeperCx<'a> = Handling<'a, RepairSweeperMsg>;
+type SweeperCx<'a> = ActorContext<'a, RepairSweeperMsg>;
 
 impl Worker for RepairSweeper {
     type Msg = RepairSweeperMsg;
     type Args = RepairSweeperArgs;
 
     fn start(args: &RepairSweeperArgs, cx: &SweeperCx<'_>) -> Result<Self, String> {
-        let core = Sweeper::new(args.options, cx.kit.clock.monotonic(), args.gauge.read());
-        let mut driver = Driver::new(cx, core);
+        let machine =
+            Sweeper::new(args.options, cx.system.clock.monotonic(), args.status_cell.read());
+        let mut driver = Driver::new(cx, machine);
         driver.watch_view(cx, &args.view);
         let mut actor = Self {
             driver,
             args: args.clone(),
-            surveys: Surveys::default(),
-            readings: Readings::new(READINGS_MAX, READINGS_WAITING_MAX),
+            scans: ScanCache::default(),
+            reads: BlockingReads::new(READS_RUNNING_MAX, READS_QUEUED_MAX),
         };
-        actor.look(cx);
+        actor.on_view_changed(cx);
         Ok(actor)
     }
 
-    fn handle(&mut self, cx: &SweeperCx<'_>, message: RepairSweeperMsg) -> Handled {
+    fn handle(&mut self, cx: &SweeperCx<'_>, message: RepairSweeperMsg) -> HandlerResult {
         let event = match message {
             RepairSweeperMsg::Repair { ids, reply } => return Ok(self.on_repair(cx, ids, reply)),
             RepairSweeperMsg::Sweep { reply } => {
-                self.driver.with(cx, |core, now| core.hurry(now.monotonic));
-                let members = self.driver.core().status().ordered;
+                self.driver.with_machine(cx, |machine, now| machine.expedite(now.monotonic));
+                let members = self.driver.machine().status().requested;
                 self.step(cx, RepairEvent::Tick);
                 // The gauge shows it by now, to whoever looks after the answer.
                 return Ok(reply.end(members, Outcome::Done("begun")));
             }
-            RepairSweeperMsg::Asked { from, question, reply } => {
-                return Ok(self.on_asked(cx, from, question, reply));
+            RepairSweeperMsg::PeerRequest { from, request, reply } => {
+                return Ok(self.on_peer_request(cx, from, request, reply));
             }
-            RepairSweeperMsg::Told(told) => match self.driver.take(cx, told) {
-                Err(outcome) => return Ok(outcome),
-                Ok(News::ViewChanged) => {
-                    self.look(cx);
-                    return Ok(Outcome::Done("looked"));
+            RepairSweeperMsg::Driver(driver_message) => {
+                match self.driver.accept(cx, driver_message) {
+                    Err(outcome) => return Ok(outcome),
+                    Ok(DriverEvent::ViewChanged) => {
+                        self.on_view_changed(cx);
+                        return Ok(Outcome::Done("looked"));
+                    }
+                    Ok(DriverEvent::Completed(RepairCompletion::Scanned(scan))) => {
+                        self.on_scanned(cx, *scan);
+                        return Ok(Outcome::Done("surveyed"));
+                    }
+                    Ok(DriverEvent::Completed(RepairCompletion::Event(event))) => event,
+                    Ok(DriverEvent::Due) => RepairEvent::Tick,
                 }
-                Ok(News::Happened(RepairNews::Surveyed(surveyed))) => {
-                    self.on_surveyed(cx, *surveyed);
-                    return Ok(Outcome::Done("surveyed"));
-                }
-                Ok(News::Happened(RepairNews::Event(event))) => event,
-                Ok(News::Due) => RepairEvent::Tick,
-            },
+            }
         };
         self.step(cx, event);
         Ok(Outcome::Done("stepped"))
@@ -272,55 +275,58 @@ impl Worker for RepairSweeper {
 }
 
 impl RepairSweeper {
-    fn look(&mut self, cx: &SweeperCx<'_>) {
-        let scope = Scope::of(&self.args.view.load());
-        self.step(cx, RepairEvent::Viewed(scope));
+    fn on_view_changed(&mut self, cx: &SweeperCx<'_>) {
+        let scope = RepairScope::from_view(&self.args.view.load());
+        self.step(cx, RepairEvent::ViewChanged(scope));
     }
 
     fn step(&mut self, cx: &SweeperCx<'_>, event: RepairEvent) {
         for effect in self.driver.step(cx, event, &()) {
-            self.carry_out(cx, effect);
+            self.execute(cx, effect);
         }
-        self.args.gauge.set(self.driver.core().status());
+        self.args.status_cell.set(self.driver.machine().status());
     }
 
-    fn carry_out(&mut self, cx: &SweeperCx<'_>, effect: RepairEffect) {
+    fn execute(&mut self, cx: &SweeperCx<'_>, effect: RepairEffect) {
         match effect {
-            RepairEffect::Survey { ticket, scope, alive } => {
-                self.survey(cx, scope, alive, surveys::SurveyWaiter::Core(ticket));
+            RepairEffect::Scan { ticket, scope, alive } => {
+                self.request_scan(cx, scope, alive, surveys::ScanWaiter::Local(ticket));
             }
-            RepairEffect::Ask { ticket, to, question } => self.ask(cx, ticket, to, &question),
+            RepairEffect::Ask { ticket, to, request } => self.ask(cx, ticket, to, &request),
             RepairEffect::Walk { ticket, scope, other, buckets, from } => {
                 let walk = move |store: &dyn ObjectStore| {
                     store_work::walk(store, &scope, other, &buckets, &from)
                 };
                 self.read(cx, walk, move |part| RepairEvent::Walked(ticket, part));
             }
-            RepairEffect::Look { ticket, ids } => {
-                let look = move |store: &dyn ObjectStore| store_work::heads(store, &ids);
-                self.read(cx, look, move |heads| RepairEvent::Looked(ticket, heads));
+            RepairEffect::ReadHeads { ticket, ids } => {
+                let read_heads = move |store: &dyn ObjectStore| store_work::heads(store, &ids);
+                self.read(cx, read_heads, move |heads| RepairEvent::HeadsRead(ticket, heads));
             }
-            RepairEffect::Outlived { ticket, after } => {
-                let now = cx.kit.clock.wall().secs();
+            RepairEffect::ListExpired { ticket, after } => {
+                let now = cx.system.clock.wall().secs();
                 let list = move |store: &dyn ObjectStore| {
-                    store_work::outlived(store, now, after.as_ref(), OUTLIVED_MAX)
+                    store_work::expired(store, now, after.as_ref(), EXPIRED_MAX)
                 };
-                self.read(cx, list, move |found| RepairEvent::Outlived(ticket, found));
+                self.read(cx, list, move |found| RepairEvent::ExpiredListed(ticket, found));
             }
-            RepairEffect::Damaged { ticket } => {
+            RepairEffect::ListDamaged { ticket } => {
                 self.read(cx, store_work::damaged, move |found| {
-                    RepairEvent::Damaged(ticket, found)
+                    RepairEvent::DamagedListed(ticket, found)
                 });
             }
             RepairEffect::Watermark { ticket } => {
-                let watermark = self.args.rounds.watermark();
-                let watermark = async move { watermark.await.ok_or(NoAnswer) };
-                let event =
-                    move |watermark| RepairNews::Event(RepairEvent::Watermark(ticket, watermark));
-                self.driver.wait_for(cx, watermark, event);
+                let watermark = self.args.registers.watermark();
+                let watermark = async move { watermark.await.ok_or(NoResponse) };
+                let event = move |watermark| {
+                    RepairCompletion::Event(RepairEvent::Watermark(ticket, watermark))
+                };
+                self.driver.spawn(cx, watermark, event);
             }
-            RepairEffect::Unsettled(ids) => self.args.rounds.settle(ids),
-            RepairEffect::Run { ticket, id, order } => self.run(cx, ticket, id, order),
+            RepairEffect::ResumeTransfers(ids) => self.args.registers.release_receipts(ids),
+            RepairEffect::Run { ticket, id, operation } => {
+                self.run_round(cx, ticket, id, operation)
+            }
         }
     }
 
@@ -328,90 +334,100 @@ impl RepairSweeper {
     fn read<T>(
         &self,
         cx: &SweeperCx<'_>,
-        read: impl FnOnce(&dyn ObjectStore) -> Result<T, NoAnswer> + Send + 'static,
-        event: impl Fn(Result<T, NoAnswer>) -> RepairEvent + Send + 'static,
+        read: impl FnOnce(&dyn ObjectStore) -> Result<T, NoResponse> + Send + 'static,
+        event: impl Fn(Result<T, NoResponse>) -> RepairEvent + Send + 'static,
     ) {
         let store = Arc::clone(&self.args.store);
-        self.driver.read(cx, move || read(&*store), move |read| RepairNews::Event(event(read)));
+        self.driver.spawn_blocking(
+            cx,
+            move || read(&*store),
+            move |read| RepairCompletion::Event(event(read)),
+        );
     }
 
-    fn ask(&self, cx: &SweeperCx<'_>, ticket: Ticket, to: NodeId, question: &RepairRequest) {
-        let (transport, trace) = (&self.args.transport, cx.cx.trace);
-        let asked = door::ask::<RepairSweeperMsg>(transport, to, trace, question, ASK_LIMIT);
-        let answer = async move {
+    fn ask(&self, cx: &SweeperCx<'_>, ticket: Ticket, to: NodeId, request: &RepairRequest) {
+        let (transport, trace) = (&self.args.transport, cx.request.trace);
+        let asked = door::ask::<RepairSweeperMsg>(transport, to, trace, request, REQUEST_TIMEOUT);
+        let response = async move {
             asked.await.map_err(|reason| {
                 tracing::debug!(%to, reason, "a member does not compare its replicas");
-                NoAnswer
+                NoResponse
             })
         };
-        let event = move |answer| RepairNews::Event(RepairEvent::Answered(ticket, answer));
-        self.driver.wait_for(cx, answer, event);
+        let event =
+            move |response| RepairCompletion::Event(RepairEvent::Response(ticket, response));
+        self.driver.spawn(cx, response, event);
     }
 
-    fn run(&self, cx: &SweeperCx<'_>, ticket: Ticket, id: ObjectId, order: RegisterOrder) {
+    fn run_round(&self, cx: &SweeperCx<'_>, ticket: Ticket, id: ObjectId, operation: RegisterOp) {
         // Each object's round is a request of its own, to be followed.
-        let trace = cx.kit.recorder.new_trace();
-        let deadline = cx.kit.clock.monotonic().plus_us(ROUND_LIMIT_US);
-        let run = self.args.rounds.run(id, order, trace, deadline);
-        let event = move |ended: Result<_, NoAnswer>| {
+        let trace = cx.system.recorder.new_trace();
+        let deadline = cx.system.clock.monotonic().plus_us(ROUND_TIMEOUT_US);
+        let run = self.args.registers.run(id, operation, trace, deadline);
+        let event = move |ended: Result<_, NoResponse>| {
             let ended = ended.unwrap_or(RegisterOutcome::Unknown);
-            RepairNews::Event(RepairEvent::Ended(ticket, ended))
+            RepairCompletion::Event(RepairEvent::Ended(ticket, ended))
         };
-        self.driver.wait_for(cx, async move { Ok(run.await) }, event);
+        self.driver.spawn(cx, async move { Ok(run.await) }, event);
     }
 
     // ---- other members ----
 
-    fn on_asked(
+    fn on_peer_request(
         &mut self,
         cx: &SweeperCx<'_>,
         from: NodeId,
-        question: RepairRequest,
-        reply: Reply<RepairAnswer>,
+        request: RepairRequest,
+        reply: Reply<RepairResponse>,
     ) -> Outcome {
-        let view = Scope::of(&self.args.view.load());
-        let fits = |scope: &Scope| {
-            question.about() == (scope.group.as_str(), scope.epoch) && scope.members.contains(&from)
+        let view = RepairScope::from_view(&self.args.view.load());
+        let fits = |scope: &RepairScope| {
+            request.group_and_epoch() == (scope.group.as_str(), scope.epoch)
+                && scope.members.contains(&from)
         };
         let Some((scope, alive)) = view.filter(|(scope, _)| fits(scope) && from != scope.this)
         else {
-            return reply.end(RepairAnswer::Elsewhere, Outcome::Refused("another group or epoch"));
+            return reply
+                .end(RepairResponse::WrongScope, Outcome::Refused("another group or epoch"));
         };
-        match question {
+        match request {
             RepairRequest::Compare { root, .. } => {
-                let asked = cx.kit.clock.monotonic();
-                let waiter = surveys::SurveyWaiter::Member { from, asked, root, reply };
-                self.survey(cx, scope, alive, waiter);
+                let requested_at = cx.system.clock.monotonic();
+                let waiter = surveys::ScanWaiter::Member { from, requested_at, root, reply };
+                self.request_scan(cx, scope, alive, waiter);
             }
-            RepairRequest::Walk { buckets, from: place, .. } => self.answer(reply, move |store| {
-                store_work::walk(store, &scope, from, &buckets, &place).map(RepairAnswer::Part)
-            }),
+            RepairRequest::Walk { buckets, from: cursor, .. } => {
+                self.respond_from_store(reply, move |store| {
+                    store_work::walk(store, &scope, from, &buckets, &cursor)
+                        .map(RepairResponse::Part)
+                })
+            }
             RepairRequest::Heads { ids, .. } if ids.len() <= nomad_core::repair::HEADS_MAX => {
-                self.answer(reply, move |store| {
-                    store_work::heads(store, &ids).map(RepairAnswer::Heads)
+                self.respond_from_store(reply, move |store| {
+                    store_work::heads(store, &ids).map(RepairResponse::Heads)
                 });
             }
-            RepairRequest::Heads { .. } => reply.send(RepairAnswer::Elsewhere),
+            RepairRequest::Heads { .. } => reply.send(RepairResponse::WrongScope),
             RepairRequest::Watermark { .. } => {
-                let answer = |watermark: Option<Version>| {
-                    watermark.map_or(RepairAnswer::Later, RepairAnswer::Watermark)
+                let response = |watermark: Option<Version>| {
+                    watermark.map_or(RepairResponse::Busy, RepairResponse::Watermark)
                 };
-                reply.send_later(self.args.rounds.watermark().map(answer));
+                reply.send_later(self.args.registers.watermark().map(response));
             }
         }
         Outcome::Done("taken on")
     }
 
     /// Answers another member with what is read from the store, on a thread that may wait.
-    fn answer(
+    fn respond_from_store(
         &self,
-        reply: Reply<RepairAnswer>,
-        read: impl FnOnce(&dyn ObjectStore) -> Result<RepairAnswer, NoAnswer> + Send + 'static,
+        reply: Reply<RepairResponse>,
+        read: impl FnOnce(&dyn ObjectStore) -> Result<RepairResponse, NoResponse> + Send + 'static,
     ) {
         let store = Arc::clone(&self.args.store);
-        let read = move || read(&*store).unwrap_or(RepairAnswer::Later);
-        if let Err(reply) = self.readings.answer(reply, read) {
-            reply.send(RepairAnswer::Later);
+        let read = move || read(&*store).unwrap_or(RepairResponse::Busy);
+        if let Err(reply) = self.reads.spawn(reply, read) {
+            reply.send(RepairResponse::Busy);
         }
     }
 
@@ -421,12 +437,12 @@ impl RepairSweeper {
         &self,
         cx: &SweeperCx<'_>,
         ids: Vec<ObjectId>,
-        reply: Reply<Result<bool, NotDone>>,
+        reply: Reply<Result<bool, ReplicationError>>,
     ) -> Outcome {
-        let latest = cx.kit.clock.monotonic().plus_us(ROUND_LIMIT_US);
-        let deadline = cx.cx.deadline.unwrap_or(latest);
-        let by = (Arc::clone(&self.args.rounds), Arc::clone(&self.args.store));
-        reply.send_later(now::repair(by, ids, cx.cx.trace, deadline));
+        let latest = cx.system.clock.monotonic().plus_us(ROUND_TIMEOUT_US);
+        let deadline = cx.request.deadline.unwrap_or(latest);
+        let by = (Arc::clone(&self.args.registers), Arc::clone(&self.args.store));
+        reply.send_later(now::repair(by, ids, cx.request.trace, deadline));
         Outcome::Done("begun")
     }
 }

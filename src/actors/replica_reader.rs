@@ -12,23 +12,24 @@ use std::{sync::Arc, time::Duration};
 
 use strum::IntoStaticStr;
 
-pub use self::door::{LISTING_VERSION, ListingDoor};
+pub use self::door::{LISTING_VERSION, ListingRpcHandler};
 use super::{
     local_read::{self, Fetched},
-    readings::Readings,
+    readings::BlockingReads,
     recorder::Outcome,
     shell::{
-        ActorMessage, Address, Context, Described, Handled, Handling, Kit, Reply, StepGuard, Worker,
+        ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Reply, RequestContext,
+        StepGuard, Traceable, Worker,
     },
 };
 use nomad_core::{
     group::RetrievalMode,
-    listing::{Known, ListingPage, ListingQuery, QueuedWrites},
+    listing::{ListingEntry, ListingPage, ListingQuery, QueuedWrites},
     model::{
         object::{ObjectId, Tier},
         time::UnixMs,
     },
-    spatial::{Density, SpatialAnswer, SpatialQuery},
+    spatial::{Density, SpatialQuery, SpatialResponse},
     world::World,
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
@@ -37,7 +38,7 @@ use nomad_ports::{ObjectStore, object_store::StoreError};
 const LISTINGS_MAX: usize = 16;
 const LISTINGS_WAITING_MAX: usize = 256;
 /// How long a read waits before it looks again whether the store has been reopened.
-const REOPENING_PAUSE: Duration = Duration::from_millis(20);
+const REOPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 // ---- messages ----
 
@@ -60,25 +61,25 @@ pub enum ReplicaReaderMsg {
         /// The tier to list.
         tier: Tier,
         /// Which page.
-        wanted: ListingQuery,
+        listing_query: ListingQuery,
         /// Whether the fast writes that wait here are wanted too.
         with_queued: bool,
         /// Takes the page.
         reply: Reply<Result<(QueuedWrites, ListingPage), StoreError>>,
     },
     /// Ask: what this node knows of objects of the group.
-    Look {
+    Lookup {
         /// The objects.
         ids: Vec<ObjectId>,
         /// Takes what is known, in their order.
-        reply: Reply<Result<Vec<Known>, StoreError>>,
+        reply: Reply<Result<Vec<ListingEntry>, StoreError>>,
     },
     /// Ask: which of the objects kept here are wanted by their places.
-    Places {
+    Spatial {
         /// The question.
         query: SpatialQuery,
         /// Takes the page.
-        reply: Reply<Result<SpatialAnswer, StoreError>>,
+        reply: Reply<Result<SpatialResponse, StoreError>>,
     },
     /// Ask: how many of the objects kept here stand where.
     Density {
@@ -89,7 +90,7 @@ pub enum ReplicaReaderMsg {
     },
 }
 
-impl Described for ReplicaReaderMsg {
+impl Traceable for ReplicaReaderMsg {
     fn kind(&self) -> &'static str {
         self.into()
     }
@@ -97,21 +98,22 @@ impl Described for ReplicaReaderMsg {
     fn object(&self) -> Option<&ObjectId> {
         match self {
             Self::Get { id, .. } => Some(id),
-            Self::List { .. } | Self::Look { .. } | Self::Places { .. } | Self::Density { .. } => {
-                None
-            }
+            Self::List { .. }
+            | Self::Lookup { .. }
+            | Self::Spatial { .. }
+            | Self::Density { .. } => None,
         }
     }
 
     fn detail(&self) -> String {
         match self {
             Self::Get { tier, mode, .. } => format!("{tier:?} tier, mode {}", mode.as_str()),
-            Self::List { tier, wanted: ListingQuery { prefix, after, limit }, .. } => {
+            Self::List { tier, listing_query: ListingQuery { prefix, after, limit }, .. } => {
                 format!("{tier:?} tier, prefix {prefix:?}, after {after:?}, at most {limit}")
             }
-            Self::Look { ids, .. } => format!("{} objects", ids.len()),
+            Self::Lookup { ids, .. } => format!("{} objects", ids.len()),
             Self::Density { .. } => self.kind().to_owned(),
-            Self::Places { query, .. } => {
+            Self::Spatial { query, .. } => {
                 format!("from {:?}, in {:?}, at most {}", query.from, query.area, query.limit)
             }
         }
@@ -123,8 +125,8 @@ impl ActorMessage for ReplicaReaderMsg {
         match self {
             Self::Get { reply, .. } => reply.is_closed(),
             Self::List { reply, .. } => reply.is_closed(),
-            Self::Look { reply, .. } => reply.is_closed(),
-            Self::Places { reply, .. } => reply.is_closed(),
+            Self::Lookup { reply, .. } => reply.is_closed(),
+            Self::Spatial { reply, .. } => reply.is_closed(),
             Self::Density { reply, .. } => reply.is_closed(),
         }
     }
@@ -153,7 +155,7 @@ pub struct LocalRead<'a> {
     pub mode: RetrievalMode,
 }
 
-impl Described for LocalRead<'_> {
+impl Traceable for LocalRead<'_> {
     fn kind(&self) -> &'static str {
         "Get"
     }
@@ -172,19 +174,19 @@ impl LocalRead<'_> {
     ///
     /// # Errors
     /// When the store cannot read.
-    pub fn at_once(
+    pub fn read_inline(
         &self,
-        kit: &Kit,
+        system: &ActorSystem,
         actor: &Address<ReplicaReaderMsg>,
         store: &dyn ObjectStore,
-        (from, cx): (&Arc<str>, Context),
+        (from, cx): (&Arc<str>, RequestContext),
     ) -> Result<Fetched, StoreError> {
-        let (now, from) = (kit.clock.monotonic(), Arc::clone(from));
-        let mut step = StepGuard::begin(kit, actor.vitals(), cx, from, (now, None), self);
+        let (now, from) = (system.clock.monotonic(), Arc::clone(from));
+        let mut step = StepGuard::begin(system, actor.stats(), cx, from, (now, None), self);
         let span = step.enter(cx.trace, self.kind());
-        let answer = fetch(store, self.tier, self.id, kit.clock.wall());
+        let response = fetch(store, self.tier, self.id, system.clock.wall());
         drop(span);
-        step.end(match &answer {
+        step.end(match &response {
             Ok(Fetched::Live(_)) => Outcome::Done("found"),
             Ok(Fetched::Gone(_)) => Outcome::Done("deleted"),
             Ok(Fetched::Away(_)) => Outcome::Done("lives elsewhere"),
@@ -192,7 +194,7 @@ impl LocalRead<'_> {
             Err(StoreError::Reopening) => Outcome::Done("has to wait for the store"),
             Err(error) => Outcome::Failed(error.to_string().into()),
         });
-        answer
+        response
     }
 }
 
@@ -210,7 +212,7 @@ pub struct ReplicaReaderArgs {
 /// The actor.
 pub struct ReplicaReader {
     store: Arc<dyn ObjectStore>,
-    listings: Readings,
+    listings: BlockingReads,
 }
 
 // ---- handler ----
@@ -219,44 +221,47 @@ impl Worker for ReplicaReader {
     type Msg = ReplicaReaderMsg;
     type Args = ReplicaReaderArgs;
 
-    fn start(args: &ReplicaReaderArgs, _: &Handling<'_, ReplicaReaderMsg>) -> Result<Self, String> {
-        let listings = Readings::new(LISTINGS_MAX, LISTINGS_WAITING_MAX);
+    fn start(
+        args: &ReplicaReaderArgs,
+        _: &ActorContext<'_, ReplicaReaderMsg>,
+    ) -> Result<Self, String> {
+        let listings = BlockingReads::new(LISTINGS_MAX, LISTINGS_WAITING_MAX);
         Ok(Self { store: Arc::clone(&args.store), listings })
     }
 
-    fn handle(&mut self, cx: &Handling<'_, Self::Msg>, message: Self::Msg) -> Handled {
-        let now = cx.kit.clock.wall();
+    fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
+        let now = cx.system.clock.wall();
         match message {
             ReplicaReaderMsg::Get { tier, id, mode, reply } => {
                 match fetch(&*self.store, tier, &id, now) {
                     // The deadline travels with the message, so this ends.
-                    Err(StoreError::Reopening) if cx.cx.deadline.is_some() => {
+                    Err(StoreError::Reopening) if cx.request.deadline.is_some() => {
                         let again = ReplicaReaderMsg::Get { tier, id, mode, reply };
-                        cx.tell_me_after(REOPENING_PAUSE, again);
+                        cx.tell_self_after(REOPEN_RETRY_DELAY, again);
                         Ok(Outcome::Done("waits for the store"))
                     }
-                    answer => {
-                        let found = matches!(answer, Ok(Fetched::Live(_)));
-                        reply.send(answer);
+                    response => {
+                        let found = matches!(response, Ok(Fetched::Live(_)));
+                        reply.send(response);
                         Ok(Outcome::Done(if found { "found" } else { "absent" }))
                     }
                 }
             }
-            ReplicaReaderMsg::List { tier, wanted, with_queued, reply } => {
+            ReplicaReaderMsg::List { tier, listing_query, with_queued, reply } => {
                 Ok(self.read(reply, move |store| {
                     // An entry that leaves the outbox meanwhile is among what is kept.
                     let queued = match with_queued {
-                        true => local_read::queued(store, &wanted, now)?,
+                        true => local_read::queued(store, &listing_query, now)?,
                         false => QueuedWrites::default(),
                     };
-                    Ok((queued, store.list(tier, &wanted, now)?))
+                    Ok((queued, store.list(tier, &listing_query, now)?))
                 }))
             }
-            ReplicaReaderMsg::Look { ids, reply } => {
-                Ok(self.read(reply, move |store| local_read::look(store, &ids, now)))
+            ReplicaReaderMsg::Lookup { ids, reply } => {
+                Ok(self.read(reply, move |store| local_read::lookup(store, &ids, now)))
             }
-            ReplicaReaderMsg::Places { query, reply } => {
-                Ok(self.read(reply, move |store| Ok(store.places(&query, now))))
+            ReplicaReaderMsg::Spatial { query, reply } => {
+                Ok(self.read(reply, move |store| Ok(store.spatial_query(&query, now))))
             }
             ReplicaReaderMsg::Density { world, reply } => {
                 Ok(self.read(reply, move |store| Ok(store.density(world))))
@@ -273,7 +278,7 @@ impl ReplicaReader {
         read: impl FnOnce(&dyn ObjectStore) -> Result<T, StoreError> + Send + 'static,
     ) -> Outcome {
         let store = Arc::clone(&self.store);
-        match self.listings.answer(reply, move || read(&*store)) {
+        match self.listings.spawn(reply, move || read(&*store)) {
             Ok(()) => Outcome::Done("handed to a blocking thread"),
             Err(reply) => {
                 let full = StoreError::Full { waiting: LISTINGS_WAITING_MAX as u64 };

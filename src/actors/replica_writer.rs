@@ -1,7 +1,7 @@
-//! The registers of one shard: the shell around `core::register`. Coordinates this node's rounds, and answers those of
+//! The registers of one shard: the shell around `machine::register`. Coordinates this node's rounds, and answers those of
 //! other members. One worker per shard, so that rounds of different objects do not wait for each other.
 //!
-//! Nothing leaves before it is durable: the core holds back what depends on a [`RegisterEffect::Keep`] until the store has it.
+//! Nothing leaves before it is durable: the core holds back what depends on a [`RegisterEffect::Persist`] until the store has it.
 //! Killed, a worker forgets its rounds and begins again from what is kept; whoever waited learns that the outcome is
 //! unknown.
 
@@ -29,30 +29,33 @@ use tokio::sync::watch;
 use tracing::{error, warn};
 
 pub use self::{
-    carrying::Endings,
-    door::ReplicaDoor,
-    gauge::RoundsGauge,
-    rescans::Rescans,
-    writers::{SHORTAGE_LIMIT, Writers},
+    carrying::FormerGroups,
+    door::ReplicaRpcHandler,
+    gauge::RoundStats,
+    rescans::RescanProgress,
+    writers::{QUORUM_TIMEOUT, ShardRouter},
 };
 use super::{
-    commit::Commit,
-    driver::{DrivenMessage, Driver, News, Owed, Told},
+    commit::CommitSpan,
+    driver::{CompletionGuard, DrivenMessage, Driver, DriverEvent, DriverMessage},
     group_view::GroupView,
-    ledger::HoldsListener,
+    ledger::InventoryListener,
     outbox::OutboxMsg,
     recorder::Outcome,
-    shell::{ActorMessage, Address, Context, Described, Handled, Handling, Reply, Worker},
-    starts::{Counted, StartFact},
+    shell::{
+        ActorContext, ActorMessage, Address, HandlerResult, Reply, RequestContext, Traceable,
+        Worker,
+    },
+    starts::{BootAcks, BootEvent},
 };
 use nomad_core::{
-    group::table::GroupClaim,
+    group::table::GroupIncarnation,
     ledger::LedgerChange,
     machine::Ticket,
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::TraceContext},
     register::{
-        self, Declined, OpId, Register, RegisterEffect, RegisterEvent, RegisterOrder,
-        RegisterOutcome, RegisterShelf, Registers, ShardState,
+        self, Declined, OpId, Register, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp,
+        RegisterOutcome, Registers, ShardState,
     },
 };
 use nomad_ports::{
@@ -62,11 +65,11 @@ use nomad_ports::{
 };
 
 /// How long a worker whose store has failed waits before it looks again.
-const STORE_PAUSE_US: u64 = 200_000;
+const STORE_RETRY_DELAY_US: u64 = 200_000;
 /// How often a worker looks whether those who gave its orders still wait for them, while it has some in hand.
-const LOOK_US: u64 = 50_000;
+const ABANDON_CHECK_INTERVAL_US: u64 = 50_000;
 /// The most requests that wait for the worker to be ready.
-const EARLY_MAX: usize = 1_024;
+const DEFERRED_MAX: usize = 1_024;
 
 // ---- messages ----
 
@@ -78,34 +81,34 @@ pub enum ReplicaWriterMsg {
         /// The object.
         id: ObjectId,
         /// What is wanted.
-        order: RegisterOrder,
+        operation: RegisterOp,
         /// When it is given up.
-        round: MonotonicUs,
+        round_deadline: MonotonicUs,
         /// Takes how it ended.
         reply: Reply<RegisterOutcome>,
     },
     /// Tell: another member says something.
-    Heard {
+    PeerMessage {
         /// The member; it has proved that.
         from: NodeId,
         /// What it says.
         message: register::RegisterMessage,
     },
     /// Tell: what has become of the starts of members.
-    Starts(StartFact),
+    Boot(BootEvent),
     /// Tell: what its own work has brought.
-    Told(Told<WriterNews>),
+    Driver(DriverMessage<WriterCompletion>),
 }
 
 /// What a worker's own work brings.
 #[derive(Debug)]
-pub enum WriterNews {
+pub enum WriterCompletion {
     /// The store has kept something durably.
-    Kept(ShardCommit),
+    Persisted(ShardCommit),
     /// What a configuration means for the registers of this shard is known.
-    Listed(Box<AdoptionPlan>),
+    Planned(Box<ReconfigurationPlan>),
     /// The objects of a group that is no more are in the outbox; so many.
-    Carried(usize),
+    Salvaged(usize),
     /// The store has refused to keep something: nothing of it was done.
     Refused(Ticket, StoreError),
     /// One of these has failed.
@@ -117,24 +120,24 @@ pub enum WriterNews {
     },
 }
 
-impl WriterNews {
-    fn of<T>(
+impl WriterCompletion {
+    fn from_result<T>(
         kind: &'static str,
         result: Result<T, StoreError>,
-        news: impl FnOnce(T) -> Self,
+        on_ok: impl FnOnce(T) -> Self,
     ) -> Self {
-        result.map_or_else(|error| Self::Failed { kind, error }, news)
+        result.map_or_else(|error| Self::Failed { kind, error }, on_ok)
     }
 }
 
-impl Described for WriterNews {
+impl Traceable for WriterCompletion {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Kept(ShardCommit::Ticket(_)) => "Kept",
-            Self::Kept(ShardCommit::Adoption(..)) => "Adopted",
-            Self::Kept(ShardCommit::Wipe) => "Wiped",
-            Self::Listed(_) => "Listed",
-            Self::Carried(_) => "Carried",
+            Self::Persisted(ShardCommit::Ticket(_)) => "Kept",
+            Self::Persisted(ShardCommit::Reconfiguration(..)) => "Adopted",
+            Self::Persisted(ShardCommit::Wipe) => "Wiped",
+            Self::Planned(_) => "Listed",
+            Self::Salvaged(_) => "Carried",
             Self::Refused(..) => "Kept",
             Self::Failed { kind, .. } => kind,
         }
@@ -142,12 +145,12 @@ impl Described for WriterNews {
 
     fn detail(&self) -> String {
         match self {
-            Self::Kept(_) => self.kind().to_owned(),
-            Self::Listed(plan) => {
-                let AdoptionPlan { purge, rescan, .. } = &**plan;
+            Self::Persisted(_) => self.kind().to_owned(),
+            Self::Planned(plan) => {
+                let ReconfigurationPlan { purge, rescan, .. } = &**plan;
                 format!("{} to purge, {} to rescan", purge.len(), rescan.len())
             }
-            Self::Carried(count) => format!("{count} objects"),
+            Self::Salvaged(count) => format!("{count} objects"),
             Self::Refused(_, error) | Self::Failed { error, .. } => error.to_string(),
         }
     }
@@ -159,14 +162,14 @@ pub enum ShardCommit {
     /// What the core has named so.
     Ticket(Ticket),
     /// A configuration, with its epoch and the objects to rescan.
-    Adoption(u64, Vec<ObjectId>),
+    Reconfiguration(u64, Vec<ObjectId>),
     /// Nothing of an earlier group any more.
     Wipe,
 }
 
 /// What a configuration means for the registers of a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AdoptionPlan {
+pub struct ReconfigurationPlan {
     /// What is kept with it.
     state: ShardState,
     /// Registers that are not this node's any more.
@@ -177,31 +180,31 @@ pub struct AdoptionPlan {
     forced: (u64, Vec<ObjectId>),
 }
 
-impl Described for ReplicaWriterMsg {
+impl Traceable for ReplicaWriterMsg {
     fn kind(&self) -> &'static str {
         match self {
-            Self::Begin { order, .. } => match order {
-                RegisterOrder::Change(change) if change.is_delete() => "Delete",
-                RegisterOrder::Change(_) => "Write",
-                RegisterOrder::Read => "SafeRead",
-                RegisterOrder::Merge(_) => "Merge",
-                RegisterOrder::Carry(_) => "Carry",
-                RegisterOrder::Expire => "Expire",
-                RegisterOrder::Clear(_) => "Clear",
-                RegisterOrder::Repair => "Repair",
-                RegisterOrder::Home(_) => "Home",
-                RegisterOrder::Born { .. } => "Born",
+            Self::Begin { operation, .. } => match operation {
+                RegisterOp::Change(change) if change.is_delete() => "Delete",
+                RegisterOp::Change(_) => "Write",
+                RegisterOp::Read => "SafeRead",
+                RegisterOp::Merge(_) => "Merge",
+                RegisterOp::Salvage(_) => "Carry",
+                RegisterOp::Expire => "Expire",
+                RegisterOp::PurgeTombstone(_) => "Clear",
+                RegisterOp::Repair => "Repair",
+                RegisterOp::ChangeOwnership(_) => "Home",
+                RegisterOp::Create { .. } => "Born",
             },
-            Self::Heard { message, .. } => (&message.body).into(),
-            Self::Starts(_) => "Starts",
-            Self::Told(told) => told.kind(),
+            Self::PeerMessage { message, .. } => (&message.body).into(),
+            Self::Boot(_) => "Starts",
+            Self::Driver(driver_message) => driver_message.kind(),
         }
     }
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
             Self::Begin { id, .. } => Some(id),
-            Self::Heard { message, .. } => Some(message.body.object()),
+            Self::PeerMessage { message, .. } => Some(message.body.object()),
             _ => None,
         }
     }
@@ -209,11 +212,11 @@ impl Described for ReplicaWriterMsg {
     fn detail(&self) -> String {
         match self {
             Self::Begin { .. } => self.kind().to_owned(),
-            Self::Heard { from, message } => {
+            Self::PeerMessage { from, message } => {
                 format!("from {from} in epoch {}: {}", message.epoch, self.kind())
             }
-            Self::Starts(fact) => format!("{fact:?}"),
-            Self::Told(told) => told.detail(),
+            Self::Boot(event) => format!("{event:?}"),
+            Self::Driver(driver_message) => driver_message.detail(),
         }
     }
 }
@@ -225,10 +228,10 @@ impl ActorMessage for ReplicaWriterMsg {
 }
 
 impl DrivenMessage for ReplicaWriterMsg {
-    type News = WriterNews;
+    type Completion = WriterCompletion;
 
-    fn told(told: Told<WriterNews>) -> Self {
-        Self::Told(told)
+    fn from_driver(driver_message: DriverMessage<WriterCompletion>) -> Self {
+        Self::Driver(driver_message)
     }
 }
 
@@ -246,45 +249,45 @@ pub struct ReplicaWriterArgs {
     /// The node and its group.
     pub view: GroupView,
     /// Who has taken note of this node's start (rule 18).
-    pub counted: watch::Receiver<Counted>,
+    pub boot_acks: watch::Receiver<BootAcks>,
     /// Who is told which rescans are done.
-    pub rescans: Arc<Rescans>,
+    pub rescans: Arc<RescanProgress>,
     /// Which groups are no more.
-    pub endings: Arc<Endings>,
+    pub former_groups: Arc<FormerGroups>,
     /// Who takes over what was kept of a group that is no more; set once it is there.
     pub outbox: Arc<OnceLock<Address<OutboxMsg>>>,
     /// Is told that the node has to come back under a new claim.
-    pub left_behind: Arc<dyn Fn() + Send + Sync>,
+    pub on_left_behind: Arc<dyn Fn() + Send + Sync>,
     /// Is told what this node holds after each change.
-    pub holds: HoldsListener,
+    pub inventory_listener: InventoryListener,
     /// The time of the last version that the worker has given in this process; 0 = none. It outlives the worker.
-    pub given: Arc<AtomicU64>,
+    pub last_version_time: Arc<AtomicU64>,
     /// Where others read what has become of the rounds.
-    pub gauge: Arc<RoundsGauge>,
+    pub stats: Arc<RoundStats>,
 }
 
 // ---- state ----
 
 /// Reads registers for the core, and knows the links.
-struct StoreShelf<'a>(&'a dyn ObjectStore, &'a dyn PeerTransport);
+struct StoreEnv<'a>(&'a dyn ObjectStore, &'a dyn PeerTransport);
 
-impl RegisterShelf for StoreShelf<'_> {
+impl RegisterEnv for StoreEnv<'_> {
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, String> {
         self.0.register(id).map_err(|error| error.to_string())
     }
 
-    fn declines(&self) -> Option<(Declined, String)> {
+    fn store_refusal(&self) -> Option<(Declined, String)> {
         let health = self.0.health();
         let reason = health.refusal()?.to_owned();
-        let what = match health.refusal_of_deletions() {
+        let declined = match health.refusal_of_deletions() {
             None => Declined::Objects,
             Some(_) => Declined::Writes,
         };
-        Some((what, reason))
+        Some((declined, reason))
     }
 
-    fn reaches(&self, node: NodeId) -> bool {
-        self.1.reaches(node)
+    fn is_reachable(&self, node: NodeId) -> bool {
+        self.1.is_connected(node)
     }
 }
 
@@ -295,7 +298,7 @@ enum WriterState {
     /// The registers of an earlier group are carried over, or removed.
     Clearing,
     /// It takes part.
-    Working(GroupClaim),
+    Active(GroupIncarnation),
 }
 
 /// Who waits for a request: the worker answers, or the store's writer, which knows earlier that something is durable.
@@ -308,13 +311,13 @@ impl OpCaller {
     }
 
     /// Answers, unless that was done.
-    fn answer(&self, ended: RegisterOutcome) {
+    fn respond(&self, ended: RegisterOutcome) {
         if let Some(reply) = self.0.lock().take() {
             reply.send(ended);
         }
     }
 
-    fn has_gone(&self) -> bool {
+    fn is_abandoned(&self) -> bool {
         self.0.lock().as_ref().is_some_and(Reply::is_closed)
     }
 }
@@ -323,12 +326,12 @@ impl OpCaller {
 type EncodedMessage = (register::RegisterMessage, Bytes);
 
 /// A request of this node.
-struct Request {
+struct PendingOp {
     trace: TraceContext,
     /// When it is given up.
-    round: MonotonicUs,
+    round_deadline: MonotonicUs,
     id: ObjectId,
-    order: RegisterOrder,
+    operation: RegisterOp,
     reply: Reply<RegisterOutcome>,
 }
 
@@ -337,28 +340,28 @@ pub struct ReplicaWriter {
     args: ReplicaWriterArgs,
     /// Has registers while the worker takes part.
     driver: Driver<Option<Registers>>,
-    standing: WriterState,
+    state: WriterState,
     ops: HashMap<OpId, OpCaller>,
     next_op: OpId,
     /// When it last looked whether somebody waits for them.
-    looked: MonotonicUs,
-    early: Vec<Request>,
+    abandon_checked_at: MonotonicUs,
+    deferred: Vec<PendingOp>,
     /// How many keeps are on their way to the disk.
-    keeping: usize,
+    writes_in_flight: usize,
     /// A configuration that waits for them.
-    adopting: Option<ShardState>,
+    pending_configuration: Option<ShardState>,
 }
 
 impl Drop for ReplicaWriter {
     fn drop(&mut self) {
-        self.end_all(&RegisterOutcome::Busy);
+        self.fail_all(&RegisterOutcome::Busy);
     }
 }
 
 // ---- handler ----
 
 /// What a step of this actor has at hand.
-type WriterCx<'a> = Handling<'a, ReplicaWriterMsg>;
+type WriterCx<'a> = ActorContext<'a, ReplicaWriterMsg>;
 
 impl Worker for ReplicaWriter {
     type Msg = ReplicaWriterMsg;
@@ -367,62 +370,71 @@ impl Worker for ReplicaWriter {
     fn start(args: &ReplicaWriterArgs, cx: &WriterCx<'_>) -> Result<Self, String> {
         let mut driver = Driver::new(cx, None);
         driver.watch_view(cx, &args.view);
-        let view_changed = ReplicaWriterMsg::told(Told::ViewChanged);
-        cx.me.tell(cx.me.name(), Context::default(), view_changed);
+        let view_changed = ReplicaWriterMsg::from_driver(DriverMessage::ViewChanged);
+        cx.me.tell(cx.me.name(), RequestContext::default(), view_changed);
         Ok(Self {
             args: args.clone(),
             driver,
-            standing: WriterState::Idle,
+            state: WriterState::Idle,
             ops: HashMap::new(),
             next_op: 0,
-            looked: MonotonicUs(0),
-            early: Vec::new(),
-            keeping: 0,
-            adopting: None,
+            abandon_checked_at: MonotonicUs(0),
+            deferred: Vec::new(),
+            writes_in_flight: 0,
+            pending_configuration: None,
         })
     }
 
-    fn handle(&mut self, cx: &WriterCx<'_>, message: ReplicaWriterMsg) -> Handled {
+    fn handle(&mut self, cx: &WriterCx<'_>, message: ReplicaWriterMsg) -> HandlerResult {
         match message {
-            ReplicaWriterMsg::Begin { id, order, round, reply } => {
-                let request = Request { trace: cx.cx.trace, round, id, order, reply };
+            ReplicaWriterMsg::Begin { id, operation, round_deadline, reply } => {
+                let request =
+                    PendingOp { trace: cx.request.trace, round_deadline, id, operation, reply };
                 return Ok(self.on_begin(cx, request));
             }
-            ReplicaWriterMsg::Heard { from, message } => {
-                let trace = cx.cx.trace;
-                self.step(cx, RegisterEvent::Heard { from, message, trace });
+            ReplicaWriterMsg::PeerMessage { from, message } => {
+                let trace = cx.request.trace;
+                self.step(cx, RegisterEvent::Received { from, message, trace });
             }
-            ReplicaWriterMsg::Starts(StartFact::Overtaken(node)) => {
-                self.step(cx, RegisterEvent::Overtaken { node });
+            ReplicaWriterMsg::Boot(BootEvent::Overtaken(node)) => {
+                self.step(cx, RegisterEvent::ResponsesInvalidated { node });
             }
-            ReplicaWriterMsg::Starts(StartFact::Counted(_)) => self.say_who_noted(cx),
-            ReplicaWriterMsg::Told(told) => match self.driver.take(cx, told) {
-                Err(outcome) => return Ok(outcome),
-                Ok(News::Happened(WriterNews::Refused(ticket, error))) => {
-                    self.on_refused(cx, ticket, &error);
-                    return Ok(Outcome::Failed(error.to_string().into()));
+            ReplicaWriterMsg::Boot(BootEvent::AcksChanged(_)) => self.sync_boot_acks(cx),
+            ReplicaWriterMsg::Driver(driver_message) => {
+                match self.driver.accept(cx, driver_message) {
+                    Err(outcome) => return Ok(outcome),
+                    Ok(DriverEvent::Completed(WriterCompletion::Refused(ticket, error))) => {
+                        self.on_refused(cx, ticket, &error);
+                        return Ok(Outcome::Failed(error.to_string().into()));
+                    }
+                    Ok(DriverEvent::Completed(WriterCompletion::Failed { error, .. })) => {
+                        self.on_store_failed(cx, &error);
+                        return Ok(Outcome::Failed(error.to_string().into()));
+                    }
+                    Ok(DriverEvent::Completed(WriterCompletion::Persisted(commit_kind))) => {
+                        self.on_persisted(cx, commit_kind)
+                    }
+                    Ok(DriverEvent::Completed(WriterCompletion::Planned(plan))) => {
+                        self.on_planned(cx, plan)
+                    }
+                    Ok(DriverEvent::Completed(WriterCompletion::Salvaged(count))) => {
+                        self.on_salvaged(cx, count)
+                    }
+                    Ok(DriverEvent::Due) if self.driver.machine().is_some() => {
+                        self.step(cx, RegisterEvent::Tick);
+                        self.cancel_abandoned(cx);
+                        self.expire_deferred(cx);
+                    }
+                    Ok(DriverEvent::Due | DriverEvent::ViewChanged) => self.on_view_changed(cx),
                 }
-                Ok(News::Happened(WriterNews::Failed { error, .. })) => {
-                    self.on_store_failed(cx, &error);
-                    return Ok(Outcome::Failed(error.to_string().into()));
-                }
-                Ok(News::Happened(WriterNews::Kept(what))) => self.on_kept(cx, what),
-                Ok(News::Happened(WriterNews::Listed(plan))) => self.on_listed(cx, plan),
-                Ok(News::Happened(WriterNews::Carried(count))) => self.on_carried(cx, count),
-                Ok(News::Due) if self.driver.core().is_some() => {
-                    self.step(cx, RegisterEvent::Tick);
-                    self.abandon(cx);
-                    self.refuse_late(cx);
-                }
-                Ok(News::Due | News::ViewChanged) => self.on_view(cx),
-            },
+            }
         }
         Ok(Outcome::Done("stepped"))
     }
 }
 
 impl ReplicaWriter {
-    fn on_begin(&mut self, cx: &WriterCx<'_>, request: Request) -> Outcome {
+    fn on_begin(&mut self, cx: &WriterCx<'_>, request: PendingOp) -> Outcome {
         if self.is_ready() {
             self.begin(cx, request);
             return Outcome::Done("begun");
@@ -432,48 +444,48 @@ impl ReplicaWriter {
             let refused = Outcome::Refused("the store fails");
             return request.reply.end(RegisterOutcome::Declined { reason }, refused);
         }
-        if self.args.view.load().group().is_none() || self.early.len() >= EARLY_MAX {
+        if self.args.view.load().group().is_none() || self.deferred.len() >= DEFERRED_MAX {
             let refused = Outcome::Refused("the node's registers are not ready");
             return request.reply.end(RegisterOutcome::NotReady, refused);
         }
-        self.early.push(request);
-        self.refuse_late(cx);
+        self.deferred.push(request);
+        self.expire_deferred(cx);
         Outcome::Done("waits until the registers are ready")
     }
 
     /// Tells the registers who has taken note of this node's start, if that is wanted.
-    fn say_who_noted(&mut self, cx: &WriterCx<'_>) {
-        let counted = self.args.counted.borrow().clone();
-        if let Some(nodes) = counted {
-            self.step(cx, RegisterEvent::Noted { nodes: (*nodes).clone() });
+    fn sync_boot_acks(&mut self, cx: &WriterCx<'_>) {
+        let boot_acks = self.args.boot_acks.borrow().clone();
+        if let Some(nodes) = boot_acks {
+            self.step(cx, RegisterEvent::BootAcknowledged { nodes: (*nodes).clone() });
         }
     }
 
     fn is_ready(&self) -> bool {
-        self.driver.core().as_ref().is_some_and(|core| core.epoch().is_some())
+        self.driver.machine().as_ref().is_some_and(|machine| machine.epoch().is_some())
     }
 
-    fn begin(&mut self, cx: &WriterCx<'_>, request: Request) {
-        let Request { trace, round: deadline, id, order, reply } = request;
+    fn begin(&mut self, cx: &WriterCx<'_>, request: PendingOp) {
+        let PendingOp { trace, round_deadline: deadline, id, operation, reply } = request;
         // One that has waited belongs to its own request, not to the message that ended its wait.
-        let cx = &cx.of(Context { trace, deadline: None });
+        let cx = &cx.with_request(RequestContext { trace, deadline: None });
         self.next_op += 1;
         let op = self.next_op;
         self.ops.insert(op, OpCaller::new(reply));
-        self.step(cx, RegisterEvent::Begin { op, id, order, deadline, trace });
+        self.step(cx, RegisterEvent::Begin { op, id, operation, deadline, trace });
     }
 
     /// Begins what has waited for the registers to be ready.
-    fn begin_early(&mut self, cx: &WriterCx<'_>) {
-        if !self.is_ready() || self.early.is_empty() {
+    fn begin_deferred(&mut self, cx: &WriterCx<'_>) {
+        if !self.is_ready() || self.deferred.is_empty() {
             return;
         }
-        let now = cx.kit.clock.monotonic();
-        for request in std::mem::take(&mut self.early) {
+        let now = cx.system.clock.monotonic();
+        for request in std::mem::take(&mut self.deferred) {
             if request.reply.is_closed() {
                 continue;
             }
-            if now < request.round {
+            if now < request.round_deadline {
                 self.begin(cx, request);
             } else {
                 request.reply.send(RegisterOutcome::NotReady);
@@ -482,13 +494,13 @@ impl ReplicaWriter {
     }
 
     /// Gives up the orders that nobody waits for any more: a round that finds no quorum would go on until its deadline.
-    fn abandon(&mut self, cx: &WriterCx<'_>) {
-        let now = cx.kit.clock.monotonic();
-        if now.since(self.looked) < LOOK_US {
+    fn cancel_abandoned(&mut self, cx: &WriterCx<'_>) {
+        let now = cx.system.clock.monotonic();
+        if now.since(self.abandon_checked_at) < ABANDON_CHECK_INTERVAL_US {
             return;
         }
-        self.looked = now;
-        let gone = self.ops.extract_if(|_, caller| caller.has_gone());
+        self.abandon_checked_at = now;
+        let gone = self.ops.extract_if(|_, caller| caller.is_abandoned());
         let gone: Vec<_> = gone.map(|(op, _)| op).collect();
         for op in gone {
             self.step(cx, RegisterEvent::Abandon { op });
@@ -496,43 +508,43 @@ impl ReplicaWriter {
     }
 
     fn step(&mut self, cx: &WriterCx<'_>, event: RegisterEvent) {
-        let shelf = StoreShelf(&*self.args.store, &*self.args.transport);
-        let effects = self.driver.step(cx, event, &shelf);
-        let Some(core) = self.driver.core() else { return };
-        self.args.given.fetch_max(core.last_version().time, Relaxed);
-        self.args.gauge.set(self.args.shard, core.counts());
+        let env = StoreEnv(&*self.args.store, &*self.args.transport);
+        let effects = self.driver.step(cx, event, &env);
+        let Some(machine) = self.driver.machine() else { return };
+        self.args.last_version_time.fetch_max(machine.last_version().time, Relaxed);
+        self.args.stats.set(self.args.shard, machine.counts());
         let mut last = None;
         for effect in effects {
-            self.carry_out(cx, effect, &mut last);
+            self.execute(cx, effect, &mut last);
         }
     }
 
-    fn carry_out(
+    fn execute(
         &mut self,
         cx: &WriterCx<'_>,
         effect: RegisterEffect,
         last: &mut Option<EncodedMessage>,
     ) {
         match effect {
-            RegisterEffect::Keep { ticket, state, writes, ends } => {
+            RegisterEffect::Persist { ticket, state, writes, ends } => {
                 let caller = |(op, ended)| Some((self.ops.get(&op)?.clone(), ended));
                 let callers = ends.into_iter().filter_map(caller).collect();
-                self.keep(cx, ShardCommit::Ticket(ticket), callers, state, writes);
+                self.persist(cx, ShardCommit::Ticket(ticket), callers, state, writes);
             }
-            RegisterEffect::Adopt { state } => {
-                self.adopting = Some(state);
-                self.list_when_quiet(cx);
+            RegisterEffect::InstallConfiguration { state } => {
+                self.pending_configuration = Some(state);
+                self.plan_when_idle(cx);
             }
             RegisterEffect::Send { to, message, trace } => self.send(to, message, trace, last),
             RegisterEffect::End { op, ended } => {
                 if let Some(caller) = self.ops.remove(&op) {
-                    caller.answer(ended);
+                    caller.respond(ended);
                 }
             }
             RegisterEffect::LeftBehind { epoch, oldest } => self.on_left_behind(epoch, oldest),
             RegisterEffect::Rescanned { epoch } => {
-                if let WriterState::Working(bond) = &self.standing {
-                    self.args.rescans.done(self.args.shard, &bond.group, epoch);
+                if let WriterState::Active(membership) = &self.state {
+                    self.args.rescans.done(self.args.shard, &membership.group, epoch);
                 }
             }
         }
@@ -546,7 +558,7 @@ impl ReplicaWriter {
             oldest,
             "the registers are too far behind their group: the node comes back as a new member"
         );
-        (self.args.left_behind)();
+        (self.args.on_left_behind)();
     }
 
     /// Sends a message. All replicas are asked the same: it is encoded once.
@@ -569,38 +581,40 @@ impl ReplicaWriter {
     }
 
     /// Hands registers to the store's writer. It tells `callers` how their requests have ended once they are durable.
-    fn keep(
+    fn persist(
         &mut self,
         cx: &WriterCx<'_>,
-        what: ShardCommit,
+        commit_kind: ShardCommit,
         callers: Vec<(OpCaller, RegisterOutcome)>,
         state: Option<ShardState>,
         writes: Vec<(ObjectId, Option<Register>)>,
     ) {
-        self.keeping += 1;
-        let wipe = what == ShardCommit::Wipe;
+        self.writes_in_flight += 1;
+        let wipe = commit_kind == ShardCommit::Wipe;
         let change = |(id, register): &(ObjectId, Option<Register>)| {
             LedgerChange::of(id, register.as_ref().map(|register| &register.value))
         };
-        let shown = writes.iter().filter(|(id, _)| !wipe && !id.is_hidden());
-        let changes: Vec<_> = shown.map(change).collect();
-        let holds = Arc::clone(&self.args.holds);
-        let commit = Commit::begin(cx, writes.first().map(|(id, _)| id.clone()));
+        let visible = writes.iter().filter(|(id, _)| !wipe && !id.is_hidden());
+        let changes: Vec<_> = visible.map(change).collect();
+        let inventory_listener = Arc::clone(&self.args.inventory_listener);
+        let commit = CommitSpan::begin(cx, writes.first().map(|(id, _)| id.clone()));
         let batch_len = writes.len() as u32;
-        let owed = self.owed(cx, "Kept");
+        let guard = self.completion_guard(cx, "Kept");
         let done = Box::new(move |result: Result<(), StoreError>| {
-            commit.end(batch_len, Outcome::of(&result, "kept"));
+            commit.end(batch_len, Outcome::from_result(&result, "kept"));
             if result.is_ok() {
                 if wipe || !changes.is_empty() {
-                    holds(changes);
+                    inventory_listener(changes);
                 }
-                callers.into_iter().for_each(|(caller, ended)| caller.answer(ended));
+                callers.into_iter().for_each(|(caller, ended)| caller.respond(ended));
             }
-            owed.pay(match (result, what) {
+            guard.complete(match (result, commit_kind) {
                 (Err(error), ShardCommit::Ticket(ticket)) if error.is_refusal() => {
-                    WriterNews::Refused(ticket, error)
+                    WriterCompletion::Refused(ticket, error)
                 }
-                (result, what) => WriterNews::of("Kept", result, |()| WriterNews::Kept(what)),
+                (result, commit_kind) => WriterCompletion::from_result("Kept", result, |()| {
+                    WriterCompletion::Persisted(commit_kind)
+                }),
             });
         });
         let shard = self.args.shard;
@@ -613,54 +627,65 @@ impl ReplicaWriter {
         }));
     }
 
-    fn owed(&self, cx: &WriterCx<'_>, kind: &'static str) -> Owed<ReplicaWriterMsg> {
-        self.driver.owed(cx, WriterNews::Failed { kind, error: StoreError::Closed })
+    fn completion_guard(
+        &self,
+        cx: &WriterCx<'_>,
+        kind: &'static str,
+    ) -> CompletionGuard<ReplicaWriterMsg> {
+        self.driver
+            .completion_guard(cx, WriterCompletion::Failed { kind, error: StoreError::Closed })
     }
 
-    fn on_kept(&mut self, cx: &WriterCx<'_>, what: ShardCommit) {
-        self.keeping = self.keeping.saturating_sub(1);
-        match what {
+    fn on_persisted(&mut self, cx: &WriterCx<'_>, commit_kind: ShardCommit) {
+        self.writes_in_flight = self.writes_in_flight.saturating_sub(1);
+        match commit_kind {
             ShardCommit::Ticket(ticket) => {
-                self.step(cx, RegisterEvent::Kept { ticket });
-                self.list_when_quiet(cx);
+                self.step(cx, RegisterEvent::Persisted { ticket });
+                self.plan_when_idle(cx);
             }
-            ShardCommit::Adoption(epoch, rescan) => self.on_adopted(cx, epoch, rescan),
+            ShardCommit::Reconfiguration(epoch, rescan) => {
+                self.on_configuration_installed(cx, epoch, rescan)
+            }
             ShardCommit::Wipe => self.on_wiped(cx),
         }
-        self.begin_early(cx);
+        self.begin_deferred(cx);
     }
 
     /// Forgets everything that is not on disk, and begins again once the store works.
     fn on_store_failed(&mut self, cx: &WriterCx<'_>, reason: &StoreError) {
         warn!(shard = self.args.shard, %reason, "the store did not keep registers; they are taken up again once it does");
-        self.start_over(cx, &RegisterOutcome::Declined { reason: reason.to_string() });
-        self.driver.pause_for(cx, STORE_PAUSE_US);
+        self.reset(cx, &RegisterOutcome::Declined { reason: reason.to_string() });
+        self.driver.wake_after(cx, STORE_RETRY_DELAY_US);
     }
 
     /// The store has refused to keep what a ticket stands for.
     fn on_refused(&mut self, cx: &WriterCx<'_>, ticket: Ticket, error: &StoreError) {
-        self.keeping = self.keeping.saturating_sub(1);
+        self.writes_in_flight = self.writes_in_flight.saturating_sub(1);
         let reason = error.to_string();
-        self.step(cx, RegisterEvent::Refused { ticket, reason });
-        self.list_when_quiet(cx);
+        self.step(cx, RegisterEvent::PersistRefused { ticket, reason });
+        self.plan_when_idle(cx);
     }
 
     /// Begins another life. What the present one has offered may or may not have happened; of the rest it is known that it did
-    /// not: `undone` is said then.
-    fn start_over(&mut self, cx: &WriterCx<'_>, undone: &RegisterOutcome) {
-        self.end_all(undone);
-        self.driver.start_over(cx, None);
-        self.standing = WriterState::Idle;
-        self.keeping = 0;
-        self.adopting = None;
+    /// not: `not_applied` is said then.
+    fn reset(&mut self, cx: &WriterCx<'_>, not_applied: &RegisterOutcome) {
+        self.fail_all(not_applied);
+        self.driver.reset(cx, None);
+        self.state = WriterState::Idle;
+        self.writes_in_flight = 0;
+        self.pending_configuration = None;
     }
 
     /// Ends all requests in hand.
-    fn end_all(&mut self, undone: &RegisterOutcome) {
-        let core = self.driver.core().as_ref();
+    fn fail_all(&mut self, not_applied: &RegisterOutcome) {
+        let machine = self.driver.machine().as_ref();
         for (op, caller) in self.ops.drain() {
-            let is_offered = core.is_none_or(|core| core.is_offered(op));
-            caller.answer(if is_offered { RegisterOutcome::Unknown } else { undone.clone() });
+            let is_proposed = machine.is_none_or(|machine| machine.is_proposed(op));
+            caller.respond(if is_proposed {
+                RegisterOutcome::Unknown
+            } else {
+                not_applied.clone()
+            });
         }
     }
 

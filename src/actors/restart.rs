@@ -7,14 +7,14 @@ use nomad_core::model::{pause, time::MonotonicUs};
 
 /// How often a supervisor starts a child again before it gives up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Intensity {
+pub struct RestartIntensity {
     /// The most restarts within the window.
     pub restarts_max: usize,
     /// The window, in microseconds.
     pub window_us: u64,
 }
 
-impl Default for Intensity {
+impl Default for RestartIntensity {
     /// Ten restarts in a minute.
     fn default() -> Self {
         Self { restarts_max: 10, window_us: 60_000_000 }
@@ -26,8 +26,8 @@ impl Default for Intensity {
 pub enum RestartDecision {
     /// Start it again after this pause, in milliseconds.
     RestartAfter {
-        /// 0 for the first failure in the window, then doubling up to [`Restarts::PAUSE_MS_MAX`].
-        pause_ms: u64,
+        /// 0 for the first failure in the window, then doubling up to [`RestartTracker::BACKOFF_MS_MAX`].
+        backoff_ms: u64,
     },
     /// It failed too often: the supervisor itself fails.
     Escalate,
@@ -35,17 +35,17 @@ pub enum RestartDecision {
 
 /// The recent failures of one child.
 #[derive(Debug, Clone)]
-pub struct Restarts {
-    intensity: Intensity,
+pub struct RestartTracker {
+    intensity: RestartIntensity,
     recent: VecDeque<MonotonicUs>, // invariant: sorted, at most restarts_max long
 }
 
-impl Restarts {
+impl RestartTracker {
     /// The longest pause before a restart.
-    pub const PAUSE_MS_MAX: u64 = 2_000;
+    pub const BACKOFF_MS_MAX: u64 = 2_000;
 
     /// Starts with no failures.
-    pub fn new(intensity: Intensity) -> Self {
+    pub fn new(intensity: RestartIntensity) -> Self {
         Self { intensity, recent: VecDeque::new() }
     }
 
@@ -59,11 +59,11 @@ impl Restarts {
         }
         let earlier = self.recent.len() as u32;
         self.recent.push_back(now);
-        let pause_ms = match earlier {
+        let backoff_ms = match earlier {
             0 => 0,
-            n => pause::doubled(10, n, Self::PAUSE_MS_MAX),
+            n => pause::exponential(10, n, Self::BACKOFF_MS_MAX),
         };
-        RestartDecision::RestartAfter { pause_ms }
+        RestartDecision::RestartAfter { backoff_ms }
     }
 }
 
@@ -72,12 +72,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_child_that_keeps_failing_is_given_up_and_one_that_fails_rarely_is_not() {
-        let mut restarts = Restarts::new(Intensity { restarts_max: 3, window_us: 1_000 });
+    fn frequent_failures_escalate_and_rare_ones_restart() {
+        let mut restarts =
+            RestartTracker::new(RestartIntensity { restarts_max: 3, window_us: 1_000 });
         let at = |us| MonotonicUs(us);
-        assert_eq!(restarts.on_failure(at(0)), RestartDecision::RestartAfter { pause_ms: 0 });
-        assert_eq!(restarts.on_failure(at(1)), RestartDecision::RestartAfter { pause_ms: 20 });
-        assert_eq!(restarts.on_failure(at(2)), RestartDecision::RestartAfter { pause_ms: 40 });
+        assert_eq!(restarts.on_failure(at(0)), RestartDecision::RestartAfter { backoff_ms: 0 });
+        assert_eq!(restarts.on_failure(at(1)), RestartDecision::RestartAfter { backoff_ms: 20 });
+        assert_eq!(restarts.on_failure(at(2)), RestartDecision::RestartAfter { backoff_ms: 40 });
         assert_eq!(restarts.on_failure(at(3)), RestartDecision::Escalate);
         for n in 2..50 {
             assert_ne!(restarts.on_failure(at(n * 600)), RestartDecision::Escalate);

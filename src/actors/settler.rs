@@ -8,23 +8,22 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use super::{
-    driver::{DrivenMessage, Driver, News, Told},
-    gauge::Gauge,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+    gauge::StatusCell,
     group_view::GroupView,
-    own_objects::is_own,
+    own_objects::is_primary,
     recorder::Outcome,
-    shell::{ActorMessage, Described, Handled, Handling, Worker},
+    shell::{ActorContext, ActorMessage, HandlerResult, Traceable, Worker},
 };
 use nomad_core::{
     home::{
         GroupName,
         settling::{
-            Settling, SettlingEffect, SettlingEvent, SettlingFigures, SettlingOptions,
-            SettlingShelf,
+            Settler, SettlerEffect, SettlerEnv, SettlerEvent, SettlerOptions, SettlerStats,
         },
     },
     model::{object::ObjectId, time::UnixMs},
-    spatial::{PLACED_MAX, Rank, SpatialPage, SpatialQuery},
+    spatial::{Rank, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery},
     world::{Cells, Extent, Position},
 };
 use nomad_ports::ObjectStore;
@@ -33,35 +32,37 @@ use nomad_ports::ObjectStore;
 
 /// What the settler is told, by its own work alone.
 #[derive(Debug)]
-pub struct SettlerMsg(Told<SettlingEvent>);
+pub struct SettlerMsg(DriverMessage<SettlerEvent>);
 
-impl Described for SettlingEvent {
+impl Traceable for SettlerEvent {
     fn kind(&self) -> &'static str {
         match self {
             Self::Tick => "Tick",
-            Self::Looked { .. } => "Looked",
+            Self::Scanned { .. } => "Looked",
             Self::Measured(_) => "Measured",
-            Self::Moved { .. } => "Moved",
+            Self::Transferred { .. } => "Moved",
         }
     }
 
     fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::Moved { id, .. } => Some(id),
-            Self::Tick | Self::Looked { .. } | Self::Measured(_) => None,
+            Self::Transferred { id, .. } => Some(id),
+            Self::Tick | Self::Scanned { .. } | Self::Measured(_) => None,
         }
     }
 
     fn detail(&self) -> String {
         match self {
             Self::Tick | Self::Measured(_) => self.kind().to_owned(),
-            Self::Looked { placed, .. } => format!("{} objects stand somewhere", placed.len()),
-            Self::Moved { to, is_done, .. } => format!("to {to}, done: {is_done}"),
+            Self::Scanned { positions: positioned, .. } => {
+                format!("{} objects stand somewhere", positioned.len())
+            }
+            Self::Transferred { to, is_done, .. } => format!("to {to}, done: {is_done}"),
         }
     }
 }
 
-impl Described for SettlerMsg {
+impl Traceable for SettlerMsg {
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
@@ -78,49 +79,49 @@ impl Described for SettlerMsg {
 impl ActorMessage for SettlerMsg {}
 
 impl DrivenMessage for SettlerMsg {
-    type News = SettlingEvent;
+    type Completion = SettlerEvent;
 
-    fn told(told: Told<SettlingEvent>) -> Self {
-        Self(told)
+    fn from_driver(driver_message: DriverMessage<SettlerEvent>) -> Self {
+        Self(driver_message)
     }
 }
 
 // ---- arguments ----
 
 /// Has an object live in another group. Says whether it does.
-pub type MoveHome = Arc<dyn Fn(ObjectId, GroupName) -> BoxFuture<'static, bool> + Send + Sync>;
+pub type TransferFn = Arc<dyn Fn(ObjectId, GroupName) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// Returns the groups' cells as this node knows them.
-pub type CellsOfGroups = Arc<dyn Fn() -> Arc<Cells> + Send + Sync>;
+pub type CellsProvider = Arc<dyn Fn() -> Arc<Cells> + Send + Sync>;
 
 /// Where objects of a group stand that this node keeps; `None` = it is not known.
-pub type ObjectsStood = Option<(GroupName, Extent)>;
+pub type GroupExtent = Option<(GroupName, Extent)>;
 
 /// How it stands with the objects.
-pub type SettlerGauge = Gauge<SettlingFigures>;
+pub type SettlerStatusCell = StatusCell<SettlerStats>;
 
 /// What the actor is started with.
 #[derive(Clone)]
 pub struct SettlerArgs {
     /// When objects move.
-    pub options: SettlingOptions,
+    pub options: SettlerOptions,
     /// What this node keeps.
     pub store: Arc<dyn ObjectStore>,
     /// The node's group.
     pub view: GroupView,
     /// Returns the groups' cells.
-    pub cells: CellsOfGroups,
+    pub cells: CellsProvider,
     /// Moves objects.
-    pub move_home: MoveHome,
+    pub transfer: TransferFn,
     /// Takes where the objects stand.
-    pub stood: Arc<watch::Sender<ObjectsStood>>,
+    pub extent_watch: Arc<watch::Sender<GroupExtent>>,
     /// Where others read how it stands.
-    pub gauge: Arc<SettlerGauge>,
+    pub status_cell: Arc<SettlerStatusCell>,
 }
 
 impl SettlerArgs {
     /// Looks where the next objects stand that this node looks after.
-    fn look(
+    fn scan_positions(
         &self,
         after: Option<ObjectId>,
         now: UnixMs,
@@ -131,13 +132,13 @@ impl SettlerArgs {
             prefix: String::new(),
             heights: (None, None),
             after: after.map(|id| Rank::new(0.0, id)),
-            limit: PLACED_MAX,
+            limit: SPATIAL_PAGE_MAX,
         };
         // Just after the start it is not known yet where they stand: then there is nothing to see.
-        let SpatialPage { items, next } = self.store.places(&query, now).unwrap_or_default();
+        let SpatialPage { items, next } = self.store.spatial_query(&query, now).unwrap_or_default();
         let view = self.view.load();
-        let own = items.into_iter().filter(|placed| is_own(&view, &placed.id));
-        (own.map(|placed| (placed.id, placed.at)).collect(), next.map(|rank| rank.id))
+        let own = items.into_iter().filter(|positioned| is_primary(&view, &positioned.id));
+        (own.map(|positioned| (positioned.id, positioned.at)).collect(), next.map(|rank| rank.id))
     }
 }
 
@@ -145,30 +146,34 @@ impl SettlerArgs {
 
 /// The actor.
 pub struct SettlerActor {
-    driver: Driver<Settling>,
+    driver: Driver<Settler>,
     args: SettlerArgs,
 }
 
 // ---- handler ----
 
-type SettlerCx<'a> = Handling<'a, SettlerMsg>;
+type SettlerCx<'a> = ActorContext<'a, SettlerMsg>;
 
 impl Worker for SettlerActor {
     type Msg = SettlerMsg;
     type Args = SettlerArgs;
 
     fn start(args: &SettlerArgs, cx: &SettlerCx<'_>) -> Result<Self, String> {
-        let driver = Driver::new(cx, Settling::new(args.options));
+        let driver = Driver::new(cx, Settler::new(args.options));
         let mut actor = Self { driver, args: args.clone() };
-        actor.step(cx, SettlingEvent::Tick);
+        actor.step(cx, SettlerEvent::Tick);
         Ok(actor)
     }
 
-    fn handle(&mut self, cx: &SettlerCx<'_>, SettlerMsg(told): SettlerMsg) -> Handled {
-        let event = match self.driver.take(cx, told) {
+    fn handle(
+        &mut self,
+        cx: &SettlerCx<'_>,
+        SettlerMsg(driver_message): SettlerMsg,
+    ) -> HandlerResult {
+        let event = match self.driver.accept(cx, driver_message) {
             Err(outcome) => return Ok(outcome),
-            Ok(News::Happened(event)) => event,
-            Ok(News::ViewChanged | News::Due) => SettlingEvent::Tick,
+            Ok(DriverEvent::Completed(event)) => event,
+            Ok(DriverEvent::ViewChanged | DriverEvent::Due) => SettlerEvent::Tick,
         };
         self.step(cx, event);
         Ok(Outcome::Done("stepped"))
@@ -176,43 +181,43 @@ impl Worker for SettlerActor {
 }
 
 impl SettlerActor {
-    fn step(&mut self, cx: &SettlerCx<'_>, event: SettlingEvent) {
+    fn step(&mut self, cx: &SettlerCx<'_>, event: SettlerEvent) {
         let view = self.args.view.load();
-        let group = view.group().filter(|table| table.configuration().is_open());
+        let group = view.group().filter(|table| table.configuration().is_federated());
         let group = group.map(|table| GroupName::from(table.name.as_str()));
-        let shelf = SettlingShelf { group, cells: (self.args.cells)() };
-        for effect in self.driver.step(cx, event, &shelf) {
-            self.perform(cx, effect);
+        let env = SettlerEnv { group, cells: (self.args.cells)() };
+        for effect in self.driver.step(cx, event, &env) {
+            self.execute(cx, effect);
         }
-        self.args.gauge.set(self.driver.core().figures());
+        self.args.status_cell.set(self.driver.machine().stats());
     }
 
-    fn perform(&self, cx: &SettlerCx<'_>, effect: SettlingEffect) {
+    fn execute(&self, cx: &SettlerCx<'_>, effect: SettlerEffect) {
         match effect {
-            SettlingEffect::Look { after } => {
-                let (args, now) = (self.args.clone(), cx.kit.clock.wall());
-                let look = move || Ok(args.look(after, now));
-                self.driver.read(cx, look, |looked| {
-                    let (placed, next) = looked.unwrap_or_default();
-                    SettlingEvent::Looked { placed, next }
+            SettlerEffect::Scan { after } => {
+                let (args, now) = (self.args.clone(), cx.system.clock.wall());
+                let scan = move || Ok(args.scan_positions(after, now));
+                self.driver.spawn_blocking(cx, scan, |scanned| {
+                    let (positioned, next) = scanned.unwrap_or_default();
+                    SettlerEvent::Scanned { positions: positioned, next }
                 });
             }
-            SettlingEffect::Measure => {
+            SettlerEffect::Measure => {
                 let (store, world) = (Arc::clone(&self.args.store), self.args.view.load().world);
                 let measure = move || Ok(store.extent(world));
-                self.driver.read(cx, measure, |measured| {
-                    SettlingEvent::Measured(measured.unwrap_or_default())
+                self.driver.spawn_blocking(cx, measure, |measured| {
+                    SettlerEvent::Measured(measured.unwrap_or_default())
                 });
             }
-            SettlingEffect::Tell { group, extent } => {
-                self.args.stood.send_replace(Some((group, extent)));
+            SettlerEffect::ReportExtent { group, extent } => {
+                self.args.extent_watch.send_replace(Some((group, extent)));
             }
-            SettlingEffect::Move { id, to } => {
+            SettlerEffect::Transfer { id, to } => {
                 debug!(%id, %to, "an object goes to the group of the cell that it stands in");
-                let moved = (self.args.move_home)(id.clone(), Arc::clone(&to));
-                self.driver.wait_for(cx, async move { Ok(moved.await) }, move |moved| {
+                let transferred = (self.args.transfer)(id.clone(), Arc::clone(&to));
+                self.driver.spawn(cx, async move { Ok(transferred.await) }, move |transferred| {
                     let (id, to) = (id.clone(), Arc::clone(&to));
-                    SettlingEvent::Moved { id, to, is_done: moved == Ok(true) }
+                    SettlerEvent::Transferred { id, to, is_done: transferred == Ok(true) }
                 });
             }
         }
@@ -239,44 +244,44 @@ mod tests {
 
     use super::*;
     use crate::{
-        group_view::Published,
+        group_view::ViewCell,
         shell::worker,
-        supervisor::{Root, nested},
-        test_kit::kit,
+        supervisor::{RootSupervisor, nested},
+        test_kit::test_system,
     };
 
     /// An empty group has nothing to move, and goes on looking. What moves, `tests/it/world.rs` shows.
     #[tokio::test(start_paused = true)]
-    async fn it_looks_again_and_again_and_survives_its_death() {
-        let kit = kit();
+    async fn settler_scans_periodically_and_survives_kill() {
+        let system = test_system();
         let mut view = View::founded("group-a".into(), &Founder::example(7));
         let table = Arc::make_mut(view.table.as_mut().unwrap());
-        table.apply(&TableCommand::Open { floor: HomeEpoch::NONE });
-        let (looked, mut looks) = mpsc::channel(64);
+        table.apply(&TableCommand::Federate { floor: HomeEpoch::NONE });
+        let (scanned, mut scans) = mpsc::channel(64);
         let site = |group: &str, x| Site { group: group.into(), at: Position { x, y: 0.0 } };
         let world = World { width: 10.0, height: 10.0 };
         let cells = Arc::new(Cells::new(world, [site("group-a", 0.0), site("group-b", 9.0)]));
         let args = SettlerArgs {
-            options: SettlingOptions::new(0.1, 5_000_000, 200),
-            store: Arc::new(MemoryStore::new(Arc::clone(&kit.clock))),
-            view: Published::new(view),
+            options: SettlerOptions::new(0.1, 5_000_000, 200),
+            store: Arc::new(MemoryStore::new(Arc::clone(&system.clock))),
+            view: ViewCell::new(view),
             cells: Arc::new(move || {
-                let _ = looked.try_send(());
+                let _ = scanned.try_send(());
                 Arc::clone(&cells)
             }),
-            move_home: Arc::new(|_: ObjectId, _: GroupName| std::future::ready(true).boxed()),
-            stood: Arc::default(),
-            gauge: Arc::default(),
+            transfer: Arc::new(|_: ObjectId, _: GroupName| std::future::ready(true).boxed()),
+            extent_watch: Arc::default(),
+            status_cell: Arc::default(),
         };
-        let (_, spec) = worker::<SettlerActor>(&kit, "settler", "network", args);
-        let network = nested(&kit, "network", "node", vec![spec]);
-        let root = Root::start(&kit, "node", vec![network]).await.unwrap();
+        let (_, spec) = worker::<SettlerActor>(&system, "settler", "network", args);
+        let network = nested(&system, "network", "node", vec![spec]);
+        let root = RootSupervisor::start(&system, "node", vec![network]).await.unwrap();
         for _ in 0..3 {
             for _ in 0..4 {
-                let look = tokio::time::timeout(Duration::from_secs(60), looks.recv()).await;
-                assert_eq!(look, Ok(Some(())));
+                let scan = tokio::time::timeout(Duration::from_secs(60), scans.recv()).await;
+                assert_eq!(scan, Ok(Some(())));
             }
-            assert!(kit.census.kill("settler"));
+            assert!(system.registry.kill("settler"));
         }
         root.stop().await;
     }

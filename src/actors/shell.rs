@@ -13,11 +13,11 @@ use tokio::{sync::oneshot, task::JoinHandle};
 use tracing::span::EnteredSpan;
 
 use super::{
-    mailbox::{MailNotice, Mailbox},
+    mailbox::{Mailbox, Wakeup},
     recorder::{Outcome, TraceRecord, TraceRecorder},
-    restart::Intensity,
+    restart::RestartIntensity,
     supervisor::ChildSpec,
-    vitals::{Census, Vitals},
+    vitals::{ActorRegistry, ActorStats},
 };
 use nomad_core::model::{
     object::ObjectId,
@@ -28,7 +28,7 @@ use nomad_ports::{Clock, Entropy};
 
 /// What all actors of a node share.
 #[derive(Clone)]
-pub struct Kit {
+pub struct ActorSystem {
     /// The clock.
     pub clock: Arc<dyn Clock>,
     /// The randomness.
@@ -36,19 +36,19 @@ pub struct Kit {
     /// The trace ring.
     pub recorder: Arc<TraceRecorder>,
     /// All actors by name.
-    pub census: Arc<Census>,
+    pub registry: Arc<ActorRegistry>,
 }
 
-impl Kit {
+impl ActorSystem {
     /// Begins a request that nobody outside waits for.
-    pub fn new_context(&self) -> Context {
-        Context { trace: self.recorder.new_trace(), deadline: None }
+    pub fn new_context(&self) -> RequestContext {
+        RequestContext { trace: self.recorder.new_trace(), deadline: None }
     }
 }
 
 /// Which request a message belongs to, and until when anybody cares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Context {
+pub struct RequestContext {
     /// The request, and the step that sends.
     pub trace: TraceContext,
     /// When the caller gives up; `None` for work that nobody waits for.
@@ -56,7 +56,7 @@ pub struct Context {
 }
 
 /// What a record says of a message, or of what stands for one.
-pub trait Described {
+pub trait Traceable {
     /// Names the message's kind.
     fn kind(&self) -> &'static str;
 
@@ -72,7 +72,7 @@ pub trait Described {
 }
 
 /// A message of an actor.
-pub trait ActorMessage: Described + Send + 'static {
+pub trait ActorMessage: Traceable + Send + 'static {
     /// Tells whether nobody waits for its answer any more.
     fn is_abandoned(&self) -> bool {
         false
@@ -85,22 +85,22 @@ pub struct Reply<T>(oneshot::Sender<T>);
 
 impl<T> Reply<T> {
     /// Answers. An asker that has gone is no error.
-    pub fn send(self, answer: T) {
-        let _ = self.0.send(answer);
+    pub fn send(self, response: T) {
+        let _ = self.0.send(response);
     }
 
     /// Answers, as the last thing that the message wanted.
-    pub fn end(self, answer: T, outcome: Outcome) -> Outcome {
-        self.send(answer);
+    pub fn end(self, response: T, outcome: Outcome) -> Outcome {
+        self.send(response);
         outcome
     }
 
     /// Answers with what some work brings, on a task of its own.
-    pub fn send_later(self, answer: impl Future<Output = T> + Send + 'static)
+    pub fn send_later(self, response: impl Future<Output = T> + Send + 'static)
     where
         T: Send + 'static,
     {
-        tokio::spawn(async move { self.send(answer.await) });
+        tokio::spawn(async move { self.send(response.await) });
     }
 
     /// Tells whether the asker has gone.
@@ -111,7 +111,7 @@ impl<T> Reply<T> {
 
 /// A message on its way.
 pub struct Envelope<M> {
-    cx: Context,
+    cx: RequestContext,
     from: Arc<str>,
     sent: MonotonicUs,
     message: M,
@@ -140,7 +140,7 @@ pub struct Address<M: ActorMessage> {
 }
 
 struct AddressInner<M: ActorMessage> {
-    vitals: Arc<Vitals>,
+    stats: Arc<ActorStats>,
     clock: Arc<dyn Clock>,
     current: ArcSwapOption<Mailbox<Envelope<M>>>,
 }
@@ -153,44 +153,44 @@ impl<M: ActorMessage> Clone for Address<M> {
 
 impl<M: ActorMessage> fmt::Debug for Address<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Address({})", self.inner.vitals.name)
+        write!(f, "Address({})", self.inner.stats.name)
     }
 }
 
 impl<M: ActorMessage> Address<M> {
-    fn new(kit: &Kit, vitals: Arc<Vitals>) -> Self {
-        let clock = Arc::clone(&kit.clock);
-        Self { inner: Arc::new(AddressInner { vitals, clock, current: ArcSwapOption::empty() }) }
+    fn new(system: &ActorSystem, stats: Arc<ActorStats>) -> Self {
+        let clock = Arc::clone(&system.clock);
+        Self { inner: Arc::new(AddressInner { stats, clock, current: ArcSwapOption::empty() }) }
     }
 
     /// Returns the actor's name.
     pub fn name(&self) -> &Arc<str> {
-        &self.inner.vitals.name
+        &self.inner.stats.name
     }
 
     /// Returns how many messages wait for it.
-    pub fn waiting(&self) -> u64 {
-        let Vitals { sent, taken, .. } = &*self.inner.vitals;
+    pub fn mailbox_len(&self) -> u64 {
+        let ActorStats { sent, taken, .. } = &*self.inner.stats;
         sent.load(Relaxed).saturating_sub(taken.load(Relaxed))
     }
 
-    pub(super) fn vitals(&self) -> &Vitals {
-        &self.inner.vitals
+    pub(super) fn stats(&self) -> &ActorStats {
+        &self.inner.stats
     }
 
     /// Sends a message and does not wait. Returns whether there was an actor to take it.
-    pub fn tell(&self, from: &Arc<str>, cx: Context, message: M) -> bool {
+    pub fn tell(&self, from: &Arc<str>, cx: RequestContext, message: M) -> bool {
         let inner = &*self.inner;
         let current = inner.current.load();
         let Some(mailbox) = current.as_ref() else { return false };
         let sent = inner.clock.monotonic();
-        inner.vitals.sent.fetch_add(1, Relaxed);
+        inner.stats.sent.fetch_add(1, Relaxed);
         let envelope = Envelope { cx, from: Arc::clone(from), sent, message };
-        let told = mailbox.put(envelope);
-        if !told {
-            inner.vitals.taken.fetch_add(1, Relaxed);
+        let delivered = mailbox.push(envelope);
+        if !delivered {
+            inner.stats.taken.fetch_add(1, Relaxed);
         }
-        told
+        delivered
     }
 
     /// Sends a message and waits for its answer until the deadline of `cx`, or half a minute where it has none. For
@@ -201,17 +201,17 @@ impl<M: ActorMessage> Address<M> {
     pub async fn ask<T>(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         make: impl FnOnce(Reply<T>) -> M,
     ) -> Result<T, AskError> {
         let actor = || Arc::clone(self.name());
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         if !self.tell(from, cx, make(Reply(reply))) {
             return Err(AskError::Gone { actor: actor() });
         }
         let left_us = cx.deadline.map_or(30_000_000, |at| at.since(self.inner.clock.monotonic()));
-        match tokio::time::timeout(Duration::from_micros(left_us), answer).await {
-            Ok(Ok(answer)) => Ok(answer),
+        match tokio::time::timeout(Duration::from_micros(left_us), response).await {
+            Ok(Ok(response)) => Ok(response),
             // The shell drops late messages together with their replies.
             Ok(Err(_)) if cx.deadline.is_some_and(|at| at <= self.inner.clock.monotonic()) => {
                 Err(AskError::DeadlinePassed { actor: actor() })
@@ -223,7 +223,7 @@ impl<M: ActorMessage> Address<M> {
 }
 
 /// How a message was handled.
-pub type Handled = Result<Outcome, String>;
+pub type HandlerResult = Result<Outcome, String>;
 
 /// What an actor does with a message. The whole difference between one actor and another.
 pub trait Worker: Sized + Send + 'static {
@@ -236,41 +236,41 @@ pub trait Worker: Sized + Send + 'static {
     ///
     /// # Errors
     /// When it cannot start; the supervisor tries again.
-    fn start(args: &Self::Args, me: &Handling<'_, Self::Msg>) -> Result<Self, String>;
+    fn start(args: &Self::Args, me: &ActorContext<'_, Self::Msg>) -> Result<Self, String>;
 
     /// Handles one message at once, without waiting for anything. A failure that is the sender's goes back through the
     /// reply; an `Err` here means "restart me".
     ///
     /// # Errors
     /// When its state can no longer be trusted.
-    fn handle(&mut self, cx: &Handling<'_, Self::Msg>, message: Self::Msg) -> Handled;
+    fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult;
 }
 
 /// What a handler knows beside its message.
-pub struct Handling<'a, M: ActorMessage> {
+pub struct ActorContext<'a, M: ActorMessage> {
     /// The context that what it sends belongs to.
-    pub cx: Context,
+    pub request: RequestContext,
     /// Its own address.
     pub me: &'a Address<M>,
     /// What all actors share.
-    pub kit: &'a Kit,
+    pub system: &'a ActorSystem,
 }
 
-impl<M: ActorMessage> Handling<'_, M> {
+impl<M: ActorMessage> ActorContext<'_, M> {
     /// Returns the same as part of another request.
-    pub fn of(&self, cx: Context) -> Handling<'_, M> {
-        Handling { cx, me: self.me, kit: self.kit }
+    pub fn with_request(&self, request: RequestContext) -> ActorContext<'_, M> {
+        ActorContext { request, me: self.me, system: self.system }
     }
 
     /// Tells another actor something as part of the same request.
     pub fn tell<N: ActorMessage>(&self, to: &Address<N>, message: N) -> bool {
-        to.tell(self.me.name(), self.cx, message)
+        to.tell(self.me.name(), self.request, message)
     }
 
     /// Tells this actor what some work brings, as part of a request.
-    pub(super) fn tell_me(
+    pub(super) fn pipe_to_self(
         &self,
-        cx: Context,
+        cx: RequestContext,
         work: impl Future<Output = M> + Send + 'static,
     ) -> JoinHandle<()> {
         let me = self.me.clone();
@@ -280,49 +280,49 @@ impl<M: ActorMessage> Handling<'_, M> {
     }
 
     /// Tells this actor something later, as part of the same request.
-    pub fn tell_me_after(&self, pause: Duration, message: M) {
-        self.tell_me(self.cx, tokio::time::sleep(pause).map(|()| message));
+    pub fn tell_self_after(&self, delay: Duration, message: M) {
+        self.pipe_to_self(self.request, tokio::time::sleep(delay).map(|()| message));
     }
 
     /// Tells this actor something later, as the start of a new request of its own.
-    pub fn tick_after(&self, pause: Duration, message: M) -> JoinHandle<()> {
-        self.tell_me(self.kit.new_context(), tokio::time::sleep(pause).map(|()| message))
+    pub fn tick_after(&self, delay: Duration, message: M) -> JoinHandle<()> {
+        self.pipe_to_self(self.system.new_context(), tokio::time::sleep(delay).map(|()| message))
     }
 }
 
 /// Runs a role as a ractor actor.
-pub struct Shell<R: Worker> {
-    kit: Kit,
+pub struct WorkerHost<R: Worker> {
+    system: ActorSystem,
     address: Address<R::Msg>,
 }
 
-impl<R: Worker> Shell<R> {
+impl<R: Worker> WorkerHost<R> {
     /// Begins a life.
     fn begin(
         self,
         args: &R::Args,
-        myself: ActorRef<MailNotice>,
-    ) -> Result<Box<dyn AnyLife>, String> {
+        myself: ActorRef<Wakeup>,
+    ) -> Result<Box<dyn AnyGeneration>, String> {
         // What waited for an earlier incarnation ended with it.
-        let vitals = &self.address.inner.vitals;
-        vitals.taken.store(vitals.sent.load(Relaxed), Relaxed);
+        let stats = &self.address.inner.stats;
+        stats.taken.store(stats.sent.load(Relaxed), Relaxed);
         // The address is set first, so that a role may tell itself something as it starts.
-        let mail = MailOfLife(Arc::new(Mailbox::new(myself)));
-        self.address.inner.current.store(Some(Arc::clone(&mail.0)));
-        let role = R::start(args, &self.handling(self.kit.new_context()))?;
-        Ok(Box::new(ShellLife { shell: self, role, mail }))
+        let mailbox = MailboxGuard(Arc::new(Mailbox::new(myself)));
+        self.address.inner.current.store(Some(Arc::clone(&mailbox.0)));
+        let worker = R::start(args, &self.actor_context(self.system.new_context()))?;
+        Ok(Box::new(WorkerGeneration { host: self, worker, mailbox }))
     }
 
-    fn handling(&self, cx: Context) -> Handling<'_, R::Msg> {
-        Handling { cx, me: &self.address, kit: &self.kit }
+    fn actor_context(&self, request: RequestContext) -> ActorContext<'_, R::Msg> {
+        ActorContext { request, me: &self.address, system: &self.system }
     }
 
-    fn run(&self, role: &mut R, envelope: Envelope<R::Msg>) -> Result<(), String> {
+    fn run(&self, worker: &mut R, envelope: Envelope<R::Msg>) -> Result<(), String> {
         let Envelope { cx, from, sent, message } = envelope;
-        let (kit, vitals) = (&self.kit, &self.address.inner.vitals);
-        vitals.taken.fetch_add(1, Relaxed);
-        let start = kit.clock.monotonic();
-        let mut step = StepGuard::begin(kit, vitals, cx, from, (start, Some(sent)), &message);
+        let (system, stats) = (&self.system, &self.address.inner.stats);
+        stats.taken.fetch_add(1, Relaxed);
+        let start = system.clock.monotonic();
+        let mut step = StepGuard::begin(system, stats, cx, from, (start, Some(sent)), &message);
         let span = step.span();
         if cx.deadline.is_some_and(|deadline| start >= deadline) {
             step.end(Outcome::Dropped("its deadline had passed"));
@@ -333,8 +333,8 @@ impl<R: Worker> Shell<R> {
             return Ok(());
         }
         let guard = step.enter(cx.trace, message.kind());
-        let cx = Context { trace: cx.trace.child(span), ..cx };
-        let handled = role.handle(&self.handling(cx), message);
+        let cx = RequestContext { trace: cx.trace.child(span), ..cx };
+        let handled = worker.handle(&self.actor_context(cx), message);
         drop(guard);
         match handled {
             Ok(outcome) => {
@@ -351,8 +351,8 @@ impl<R: Worker> Shell<R> {
 
 /// The record of a message being handled; also written when the handler panics.
 pub(super) struct StepGuard<'a> {
-    kit: &'a Kit,
-    vitals: &'a Vitals,
+    system: &'a ActorSystem,
+    stats: &'a ActorStats,
     start: MonotonicUs,
     record: Option<TraceRecord>,
 }
@@ -360,21 +360,21 @@ pub(super) struct StepGuard<'a> {
 impl<'a> StepGuard<'a> {
     /// Begins a step of the request `cx` at `start`. `sent` is when its message was, if it came through a mailbox.
     pub(super) fn begin(
-        kit: &'a Kit,
-        vitals: &'a Vitals,
-        cx: Context,
+        system: &'a ActorSystem,
+        stats: &'a ActorStats,
+        cx: RequestContext,
         from: Arc<str>,
         (start, sent): (MonotonicUs, Option<MonotonicUs>),
-        message: &impl Described,
+        message: &impl Traceable,
     ) -> Self {
         let record = TraceRecord {
             seq: 0,
             trace: cx.trace.trace,
-            asked: cx.trace.asked,
-            span: kit.recorder.new_span(),
+            from_client: cx.trace.is_client_request,
+            span: system.recorder.new_span(),
             parent: cx.trace.span,
             from,
-            to: Arc::clone(&vitals.name),
+            to: Arc::clone(&stats.name),
             kind: message.kind(),
             object: message.object().cloned(),
             at: start,
@@ -382,9 +382,9 @@ impl<'a> StepGuard<'a> {
             run_us: 0,
             batch_len: 0,
             outcome: Outcome::Done(""),
-            detail: kit.recorder.wants_detail().then(|| message.detail().into()),
+            detail: system.recorder.wants_detail().then(|| message.detail().into()),
         };
-        Self { kit, vitals, start, record: Some(record) }
+        Self { system, stats, start, record: Some(record) }
     }
 
     fn span(&self) -> SpanId {
@@ -396,25 +396,25 @@ impl<'a> StepGuard<'a> {
         let span = tracing::info_span!(
             target: "nomad::message",
             "message",
-            actor = %self.vitals.name,
+            actor = %self.stats.name,
             kind,
             request = %trace.trace,
         );
-        nomad_telemetry::adopt_step(span, trace, self.span()).entered()
+        nomad_telemetry::attach_to_trace(span, trace, self.span()).entered()
     }
 
     pub(super) fn end(&mut self, outcome: Outcome) {
         let Some(mut record) = self.record.take() else { return };
-        record.run_us = self.kit.clock.monotonic().since(self.start);
+        record.run_us = self.system.clock.monotonic().since(self.start);
         let counter = match outcome {
-            Outcome::Failed(_) => &self.vitals.failed,
-            Outcome::Dropped(_) => &self.vitals.dropped,
-            _ => &self.vitals.handled,
+            Outcome::Failed(_) => &self.stats.failed,
+            Outcome::Dropped(_) => &self.stats.dropped,
+            _ => &self.stats.handled,
         };
         counter.fetch_add(1, Relaxed);
         record.outcome = outcome;
-        self.vitals.record_times(record.wait_us, record.run_us);
-        self.kit.recorder.add(record);
+        self.stats.record_times(record.wait_us, record.run_us);
+        self.system.recorder.add(record);
     }
 }
 
@@ -425,51 +425,52 @@ impl Drop for StepGuard<'_> {
 }
 
 /// The most messages that an actor takes before ractor may tell it something else, such as to stop.
-const TOGETHER_MAX: usize = 32;
+const BATCH_MAX: usize = 32;
 
 /// One life of an actor: its state, and what waits for it.
-struct ShellLife<R: Worker> {
-    shell: Shell<R>,
-    role: R,
-    mail: MailOfLife<R::Msg>,
+struct WorkerGeneration<R: Worker> {
+    host: WorkerHost<R>,
+    worker: R,
+    mailbox: MailboxGuard<R::Msg>,
 }
 
 /// Ends the mailbox with the life, however that ends.
-struct MailOfLife<M: ActorMessage>(Arc<Mailbox<Envelope<M>>>);
+struct MailboxGuard<M: ActorMessage>(Arc<Mailbox<Envelope<M>>>);
 
-impl<M: ActorMessage> Drop for MailOfLife<M> {
+impl<M: ActorMessage> Drop for MailboxGuard<M> {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.close();
     }
 }
 
 /// A life of any worker.
-trait AnyLife: Send {
+trait AnyGeneration: Send {
     /// Handles what waits. An error ends the life.
-    fn take_mail(&mut self) -> Result<(), String>;
+    fn process_mailbox(&mut self) -> Result<(), String>;
 }
 
-impl<R: Worker> AnyLife for ShellLife<R> {
-    fn take_mail(&mut self) -> Result<(), String> {
-        for _ in 0..TOGETHER_MAX {
-            let Some(envelope) = self.mail.0.take() else { return Ok(()) };
-            self.shell.run(&mut self.role, envelope)?;
+impl<R: Worker> AnyGeneration for WorkerGeneration<R> {
+    fn process_mailbox(&mut self) -> Result<(), String> {
+        for _ in 0..BATCH_MAX {
+            let Some(envelope) = self.mailbox.0.pop() else { return Ok(()) };
+            self.host.run(&mut self.worker, envelope)?;
         }
-        self.mail.0.tell();
+        self.mailbox.0.wake();
         Ok(())
     }
 }
 
 /// Begins a life.
-type BeginLife = dyn Fn(ActorRef<MailNotice>) -> Result<Box<dyn AnyLife>, String> + Send + Sync;
+type StartGeneration =
+    dyn Fn(ActorRef<Wakeup>) -> Result<Box<dyn AnyGeneration>, String> + Send + Sync;
 
 /// What ractor runs. It is one type for all workers: for each type, the program has ractor's whole loop once more.
 #[derive(Clone)]
-struct ShellActor(Arc<BeginLife>);
+struct HostActor(Arc<StartGeneration>);
 
-impl Actor for ShellActor {
-    type Msg = MailNotice;
-    type State = Box<dyn AnyLife>;
+impl Actor for HostActor {
+    type Msg = Wakeup;
+    type State = Box<dyn AnyGeneration>;
     type Arguments = ();
 
     async fn pre_start(
@@ -483,36 +484,37 @@ impl Actor for ShellActor {
     async fn handle(
         &self,
         _: ActorRef<Self::Msg>,
-        MailNotice: Self::Msg,
-        life: &mut Self::State,
+        Wakeup: Self::Msg,
+        generation: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        Ok(life.take_mail()?)
+        Ok(generation.process_mailbox()?)
     }
 }
 
-impl ShellActor {
+impl HostActor {
     /// Says how its supervisor starts it.
-    fn spec(self, vitals: Arc<Vitals>) -> ChildSpec {
+    fn spec(self, stats: Arc<ActorStats>) -> ChildSpec {
         let spawn = move |supervisor: ActorCell| {
             Actor::spawn_linked(None, self.clone(), (), supervisor).map(|spawned| {
                 spawned.map(|(actor, _)| actor.get_cell()).map_err(|error| error.to_string())
             })
         };
-        ChildSpec::new(vitals, Intensity::default(), spawn)
+        ChildSpec::new(stats, RestartIntensity::default(), spawn)
     }
 }
 
 /// Prepares a worker: its address, which outlives its restarts, and how its supervisor starts it.
 pub fn worker<R: Worker>(
-    kit: &Kit,
+    system: &ActorSystem,
     name: &str,
     parent: &str,
     args: R::Args,
 ) -> (Address<R::Msg>, ChildSpec) {
-    let vitals = kit.census.enter(name, Some(parent));
-    let address = Address::new(kit, Arc::clone(&vitals));
-    let (kit, to) = (kit.clone(), address.clone());
-    let begin =
-        move |myself| Shell::<R> { kit: kit.clone(), address: to.clone() }.begin(&args, myself);
-    (address, ShellActor(Arc::new(begin)).spec(vitals))
+    let stats = system.registry.register(name, Some(parent));
+    let address = Address::new(system, Arc::clone(&stats));
+    let (system, to) = (system.clone(), address.clone());
+    let begin = move |myself| {
+        WorkerHost::<R> { system: system.clone(), address: to.clone() }.begin(&args, myself)
+    };
+    (address, HostActor(Arc::new(begin)).spec(stats))
 }

@@ -1,7 +1,7 @@
 //! The starts of this node and of the others (rules 16 to 20): what links, store, registers and log share, and the actor that
 //! looks after it.
 //!
-//! [`StartBook`] is no actor: each batch of frames and each batch of the store look into it, and must not wait.
+//! [`SharedBootRegistry`] is no actor: each batch of frames and each batch of the store look into it, and must not wait.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,99 +19,99 @@ use tracing::{error, warn};
 use super::{
     group_view::GroupView,
     recorder::Outcome,
-    shell::{ActorMessage, Described, Handled, Handling, Worker},
+    shell::{ActorContext, ActorMessage, HandlerResult, Traceable, Worker},
 };
 use nomad_core::{
     group::starts::{
-        ChangesOf, Introduction, KnownStart, Marks, OwnStarts, StartChanges, StartFlaw,
-        StartVerdict, Starts, notes_needed,
+        BootChanges, BootHistory, BootIntroduction, BootRecord, BootRegistry, BootRejection,
+        BootVerdict, ChangeFilter, DurableSeq, acks_needed,
     },
     model::{node_id::NodeId, time::MonotonicUs},
 };
 use nomad_ports::{
-    ObjectStore, PeerTransport, StartKeeper,
-    object_store::{StartsRider, StoreJob},
-    start_keeper::StartNews,
+    BootTracker, ObjectStore, PeerTransport,
+    object_store::{BootChangeSource, StoreJob},
+    start_keeper::BootUpdate,
 };
 
 /// How often the actor looks who has to be given up, and whether there is something to write down.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is told of the starts of members.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum StartFact {
+pub enum BootEvent {
     /// Answers of this node that were counted do not count any more (rule 19).
     Overtaken(NodeId),
     /// These count as having taken note of this node's start.
-    Counted(Counted),
+    AcksChanged(BootAcks),
 }
 
 /// Who counts as having taken note of this node's start; `None` = it is the node's first one, which has nothing that it could
 /// have lost, and waits for nobody.
-pub type Counted = Option<Arc<BTreeSet<NodeId>>>;
+pub type BootAcks = Option<Arc<BTreeSet<NodeId>>>;
 
 /// Takes each fact at once, in its order.
-pub type StartListener = Box<dyn Fn(&StartFact) + Send + Sync>;
+pub type BootListener = Box<dyn Fn(&BootEvent) + Send + Sync>;
 
 /// Writes a node's own record, durably.
-pub type RecordWriter = Box<dyn Fn(&OwnStarts) -> io::Result<()> + Send + Sync>;
+pub type BootHistoryWriter = Box<dyn Fn(&BootHistory) -> io::Result<()> + Send + Sync>;
 
 /// The node's own record on disk.
-struct OwnRecord {
-    written: OwnStarts,
-    write: RecordWriter,
+struct PersistedHistory {
+    written: BootHistory,
+    write: BootHistoryWriter,
 }
 
 /// What a node knows of starts, with what it is needed for.
-pub struct StartBook {
-    starts: Mutex<Starts>,
-    /// Locked before `starts`, for as long as a write takes.
-    record: Mutex<OwnRecord>,
-    marks: Box<dyn Fn() -> Marks + Send + Sync>,
+pub struct SharedBootRegistry {
+    registry: Mutex<BootRegistry>,
+    /// Locked before `registry`, for as long as a write takes.
+    record: Mutex<PersistedHistory>,
+    durable_seq: Box<dyn Fn() -> DurableSeq + Send + Sync>,
     store: Weak<dyn ObjectStore>,
     view: GroupView,
-    listener: std::sync::OnceLock<StartListener>,
-    counted: watch::Sender<Counted>,
+    listener: std::sync::OnceLock<BootListener>,
+    boot_acks: watch::Sender<BootAcks>,
     superseded: watch::Sender<Option<Arc<str>>>,
 }
 
-impl std::fmt::Debug for StartBook {
+impl std::fmt::Debug for SharedBootRegistry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "StartBook({:?})", (self.marks)())
+        write!(f, "StartBook({:?})", (self.durable_seq)())
     }
 }
 
-impl StartBook {
-    /// Opens it with what is on disk. `marks` says how far the node's state has got. The record may block its caller.
+impl SharedBootRegistry {
+    /// Opens it with what is on disk. `durable_seq` says how far the node's state has got. The record may block its caller.
     pub fn new(
-        starts: Starts,
-        write: RecordWriter,
-        marks: impl Fn() -> Marks + Send + Sync + 'static,
+        registry: BootRegistry,
+        write: BootHistoryWriter,
+        durable_seq: impl Fn() -> DurableSeq + Send + Sync + 'static,
         store: Weak<dyn ObjectStore>,
         view: GroupView,
     ) -> Arc<Self> {
-        let counted = watch::Sender::new(counted(&starts));
+        let boot_acks = watch::Sender::new(current_acks(&registry));
         Arc::new(Self {
-            record: Mutex::new(OwnRecord { written: starts.own().clone(), write }),
-            starts: Mutex::new(starts),
-            marks: Box::new(marks),
+            record: Mutex::new(PersistedHistory { written: registry.own().clone(), write }),
+            registry: Mutex::new(registry),
+            durable_seq: Box::new(durable_seq),
             store,
             view,
             listener: std::sync::OnceLock::new(),
-            counted,
+            boot_acks,
             superseded: watch::Sender::new(None),
         })
     }
 
     /// Says who is told what becomes of starts. There is one.
-    pub fn tell(&self, listener: StartListener) {
+    pub fn set_listener(&self, listener: BootListener) {
         let _ = self.listener.set(listener);
-        self.say(&StartFact::Counted(self.counted.borrow().clone()));
+        self.emit(&BootEvent::AcksChanged(self.boot_acks.borrow().clone()));
     }
 
     /// Who counts as having taken note of this node's start.
-    pub fn counted(&self) -> watch::Receiver<Counted> {
-        self.counted.subscribe()
+    pub fn boot_acks(&self) -> watch::Receiver<BootAcks> {
+        self.boot_acks.subscribe()
     }
 
     /// Set, with the reason, once others have gone on from the state that this node has: it takes no part any more.
@@ -129,24 +129,24 @@ impl StartBook {
     }
 
     /// Says why this node's state keeps it from taking part, if it does.
-    pub fn hindrance(&self) -> Option<String> {
+    pub fn ineligibility_reason(&self) -> Option<String> {
         if let Some(reason) = &*self.superseded.borrow() {
             return Some(reason.to_string());
         }
         let view = self.view.load();
         let table = view.group()?;
-        let counted = self.counted.borrow().clone()?;
-        let replicas = (table.configuration().replication_factor as usize).min(table.seats.len());
+        let boot_acks = self.boot_acks.borrow().clone()?;
+        let replicas = (table.configuration().replication_factor as usize).min(table.entries.len());
         let missing: Vec<_> = table
-            .seats
+            .entries
             .keys()
-            .filter(|node| **node != view.this.node && !counted.contains(node))
+            .filter(|node| **node != view.this.node && !boot_acks.contains(node))
             .map(NodeId::to_string)
             .collect();
         // The worst that an object can have drawn.
         let others = replicas.saturating_sub(1);
-        let noted = others.saturating_sub(missing.len());
-        (noted < notes_needed(replicas, others)).then(|| {
+        let acked = others.saturating_sub(missing.len());
+        (acked < acks_needed(replicas, others)).then(|| {
             format!(
                 "it was started on a state that may not be its newest, and waits until other members have taken note of that: {}",
                 missing.join(", ")
@@ -154,25 +154,25 @@ impl StartBook {
         })
     }
 
-    fn starts(&self) -> MutexGuard<'_, Starts> {
-        self.starts.lock()
+    fn registry(&self) -> MutexGuard<'_, BootRegistry> {
+        self.registry.lock()
     }
 
-    fn say(&self, fact: &StartFact) {
+    fn emit(&self, event: &BootEvent) {
         if let Some(listener) = self.listener.get() {
-            listener(fact);
+            listener(event);
         }
     }
 
     /// Publishes who counts, if that has changed.
-    fn publish(&self, counted: Counted) {
-        let is_new = self.counted.send_if_modified(|old| {
-            let is_new = *old != counted;
-            *old = counted;
+    fn publish(&self, boot_acks: BootAcks) {
+        let is_new = self.boot_acks.send_if_modified(|old| {
+            let is_new = *old != boot_acks;
+            *old = boot_acks;
             is_new
         });
         if is_new {
-            self.say(&StartFact::Counted(self.counted.borrow().clone()));
+            self.emit(&BootEvent::AcksChanged(self.boot_acks.borrow().clone()));
         }
     }
 
@@ -180,28 +180,28 @@ impl StartBook {
     ///
     /// # Errors
     /// When it cannot be written. Then all is as before.
-    pub fn move_to(&self, claim: u64) -> io::Result<bool> {
+    pub fn switch_incarnation(&self, incarnation: u64) -> io::Result<bool> {
         let mut record = self.record.lock();
-        let own = self.starts().own().clone();
-        if own.claim == claim {
+        let own = self.registry().own().clone();
+        if own.incarnation == incarnation {
             return Ok(false);
         }
-        let own = own.under(claim);
+        let own = own.with_incarnation(incarnation);
         (record.write)(&own)?;
         record.written = own;
-        let counted = {
-            let mut starts = self.starts();
-            starts.move_to(claim);
-            counted(&starts)
+        let boot_acks = {
+            let mut registry = self.registry();
+            registry.set_incarnation(incarnation);
+            current_acks(&registry)
         };
-        self.publish(counted);
+        self.publish(boot_acks);
         Ok(true)
     }
 
     /// Writes the node's own record if it has changed. Blocks.
-    fn write_down(&self) {
+    fn persist_history(&self) {
         let mut record = self.record.lock();
-        let own = self.starts().own().clone();
+        let own = self.registry().own().clone();
         if own == record.written {
             return;
         }
@@ -213,46 +213,55 @@ impl StartBook {
     }
 
     /// The members, each with its claim.
-    fn seats(&self) -> BTreeMap<NodeId, u64> {
+    fn members(&self) -> BTreeMap<NodeId, u64> {
         let view = self.view.load();
-        let seats = view.group().map(|table| table.seats.iter());
-        seats.into_iter().flatten().map(|(node, seat)| (*node, seat.claim)).collect()
+        let members = view.group().map(|table| table.entries.iter());
+        members.into_iter().flatten().map(|(node, entry)| (*node, entry.incarnation)).collect()
     }
 
     fn is_member(&self, node: NodeId) -> bool {
-        self.view.load().group().is_some_and(|table| table.seats.contains_key(&node))
+        self.view.load().group().is_some_and(|table| table.entries.contains_key(&node))
     }
 }
 
-fn counted(starts: &Starts) -> Counted {
-    starts.noted().cloned().map(Arc::new)
+fn current_acks(registry: &BootRegistry) -> BootAcks {
+    registry.acknowledgers().cloned().map(Arc::new)
 }
 
-impl StartKeeper for StartBook {
-    fn introduce(&self) -> Introduction {
-        let marks = (self.marks)();
-        self.starts().introduce(marks)
+impl BootTracker for SharedBootRegistry {
+    fn introduce(&self) -> BootIntroduction {
+        let durable_seq = (self.durable_seq)();
+        self.registry().introduce(durable_seq)
     }
 
-    fn on_record(&self, node: NodeId) -> Option<KnownStart> {
-        self.starts().on_record(node)
+    fn record(&self, node: NodeId) -> Option<BootRecord> {
+        self.registry().record(node)
     }
 
-    fn judge(&self, node: NodeId, said: &Introduction, then: Option<KnownStart>) -> StartVerdict {
-        self.starts().judge(node, said, then)
+    fn verify(
+        &self,
+        node: NodeId,
+        introduction: &BootIntroduction,
+        then: Option<BootRecord>,
+    ) -> BootVerdict {
+        self.registry().verify(node, introduction, then)
     }
 
-    fn note(&self, node: NodeId, said: Introduction) -> BoxFuture<'static, Result<(), String>> {
+    fn acknowledge(
+        &self,
+        node: NodeId,
+        introduction: BootIntroduction,
+    ) -> BoxFuture<'static, Result<(), String>> {
         let (is_written, replaces) = {
-            let mut starts = self.starts();
-            match starts.judge(node, &said, None) {
-                StartVerdict::Same => (starts.is_kept(node), false),
-                StartVerdict::Later(_) => (false, starts.note(node, &said)),
+            let mut registry = self.registry();
+            match registry.verify(node, &introduction, None) {
+                BootVerdict::Same => (registry.is_persisted(node), false),
+                BootVerdict::Later(_) => (false, registry.acknowledge(node, &introduction)),
                 _ => return async { Err("another start was noted meanwhile".into()) }.boxed(),
             }
         };
         if replaces {
-            self.say(&StartFact::Overtaken(node));
+            self.emit(&BootEvent::Overtaken(node));
         }
         let Some(store) = self.store.upgrade().filter(|_| !is_written) else {
             return async { Ok(()) }.boxed();
@@ -268,78 +277,78 @@ impl StartKeeper for StartBook {
         written.boxed()
     }
 
-    fn noted_by(&self, node: NodeId, claim: u64, start: u64) {
-        let counted = {
-            let mut starts = self.starts();
-            starts.noted_by(node, claim, start);
-            counted(&starts)
+    fn acknowledged_by(&self, node: NodeId, incarnation: u64, boot: u64) {
+        let boot_acks = {
+            let mut registry = self.registry();
+            registry.acknowledged_by(node, incarnation, boot);
+            current_acks(&registry)
         };
-        self.publish(counted);
+        self.publish(boot_acks);
     }
 
-    fn refused_by(&self, by: NodeId, known: KnownStart, why: StartFlaw) -> bool {
+    fn refused_by(&self, by: NodeId, known: BootRecord, why: BootRejection) -> bool {
         // Whoever is no member may say what it likes. But the table of a copy may be from before the others came.
-        if !self.is_member(by) && self.seats().len() > 1 {
+        if !self.is_member(by) && self.members().len() > 1 {
             return false;
         }
-        let marks = (self.marks)();
-        if self.starts().refused_by(by, known, why, marks) {
-            let Marks { kept, logged } = known.marks;
+        let durable_seq = (self.durable_seq)();
+        if self.registry().refused_by(by, known, why, durable_seq) {
+            let DurableSeq { store: store_seq, log: log_seq } = known.durable_seq;
             // Under its own name it is refused by the node that it is a copy of, or that is a copy of it.
             let by = match by == known.node {
                 true => "the other node with its key".to_owned(),
                 false => by.to_string(),
             };
             self.supersede(&format!(
-                "superseded: {by} refuses this node, because {why}. There, its state had reached {kept}/{logged}; here it is at \
+                "superseded: {by} refuses this node, because {why}. There, its state had reached {store_seq}/{log_seq}; here it is at \
                  {}/{}. Start it with --rejoin-as-new to set its data directory aside and come back as a new node",
-                marks.kept, marks.logged
+                durable_seq.store, durable_seq.log
             ));
         }
         true
     }
 
-    fn news(&self, since: u64, is_beat: bool) -> StartNews {
+    fn update_since(&self, since: u64, is_heartbeat: bool) -> BootUpdate {
         // Before the starts: nothing that leaves depends on more.
-        let marks = (self.marks)();
-        let of = if is_beat { ChangesOf::All } else { ChangesOf::Starts };
-        let starts = self.starts();
-        if starts.revision(of) <= since {
-            return StartNews { marks, known: Vec::new(), revision: since };
+        let durable_seq = (self.durable_seq)();
+        let of = if is_heartbeat { ChangeFilter::All } else { ChangeFilter::Boots };
+        let registry = self.registry();
+        if registry.revision(of) <= since {
+            return BootUpdate { durable_seq, known: Vec::new(), revision: since };
         }
-        let StartChanges { known, revision, .. } = starts.changes(since, of);
-        StartNews { marks, known, revision }
+        let BootChanges { known, revision, .. } = registry.changes(since, of);
+        BootUpdate { durable_seq, known, revision }
     }
 
-    fn hear(
+    fn observe(
         &self,
         from: NodeId,
-        (claim, start): (u64, u64),
-        marks: Marks,
-        known: &[KnownStart],
+        (incarnation, boot): (u64, u64),
+        durable_seq: DurableSeq,
+        known: &[BootRecord],
     ) -> bool {
-        let hears_of_others = !known.is_empty() && self.is_member(from);
+        let accepts_gossip = !known.is_empty() && self.is_member(from);
         let (counts, overtaken) = {
-            let mut starts = self.starts();
-            let counts = starts.hear(from, claim, start, marks);
-            let of_others = if counts && hears_of_others { known } else { &[] };
-            (counts, starts.hear_of(from, of_others))
+            let mut registry = self.registry();
+            let counts = registry.observe(from, incarnation, boot, durable_seq);
+            let of_others = if counts && accepts_gossip { known } else { &[] };
+            (counts, registry.observe_reports(from, of_others))
         };
         for node in overtaken {
-            self.say(&StartFact::Overtaken(node));
+            self.emit(&BootEvent::Overtaken(node));
         }
         counts
     }
 }
 
-impl StartsRider for StartBook {
-    fn changes(&self) -> StartChanges {
-        let starts = self.starts();
-        starts.changes(starts.written(), ChangesOf::All)
+impl BootChangeSource for SharedBootRegistry {
+    fn changes(&self) -> BootChanges {
+        let registry = self.registry();
+        registry.changes(registry.written(), ChangeFilter::All)
     }
 
     fn on_written(&self, revision: u64) {
-        self.starts().on_written(revision);
+        self.registry().on_written(revision);
     }
 }
 
@@ -347,26 +356,26 @@ impl StartsRider for StartBook {
 
 /// What the actor hears.
 #[derive(Debug, IntoStaticStr)]
-pub enum StartsMsg {
+pub enum BootsMsg {
     /// Timer of the incarnation that has this number: look around.
-    Look(u64),
+    Tick(u64),
 }
 
-impl Described for StartsMsg {
+impl Traceable for BootsMsg {
     fn kind(&self) -> &'static str {
         self.into()
     }
 }
 
-impl ActorMessage for StartsMsg {}
+impl ActorMessage for BootsMsg {}
 
 // ---- arguments ----
 
 /// What the actor is started with.
 #[derive(Clone)]
-pub struct StartsArgs {
+pub struct BootsArgs {
     /// What it looks after.
-    pub book: Arc<StartBook>,
+    pub boots: Arc<SharedBootRegistry>,
     /// The way to the other members.
     pub transport: Arc<dyn PeerTransport>,
     /// `group.quorumLossGrace`: after how long without a link a member counts as having taken note; 0 = never.
@@ -376,68 +385,70 @@ pub struct StartsArgs {
 // ---- state ----
 
 /// The actor.
-pub struct StartsActor {
-    args: StartsArgs,
+pub struct BootsActor {
+    args: BootsArgs,
     /// Tells the timers of this incarnation from those of one that failed.
-    incarnation: u64,
+    generation: u64,
     /// Since when members that have not taken note are out of reach.
     missing: BTreeMap<NodeId, MonotonicUs>,
 }
 
-impl StartsActor {
+impl BootsActor {
     /// Sees who has a seat, and who is away for so long that this node goes on without its note.
-    fn look(&mut self, now: MonotonicUs) {
-        let StartsArgs { book, transport, grace } = &self.args;
-        let (view, seats) = (book.view.load(), book.seats());
+    fn check_members(&mut self, now: MonotonicUs) {
+        let BootsArgs { boots, transport, grace } = &self.args;
+        let (view, members) = (boots.view.load(), boots.members());
         let this = view.this.node;
-        if seats.is_empty() {
+        if members.is_empty() {
             return;
         }
-        let mut starts = book.starts();
-        starts.seat(&seats);
-        let silent = starts.end_words(&view.voters, |node| transport.reaches(node));
-        let own = starts.own().clone();
-        let waits_for =
-            |node: &NodeId| *node != this && !own.noted.contains(node) && !transport.reaches(*node);
-        self.missing.retain(|node, _| seats.contains_key(node) && waits_for(node));
-        for node in seats.into_keys().filter(waits_for) {
+        let mut registry = boots.registry();
+        registry.set_members(&members);
+        let silent = registry.expire_reports(&view.voters, |node| transport.is_connected(node));
+        let own = registry.own().clone();
+        let waits_for = |node: &NodeId| {
+            *node != this && !own.acknowledgers.contains(node) && !transport.is_connected(*node)
+        };
+        self.missing.retain(|node, _| members.contains_key(node) && waits_for(node));
+        for node in members.into_keys().filter(waits_for) {
             let since = *self.missing.entry(node).or_insert(now);
             let is_late = !grace.is_zero() && now.since(since) >= grace.as_micros() as u64;
-            if is_late && starts.noted_by(node, own.claim, own.start) && own.count > 0 {
+            if is_late && registry.acknowledged_by(node, own.incarnation, own.boot) && own.count > 0
+            {
                 error!(member = %node, "a member is away and could not take note of this node's restart: the node goes on without that");
             }
         }
-        let counted = counted(&starts);
-        drop(starts);
+        let boot_acks = current_acks(&registry);
+        drop(registry);
         for node in silent {
-            book.say(&StartFact::Overtaken(node));
+            boots.emit(&BootEvent::Overtaken(node));
         }
-        book.publish(counted);
+        boots.publish(boot_acks);
     }
 }
 
 // ---- handler ----
 
-impl Worker for StartsActor {
-    type Msg = StartsMsg;
-    type Args = StartsArgs;
+impl Worker for BootsActor {
+    type Msg = BootsMsg;
+    type Args = BootsArgs;
 
-    fn start(args: &StartsArgs, cx: &Handling<'_, StartsMsg>) -> Result<Self, String> {
-        let incarnation = cx.kit.entropy.next_u64();
-        cx.tick_after(LOOK_PAUSE, StartsMsg::Look(incarnation));
-        Ok(Self { args: args.clone(), incarnation, missing: BTreeMap::new() })
+    fn start(args: &BootsArgs, cx: &ActorContext<'_, BootsMsg>) -> Result<Self, String> {
+        let generation = cx.system.entropy.next_u64();
+        cx.tick_after(CHECK_INTERVAL, BootsMsg::Tick(generation));
+        Ok(Self { args: args.clone(), generation, missing: BTreeMap::new() })
     }
 
-    fn handle(&mut self, cx: &Handling<'_, StartsMsg>, message: StartsMsg) -> Handled {
-        let StartsMsg::Look(of) = message;
-        if of != self.incarnation {
+    fn handle(&mut self, cx: &ActorContext<'_, BootsMsg>, message: BootsMsg) -> HandlerResult {
+        let BootsMsg::Tick(tick_generation) = message;
+        if tick_generation != self.generation {
             return Ok(Outcome::Dropped("a timer of an earlier incarnation"));
         }
-        cx.tick_after(LOOK_PAUSE, StartsMsg::Look(self.incarnation));
-        self.look(cx.kit.clock.monotonic());
-        let book = Arc::clone(&self.args.book);
+        cx.tick_after(CHECK_INTERVAL, BootsMsg::Tick(self.generation));
+        self.check_members(cx.system.clock.monotonic());
+        let boots = Arc::clone(&self.args.boots);
         // Nobody waits for it.
-        drop(tokio::task::spawn_blocking(move || book.write_down()));
+        drop(tokio::task::spawn_blocking(move || boots.persist_history()));
         Ok(Outcome::Done("looked"))
     }
 }

@@ -17,36 +17,36 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tracing::{error, warn};
 
 use super::{
-    shell::Kit,
-    vitals::{ActorFailure, Census, Vitals},
+    shell::ActorSystem,
+    vitals::{ActorFailure, ActorRegistry, ActorStats},
 };
-use crate::restart::{Intensity, RestartDecision, Restarts};
+use crate::restart::{RestartDecision, RestartIntensity, RestartTracker};
 
 type Spawned = Pin<Box<dyn Future<Output = Result<ActorCell, String>> + Send>>;
 
 /// How a child is started and how often it may fail.
 #[derive(Clone)]
 pub struct ChildSpec {
-    vitals: Arc<Vitals>,
-    intensity: Intensity,
+    stats: Arc<ActorStats>,
+    intensity: RestartIntensity,
     spawn: Arc<dyn Fn(ActorCell) -> Spawned + Send + Sync>,
 }
 
 impl ChildSpec {
     /// Describes a child.
     pub fn new<F>(
-        vitals: Arc<Vitals>,
-        intensity: Intensity,
+        stats: Arc<ActorStats>,
+        intensity: RestartIntensity,
         spawn: impl Fn(ActorCell) -> F + Send + Sync + 'static,
     ) -> Self
     where
         F: Future<Output = Result<ActorCell, String>> + Send + 'static,
     {
-        Self { vitals, intensity, spawn: Arc::new(move |supervisor| Box::pin(spawn(supervisor))) }
+        Self { stats, intensity, spawn: Arc::new(move |supervisor| Box::pin(spawn(supervisor))) }
     }
 
     /// Tells whether both describe the same child, and not only one of the same name.
-    fn is(&self, other: &Self) -> bool {
+    fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.spawn, &other.spawn)
     }
 }
@@ -54,55 +54,55 @@ impl ChildSpec {
 /// The children of a supervisor that come and go. What is wanted stands here, so a supervisor that is started again
 /// finds it; the supervisor makes it so.
 #[derive(Clone)]
-pub struct Children {
-    census: Arc<Census>,
-    wanted: Arc<Wanted>,
+pub struct DynamicChildren {
+    registry: Arc<ActorRegistry>,
+    desired: Arc<DesiredChildren>,
 }
 
 #[derive(Default)]
-struct Wanted {
+struct DesiredChildren {
     specs: Mutex<BTreeMap<Arc<str>, ChildSpec>>,
     supervisor: ArcSwapOption<ActorRef<SupervisorMsg>>,
 }
 
-impl Wanted {
+impl DesiredChildren {
     fn specs(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, ChildSpec>> {
         self.specs.lock()
     }
 }
 
-impl Children {
+impl DynamicChildren {
     /// Starts a child; one of the same name is stopped for it.
     pub fn start(&self, spec: ChildSpec) {
-        self.wanted.specs().insert(Arc::clone(&spec.vitals.name), spec);
-        self.apply();
+        self.desired.specs().insert(Arc::clone(&spec.stats.name), spec);
+        self.reconcile();
     }
 
     /// Stops a child, which is then seen no more. One that is not there is no error.
     pub fn stop(&self, name: &str) {
-        if self.wanted.specs().remove(name).is_some() {
-            self.census.remove(name);
-            self.apply();
+        if self.desired.specs().remove(name).is_some() {
+            self.registry.remove(name);
+            self.reconcile();
         }
     }
 
-    fn apply(&self) {
+    fn reconcile(&self) {
         // A supervisor that is down reads what is wanted when it is started again.
-        if let Some(supervisor) = &*self.wanted.supervisor.load() {
-            let _ = supervisor.send_message(SupervisorMsg::Apply);
+        if let Some(supervisor) = &*self.desired.supervisor.load() {
+            let _ = supervisor.send_message(SupervisorMsg::Reconcile);
         }
     }
 }
 
 // ---- messages ----
 
-/// What a supervisor is told, by itself and by its [`Children`].
+/// What a supervisor is told, by itself and by its [`DynamicChildren`].
 #[derive(Debug)]
 pub enum SupervisorMsg {
     /// Start this child again, after its pause.
     Restart(Arc<str>),
     /// Other children are wanted.
-    Apply,
+    Reconcile,
     /// Stop this child for good.
     Stop(&'static str),
 }
@@ -112,11 +112,11 @@ pub enum SupervisorMsg {
 /// What a supervisor is started with.
 #[derive(Clone)]
 pub struct SupervisorArgs {
-    kit: Kit,
+    system: ActorSystem,
     name: Arc<str>,
     children: Vec<ChildSpec>,
     /// Those that come and go.
-    wanted: Option<Arc<Wanted>>,
+    desired: Option<Arc<DesiredChildren>>,
     /// Takes the reason when the whole tree gives up; the root's only.
     fatal: Option<Arc<OnceLock<String>>>,
 }
@@ -125,25 +125,25 @@ pub struct SupervisorArgs {
 
 struct Child {
     spec: ChildSpec,
-    restarts: Restarts,
+    restarts: RestartTracker,
     cell: Option<ActorCell>,
 }
 
 impl Child {
     fn new(spec: ChildSpec) -> Self {
-        Self { restarts: Restarts::new(spec.intensity), spec, cell: None }
+        Self { restarts: RestartTracker::new(spec.intensity), spec, cell: None }
     }
 }
 
 /// A supervisor's children.
-pub struct State {
+pub struct SupervisorState {
     args: SupervisorArgs,
     children: Vec<Child>,
 }
 
-impl State {
+impl SupervisorState {
     fn child(&mut self, name: &str) -> Option<&mut Child> {
-        self.children.iter_mut().find(|child| &*child.spec.vitals.name == name)
+        self.children.iter_mut().find(|child| &*child.spec.stats.name == name)
     }
 
     /// Starts a child, unless it runs.
@@ -153,7 +153,7 @@ impl State {
         };
         match (child.spec.spawn)(me.get_cell()).await {
             Ok(cell) => {
-                child.spec.vitals.on_started(cell.clone());
+                child.spec.stats.on_started(cell.clone());
                 child.cell = Some(cell);
                 Ok(())
             }
@@ -162,19 +162,19 @@ impl State {
     }
 
     /// Stops the children that are not wanted any more, and starts those that now are.
-    async fn apply(&mut self, me: &ActorRef<SupervisorMsg>) -> Result<(), String> {
-        let Some(wanted) = self.args.wanted.clone() else { return Ok(()) };
-        let specs = wanted.specs().clone();
-        let is_static = |child: &Child| self.args.children.iter().any(|s| s.is(&child.spec));
+    async fn reconcile(&mut self, me: &ActorRef<SupervisorMsg>) -> Result<(), String> {
+        let Some(desired) = self.args.desired.clone() else { return Ok(()) };
+        let specs = desired.specs().clone();
+        let is_static = |child: &Child| self.args.children.iter().any(|s| s.is_same(&child.spec));
         self.children.retain(|child| {
-            let is_wanted = |spec: &ChildSpec| spec.is(&child.spec);
-            let keep =
-                is_static(child) || specs.get(&child.spec.vitals.name).is_some_and(is_wanted);
-            if !keep {
-                child.spec.vitals.on_stopped();
+            let is_desired = |spec: &ChildSpec| spec.is_same(&child.spec);
+            let retain =
+                is_static(child) || specs.get(&child.spec.stats.name).is_some_and(is_desired);
+            if !retain {
+                child.spec.stats.on_stopped();
                 child.cell.iter().for_each(|cell| cell.stop(None));
             }
-            keep
+            retain
         });
         for (name, spec) in specs {
             if self.child(&name).is_none() {
@@ -187,12 +187,12 @@ impl State {
 
     /// Stops a child that is not to be started again.
     async fn stop(&mut self, name: &str) {
-        let Some(at) = self.children.iter().position(|child| &*child.spec.vitals.name == name)
+        let Some(at) = self.children.iter().position(|child| &*child.spec.stats.name == name)
         else {
             return;
         };
         let child = self.children.remove(at);
-        child.spec.vitals.on_stopped();
+        child.spec.stats.on_stopped();
         if let Some(cell) = child.cell {
             // Its own children end with it. That it has gone already is as good.
             let _ = cell.stop_and_wait(None, None).await;
@@ -206,17 +206,17 @@ impl State {
         cause: String,
         me: &ActorRef<SupervisorMsg>,
     ) -> Result<(), String> {
-        let (at, now) = (self.args.kit.clock.wall(), self.args.kit.clock.monotonic());
+        let (at, now) = (self.args.system.clock.wall(), self.args.system.clock.monotonic());
         let Some(child) = self.child(name) else { return Ok(()) };
-        let name = Arc::clone(&child.spec.vitals.name);
+        let name = Arc::clone(&child.spec.stats.name);
         child.cell = None;
-        child.spec.vitals.on_failed(ActorFailure { at, text: cause.clone() });
+        child.spec.stats.on_failed(ActorFailure { at, text: cause.clone() });
         match child.restarts.on_failure(now) {
-            RestartDecision::RestartAfter { pause_ms } => {
-                warn!(actor = %name, %cause, pause_ms, "an actor failed and is started again");
+            RestartDecision::RestartAfter { backoff_ms } => {
+                warn!(actor = %name, %cause, pause_ms = backoff_ms, "an actor failed and is started again");
                 let me = me.clone();
                 tokio::spawn(async move {
-                    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                    tokio::time::sleep(Duration::from_millis(backoff_ms)).await;
                     // A supervisor that has ended meanwhile starts nothing.
                     let _ = me.send_message(SupervisorMsg::Restart(name));
                 });
@@ -233,10 +233,10 @@ impl State {
         }
     }
 
-    fn name_of(&self, cell: &ActorCell) -> Option<Arc<str>> {
+    fn child_name(&self, cell: &ActorCell) -> Option<Arc<str>> {
         let is_it =
             |child: &&Child| child.cell.as_ref().is_some_and(|c| c.get_id() == cell.get_id());
-        self.children.iter().find(is_it).map(|child| Arc::clone(&child.spec.vitals.name))
+        self.children.iter().find(is_it).map(|child| Arc::clone(&child.spec.stats.name))
     }
 }
 
@@ -248,24 +248,24 @@ pub struct Supervisor;
 
 impl Actor for Supervisor {
     type Msg = SupervisorMsg;
-    type State = State;
+    type State = SupervisorState;
     type Arguments = SupervisorArgs;
 
     async fn pre_start(
         &self,
         me: ActorRef<SupervisorMsg>,
         args: SupervisorArgs,
-    ) -> Result<State, ActorProcessingErr> {
-        if let Some(wanted) = &args.wanted {
-            wanted.supervisor.store(Some(Arc::new(me.clone())));
+    ) -> Result<SupervisorState, ActorProcessingErr> {
+        if let Some(desired) = &args.desired {
+            desired.supervisor.store(Some(Arc::new(me.clone())));
         }
-        let mut state = State { children: Vec::new(), args };
+        let mut state = SupervisorState { children: Vec::new(), args };
         for spec in state.args.children.clone() {
-            let name = Arc::clone(&spec.vitals.name);
+            let name = Arc::clone(&spec.stats.name);
             state.children.push(Child::new(spec));
             state.spawn(&name, &me).await?;
         }
-        state.apply(&me).await?;
+        state.reconcile(&me).await?;
         Ok(state)
     }
 
@@ -273,11 +273,11 @@ impl Actor for Supervisor {
         &self,
         me: ActorRef<SupervisorMsg>,
         message: SupervisorMsg,
-        state: &mut State,
+        state: &mut SupervisorState,
     ) -> Result<(), ActorProcessingErr> {
         let done = match message {
             SupervisorMsg::Restart(name) => state.spawn(&name, &me).await,
-            SupervisorMsg::Apply => state.apply(&me).await,
+            SupervisorMsg::Reconcile => state.reconcile(&me).await,
             SupervisorMsg::Stop(name) => {
                 state.stop(name).await;
                 Ok(())
@@ -290,7 +290,7 @@ impl Actor for Supervisor {
         &self,
         me: ActorRef<SupervisorMsg>,
         event: SupervisionEvent,
-        state: &mut State,
+        state: &mut SupervisorState,
     ) -> Result<(), ActorProcessingErr> {
         let (cell, cause) = match event {
             SupervisionEvent::ActorFailed(cell, error) => (cell, error.to_string()),
@@ -299,45 +299,56 @@ impl Actor for Supervisor {
             }
             _ => return Ok(()),
         };
-        let Some(name) = state.name_of(&cell) else { return Ok(()) };
+        let Some(name) = state.child_name(&cell) else { return Ok(()) };
         Ok(state.on_failure(&name, cause, &me)?)
     }
 
     async fn post_stop(
         &self,
         _: ActorRef<SupervisorMsg>,
-        state: &mut State,
+        state: &mut SupervisorState,
     ) -> Result<(), ActorProcessingErr> {
-        state.children.iter().for_each(|child| child.spec.vitals.on_stopped());
+        state.children.iter().for_each(|child| child.spec.stats.on_stopped());
         Ok(())
     }
 }
 
 /// Describes a supervisor as a child of another.
-pub fn nested(kit: &Kit, name: &str, parent: &str, children: Vec<ChildSpec>) -> ChildSpec {
-    nested_with(kit, name, parent, children, None)
-}
-
-/// Describes a supervisor whose children come and go.
-pub fn dynamic(kit: &Kit, name: &str, parent: &str) -> (Children, ChildSpec) {
-    let wanted = Arc::new(Wanted::default());
-    let children = Children { census: Arc::clone(&kit.census), wanted: Arc::clone(&wanted) };
-    (children, nested_with(kit, name, parent, Vec::new(), Some(wanted)))
-}
-
-fn nested_with(
-    kit: &Kit,
+pub fn nested(
+    system: &ActorSystem,
     name: &str,
     parent: &str,
     children: Vec<ChildSpec>,
-    wanted: Option<Arc<Wanted>>,
 ) -> ChildSpec {
-    let vitals = kit.census.enter(name, Some(parent));
-    let args =
-        SupervisorArgs { kit: kit.clone(), name: name.into(), children, wanted, fatal: None };
+    nested_with(system, name, parent, children, None)
+}
+
+/// Describes a supervisor whose children come and go.
+pub fn dynamic(system: &ActorSystem, name: &str, parent: &str) -> (DynamicChildren, ChildSpec) {
+    let desired = Arc::new(DesiredChildren::default());
+    let children =
+        DynamicChildren { registry: Arc::clone(&system.registry), desired: Arc::clone(&desired) };
+    (children, nested_with(system, name, parent, Vec::new(), Some(desired)))
+}
+
+fn nested_with(
+    system: &ActorSystem,
+    name: &str,
+    parent: &str,
+    children: Vec<ChildSpec>,
+    desired: Option<Arc<DesiredChildren>>,
+) -> ChildSpec {
+    let stats = system.registry.register(name, Some(parent));
+    let args = SupervisorArgs {
+        system: system.clone(),
+        name: name.into(),
+        children,
+        desired,
+        fatal: None,
+    };
     // A supervisor that gave up once has a failing part below it: fewer tries than a worker.
-    let intensity = Intensity { restarts_max: 3, ..Intensity::default() };
-    ChildSpec::new(vitals, intensity, move |supervisor| {
+    let intensity = RestartIntensity { restarts_max: 3, ..RestartIntensity::default() };
+    ChildSpec::new(stats, intensity, move |supervisor| {
         let args = args.clone();
         async move {
             let (actor, _) = Actor::spawn_linked(None, Supervisor, args, supervisor)
@@ -362,32 +373,36 @@ impl ChildStopper {
 
 /// The running root of a supervision tree.
 #[derive(Debug)]
-pub struct Root {
+pub struct RootSupervisor {
     actor: ActorRef<SupervisorMsg>,
     pub(super) ended: tokio::task::JoinHandle<()>,
     fatal: Arc<OnceLock<String>>,
-    vitals: Arc<Vitals>,
+    stats: Arc<ActorStats>,
 }
 
-impl Root {
+impl RootSupervisor {
     /// Starts the tree.
     ///
     /// # Errors
     /// When a child does not start within its intensity.
-    pub async fn start(kit: &Kit, name: &str, children: Vec<ChildSpec>) -> Result<Self, String> {
+    pub async fn start(
+        system: &ActorSystem,
+        name: &str,
+        children: Vec<ChildSpec>,
+    ) -> Result<Self, String> {
         let fatal = Arc::new(OnceLock::new());
-        let vitals = kit.census.enter(name, None);
+        let stats = system.registry.register(name, None);
         let args = SupervisorArgs {
-            kit: kit.clone(),
+            system: system.clone(),
             name: name.into(),
             children,
-            wanted: None,
+            desired: None,
             fatal: Some(Arc::clone(&fatal)),
         };
         let (actor, ended) =
             Actor::spawn(None, Supervisor, args).await.map_err(|error| error.to_string())?;
-        vitals.on_started(actor.get_cell());
-        Ok(Self { actor, ended, fatal, vitals })
+        stats.on_started(actor.get_cell());
+        Ok(Self { actor, ended, fatal, stats })
     }
 
     /// Waits until the tree has ended without being told to, and says why.
@@ -395,7 +410,7 @@ impl Root {
         if !self.ended.is_finished() {
             let _ = (&mut self.ended).await;
         }
-        self.vitals.on_stopped();
+        self.stats.on_stopped();
         let killed = || "the root supervisor was killed".to_owned();
         self.fatal.get().cloned().unwrap_or_else(killed)
     }
@@ -418,81 +433,81 @@ impl Root {
 mod tests {
     use crate::{
         recorder::Outcome,
-        shell::{ActorMessage, Described, Handled, Handling, Worker, worker},
-        supervisor::{Children, Root, dynamic, nested},
-        test_kit::{Tree, kit},
-        vitals::{ActorState, Reading},
+        shell::{ActorContext, ActorMessage, HandlerResult, Traceable, Worker, worker},
+        supervisor::{DynamicChildren, RootSupervisor, dynamic, nested},
+        test_kit::{TestTree, test_system},
+        vitals::{ActorSnapshot, ActorState},
     };
 
     /// Fails as it starts, every time.
-    struct Stillborn;
+    struct FailsOnStart;
 
     impl ActorMessage for () {}
 
-    impl Described for () {
+    impl Traceable for () {
         fn kind(&self) -> &'static str {
             "Nothing"
         }
     }
 
-    impl Worker for Stillborn {
+    impl Worker for FailsOnStart {
         type Msg = ();
         type Args = ();
 
-        fn start((): &(), _: &Handling<'_, ()>) -> Result<Self, String> {
+        fn start((): &(), _: &ActorContext<'_, ()>) -> Result<Self, String> {
             Err("it never starts".into())
         }
 
-        fn handle(&mut self, _: &Handling<'_, ()>, (): ()) -> Handled {
+        fn handle(&mut self, _: &ActorContext<'_, ()>, (): ()) -> HandlerResult {
             Ok(Outcome::Done("unreached"))
         }
     }
 
     /// Panics at its first message, every time.
-    struct Fragile;
+    struct PanicsOnMessage;
 
-    impl Worker for Fragile {
+    impl Worker for PanicsOnMessage {
         type Msg = ();
         type Args = ();
 
-        fn start((): &(), me: &Handling<'_, ()>) -> Result<Self, String> {
-            me.me.tell(me.me.name(), me.cx, ());
+        fn start((): &(), me: &ActorContext<'_, ()>) -> Result<Self, String> {
+            me.me.tell(me.me.name(), me.request, ());
             Ok(Self)
         }
 
-        fn handle(&mut self, _: &Handling<'_, ()>, (): ()) -> Handled {
+        fn handle(&mut self, _: &ActorContext<'_, ()>, (): ()) -> HandlerResult {
             panic!("it breaks")
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_child_that_never_starts_ends_the_tree_with_its_cause() {
-        let kit = kit();
-        let child = worker::<Stillborn>(&kit, "stillborn", "node", ()).1;
-        let mut root = Root::start(&kit, "node", vec![child]).await.unwrap();
+    async fn child_that_never_starts_stops_tree_with_cause() {
+        let system = test_system();
+        let child = worker::<FailsOnStart>(&system, "stillborn", "node", ()).1;
+        let mut root = RootSupervisor::start(&system, "node", vec![child]).await.unwrap();
         let cause = root.ended().await;
         assert!(cause.contains("stillborn") && cause.contains("it never starts"), "{cause}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn failures_escalate_through_the_levels_to_the_root() {
-        let kit = kit();
-        let child = worker::<Fragile>(&kit, "fragile", "storage", ()).1;
-        let storage = nested(&kit, "storage", "node", vec![child]);
-        let mut root = Root::start(&kit, "node", vec![storage]).await.unwrap();
+    async fn failures_escalate_to_root() {
+        let system = test_system();
+        let child = worker::<PanicsOnMessage>(&system, "fragile", "storage", ()).1;
+        let storage = nested(&system, "storage", "node", vec![child]);
+        let mut root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
         let cause = root.ended().await;
         assert!(cause.contains("storage"), "{cause}");
-        let actors = kit.census.read();
+        let actors = system.registry.read();
         let fragile = actors.iter().find(|actor| &*actor.name == "fragile").unwrap();
         assert!(fragile.restarts > 10, "{fragile:?}");
         assert!(fragile.failed > 10, "{fragile:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_killed_supervisor_comes_back_with_its_children() {
-        let tree = Tree::start().await;
+    async fn killed_supervisor_restarts_with_children() {
+        let tree = TestTree::start().await;
         tree.put("a", None).await.unwrap().unwrap().unwrap();
-        assert!(tree.kit.census.kill("storage"));
+        assert!(tree.system.registry.kill("storage"));
         tree.until_restarted("storage", 1).await;
         tree.put("b", None).await.unwrap().unwrap().unwrap();
         tree.root.stop().await;
@@ -505,108 +520,110 @@ mod tests {
         type Msg = ();
         type Args = ();
 
-        fn start((): &(), _: &Handling<'_, ()>) -> Result<Self, String> {
+        fn start((): &(), _: &ActorContext<'_, ()>) -> Result<Self, String> {
             Ok(Self)
         }
 
-        fn handle(&mut self, _: &Handling<'_, ()>, (): ()) -> Handled {
+        fn handle(&mut self, _: &ActorContext<'_, ()>, (): ()) -> HandlerResult {
             Ok(Outcome::Done("nothing"))
         }
     }
 
     /// A root over a supervisor of children that come and go, waited for by what the census shows.
-    struct Nursery {
-        kit: crate::Kit,
-        children: Children,
-        root: Root,
+    struct Harness {
+        system: crate::ActorSystem,
+        children: DynamicChildren,
+        root: RootSupervisor,
     }
 
-    impl Nursery {
+    impl Harness {
         async fn start() -> Self {
-            let kit = kit();
-            let (children, spec) = dynamic(&kit, "links", "node");
-            let root = Root::start(&kit, "node", vec![spec]).await.unwrap();
-            Self { kit, children, root }
+            let system = test_system();
+            let (children, spec) = dynamic(&system, "links", "node");
+            let root = RootSupervisor::start(&system, "node", vec![spec]).await.unwrap();
+            Self { system, children, root }
         }
 
         fn add(&self, name: &str) {
-            self.children.start(worker::<Idle>(&self.kit, name, "links", ()).1);
+            self.children.start(worker::<Idle>(&self.system, name, "links", ()).1);
         }
 
-        fn read(&self, name: &str) -> Option<Reading> {
-            self.kit.census.read().into_iter().find(|actor| &*actor.name == name)
+        fn read(&self, name: &str) -> Option<ActorSnapshot> {
+            self.system.registry.read().into_iter().find(|actor| &*actor.name == name)
         }
 
-        async fn until(&self, name: &str, is_so: impl Fn(Option<Reading>) -> bool) {
-            let so = async {
-                while !is_so(self.read(name)) {
+        async fn until(&self, name: &str, condition: impl Fn(Option<ActorSnapshot>) -> bool) {
+            let wait = async {
+                while !condition(self.read(name)) {
                     tokio::time::sleep(std::time::Duration::from_millis(5)).await;
                 }
             };
-            tokio::time::timeout(std::time::Duration::from_secs(60), so).await.expect("in time");
+            tokio::time::timeout(std::time::Duration::from_secs(60), wait).await.expect("in time");
         }
 
         async fn until_running(&self, name: &str, restarts: u64) {
-            let is_so = |actor: Option<Reading>| {
+            let condition = |actor: Option<ActorSnapshot>| {
                 actor.is_some_and(|a| a.state == ActorState::Running && a.restarts >= restarts)
             };
-            self.until(name, is_so).await;
+            self.until(name, condition).await;
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn children_that_come_and_go_are_restarted_while_they_are_wanted() {
-        let nursery = Nursery::start().await;
-        nursery.add("a");
-        nursery.add("b");
-        nursery.until_running("a", 0).await;
-        nursery.until_running("b", 0).await;
-        assert!(nursery.kit.census.kill("a"));
-        nursery.until_running("a", 1).await;
-        nursery.children.stop("a");
-        assert!(nursery.read("a").is_none(), "a stopped child is seen no more");
-        assert!(!nursery.kit.census.kill("a"));
-        assert_eq!(nursery.read("links").unwrap().restarts, 0);
-        nursery.until_running("b", 0).await;
-        nursery.root.stop().await;
+    async fn dynamic_children_restart_until_stopped() {
+        let harness = Harness::start().await;
+        harness.add("a");
+        harness.add("b");
+        harness.until_running("a", 0).await;
+        harness.until_running("b", 0).await;
+        assert!(harness.system.registry.kill("a"));
+        harness.until_running("a", 1).await;
+        harness.children.stop("a");
+        assert!(harness.read("a").is_none(), "a stopped child is seen no more");
+        assert!(!harness.system.registry.kill("a"));
+        assert_eq!(harness.read("links").unwrap().restarts, 0);
+        harness.until_running("b", 0).await;
+        harness.root.stop().await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_supervisor_that_comes_back_starts_the_children_that_are_wanted_by_then() {
-        let nursery = Nursery::start().await;
-        nursery.add("a");
-        nursery.add("b");
-        nursery.until_running("b", 0).await;
-        assert!(nursery.kit.census.kill("links"));
-        nursery.children.stop("a");
-        nursery.add("c");
-        nursery.until_running("links", 1).await;
-        nursery.until_running("b", 0).await;
-        nursery.until_running("c", 0).await;
-        assert!(nursery.read("a").is_none());
-        nursery.root.stop().await;
+    async fn restarted_supervisor_starts_currently_desired_children() {
+        let harness = Harness::start().await;
+        harness.add("a");
+        harness.add("b");
+        harness.until_running("b", 0).await;
+        assert!(harness.system.registry.kill("links"));
+        harness.children.stop("a");
+        harness.add("c");
+        harness.until_running("links", 1).await;
+        harness.until_running("b", 0).await;
+        harness.until_running("c", 0).await;
+        assert!(harness.read("a").is_none());
+        harness.root.stop().await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_child_that_is_replaced_under_its_name_runs_once() {
-        let nursery = Nursery::start().await;
+    async fn replaced_child_runs_once() {
+        let harness = Harness::start().await;
         for _ in 0..10 {
-            nursery.add("a");
-            nursery.children.stop("a");
+            harness.add("a");
+            harness.children.stop("a");
         }
-        nursery.add("a");
-        nursery.until_running("a", 0).await;
-        assert_eq!(nursery.read("a").unwrap().restarts, 0);
-        assert!(nursery.kit.census.kill("a"));
-        nursery.until_running("a", 1).await;
-        nursery.root.stop().await;
+        harness.add("a");
+        harness.until_running("a", 0).await;
+        assert_eq!(harness.read("a").unwrap().restarts, 0);
+        assert!(harness.system.registry.kill("a"));
+        harness.until_running("a", 1).await;
+        harness.root.stop().await;
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_child_that_keeps_failing_takes_its_supervisor_along() {
-        let nursery = Nursery::start().await;
-        nursery.children.start(worker::<Fragile>(&nursery.kit, "fragile", "links", ()).1);
-        let mut root = nursery.root;
+    async fn repeatedly_failing_child_fails_its_supervisor() {
+        let harness = Harness::start().await;
+        harness
+            .children
+            .start(worker::<PanicsOnMessage>(&harness.system, "fragile", "links", ()).1);
+        let mut root = harness.root;
         let cause = root.ended().await;
         assert!(cause.contains("links"), "{cause}");
     }

@@ -11,21 +11,21 @@ use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Address, Context, Kit,
-    group_view::{GroupView, Published},
-    ledger::{self, LedgerActor, LedgerDoor, LedgerGauge, LedgerMsg},
-    repair_sweeper::{self, RepairDoor, RepairGauge, RepairSweeper, RepairSweeperMsg},
-    replica_reader::{self, ListingDoor, ReplicaReader, ReplicaReaderMsg},
+    ActorSystem, Address, RequestContext,
+    group_view::{GroupView, ViewCell},
+    ledger::{self, LedgerActor, LedgerMsg, LedgerRpcHandler, LedgerStatusCell},
+    repair_sweeper::{self, RepairRpcHandler, RepairStatusCell, RepairSweeper, RepairSweeperMsg},
+    replica_reader::{self, ListingRpcHandler, ReplicaReader, ReplicaReaderMsg},
     shell::worker,
-    supervisor::{Root, nested},
-    test_kit::kit,
+    supervisor::{RootSupervisor, nested},
+    test_kit::test_system,
 };
 use nomad_core::{
     group::{
-        table::{Configuration, Seat, TableCommand},
-        view::{Founder, Liveness, Sighting, View},
+        table::{Configuration, MemberEntry, TableCommand},
+        view::{Founder, Liveness, LivenessObservation, View},
     },
-    home::{GroupName, message::Entry},
+    home::{GroupName, message::HomeClaim},
     ledger::{HeldObject, LedgerChange},
     model::{
         node_id::NodeId,
@@ -34,13 +34,13 @@ use nomad_core::{
         trace::TraceContext,
     },
     register::{
-        Ballot, Register, RegisterOrder, RegisterOutcome, Tombstone, Value, replicas, shard_of,
+        Ballot, Register, RegisterOp, RegisterOutcome, Tombstone, Value, replicas, shard_of,
     },
     repair::RepairOptions,
 };
 use nomad_doubles::{MemoryLinks, MemoryNetwork};
 use nomad_ports::{
-    ObjectStore, PeerTransport as _, Rounds,
+    ObjectStore, PeerTransport as _, RegisterClient,
     object_store::{RegisterJob, StoreJob},
     peer_transport::Service,
 };
@@ -53,24 +53,24 @@ pub fn repair_options() -> RepairOptions {
 }
 
 /// A member's store, and its ledger.
-type Kept = (Arc<MemoryStore>, Address<LedgerMsg>);
+type MemberStorage = (Arc<MemoryStore>, Address<LedgerMsg>);
 
 /// What the members' rounds find and change.
 #[derive(Default)]
-pub struct Registers {
-    members: Mutex<BTreeMap<NodeId, Kept>>,
+pub struct FakeRegisters {
+    members: Mutex<BTreeMap<NodeId, MemberStorage>>,
     counter: Mutex<u64>,
     /// Members that no round reaches.
-    pub away: Mutex<BTreeSet<NodeId>>,
+    pub unreachable: Mutex<BTreeSet<NodeId>>,
     /// What each member has promised; none = it does not.
     pub watermarks: Mutex<BTreeMap<NodeId, Version>>,
     /// How many rounds were run, reads left out.
-    pub run: Mutex<Vec<(ObjectId, RegisterOrder)>>,
+    pub rounds: Mutex<Vec<(ObjectId, RegisterOp)>>,
     /// Objects that somebody was to see to, and at which member.
     pub settled: Mutex<Vec<(NodeId, ObjectId)>>,
 }
 
-impl Registers {
+impl FakeRegisters {
     /// Gives the next version and ballot.
     fn next(&self) -> (Version, Ballot) {
         let mut counter = self.counter.lock().unwrap();
@@ -83,10 +83,10 @@ impl Registers {
     }
 
     /// Keeps a register at some members, who tell their ledgers.
-    fn keep(&self, at: &[NodeId], id: &ObjectId, register: Option<&Register>) {
+    fn persist(&self, at: &[NodeId], id: &ObjectId, register: Option<&Register>) {
         let stores = self.stores();
         for (store, ledger) in at.iter().filter_map(|node| stores.get(node)) {
-            keep(store, id, register.cloned());
+            persist(store, id, register.cloned());
             let live = register.and_then(|register| match &register.value {
                 Value::Live(object) => Some(object),
                 _ => None,
@@ -100,87 +100,87 @@ impl Registers {
             };
             ledger.tell(
                 &"writer".into(),
-                Context::default(),
+                RequestContext::default(),
                 LedgerMsg::Changed(vec![change].into()),
             );
         }
     }
 
-    fn round(&self, now: UnixMs, id: &ObjectId, order: RegisterOrder) -> RegisterOutcome {
+    fn round(&self, now: UnixMs, id: &ObjectId, operation: RegisterOp) -> RegisterOutcome {
         let stores = self.stores();
         let members: BTreeSet<_> = stores.keys().copied().collect();
         let of = replicas(id, &members, 3);
-        let away = self.away.lock().unwrap().clone();
-        let up: Vec<_> = of.iter().filter(|node| !away.contains(node)).copied().collect();
-        if order != RegisterOrder::Read {
-            self.run.lock().unwrap().push((id.clone(), order.clone()));
+        let unreachable = self.unreachable.lock().unwrap().clone();
+        let up: Vec<_> = of.iter().filter(|node| !unreachable.contains(node)).copied().collect();
+        if operation != RegisterOp::Read {
+            self.rounds.lock().unwrap().push((id.clone(), operation.clone()));
         }
         if up.len() <= of.len() / 2 {
             return RegisterOutcome::NoQuorum {
-                answered: up.len() as u32,
+                responded: up.len() as u32,
                 needed: of.len() as u32 / 2 + 1,
             };
         }
         let found = up.iter().filter_map(|node| stores[node].0.register(id).unwrap());
         let found = found.filter(|register| !register.value.is_damaged());
         let Some(mut register) = found.max_by_key(|register| register.accepted) else {
-            return if order == RegisterOrder::Read {
+            return if operation == RegisterOp::Read {
                 RegisterOutcome::Read(None)
             } else {
                 RegisterOutcome::Done
             };
         };
-        match order {
-            RegisterOrder::Read => return RegisterOutcome::Read(register.value.live(now).cloned()),
-            RegisterOrder::Repair => {}
-            RegisterOrder::Expire if register.value.live(now).is_none() => {
+        match operation {
+            RegisterOp::Read => return RegisterOutcome::Read(register.value.live(now).cloned()),
+            RegisterOp::Repair => {}
+            RegisterOp::Expire if register.value.live(now).is_none() => {
                 let (version, _) = self.next();
                 register.value = Value::Tombstone(Tombstone { version });
             }
-            RegisterOrder::Clear(version) if register.value.version() == Some(version) => {
+            RegisterOp::PurgeTombstone(version) if register.value.version() == Some(version) => {
                 if up.len() < of.len() {
                     return RegisterOutcome::Busy;
                 }
-                self.keep(&up, id, None);
+                self.persist(&up, id, None);
                 return RegisterOutcome::Done;
             }
             _ => return RegisterOutcome::Done,
         }
         register.accepted = self.next().1;
-        self.keep(&up, id, Some(&register));
+        self.persist(&up, id, Some(&register));
         RegisterOutcome::Done
     }
 }
 
 /// Keeps a register in a store.
-pub fn keep(store: &MemoryStore, id: &ObjectId, register: Option<Register>) {
+pub fn persist(store: &MemoryStore, id: &ObjectId, register: Option<Register>) {
     store.submit(StoreJob::Registers(RegisterJob {
         shard: shard_of(id),
         wipe: false,
         state: None,
         writes: vec![(id.clone(), register)],
-        done: Box::new(|kept| kept.unwrap()),
+        done: Box::new(|result| result.unwrap()),
     }));
 }
 
-struct RoundsOf {
+struct FakeRegisterClient {
     node: NodeId,
-    kit: Kit,
-    registers: Arc<Registers>,
+    system: ActorSystem,
+    registers: Arc<FakeRegisters>,
 }
 
-impl Rounds for RoundsOf {
+impl RegisterClient for FakeRegisterClient {
     fn run(
         &self,
         id: ObjectId,
-        order: RegisterOrder,
+        operation: RegisterOp,
         _: TraceContext,
         _: MonotonicUs,
     ) -> BoxFuture<'static, RegisterOutcome> {
-        let (registers, now) = (Arc::clone(&self.registers), self.kit.clock.wall());
+        let (registers, now) = (Arc::clone(&self.registers), self.system.clock.wall());
         async move {
             tokio::time::sleep(Duration::from_millis(1)).await;
-            registers.round(now, &id, order)
+            registers.round(now, &id, operation)
         }
         .boxed()
     }
@@ -190,7 +190,7 @@ impl Rounds for RoundsOf {
         futures::future::ready(watermark).boxed()
     }
 
-    fn give_away(
+    fn transfer(
         &self,
         _: ObjectId,
         _: GroupName,
@@ -200,42 +200,42 @@ impl Rounds for RoundsOf {
         futures::future::ready(false).boxed()
     }
 
-    fn settle(&self, ids: Vec<ObjectId>) {
+    fn release_receipts(&self, ids: Vec<ObjectId>) {
         self.registers.settled.lock().unwrap().extend(ids.into_iter().map(|id| (self.node, id)));
     }
 
-    fn compare(&self, _: ObjectId, _: Entry) {}
+    fn check_fork(&self, _: ObjectId, _: HomeClaim) {}
 }
 
 /// A member.
-pub struct Member {
+pub struct TestMember {
     pub node: NodeId,
-    pub kit: Kit,
+    pub system: ActorSystem,
     pub store: Arc<MemoryStore>,
     pub view: GroupView,
     #[allow(dead_code, reason = "the tests of the room `service` read through it")]
     pub links: Arc<MemoryLinks>,
     pub ledger: Address<LedgerMsg>,
-    pub ledger_gauge: Arc<LedgerGauge>,
+    pub ledger_status_cell: Arc<LedgerStatusCell>,
     pub sweeper: Address<RepairSweeperMsg>,
-    pub repair_gauge: Arc<RepairGauge>,
+    pub repair_status_cell: Arc<RepairStatusCell>,
     pub reader: Address<ReplicaReaderMsg>,
-    root: Root,
+    root: RootSupervisor,
 }
 
-impl Member {
+impl TestMember {
     /// A request with a deadline in this many milliseconds.
-    pub fn context(&self, ms: u64) -> Context {
-        let deadline = Some(self.kit.clock.monotonic().plus_us(ms * 1000));
-        Context { trace: self.kit.recorder.new_trace(), deadline }
+    pub fn context(&self, ms: u64) -> RequestContext {
+        let deadline = Some(self.system.clock.monotonic().plus_us(ms * 1000));
+        RequestContext { trace: self.system.recorder.new_trace(), deadline }
     }
 }
 
 /// A group.
-pub struct Group {
+pub struct TestGroup {
     pub network: MemoryNetwork,
-    pub registers: Arc<Registers>,
-    pub members: Vec<Member>,
+    pub registers: Arc<FakeRegisters>,
+    pub members: Vec<TestMember>,
     pub from: Arc<str>,
 }
 
@@ -243,10 +243,10 @@ pub fn node(key: u8) -> NodeId {
     Founder::example(key).this.node
 }
 
-impl Group {
+impl TestGroup {
     /// Starts a group of members with the keys from 1 on; the first of them votes and leads, as many as are to vote do.
     pub async fn start(count: u8, voters: u8) -> Self {
-        let (network, registers) = (MemoryNetwork::new(), Arc::new(Registers::default()));
+        let (network, registers) = (MemoryNetwork::new(), Arc::new(FakeRegisters::default()));
         let mut members = Vec::new();
         for key in 1..=count {
             members.push(member(&network, &registers, key, count, voters).await);
@@ -260,7 +260,7 @@ impl Group {
     }
 
     /// Returns the member with a key.
-    pub fn member(&self, key: u8) -> &Member {
+    pub fn member(&self, key: u8) -> &TestMember {
         &self.members[usize::from(key) - 1]
     }
 
@@ -274,11 +274,11 @@ impl Group {
     }
 
     /// Says at all others how a member looks.
-    pub fn show(&self, key: u8, liveness: Liveness) {
+    pub fn set_liveness(&self, key: u8, liveness: Liveness) {
         self.change_views(|view| {
             if view.this.node != node(key) {
-                let seen = Sighting { liveness, last_seen: None };
-                view.sightings.insert(node(key), seen);
+                let seen = LivenessObservation { liveness, last_seen: None };
+                view.observations.insert(node(key), seen);
             }
         });
     }
@@ -307,10 +307,10 @@ impl Group {
         let register = Register {
             promised: accepted,
             accepted,
-            value: Value::Live(object.sealed()),
+            value: Value::Live(object.with_checksum()),
             ..Register::default()
         };
-        self.registers.keep(at, &id, Some(&register));
+        self.registers.persist(at, &id, Some(&register));
         version
     }
 
@@ -327,12 +327,13 @@ impl Group {
 }
 
 /// How the group looks to one of its members.
-pub fn view_of(key: u8, count: u8, voters: u8) -> View {
+pub fn member_view(key: u8, count: u8, voters: u8) -> View {
     let founder = Founder { capacity: 64, ..Founder::example(1) };
     let mut view = View::founded("group-x".into(), &founder);
     let table = Arc::make_mut(view.table.as_mut().unwrap());
-    let seat = |key| Seat { member: Founder::example(key).this, claim: 1, permanent: false };
-    let add: Vec<_> = (2..=count).map(seat).collect();
+    let entry =
+        |key| MemberEntry { member: Founder::example(key).this, incarnation: 1, permanent: false };
+    let add: Vec<_> = (2..=count).map(entry).collect();
     if !add.is_empty() {
         table.apply(&TableCommand::Change { add, remove: Vec::new() });
         let (node, epoch) = (table.super_peer, table.epoch());
@@ -341,82 +342,87 @@ pub fn view_of(key: u8, count: u8, voters: u8) -> View {
     assert!(!Configuration::is_joint(table.configuration()));
     view.this = Founder::example(key).this;
     view.voters = (1..=voters).map(node).collect();
-    let alive = Sighting { liveness: Liveness::Alive, last_seen: None };
-    view.sightings = (1..=count).filter(|n| *n != key).map(|n| (node(n), alive)).collect();
+    let alive = LivenessObservation { liveness: Liveness::Alive, last_seen: None };
+    view.observations = (1..=count).filter(|n| *n != key).map(|n| (node(n), alive)).collect();
     view
 }
 
 async fn member(
     network: &MemoryNetwork,
-    registers: &Arc<Registers>,
+    registers: &Arc<FakeRegisters>,
     key: u8,
     count: u8,
     voters: u8,
-) -> Member {
-    let kit = kit();
+) -> TestMember {
+    let system = test_system();
     let node = node(key);
     let (links, _) = network.join(node, &Founder::example(key).this.peer);
     let others =
         (1..=count).filter(|other| *other != key).map(|other| Founder::example(other).this);
-    links.keep(others.map(|member| (member.node, member.peer)).collect());
-    let store = Arc::new(MemoryStore::new(Arc::clone(&kit.clock)));
-    let view = Published::new(view_of(key, count, voters));
-    let ledger_gauge = Arc::new(LedgerGauge::default());
+    links.maintain(others.map(|member| (member.node, member.peer)).collect());
+    let store = Arc::new(MemoryStore::new(Arc::clone(&system.clock)));
+    let view = ViewCell::new(member_view(key, count, voters));
+    let ledger_status_cell = Arc::new(LedgerStatusCell::default());
     let args = ledger::LedgerArgs {
         store: store.clone(),
         transport: links.clone(),
         view: Arc::clone(&view),
         cleanup: CLEANUP,
-        gauge: Arc::clone(&ledger_gauge),
+        status_cell: Arc::clone(&ledger_status_cell),
     };
-    let (ledger, ledger_spec) = worker::<LedgerActor>(&kit, "ledger", "storage", args);
-    let repair_gauge = Arc::new(RepairGauge::default());
+    let (ledger, ledger_spec) = worker::<LedgerActor>(&system, "ledger", "storage", args);
+    let repair_status_cell = Arc::new(RepairStatusCell::default());
     let args = repair_sweeper::RepairSweeperArgs {
         store: store.clone(),
         transport: links.clone(),
         view: Arc::clone(&view),
-        rounds: Arc::new(RoundsOf { node, kit: kit.clone(), registers: Arc::clone(registers) }),
+        registers: Arc::new(FakeRegisterClient {
+            node,
+            system: system.clone(),
+            registers: Arc::clone(registers),
+        }),
         options: repair_options(),
-        gauge: Arc::clone(&repair_gauge),
+        status_cell: Arc::clone(&repair_status_cell),
     };
-    let (sweeper, sweeper_spec) = worker::<RepairSweeper>(&kit, "repair_sweeper", "storage", args);
-    links.serve(Service::Ledger, Arc::new(LedgerDoor::new(kit.clone(), ledger.clone())));
-    links.serve(Service::Repair, Arc::new(RepairDoor::new(kit.clone(), sweeper.clone())));
+    let (sweeper, sweeper_spec) =
+        worker::<RepairSweeper>(&system, "repair_sweeper", "storage", args);
+    links.serve(Service::Ledger, Arc::new(LedgerRpcHandler::new(system.clone(), ledger.clone())));
+    links.serve(Service::Repair, Arc::new(RepairRpcHandler::new(system.clone(), sweeper.clone())));
     let args = replica_reader::ReplicaReaderArgs { store: store.clone() };
-    let (reader, reader_spec) = worker::<ReplicaReader>(&kit, "replica_reader", "storage", args);
-    let door = ListingDoor::new(kit.clone(), reader.clone(), Arc::clone(&view));
-    links.serve(Service::Listing, Arc::new(door));
+    let (reader, reader_spec) = worker::<ReplicaReader>(&system, "replica_reader", "storage", args);
+    let handler = ListingRpcHandler::new(system.clone(), reader.clone(), Arc::clone(&view));
+    links.serve(Service::Listing, Arc::new(handler));
     let children = vec![ledger_spec, sweeper_spec, reader_spec];
-    let storage = nested(&kit, "storage", "node", children);
-    let root = Root::start(&kit, "node", vec![storage]).await.unwrap();
-    Member {
+    let storage = nested(&system, "storage", "node", children);
+    let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+    TestMember {
         node,
-        kit,
+        system,
         store,
         view,
         links,
         ledger,
-        ledger_gauge,
+        ledger_status_cell,
         sweeper,
-        repair_gauge,
+        repair_status_cell,
         reader,
         root,
     }
 }
 
 /// Lets virtual time pass.
-pub async fn pass(duration: Duration) {
+pub async fn advance(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
 /// Waits until something is so.
-pub async fn until(what: &str, limit: Duration, mut is_so: impl FnMut() -> bool) {
-    let so = async {
-        while !is_so() {
+pub async fn until(what: &str, limit: Duration, mut condition: impl FnMut() -> bool) {
+    let wait = async {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    if tokio::time::timeout(limit, so).await.is_err() {
+    if tokio::time::timeout(limit, wait).await.is_err() {
         panic!("{what}: not within {limit:?}");
     }
 }

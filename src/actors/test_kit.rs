@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::{
-    Address, Context, Kit, TraceRecorder,
+    ActorSystem, Address, RequestContext, TraceRecorder,
     local_store::{self, LocalStore, LocalStoreMsg},
     replica_reader::{self, ReplicaReader, ReplicaReaderMsg},
     shell::worker,
-    supervisor::{ChildSpec, Root, nested},
+    supervisor::{ChildSpec, RootSupervisor, nested},
 };
 use nomad_core::model::{
     change::{Change, Condition, Content},
@@ -42,49 +42,51 @@ impl Clock for TokioClock {
     }
 }
 
-pub fn kit() -> Kit {
+pub fn test_system() -> ActorSystem {
     let clock: Arc<dyn Clock> = Arc::new(TokioClock::new());
     let entropy = Arc::new(OsEntropy);
     let recorder = TraceRecorder::new(1_000, Arc::clone(&clock), entropy.clone());
-    Kit { clock, entropy, recorder: Arc::new(recorder), census: Arc::default() }
+    ActorSystem { clock, entropy, recorder: Arc::new(recorder), registry: Arc::default() }
 }
 
 /// A tree with a memory store under it.
-pub struct Tree {
-    pub kit: Kit,
+pub struct TestTree {
+    pub system: ActorSystem,
     pub store: Arc<MemoryStore>,
     pub writer: Address<LocalStoreMsg>,
     pub reader: Address<ReplicaReaderMsg>,
-    pub root: Root,
+    pub root: RootSupervisor,
     pub from: Arc<str>,
 }
 
-impl Tree {
+impl TestTree {
     pub async fn start() -> Self {
         Self::with(|_, _| Vec::new()).await
     }
 
     /// Starts the tree with further children under `storage`.
-    pub async fn with(more: impl FnOnce(&Kit, &Address<LocalStoreMsg>) -> Vec<ChildSpec>) -> Self {
-        let kit = kit();
-        let store = Arc::new(MemoryStore::new(Arc::clone(&kit.clock)));
+    pub async fn with(
+        more: impl FnOnce(&ActorSystem, &Address<LocalStoreMsg>) -> Vec<ChildSpec>,
+    ) -> Self {
+        let system = test_system();
+        let store = Arc::new(MemoryStore::new(Arc::clone(&system.clock)));
         let dynamic: Arc<dyn ObjectStore> = store.clone();
         let args = local_store::LocalStoreArgs { store: Arc::clone(&dynamic) };
-        let (writer, writer_spec) = worker::<LocalStore>(&kit, "local_store", "storage", args);
+        let (writer, writer_spec) = worker::<LocalStore>(&system, "local_store", "storage", args);
         let args = replica_reader::ReplicaReaderArgs { store: dynamic };
         let (reader, reader_spec) =
-            worker::<ReplicaReader>(&kit, "replica_reader", "storage", args);
+            worker::<ReplicaReader>(&system, "replica_reader", "storage", args);
         let mut children = vec![writer_spec, reader_spec];
-        children.extend(more(&kit, &writer));
-        let storage = nested(&kit, "storage", "node", children);
-        let root = Root::start(&kit, "node", vec![storage]).await.unwrap();
-        Self { kit, store, writer, reader, root, from: "test".into() }
+        children.extend(more(&system, &writer));
+        let storage = nested(&system, "storage", "node", children);
+        let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+        Self { system, store, writer, reader, root, from: "test".into() }
     }
 
     /// A request with a deadline in this many milliseconds.
-    pub fn context(&self, ms: u64) -> Context {
-        let deadline = Some(self.kit.clock.monotonic().plus_us(ms * 1000));
-        Context { trace: self.kit.recorder.new_trace(), deadline }
+    pub fn context(&self, ms: u64) -> RequestContext {
+        let deadline = Some(self.system.clock.monotonic().plus_us(ms * 1000));
+        RequestContext { trace: self.system.recorder.new_trace(), deadline }
     }
 
     pub async fn put(
@@ -92,7 +94,7 @@ impl Tree {
         id: &str,
         expires_in_s: Option<u64>,
     ) -> Result<WriteResult, super::AskError> {
-        let now = self.kit.clock.wall();
+        let now = self.system.clock.wall();
         let content = Content {
             value: id.to_owned().into(),
             creation_time: None,
@@ -108,15 +110,15 @@ impl Tree {
 
     /// Waits until a killed actor has been started again.
     pub async fn until_restarted(&self, name: &str, times: u64) {
-        until_restarted(&self.kit, name, times).await;
+        until_restarted(&self.system, name, times).await;
     }
 }
 
 /// Waits until a killed actor has been started again.
-pub async fn until_restarted(kit: &Kit, name: &str, times: u64) {
+pub async fn until_restarted(system: &ActorSystem, name: &str, times: u64) {
     let restarted = async {
         loop {
-            let actors = kit.census.read();
+            let actors = system.registry.read();
             let actor = actors.iter().find(|actor| &*actor.name == name).unwrap();
             if actor.restarts >= times && actor.state == super::vitals::ActorState::Running {
                 return;

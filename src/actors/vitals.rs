@@ -52,7 +52,7 @@ pub struct ActorFailure {
 
 /// Counters and histograms of one actor. They outlive its restarts.
 #[derive(Debug)]
-pub struct Vitals {
+pub struct ActorStats {
     /// The actor's name.
     pub name: Arc<str>,
     /// The name of its supervisor, `None` for the root.
@@ -62,18 +62,18 @@ pub struct Vitals {
     pub(super) handled: AtomicU64,
     pub(super) failed: AtomicU64,
     pub(super) dropped: AtomicU64,
-    times: Mutex<Times>,
-    fate: Mutex<Fate>,
+    times: Mutex<Latencies>,
+    lifecycle: Mutex<Lifecycle>,
 }
 
 #[derive(Debug)]
-struct Times {
+struct Latencies {
     wait_us: Histogram<u32>,
     run_us: Histogram<u32>,
 }
 
 #[derive(Debug)]
-struct Fate {
+struct Lifecycle {
     state: ActorState,
     restarts: u64,
     causes: VecDeque<ActorFailure>,
@@ -82,7 +82,7 @@ struct Fate {
 
 /// A reading of one actor's vitals.
 #[derive(Debug, Clone)]
-pub struct Reading {
+pub struct ActorSnapshot {
     /// The actor's name.
     pub name: Arc<str>,
     /// The name of its supervisor.
@@ -107,7 +107,7 @@ pub struct Reading {
     pub run_us: (u64, u64),
 }
 
-impl Vitals {
+impl ActorStats {
     fn new(name: Arc<str>, parent: Option<Arc<str>>) -> Self {
         Self {
             name,
@@ -117,8 +117,8 @@ impl Vitals {
             handled: AtomicU64::new(0),
             failed: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
-            times: Mutex::new(Times { wait_us: histogram(), run_us: histogram() }),
-            fate: Mutex::new(Fate {
+            times: Mutex::new(Latencies { wait_us: histogram(), run_us: histogram() }),
+            lifecycle: Mutex::new(Lifecycle {
                 state: ActorState::Starting,
                 restarts: 0,
                 causes: VecDeque::new(),
@@ -136,30 +136,30 @@ impl Vitals {
     }
 
     pub(super) fn on_started(&self, cell: ActorCell) {
-        let mut fate = self.fate.lock();
-        fate.state = ActorState::Running;
-        fate.cell = Some(cell);
+        let mut lifecycle = self.lifecycle.lock();
+        lifecycle.state = ActorState::Running;
+        lifecycle.cell = Some(cell);
     }
 
     pub(super) fn on_failed(&self, cause: ActorFailure) {
-        let mut fate = self.fate.lock();
-        fate.state = ActorState::Restarting;
-        fate.restarts += 1;
-        fate.cell = None;
-        if fate.causes.len() == CAUSES_MAX {
-            fate.causes.pop_front();
+        let mut lifecycle = self.lifecycle.lock();
+        lifecycle.state = ActorState::Restarting;
+        lifecycle.restarts += 1;
+        lifecycle.cell = None;
+        if lifecycle.causes.len() == CAUSES_MAX {
+            lifecycle.causes.pop_front();
         }
-        fate.causes.push_back(cause);
+        lifecycle.causes.push_back(cause);
     }
 
     pub(super) fn on_stopped(&self) {
-        let mut fate = self.fate.lock();
-        fate.state = ActorState::Stopped;
-        fate.cell = None;
+        let mut lifecycle = self.lifecycle.lock();
+        lifecycle.state = ActorState::Stopped;
+        lifecycle.cell = None;
     }
 
     /// Reads everything.
-    pub fn read(&self) -> Reading {
+    pub fn read(&self) -> ActorSnapshot {
         let taken = self.taken.load(Relaxed);
         let mailbox = self.sent.load(Relaxed).saturating_sub(taken);
         let percentiles =
@@ -168,17 +168,17 @@ impl Vitals {
             let times = self.times.lock();
             (percentiles(&times.wait_us), percentiles(&times.run_us))
         };
-        let fate = self.fate.lock();
-        Reading {
+        let lifecycle = self.lifecycle.lock();
+        ActorSnapshot {
             name: Arc::clone(&self.name),
             parent: self.parent.clone(),
-            state: fate.state,
+            state: lifecycle.state,
             mailbox,
             handled: self.handled.load(Relaxed),
             failed: self.failed.load(Relaxed),
             dropped: self.dropped.load(Relaxed),
-            restarts: fate.restarts,
-            causes: fate.causes.iter().cloned().collect(),
+            restarts: lifecycle.restarts,
+            causes: lifecycle.causes.iter().cloned().collect(),
             wait_us,
             run_us,
         }
@@ -187,20 +187,20 @@ impl Vitals {
 
 /// All actors of one node, by name.
 #[derive(Debug, Default)]
-pub struct Census {
-    actors: Mutex<BTreeMap<Arc<str>, Arc<Vitals>>>,
+pub struct ActorRegistry {
+    actors: Mutex<BTreeMap<Arc<str>, Arc<ActorStats>>>,
 }
 
-impl Census {
+impl ActorRegistry {
     /// Enters an actor, or returns the vitals of the one that is entered under that name.
-    pub fn enter(&self, name: &str, parent: Option<&str>) -> Arc<Vitals> {
+    pub fn register(&self, name: &str, parent: Option<&str>) -> Arc<ActorStats> {
         let mut actors = self.actors.lock();
-        if let Some(vitals) = actors.get(name) {
-            return Arc::clone(vitals);
+        if let Some(stats) = actors.get(name) {
+            return Arc::clone(stats);
         }
-        let vitals = Arc::new(Vitals::new(name.into(), parent.map(Into::into)));
-        actors.insert(Arc::clone(&vitals.name), Arc::clone(&vitals));
-        vitals
+        let stats = Arc::new(ActorStats::new(name.into(), parent.map(Into::into)));
+        actors.insert(Arc::clone(&stats.name), Arc::clone(&stats));
+        stats
     }
 
     /// Strikes an actor that has ended for good.
@@ -209,14 +209,14 @@ impl Census {
     }
 
     /// Reads all actors, sorted by name.
-    pub fn read(&self) -> Vec<Reading> {
-        self.actors.lock().values().map(|vitals| vitals.read()).collect()
+    pub fn read(&self) -> Vec<ActorSnapshot> {
+        self.actors.lock().values().map(|stats| stats.read()).collect()
     }
 
     /// Kills an actor as a fault would. Returns whether it was running.
     pub fn kill(&self, name: &str) -> bool {
-        let vitals = self.actors.lock().get(name).cloned();
-        let cell = vitals.and_then(|vitals| vitals.fate.lock().cell.clone());
+        let stats = self.actors.lock().get(name).cloned();
+        let cell = stats.and_then(|stats| stats.lifecycle.lock().cell.clone());
         cell.map(|cell| cell.kill()).is_some()
     }
 }

@@ -20,8 +20,8 @@ use tokio::sync::Notify;
 use super::error::{ApiError, ErrorCode};
 
 /// What a client may have in hand however little is free.
-const REQUESTS_ANYWAY: u64 = 16;
-const BYTES_ANYWAY: u64 = 8 << 20;
+const GUARANTEED_REQUESTS: u64 = 16;
+const GUARANTEED_BYTES: u64 = 8 << 20;
 
 /// The limits of what a node has in hand. Counters rather than a semaphore: nobody waits for a permit, and a release must
 /// not take a lock.
@@ -90,7 +90,7 @@ impl Admission {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn full(&self) -> ApiError {
+    fn bytes_exhausted_error(&self) -> ApiError {
         self.refuse(format!(
             "the requests in hand hold as many bytes as limits.requestBytes ({}) allows",
             self.bytes_max
@@ -112,7 +112,7 @@ impl Admission {
     pub async fn drained(&self) {
         loop {
             let empty = self.empty.notified();
-            if self.in_hand() == 0 {
+            if self.in_flight() == 0 {
                 return;
             }
             empty.await;
@@ -120,7 +120,7 @@ impl Admission {
     }
 
     /// Returns how many requests are in hand.
-    pub fn in_hand(&self) -> u64 {
+    pub fn in_flight(&self) -> u64 {
         self.requests.load(SeqCst)
     }
 
@@ -146,7 +146,7 @@ impl ClientShare {
     pub fn admit(self: &Arc<Self>) -> Result<Permit, ApiError> {
         let admission = &self.admission;
         // Counted before the look at `closed`: a close that this request does not see yet waits for it.
-        let Some(requests) = take(&admission.requests, 1, admission.requests_max) else {
+        let Some(requests) = try_reserve(&admission.requests, 1, admission.requests_max) else {
             return Err(admission.refuse(format!(
                 "the node has {} requests in hand, as many as limits.requests allows",
                 admission.requests_max
@@ -155,12 +155,12 @@ impl ClientShare {
         let own = self.requests.fetch_add(1, Relaxed);
         let permit = Permit { client: Arc::clone(self), bytes: AtomicU64::new(0) };
         let free = admission.requests_max - requests;
-        if own >= REQUESTS_ANYWAY && own >= free {
-            return Err(self.has_its_part(&format!("{own} requests"), "limits.requests"));
+        if own >= GUARANTEED_REQUESTS && own >= free {
+            return Err(self.over_share_error(&format!("{own} requests"), "limits.requests"));
         }
         let bytes = admission.bytes.load(Relaxed);
         if bytes >= admission.bytes_max {
-            return Err(admission.full());
+            return Err(admission.bytes_exhausted_error());
         }
         self.check_bytes(0, bytes)?;
         if admission.closed.load(SeqCst) {
@@ -170,17 +170,17 @@ impl ClientShare {
         Ok(permit)
     }
 
-    /// Checks whether this client may hold what it does, `apart` from the bytes of one request.
-    fn check_bytes(&self, apart: u64, all: u64) -> Result<(), ApiError> {
+    /// Checks whether this client may hold what it does, `request_bytes` from the bytes of one request.
+    fn check_bytes(&self, request_bytes: u64, all: u64) -> Result<(), ApiError> {
         let own = self.bytes.load(Relaxed);
         let free = self.admission.bytes_max.saturating_sub(all);
-        if own <= BYTES_ANYWAY || own <= free || own <= apart {
+        if own <= GUARANTEED_BYTES || own <= free || own <= request_bytes {
             return Ok(());
         }
-        Err(self.has_its_part(&format!("{own} bytes in its requests"), "limits.requestBytes"))
+        Err(self.over_share_error(&format!("{own} bytes in its requests"), "limits.requestBytes"))
     }
 
-    fn has_its_part(&self, what: &str, limit: &str) -> ApiError {
+    fn over_share_error(&self, what: &str, limit: &str) -> ApiError {
         self.admission.refuse(format!(
             "{} has {what} in hand: no client may have more than is left for others ({limit})",
             self.address
@@ -205,8 +205,8 @@ impl Permit {
     /// [`ErrorCode::ResourceExhausted`] when all requests together, or those of one client, would hold too much.
     pub fn grow(&self, bytes: u64) -> Result<(), ApiError> {
         let admission = &self.client.admission;
-        let Some(before) = take(&admission.bytes, bytes, admission.bytes_max) else {
-            return Err(admission.full());
+        let Some(before) = try_reserve(&admission.bytes, bytes, admission.bytes_max) else {
+            return Err(admission.bytes_exhausted_error());
         };
         self.client.bytes.fetch_add(bytes, Relaxed);
         // What is taken is given back with the permit, also when it was too much.
@@ -237,9 +237,9 @@ impl Drop for Permit {
 }
 
 /// Takes `more` from a counter that may reach `max`, or nothing. Returns what it was before.
-fn take(counter: &AtomicU64, more: u64, max: u64) -> Option<u64> {
-    let room = |now: u64| now.checked_add(more).filter(|&then| then <= max);
-    counter.fetch_update(SeqCst, Relaxed, room).ok()
+fn try_reserve(counter: &AtomicU64, more: u64, max: u64) -> Option<u64> {
+    let add_within_max = |now: u64| now.checked_add(more).filter(|&then| then <= max);
+    counter.fetch_update(SeqCst, Relaxed, add_within_max).ok()
 }
 
 #[cfg(test)]
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_a_limit_is_refused_at_once_and_room_comes_back() {
+    fn request_over_limit_is_refused_until_permit_released() {
         let admission = Arc::new(Admission::new(2, 1_000));
         let client = client(&admission, 1);
         let (first, second) = (client.admit().unwrap(), client.admit().unwrap());
@@ -265,29 +265,29 @@ mod tests {
         assert!(second.grow(1).is_err());
         drop(first);
         second.grow(900).unwrap();
-        assert_eq!((admission.in_hand(), admission.refused()), (1, 2));
+        assert_eq!((admission.in_flight(), admission.refused()), (1, 2));
     }
 
     #[test]
-    fn one_client_leaves_as_many_requests_to_others_as_it_has() {
+    fn one_client_gets_half_of_free_requests() {
         let admission = Arc::new(Admission::new(300, 1_000));
-        let all_of = |host| {
+        let admit_all = |host| {
             let client = client(&admission, host);
             std::iter::from_fn(|| client.admit().ok()).collect::<Vec<_>>()
         };
-        let first = all_of(1);
+        let first = admit_all(1);
         assert_eq!(first.len(), 150);
         let refused = client(&admission, 1).admit().unwrap_err();
         assert!(refused.detail.starts_with("10.0.0.1 has 150 requests"), "{refused}");
-        let others = [all_of(2), all_of(3)].map(|permits| permits.len());
+        let others = [admit_all(2), admit_all(3)].map(|permits| permits.len());
         assert_eq!(others, [75, 38], "whoever comes finds something");
         drop(first);
-        assert_eq!(all_of(1).len(), 150);
+        assert_eq!(admit_all(1).len(), 150);
         assert!(admission.clients().is_empty(), "who has gone is forgotten");
     }
 
     #[test]
-    fn one_client_leaves_as_many_bytes_to_others_as_it_has_but_one_request_may_have_all() {
+    fn client_byte_share_is_capped_except_for_single_request() {
         const MIB: u64 = 1 << 20;
         let admission = Arc::new(Admission::new(100, 64 * MIB));
         let (greedy, other) = (client(&admission, 1), client(&admission, 2));
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_a_network_where_each_machine_has_many_addresses() {
+    fn ipv6_clients_are_grouped_by_64_bit_prefix() {
         let of = |text: &str| client_address(text.parse().unwrap()).to_string();
         assert_eq!(of("2001:db8:1:2:3:4:5:6"), "2001:db8:1:2::");
         assert_eq!((of("::ffff:10.0.0.1"), of("10.0.0.1")), ("10.0.0.1".into(), "10.0.0.1".into()));

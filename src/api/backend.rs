@@ -13,20 +13,21 @@ use tokio::sync::watch;
 
 use super::{
     admission::Admission,
-    metrics::{Metrics, StoreStats},
-    places::ConnectionPlaces,
+    metrics::{Metrics, StoreStatsFn},
+    places::ConnectionSlots,
 };
-use nomad_actors::{recorder::Outcome, starts::StartBook};
+use nomad_actors::{recorder::Outcome, starts::SharedBootRegistry};
 use nomad_config::Config;
 use nomad_core::{
-    group::{offer::Offer, view::View},
+    group::{offer::GroupAdvert, view::View},
     home::HomeEpoch,
     model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
     world::Position,
 };
 use nomad_ports::{overlay::OverlayState, peer_transport::LinkFlow};
 use nomad_service::{
-    Assurance, Entrance, NodeService, ServiceCall, ServiceLimits, StorageFigures, Whence,
+    DurabilityGuarantee, Frontend, NodeService, Provenance, ServiceCall, ServiceLimits,
+    StorageStats,
 };
 
 /// Where a node is between its start and its end. Before its store is open it has no phase: see
@@ -36,10 +37,10 @@ pub enum NodePhase {
     /// It takes requests.
     Serving,
     /// It still does, but is about to stop: whoever sends requests is to look for another node.
-    Retiring,
+    LameDuck,
     /// Finishing what was accepted.
     Draining,
-    /// It takes no part any more: others have gone on from its state. See [`StartBook`].
+    /// It takes no part any more: others have gone on from its state. See [`SharedBootRegistry`].
     Superseded,
 }
 
@@ -47,7 +48,7 @@ pub enum NodePhase {
 #[derive(Clone)]
 pub struct Network {
     /// Returns the groups that the node has heard of lately, the nearest to a position first.
-    pub known: Arc<dyn Fn(Position) -> Vec<Offer> + Send + Sync>,
+    pub known_groups: Arc<dyn Fn(Position) -> Vec<GroupAdvert> + Send + Sync>,
     /// Returns how the network looks from here.
     pub state: Arc<dyn Fn() -> NetworkState + Send + Sync>,
 }
@@ -56,8 +57,8 @@ impl Network {
     /// Returns how many groups the node has heard of lately, its own not counted.
     pub fn other_groups(&self, view: &View) -> u64 {
         let own = view.group().map(|table| table.name.as_str());
-        let known = (self.known)(view.this.position);
-        known.iter().filter(|offer| Some(offer.group.as_str()) != own).count() as u64
+        let known = (self.known_groups)(view.this.position);
+        known.iter().filter(|advert| Some(advert.group.as_str()) != own).count() as u64
     }
 }
 
@@ -71,9 +72,9 @@ pub struct NetworkState {
     /// How many links to members stand.
     pub links: u64,
     /// How many messages of other nodes were refused because they were not theirs to send.
-    pub intrusions: u64,
+    pub non_member_messages: u64,
     /// How many messages of other nodes were dropped because they had changed on their way.
-    pub changed: u64,
+    pub checksum_failures: u64,
     /// What was sent over the links.
     pub sent: LinkFlow,
 }
@@ -83,11 +84,11 @@ pub struct Backend {
     /// What does what requests ask for.
     pub service: Arc<NodeService>,
     /// What the actors of the storage show of themselves.
-    pub figures: StorageFigures,
+    pub storage_stats: StorageStats,
     /// What lies around the group.
     pub network: Network,
     /// What is known of the starts of this node and of the other members.
-    pub starts: Arc<StartBook>,
+    pub boots: Arc<SharedBootRegistry>,
     /// The node's phase.
     pub phase: watch::Receiver<NodePhase>,
     /// The effective configuration.
@@ -95,11 +96,11 @@ pub struct Backend {
     /// Permits.
     pub admission: Arc<Admission>,
     /// Places for the connections of clients.
-    pub places: Arc<ConnectionPlaces>,
+    pub connection_slots: Arc<ConnectionSlots>,
     /// Figures.
     pub metrics: Metrics,
     /// The store's state.
-    pub store_stats: StoreStats,
+    pub store_stats: StoreStatsFn,
     /// When the node started.
     pub started: MonotonicUs,
 }
@@ -112,7 +113,7 @@ pub struct Call(Box<EdgeCall>);
 struct EdgeCall {
     call: ServiceCall,
     backend: Arc<Backend>,
-    edge: Entrance,
+    edge: Frontend,
 }
 
 impl Deref for Call {
@@ -133,12 +134,12 @@ impl Call {
     /// Begins a request on an edge: see [`ServiceCall::begin`].
     pub fn begin(
         backend: &Arc<Backend>,
-        edge: Entrance,
+        edge: Frontend,
         kind: &'static str,
-        brought: Option<TraceContext>,
+        trace: Option<TraceContext>,
         timeout: Option<Duration>,
     ) -> Self {
-        let call = ServiceCall::begin(&backend.service, edge, kind, brought, timeout);
+        let call = ServiceCall::begin(&backend.service, edge, kind, trace, timeout);
         Self(Box::new(EdgeCall { call, backend: Arc::clone(backend), edge }))
     }
 
@@ -149,13 +150,13 @@ impl Call {
 
     /// Ends the request with the HTTP status or gRPC code of its answer, and records it.
     pub fn finish(mut self, code: u16) {
-        self.end(Outcome::Answered(code), code);
+        self.end(Outcome::Responded(code), code);
     }
 
     fn end(&mut self, outcome: Outcome, code: u16) {
         let EdgeCall { call, backend, edge } = &mut *self.0;
         if let Some(run_us) = call.end(outcome) {
-            backend.metrics.on_answered(edge.as_str(), call.kind(), code, run_us);
+            backend.metrics.record_request(edge.as_str(), call.kind(), code, run_us);
         }
     }
 }
@@ -183,8 +184,8 @@ const SOURCE: HeaderName = HeaderName::from_static("nomad-source");
 const ADOPTED: HeaderName = HeaderName::from_static("nomad-adopted");
 
 /// Says where an answer comes from: which group is the object's home, and whose copy it is.
-pub fn state_whence(headers: &mut HeaderMap, whence: Option<&Whence>) {
-    let Some(Whence { home, source, adopted }) = whence else { return };
+pub fn set_provenance_headers(headers: &mut HeaderMap, provenance: Option<&Provenance>) {
+    let Some(Provenance { home, source, adopted }) = provenance else { return };
     headers.insert(SOURCE, HeaderValue::from_static(source.as_str()));
     let taken = adopted.as_ref().map(|adopted| match adopted.epoch {
         // Nobody had a copy.
@@ -200,8 +201,8 @@ pub fn state_whence(headers: &mut HeaderMap, whence: Option<&Whence>) {
 }
 
 /// Says how durable what an answer tells is, as `Nomad-Durability` does.
-pub fn durability_header(assurance: Assurance) -> HeaderValue {
-    match assurance.text() {
+pub fn durability_header(durability: DurabilityGuarantee) -> HeaderValue {
+    match durability.text() {
         std::borrow::Cow::Borrowed(text) => HeaderValue::from_static(text),
         std::borrow::Cow::Owned(text) => {
             HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))

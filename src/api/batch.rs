@@ -14,7 +14,7 @@ use nomad_core::{
         object::{Object, ObjectId, Version},
     },
 };
-use nomad_service::{Assurance, BATCH_MAX, BatchDone, BatchOperation, Reach};
+use nomad_service::{BATCH_MAX, BatchOperation, BatchOutput, DurabilityGuarantee, DurabilityScope};
 
 /// An operation on an object.
 pub type BatchItem = (ObjectId, BatchOperation);
@@ -31,7 +31,7 @@ pub struct OperationResult {
     /// Why it was not done.
     pub error: Option<ApiError>,
     /// How durable what this tells is.
-    pub assurance: Assurance,
+    pub durability: DurabilityGuarantee,
 }
 
 /// Puts an object together with the condition under which it is to be kept. `version`: replace this version; `is_new`: only if
@@ -83,11 +83,11 @@ pub fn check_count(count: usize) -> Result<(), ApiError> {
 /// When nothing was begun: there are too many or none, or the request has the name of another one.
 pub async fn run(
     call: &mut Call,
-    asked: Vec<Result<BatchItem, ApiError>>,
+    items: Vec<Result<BatchItem, ApiError>>,
     mode: Option<StorageMode>,
 ) -> Result<Vec<OperationResult>, ApiError> {
-    check_count(asked.len())?;
-    run_all(call, asked, mode).await
+    check_count(items.len())?;
+    run_all(call, items, mode).await
 }
 
 /// The same with as many as there are.
@@ -96,31 +96,33 @@ pub async fn run(
 /// When nothing was begun, because the request has the name of another one.
 pub async fn run_all(
     call: &mut Call,
-    asked: Vec<Result<BatchItem, ApiError>>,
+    items: Vec<Result<BatchItem, ApiError>>,
     mode: Option<StorageMode>,
 ) -> Result<Vec<OperationResult>, ApiError> {
-    let mut operations = Vec::with_capacity(asked.len());
-    let mut places = Vec::with_capacity(asked.len());
-    for one in asked {
-        places.push(one.map(|operation| {
+    let mut operations = Vec::with_capacity(items.len());
+    let mut parsed = Vec::with_capacity(items.len());
+    for one in items {
+        parsed.push(one.map(|operation| {
             let is_conditional = is_conditional(&operation.1);
             operations.push(operation);
             is_conditional
         }));
     }
     let mut done = call.batch(operations, mode).await?.into_iter();
-    let unread = call.backend().service.assurance(Reach::Local);
-    let result = |place: Result<bool, ApiError>| match place {
-        Err(error) => Some(failed(error, unread)),
+    let default_durability = call.backend().service.durability(DurabilityScope::Local);
+    let result = |item: Result<bool, ApiError>| match item {
+        Err(error) => Some(failed(error, default_durability)),
         Ok(is_conditional) => {
-            let (result, assurance) = done.next()?;
+            let (result, durability) = done.next()?;
             Some(match result {
-                Ok(done) => succeeded(done, assurance),
-                Err(error) => failed(unmet(error.into(), is_conditional), assurance),
+                Ok(done) => succeeded(done, durability),
+                Err(error) => {
+                    failed(map_precondition_error(error.into(), is_conditional), durability)
+                }
             })
         }
     };
-    Ok(places.into_iter().filter_map(result).collect())
+    Ok(parsed.into_iter().filter_map(result).collect())
 }
 
 fn is_conditional(operation: &BatchOperation) -> bool {
@@ -128,7 +130,7 @@ fn is_conditional(operation: &BatchOperation) -> bool {
 }
 
 /// A condition that does not hold is that, whatever is there instead.
-fn unmet(error: ApiError, is_conditional: bool) -> ApiError {
+fn map_precondition_error(error: ApiError, is_conditional: bool) -> ApiError {
     match error.code {
         ErrorCode::NotFound | ErrorCode::AlreadyExists if is_conditional => {
             ApiError { code: ErrorCode::FailedPrecondition, ..error }
@@ -137,25 +139,25 @@ fn unmet(error: ApiError, is_conditional: bool) -> ApiError {
     }
 }
 
-fn succeeded(done: BatchDone, assurance: Assurance) -> OperationResult {
+fn succeeded(done: BatchOutput, durability: DurabilityGuarantee) -> OperationResult {
     let (status, version, object) = match done {
-        BatchDone::Read(Some(object)) => (StatusCode::OK, Some(object.version), Some(object)),
-        BatchDone::Read(None) => {
+        BatchOutput::Read(Some(object)) => (StatusCode::OK, Some(object.version), Some(object)),
+        BatchOutput::Read(None) => {
             let error = ApiError::new(ErrorCode::NotFound, "there is no object with this id");
-            return failed(error, assurance);
+            return failed(error, durability);
         }
-        BatchDone::Written(Written::Kept { version, created: true }) => {
+        BatchOutput::Written(Written::Stored { version, created: true }) => {
             (StatusCode::CREATED, Some(version), None)
         }
-        BatchDone::Written(Written::Kept { version, created: false }) => {
+        BatchOutput::Written(Written::Stored { version, created: false }) => {
             (StatusCode::NO_CONTENT, Some(version), None)
         }
-        BatchDone::Written(Written::Removed) => (StatusCode::NO_CONTENT, None, None),
+        BatchOutput::Written(Written::Removed) => (StatusCode::NO_CONTENT, None, None),
     };
-    OperationResult { status, version, object, error: None, assurance }
+    OperationResult { status, version, object, error: None, durability }
 }
 
-fn failed(error: ApiError, assurance: Assurance) -> OperationResult {
+fn failed(error: ApiError, durability: DurabilityGuarantee) -> OperationResult {
     let status = error.code.http();
-    OperationResult { status, version: None, object: None, error: Some(error), assurance }
+    OperationResult { status, version: None, object: None, error: Some(error), durability }
 }

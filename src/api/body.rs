@@ -25,24 +25,24 @@ pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 /// A body that fails with an [`ApiError`] when it breaks a limit.
 pub struct LimitedBody<B> {
     inner: B,
-    left_bytes: u64,
+    remaining_bytes: u64,
     max_bytes: u64,
-    bound: Bound,
+    limit: BodyLimit,
 }
 
 /// What else a body is bound to.
-enum Bound {
+enum BodyLimit {
     /// The permit of its request, and a time from its first delay on. The timer is set once the client has made us wait.
     Request { permit: Arc<Permit>, timeout: Duration, timer: Option<Pin<Box<Sleep>>> },
     /// Nothing more once the other side has proved who it is.
-    Link(Proven),
+    Link(AuthenticatedFlag),
 }
 
 /// Lifts the limit of a link's body. Stands in the extensions of its request.
 #[derive(Debug, Clone, Default)]
-pub struct Proven(Arc<AtomicBool>);
+pub struct AuthenticatedFlag(Arc<AtomicBool>);
 
-impl Proven {
+impl AuthenticatedFlag {
     /// Says that the other side has proved who it is.
     pub fn set(&self) {
         self.0.store(true, Relaxed);
@@ -53,30 +53,30 @@ impl<B> LimitedBody<B> {
     /// Limits a body to `max_bytes`, and to `timeout` from its first delay on. The permit is held until the body is
     /// dropped.
     pub fn new(inner: B, permit: Arc<Permit>, max_bytes: u64, timeout: Duration) -> Self {
-        let bound = Bound::Request { permit, timeout, timer: None };
-        Self { inner, left_bytes: max_bytes, max_bytes, bound }
+        let limit = BodyLimit::Request { permit, timeout, timer: None };
+        Self { inner, remaining_bytes: max_bytes, max_bytes, limit }
     }
 
-    /// Limits the body of a link, which lasts for as long as both nodes do, to `max_bytes` until `proven` is set. How
+    /// Limits the body of a link, which lasts for as long as both nodes do, to `max_bytes` until `authenticated` is set. How
     /// long that may take is for whoever sets it to say.
-    pub fn of_link(inner: B, max_bytes: u64, proven: Proven) -> Self {
-        Self { inner, left_bytes: max_bytes, max_bytes, bound: Bound::Link(proven) }
+    pub fn for_link(inner: B, max_bytes: u64, authenticated: AuthenticatedFlag) -> Self {
+        Self { inner, remaining_bytes: max_bytes, max_bytes, limit: BodyLimit::Link(authenticated) }
     }
 
-    fn take(&mut self, len: u64) -> Result<(), ApiError> {
-        if let Bound::Link(proven) = &self.bound
-            && proven.0.load(Relaxed)
+    fn consume(&mut self, len: u64) -> Result<(), ApiError> {
+        if let BodyLimit::Link(authenticated) = &self.limit
+            && authenticated.0.load(Relaxed)
         {
             return Ok(());
         }
-        self.left_bytes = self.left_bytes.checked_sub(len).ok_or_else(|| {
+        self.remaining_bytes = self.remaining_bytes.checked_sub(len).ok_or_else(|| {
             let detail =
                 format!("the body has more than the {} bytes allowed here", self.max_bytes);
             ApiError::new(ErrorCode::TooLarge, detail)
         })?;
-        match &self.bound {
-            Bound::Request { permit, .. } => permit.grow(len),
-            Bound::Link(_) => Ok(()),
+        match &self.limit {
+            BodyLimit::Request { permit, .. } => permit.grow(len),
+            BodyLimit::Link(_) => Ok(()),
         }
     }
 }
@@ -95,7 +95,7 @@ where
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = &mut *self;
         let Poll::Ready(frame) = Pin::new(&mut this.inner).poll_frame(cx) else {
-            let Bound::Request { timeout, timer, .. } = &mut this.bound else {
+            let BodyLimit::Request { timeout, timer, .. } = &mut this.limit else {
                 return Poll::Pending;
             };
             let timeout = *timeout;
@@ -111,7 +111,7 @@ where
             Some(Ok(frame)) => frame,
         };
         if let Some(data) = frame.data_ref()
-            && let Err(error) = this.take(data.len() as u64)
+            && let Err(error) = this.consume(data.len() as u64)
         {
             return Poll::Ready(Some(Err(error.into())));
         }

@@ -13,8 +13,8 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("nomad-request-id");
 /// Returns the trace that a request brings: its own name first, else that of the trace that it is a part of.
 pub fn trace(headers: &HeaderMap) -> Option<TraceContext> {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    let named = text(REQUEST_ID).and_then(TraceContext::parse_name);
-    named.or_else(|| text(TRACEPARENT).and_then(TraceContext::parse))
+    let request_id = text(REQUEST_ID).and_then(TraceContext::parse_request_id);
+    request_id.or_else(|| text(TRACEPARENT).and_then(TraceContext::parse))
 }
 
 /// Checks that its headers are not too large. HTTP/2 counts 32 bytes more for each (RFC 9113, section 6.5.2).
@@ -33,7 +33,7 @@ pub fn check_size(headers: &HeaderMap, max_bytes: u64) -> Result<(), ApiError> {
 /// Names what it is instead.
 pub fn check(headers: &HeaderMap) -> Result<(), ApiError> {
     let Some(value) = headers.get(REQUEST_ID) else { return Ok(()) };
-    if value.to_str().ok().and_then(TraceContext::parse_name).is_some() {
+    if value.to_str().ok().and_then(TraceContext::parse_request_id).is_some() {
         return Ok(());
     }
     let shown = String::from_utf8_lossy(value.as_bytes());

@@ -17,7 +17,7 @@ use nomad_service::{ErrorKind, LogLevelError, RETRY_AFTER, ServiceError};
 
 /// Makes the set of the codes and their one table: a row is a code with its word, HTTP status, gRPC code and title.
 macro_rules! error_codes {
-    ($($(#[$doc:meta])* $code:ident: $word:literal, $http:ident, $grpc:ident, $title:literal;)+) => {
+    ($($(#[$doc:meta])* $code:ident: $name:literal, $http:ident, $grpc:ident, $title:literal;)+) => {
         /// Every way in which a request can fail.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum ErrorCode { $($(#[$doc])* $code,)+ }
@@ -26,9 +26,9 @@ macro_rules! error_codes {
             /// All codes.
             pub const ALL: &[Self] = &[$(Self::$code),+];
 
-            fn row(self) -> (&'static str, StatusCode, Code, &'static str) {
+            fn properties(self) -> (&'static str, StatusCode, Code, &'static str) {
                 match self {
-                    $(Self::$code => ($word, StatusCode::$http, Code::$grpc, $title),)+
+                    $(Self::$code => ($name, StatusCode::$http, Code::$grpc, $title),)+
                 }
             }
         }
@@ -77,22 +77,22 @@ error_codes! {
 impl ErrorCode {
     /// Returns the code's word, as in `code` of a problem document.
     pub fn as_str(self) -> &'static str {
-        self.row().0
+        self.properties().0
     }
 
     /// Returns the HTTP status.
     pub fn http(self) -> StatusCode {
-        self.row().1
+        self.properties().1
     }
 
     /// Returns the gRPC code.
     pub fn grpc(self) -> Code {
-        self.row().2
+        self.properties().2
     }
 
     /// Returns the short text that is the same for every error of this code.
     pub fn title(self) -> &'static str {
-        self.row().3
+        self.properties().3
     }
 }
 
@@ -114,12 +114,12 @@ pub struct ApiError {
 impl ApiError {
     /// Makes an error of a code; codes that ask for another try get a hint of one second.
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
-        let again = matches!(code, ErrorCode::ResourceExhausted | ErrorCode::Unavailable);
+        let is_retryable = matches!(code, ErrorCode::ResourceExhausted | ErrorCode::Unavailable);
         Self {
             code,
             detail: detail.into(),
             field: None,
-            retry_after: again.then_some(RETRY_AFTER),
+            retry_after: is_retryable.then_some(RETRY_AFTER),
             allow: None,
         }
     }
@@ -210,9 +210,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_has_its_own_word_and_an_error_status() {
-        let words: BTreeSet<_> = ErrorCode::ALL.iter().map(|code| code.as_str()).collect();
-        assert_eq!(words.len(), ErrorCode::ALL.len());
+    fn error_codes_have_unique_names_and_error_statuses() {
+        let names: BTreeSet<_> = ErrorCode::ALL.iter().map(|code| code.as_str()).collect();
+        assert_eq!(names.len(), ErrorCode::ALL.len());
         for &code in ErrorCode::ALL {
             assert!(code.http().is_client_error() || code.http().is_server_error(), "{code:?}");
             assert_ne!(code.grpc(), Code::Ok);

@@ -9,7 +9,7 @@ use prometheus_client::{
 };
 
 use super::backend::Network;
-use nomad_actors::{group_view::GroupView, starts::StartBook};
+use nomad_actors::{group_view::GroupView, starts::SharedBootRegistry};
 use nomad_core::group::view::{Liveness, RoleState, View};
 
 /// All states of a role; the figure of the present one is 1.
@@ -25,14 +25,14 @@ const STATES: [RoleState; 8] = [
 ];
 
 /// Reads them.
-pub struct GroupFigures {
+pub struct GroupCollector {
     /// The node and its group.
     pub view: GroupView,
     /// What lies around.
     pub network: Network,
 }
 
-impl fmt::Debug for GroupFigures {
+impl fmt::Debug for GroupCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("GroupFigures")
     }
@@ -40,12 +40,12 @@ impl fmt::Debug for GroupFigures {
 
 /// Reads whether the node's state is in the way of its part in the group.
 #[derive(Debug)]
-pub struct StartFigures(pub Arc<StartBook>);
+pub struct BootCollector(pub Arc<SharedBootRegistry>);
 
-impl Collector for StartFigures {
+impl Collector for BootCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let is_superseded = self.0.superseded().borrow().is_some();
-        let waits = !is_superseded && self.0.hindrance().is_some();
+        let waits = !is_superseded && self.0.ineligibility_reason().is_some();
         let gauges = [
             ("superseded", "1 once others have gone on from this node's state", is_superseded),
             ("waits_for_notes", "1 while others have to take note of the node's restart", waits),
@@ -58,12 +58,12 @@ impl Collector for StartFigures {
     }
 }
 
-impl Collector for GroupFigures {
+impl Collector for GroupCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let (view, counts) = (self.view.load_full(), self.view.counts());
         let state = (self.network.state)();
         let known = self.network.other_groups(&view);
-        let count = |liveness| members_that_are(&view, liveness);
+        let count = |liveness| count_members(&view, liveness);
         let gauges = [
             ("group_members", "Members of the group", view.members().count() as u64),
             ("group_suspect_members", "Members that look gone", count(Liveness::Suspect)),
@@ -72,7 +72,7 @@ impl Collector for GroupFigures {
             (
                 "group_change_waits_for",
                 "Members whose rescan the change of the members under way still wants",
-                view.group().map_or(0, |table| table.unfinished().len() as u64),
+                view.group().map_or(0, |table| table.pending_rescans().len() as u64),
             ),
             (
                 "group_forced_changes",
@@ -96,7 +96,7 @@ impl Collector for GroupFigures {
                 "1 while this node leads its group",
                 u64::from(view.state.leads()),
             ),
-            ("ready", "1 while the node is ready", u64::from(view.unready().is_none())),
+            ("ready", "1 while the node is ready", u64::from(view.unready_reason().is_none())),
             ("links", "Links to other members that stand", state.links),
             (
                 "overlay_peers",
@@ -125,7 +125,7 @@ impl Collector for GroupFigures {
             (
                 "links_changed",
                 "Messages of other nodes dropped because they had changed on their way",
-                state.changed,
+                state.checksum_failures,
             ),
             ("link_messages", "Messages sent to other members", state.sent.messages),
             ("link_bytes", "Bytes of their bodies", state.sent.bytes),
@@ -138,12 +138,12 @@ impl Collector for GroupFigures {
             (
                 "offers_refused",
                 "Offers of groups dropped because those who may make them have not signed them",
-                state.overlay.refused_offers,
+                state.overlay.refused_adverts,
             ),
             (
                 "group_intrusions",
                 "Messages refused because only members may send them; a few may come with a new member",
-                state.intrusions,
+                state.non_member_messages,
             ),
         ];
         for (name, help, value) in counters {
@@ -161,6 +161,7 @@ impl Collector for GroupFigures {
     }
 }
 
-fn members_that_are(view: &View, liveness: Liveness) -> u64 {
-    view.members().filter(|member| view.sighting(&member.node).liveness == liveness).count() as u64
+fn count_members(view: &View, liveness: Liveness) -> u64 {
+    view.members().filter(|member| view.observation(&member.node).liveness == liveness).count()
+        as u64
 }

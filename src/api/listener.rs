@@ -24,12 +24,12 @@ use super::{
     body::LimitedBody,
     connection::{self, RemoteClient},
     error::ApiError,
-    pace::Pace,
-    places::ConnectionPlaces,
+    pace::ConnectionTimer,
+    places::ConnectionSlots,
 };
 use nomad_actors::{
     recorder::Outcome,
-    shell::{ActorMessage, Described, Handling, Reply, Worker},
+    shell::{ActorContext, ActorMessage, Reply, Traceable, Worker},
 };
 use nomad_config::LimitsConfig;
 
@@ -75,7 +75,7 @@ pub trait Edge: Clone + Send + Sync + Unpin + 'static {
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> Response<Self::Body>;
 
     /// Says why a request with this status could not even be read. `None` = the status alone says it.
-    fn explain(&self, status: StatusCode) -> Option<Response<Bytes>> {
+    fn parse_error_response(&self, status: StatusCode) -> Option<Response<Bytes>> {
         let _ = status;
         None
     }
@@ -92,13 +92,13 @@ pub enum HttpProtocol {
 
 /// What all listeners of a node share.
 #[derive(Debug, Clone)]
-pub struct Gate {
+pub struct ListenerLimits {
     /// Permits for requests.
     pub admission: Arc<Admission>,
     /// Permits for requests that must be answered by a busy node too.
     pub exempt: Arc<Admission>,
     /// Places for connections.
-    pub places: Arc<ConnectionPlaces>,
+    pub connection_slots: Arc<ConnectionSlots>,
     /// Times and sizes.
     pub limits: LimitsConfig,
 }
@@ -117,7 +117,7 @@ pub enum ListenerMsg {
 
 impl ActorMessage for ListenerMsg {}
 
-impl Described for ListenerMsg {
+impl Traceable for ListenerMsg {
     fn kind(&self) -> &'static str {
         "Drain"
     }
@@ -125,12 +125,12 @@ impl Described for ListenerMsg {
 
 // ---- arguments ----
 
-type Serve = dyn Fn(&CancellationToken, &TaskTracker) -> Result<(), String> + Send + Sync;
+type ServeFn = dyn Fn(&CancellationToken, &TaskTracker) -> Result<(), String> + Send + Sync;
 
 /// What the actor is started with: how to serve each of its sockets.
 #[derive(Clone, Default)]
 pub struct ListenerArgs {
-    serve: Vec<Arc<Serve>>,
+    serve: Vec<Arc<ServeFn>>,
 }
 
 impl ListenerArgs {
@@ -139,15 +139,20 @@ impl ListenerArgs {
     /// The whole server is compiled in the room that calls this. So an edge that has to be fast has a `listen` of its own: this room is
     /// built for speed.
     #[must_use]
-    pub fn with<E: Edge>(mut self, socket: Arc<StdListener>, gate: Gate, edge: E) -> Self {
-        let gate = Arc::new(gate);
+    pub fn with<E: Edge>(
+        mut self,
+        socket: Arc<StdListener>,
+        limits: ListenerLimits,
+        edge: E,
+    ) -> Self {
+        let limits = Arc::new(limits);
         self.serve.push(Arc::new(move |stop, connections_open| {
             let socket = socket.try_clone().map_err(|error| error.to_string())?;
             socket.set_nonblocking(true).map_err(|error| error.to_string())?;
             let socket = TcpListener::from_std(socket).map_err(|error| error.to_string())?;
-            let accept = Accept {
+            let accept = AcceptLoop {
                 socket,
-                gate: Arc::clone(&gate),
+                listener_limits: Arc::clone(&limits),
                 edge: edge.clone(),
                 stop: stop.clone(),
                 tracker: connections_open.clone(),
@@ -188,13 +193,13 @@ impl Worker for Listener {
     type Msg = ListenerMsg;
     type Args = ListenerArgs;
 
-    fn start(args: &ListenerArgs, _: &Handling<'_, ListenerMsg>) -> Result<Self, String> {
+    fn start(args: &ListenerArgs, _: &ActorContext<'_, ListenerMsg>) -> Result<Self, String> {
         Self::open(args)
     }
 
     fn handle(
         &mut self,
-        _: &Handling<'_, ListenerMsg>,
+        _: &ActorContext<'_, ListenerMsg>,
         message: ListenerMsg,
     ) -> Result<Outcome, String> {
         let ListenerMsg::Drain { reply } = message;
@@ -209,19 +214,19 @@ impl Worker for Listener {
 }
 
 /// The loop that accepts connections on one socket.
-struct Accept<E> {
+struct AcceptLoop<E> {
     socket: TcpListener,
-    gate: Arc<Gate>,
+    listener_limits: Arc<ListenerLimits>,
     edge: E,
     stop: CancellationToken,
     tracker: TaskTracker,
 }
 
-impl<E: Edge> Accept<E> {
+impl<E: Edge> AcceptLoop<E> {
     async fn run(self) {
         loop {
             let accept = async {
-                self.gate.places.settled().await;
+                self.listener_limits.connection_slots.wait_for_closing().await;
                 self.socket.accept().await
             };
             let accepted = tokio::select! {
@@ -233,20 +238,23 @@ impl<E: Edge> Accept<E> {
                 Ok((stream, from)) => (stream, from.ip()),
                 Err(error) => {
                     // Out of files, or the peer has gone already: others may go before the next try.
-                    self.gate.places.on_failed(&error);
+                    self.listener_limits.connection_slots.on_accept_error(&error);
                     tokio::time::sleep(Duration::from_millis(50)).await;
                     continue;
                 }
             };
-            let pace = Arc::new(Pace::new(&self.gate.limits, &self.stop));
-            let Some(place) = self.gate.places.take(&pace, address) else { continue };
+            let timer = Arc::new(ConnectionTimer::new(&self.listener_limits.limits, &self.stop));
+            let Some(slot) = self.listener_limits.connection_slots.take(&timer, address) else {
+                continue;
+            };
             // Small answers must not wait for the peer's acknowledgement of the one before.
             let _ = stream.set_nodelay(true);
             cap_unsent(&stream);
-            let (client, edge) = (RemoteClient::new(&self.gate, address), self.edge.clone());
+            let (client, edge) =
+                (RemoteClient::new(&self.listener_limits, address), self.edge.clone());
             self.tracker.spawn(async move {
-                connection::serve(stream, client, edge, pace).await;
-                drop(place);
+                connection::serve(stream, client, edge, timer).await;
+                drop(slot);
             });
         }
     }

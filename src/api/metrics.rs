@@ -12,17 +12,17 @@ use prometheus_client::{
     registry::{Registry, Unit},
 };
 
-use super::{admission::Admission, backend::Network, group_figures::GroupFigures};
-use nomad_actors::{group_view::GroupView, vitals::Census};
-use nomad_ports::object_store::{StoreCounts, StoreHealth};
-use nomad_service::durations::{Durations, Operations};
+use super::{admission::Admission, backend::Network, group_figures::GroupCollector};
+use nomad_actors::{group_view::GroupView, vitals::ActorRegistry};
+use nomad_ports::object_store::{StoreHealth, StoreStats};
+use nomad_service::durations::{LatencyHistogram, OperationLatencies};
 
 /// Reads the store's state without going through its writer.
-pub type StoreStats = Arc<dyn Fn() -> (StoreHealth, StoreCounts) + Send + Sync>;
+pub type StoreStatsFn = Arc<dyn Fn() -> (StoreHealth, StoreStats) + Send + Sync>;
 
 /// Which request a figure is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
-pub struct Operation {
+pub struct RequestLabels {
     /// `rest` or `grpc`.
     pub edge: &'static str,
     /// The route or the rpc.
@@ -31,7 +31,7 @@ pub struct Operation {
 
 /// Which request a figure is about, and how it ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
-pub struct Ended {
+pub struct ResponseLabels {
     /// `rest` or `grpc`.
     pub edge: &'static str,
     /// The route or the rpc.
@@ -44,45 +44,51 @@ pub struct Ended {
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    requests: Arc<Requests>,
+    requests: Arc<RequestDurations>,
 }
 
 impl Metrics {
     /// Registers everything that the node shows.
     pub fn new(
-        census: Arc<Census>,
-        store: StoreStats,
+        actor_registry: Arc<ActorRegistry>,
+        store: StoreStatsFn,
         admission: Arc<Admission>,
         (view, network): (GroupView, Network),
-        operations: Arc<Operations>,
+        operations: Arc<OperationLatencies>,
     ) -> Self {
         let mut registry = Registry::with_prefix("nomad");
-        let requests = Arc::<Requests>::default();
-        let shown = Shown(Arc::clone(&requests), operations);
-        registry.register_collector(Box::new(shown));
-        registry.register_collector(Box::new(State { census, store, admission }));
-        registry.register_collector(Box::new(GroupFigures { view, network }));
+        let requests = Arc::<RequestDurations>::default();
+        let collector = RequestCollector(Arc::clone(&requests), operations);
+        registry.register_collector(Box::new(collector));
+        registry.register_collector(Box::new(NodeCollector { actor_registry, store, admission }));
+        registry.register_collector(Box::new(GroupCollector { view, network }));
         Self { registry, requests }
     }
 
     /// Shows more figures.
     #[must_use]
-    pub fn with(mut self, figures: Box<dyn Collector>) -> Self {
-        self.registry.register_collector(figures);
+    pub fn with_collector(mut self, collector: Box<dyn Collector>) -> Self {
+        self.registry.register_collector(collector);
         self
     }
 
     /// Counts one answered request.
-    pub fn on_answered(&self, edge: &'static str, operation: &'static str, code: u16, us: u64) {
-        let ended = Ended { edge, operation, code };
+    pub fn record_request(
+        &self,
+        edge: &'static str,
+        operation: &'static str,
+        code: u16,
+        duration_us: u64,
+    ) {
+        let labels = ResponseLabels { edge, operation, code };
         if let Some(durations) =
-            self.requests.0.read().unwrap_or_else(PoisonError::into_inner).get(&ended)
+            self.requests.0.read().unwrap_or_else(PoisonError::into_inner).get(&labels)
         {
-            durations.observe(us);
+            durations.observe(duration_us);
             return;
         }
         let mut requests = self.requests.0.write().unwrap_or_else(PoisonError::into_inner);
-        requests.entry(ended).or_default().observe(us);
+        requests.entry(labels).or_default().observe(duration_us);
     }
 
     /// Writes all figures as text.
@@ -97,23 +103,23 @@ impl Metrics {
 /// The requests answered, by how they ended. The library's own families would be looked up once for the number of
 /// requests and once for their durations.
 #[derive(Debug, Default)]
-struct Requests(RwLock<BTreeMap<Ended, Durations>>);
+struct RequestDurations(RwLock<BTreeMap<ResponseLabels, LatencyHistogram>>);
 
 #[derive(Debug)]
-struct Shown(Arc<Requests>, Arc<Operations>);
+struct RequestCollector(Arc<RequestDurations>, Arc<OperationLatencies>);
 
-impl Collector for Shown {
+impl Collector for RequestCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let requests = self.0.0.read().unwrap_or_else(PoisonError::into_inner);
         let help = "Requests answered, by edge, operation and code.";
         let mut counters =
             encoder.encode_descriptor("requests", help, None, MetricType::Counter)?;
-        let mut operations: BTreeMap<Operation, Durations> = BTreeMap::new();
-        for (ended, durations) in &*requests {
+        let mut operations: BTreeMap<RequestLabels, LatencyHistogram> = BTreeMap::new();
+        for (labels, durations) in &*requests {
             let count = ConstCounter::new(durations.count());
-            count.encode(counters.encode_family(ended)?)?;
-            let &Ended { edge, operation, .. } = ended;
-            operations.entry(Operation { edge, operation }).or_default().add(durations);
+            count.encode(counters.encode_family(labels)?)?;
+            let &ResponseLabels { edge, operation, .. } = labels;
+            operations.entry(RequestLabels { edge, operation }).or_default().add(durations);
         }
         let (name, help) = ("request_duration", "Time from the head of a request to its answer.");
         let unit = Some(&Unit::Seconds);
@@ -143,19 +149,19 @@ impl Collector for NodeInfo {
 }
 
 /// Figures that are read when asked for.
-struct State {
-    census: Arc<Census>,
-    store: StoreStats,
+struct NodeCollector {
+    actor_registry: Arc<ActorRegistry>,
+    store: StoreStatsFn,
     admission: Arc<Admission>,
 }
 
-impl std::fmt::Debug for State {
+impl std::fmt::Debug for NodeCollector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("State")
     }
 }
 
-impl Collector for State {
+impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let (health, counts) = (self.store)();
         let counters = [
@@ -187,7 +193,7 @@ impl Collector for State {
             (
                 "requests_in_hand",
                 "Requests admitted and not answered yet",
-                self.admission.in_hand(),
+                self.admission.in_flight(),
             ),
             ("resident_bytes", "Resident memory of the process", resident_bytes()),
         ];
@@ -200,10 +206,10 @@ impl Collector for State {
     }
 }
 
-type ActorFigure =
-    (&'static str, &'static str, MetricType, fn(&nomad_actors::vitals::Reading) -> u64);
+type ActorMetric =
+    (&'static str, &'static str, MetricType, fn(&nomad_actors::vitals::ActorSnapshot) -> u64);
 
-const ACTOR_FIGURES: [ActorFigure; 5] = [
+const ACTOR_METRICS: [ActorMetric; 5] = [
     ("actor_handled", "Messages handled", MetricType::Counter, |actor| actor.handled),
     ("actor_failed", "Messages that ended in a failure", MetricType::Counter, |actor| actor.failed),
     ("actor_dropped", "Messages dropped unread", MetricType::Counter, |actor| actor.dropped),
@@ -213,18 +219,18 @@ const ACTOR_FIGURES: [ActorFigure; 5] = [
     ("actor_mailbox", "Messages waiting for an actor", MetricType::Gauge, |actor| actor.mailbox),
 ];
 
-impl State {
+impl NodeCollector {
     fn encode_actors(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let actors = self.census.read();
-        for (name, help, kind, figure) in ACTOR_FIGURES {
+        let actors = self.actor_registry.read();
+        for (name, help, kind, read_value) in ACTOR_METRICS {
             let mut family: MetricEncoder<'_> =
                 encoder.encode_descriptor(name, help, None, kind)?;
             for actor in &actors {
                 let labels = [("actor", actor.name.to_string())];
                 let labeled = family.encode_family(&labels)?;
                 match kind {
-                    MetricType::Counter => ConstCounter::new(figure(actor)).encode(labeled)?,
-                    _ => ConstGauge::<f64>::new(figure(actor) as f64).encode(labeled)?,
+                    MetricType::Counter => ConstCounter::new(read_value(actor)).encode(labeled)?,
+                    _ => ConstGauge::<f64>::new(read_value(actor) as f64).encode(labeled)?,
                 }
             }
         }
@@ -268,7 +274,7 @@ pub fn put_counters<'a>(
 mod tests {
     use super::*;
     use crate::test_backend::no_network;
-    use nomad_actors::group_view::Published;
+    use nomad_actors::group_view::ViewCell;
     use nomad_core::group::{
         RetrievalMode, StorageMode,
         view::{Founder, View},
@@ -276,20 +282,20 @@ mod tests {
 
     #[test]
     fn requests_are_counted_by_code_and_timed_by_operation() {
-        let store: StoreStats = Arc::new(|| (StoreHealth::Up, StoreCounts::default()));
+        let store: StoreStatsFn = Arc::new(|| (StoreHealth::Up, StoreStats::default()));
         let admission = Arc::new(Admission::new(1, 1));
-        let operations = Arc::<Operations>::default();
+        let operations = Arc::<OperationLatencies>::default();
         let metrics = Metrics::new(
-            Arc::new(Census::default()),
+            Arc::new(ActorRegistry::default()),
             store,
             admission,
-            (Published::new(View::discovering(&Founder::example(7))), no_network()),
+            (ViewCell::new(View::discovering(&Founder::example(7))), no_network()),
             Arc::clone(&operations),
         );
-        for (operation, code, us) in
+        for (operation, code, duration_us) in
             [("get", 200, 50), ("get", 200, 51), ("get", 404, 1), ("put", 201, 1)]
         {
-            metrics.on_answered("rest", operation, code, us);
+            metrics.record_request("rest", operation, code, duration_us);
         }
         operations.on_read(RetrievalMode::Parallel, 51);
         operations.on_write(StorageMode::Safe, 7);

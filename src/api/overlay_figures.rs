@@ -9,42 +9,42 @@ use prometheus_client::{
 };
 
 use crate::metrics::{put_counters, put_gauges};
-use nomad_actors::publisher::PublisherGauge;
-use nomad_core::home::message::WordFault;
-use nomad_ports::{Clock, HolderBook, Holders, holders::HolderTraffic};
+use nomad_actors::publisher::PublisherStatus;
+use nomad_core::home::message::StatementError;
+use nomad_ports::{Clock, Holders, LocationStore, holders::HolderTraffic};
 
 /// Reads them.
-pub struct OverlayFigures {
+pub struct OverlayCollector {
     /// For the time.
     pub clock: Arc<dyn Clock>,
     /// What the publisher shows of itself.
-    pub publisher: Arc<PublisherGauge>,
+    pub publisher: Arc<PublisherStatus>,
     /// The way to the holders.
     pub holders: Arc<dyn Holders>,
     /// What this node holds.
-    pub book: Arc<dyn HolderBook>,
+    pub store: Arc<dyn LocationStore>,
 }
 
-impl fmt::Debug for OverlayFigures {
+impl fmt::Debug for OverlayCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("OverlayFigures")
     }
 }
 
-impl Collector for OverlayFigures {
+impl Collector for OverlayCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let (published, traffic) = (self.publisher.figures.read(), self.holders.traffic());
-        let (held, _) = self.book.held();
+        let (published, traffic) = (self.publisher.stats.read(), self.holders.traffic());
+        let (held, _) = self.store.location_usage();
         let now = self.clock.monotonic();
         let lag = published.oldest.map_or(0.0, |oldest| now.since(oldest) as f64 / 1e6);
-        let nodes = self.holders.roster().borrow().count();
+        let nodes = self.holders.known_peers().borrow().count();
         let gauges = [
             (
                 "overlay_nodes",
                 "Nodes of the network that this one knows of, itself too",
                 nodes as f64,
             ),
-            ("overlay_held_objects", "Objects that this node is a holder of", held.pages as f64),
+            ("overlay_held_objects", "Objects that this node is a holder of", held.records as f64),
             ("overlay_held_bytes", "Bytes that it keeps for that", held.bytes as f64),
             (
                 "overlay_waiting_objects",
@@ -64,10 +64,10 @@ impl Collector for OverlayFigures {
             (
                 "overlay_handed_over",
                 "Objects that were handed over to new holders",
-                published.handed_over,
+                published.handoffs,
             ),
             ("overlay_published_bytes", "Bytes sent for all of that", published.bytes),
-            ("overlay_asked", "Requests of this node to holders", traffic.asked),
+            ("overlay_asked", "Requests of this node to holders", traffic.requests_sent),
             ("overlay_served", "Requests that it has answered as a holder", traffic.served),
             (
                 "overlay_unserved",
@@ -82,22 +82,22 @@ impl Collector for OverlayFigures {
             ("overlay_sent_bytes", "Bytes of these requests and answers sent", traffic.bytes_out),
         ];
         put_counters(&mut encoder, counters)?;
-        put_faults(&mut encoder, &traffic)
+        put_statement_errors(&mut encoder, &traffic)
     }
 }
 
 /// Says what was wrong with words of other nodes about objects.
-fn put_faults(
+fn put_statement_errors(
     encoder: &mut DescriptorEncoder<'_>,
     traffic: &HolderTraffic,
 ) -> Result<(), fmt::Error> {
     let help = "What other nodes have said about objects that does not count, by what is wrong";
     let mut family =
         encoder.encode_descriptor("overlay_false_words", help, None, MetricType::Counter)?;
-    let both = [("request", traffic.false_requests), ("answer", traffic.false_answers)];
-    for (word, counts) in both {
-        for (fault, count) in WordFault::ALL.into_iter().zip(counts) {
-            let labels = [("word", word), ("fault", fault.into())];
+    let both = [("request", traffic.invalid_requests), ("answer", traffic.invalid_responses)];
+    for (direction, counts) in both {
+        for (fault, count) in StatementError::ALL.into_iter().zip(counts) {
+            let labels = [("word", direction), ("fault", fault.into())];
             ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
         }
     }

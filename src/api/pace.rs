@@ -17,13 +17,13 @@ use tokio_util::sync::CancellationToken;
 use nomad_config::LimitsConfig;
 
 /// The time for which a peer may leave an answer unread is kept in so many parts.
-const UNREAD_PARTS: u32 = 4;
+const UNREAD_BUCKETS: u32 = 4;
 /// How many parts can be told apart: those of one such time, and of a farewell after it.
-const PARTS_KNOWN: usize = 8;
+const BUCKET_COUNT: usize = 8;
 
 /// What is known of a connection's pace. Times are counts of ticks; where 0 means "no", a time is one more than its tick.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct ConnectionTimer {
     tick: AtomicU32,
     requests: AtomicU32,
     /// Since when a head, or on HTTP/2 the preface, is on its way.
@@ -32,18 +32,18 @@ pub(super) struct Pace {
     write_since: AtomicU32,
     idle_since: AtomicU32,
     /// Pieces of answers that the peer has not taken yet, by the part of the time in which they were ready.
-    unread: [AtomicU32; PARTS_KNOWN],
+    unread: [AtomicU32; BUCKET_COUNT],
     /// Cancelled when the connection is to end: of its own, because whoever looks at a token locks it.
     end: CancellationToken,
     /// Whether it was told to make room for another one.
-    gives_way: AtomicBool,
+    is_evicted: AtomicBool,
     period: Duration,
     head_ticks: u32,
     write_ticks: u32,
     idle_ticks: u32,
 }
 
-impl Pace {
+impl ConnectionTimer {
     /// Begins with a connection that ends once `stop` is cancelled.
     pub(super) fn new(limits: &LimitsConfig, stop: &CancellationToken) -> Self {
         let shortest = limits.header_timeout.min(limits.body_timeout).min(limits.idle_timeout);
@@ -57,7 +57,7 @@ impl Pace {
             idle_since: AtomicU32::new(0),
             unread: Default::default(),
             end: stop.child_token(),
-            gives_way: AtomicBool::new(false),
+            is_evicted: AtomicBool::new(false),
             period,
             head_ticks: ticks(limits.header_timeout),
             write_ticks: ticks(limits.body_timeout),
@@ -71,7 +71,7 @@ impl Pace {
     }
 
     /// Tells whether several requests are in hand, so that their answers may leave together. A link between nodes is one.
-    pub(super) fn has_several(&self) -> bool {
+    pub(super) fn has_multiple_in_flight(&self) -> bool {
         self.requests.load(Relaxed) > 1
     }
 
@@ -97,21 +97,21 @@ impl Pace {
     /// Says how dispensable the connection is. `None` = it goes already.
     pub(super) fn idleness(&self) -> Option<Idleness> {
         let is_idle = !self.is_busy();
-        let stays = !self.gives_way.load(Relaxed);
+        let stays = !self.is_evicted.load(Relaxed);
         stays.then(|| Idleness {
             is_idle,
-            ticks: if is_idle { self.idle_for() } else { 0 },
-            owes_head: self.head_since.load(Relaxed) != 0,
+            ticks: if is_idle { self.idle_ticks_elapsed() } else { 0 },
+            awaits_head: self.head_since.load(Relaxed) != 0,
         })
     }
 
     /// Has the connection end at once: whoever gets its place waits for that.
-    pub(super) fn give_way(&self) {
-        self.gives_way.store(true, Relaxed);
+    pub(super) fn evict(&self) {
+        self.is_evicted.store(true, Relaxed);
         self.end.cancel();
     }
 
-    fn idle_for(&self) -> u32 {
+    fn idle_ticks_elapsed(&self) -> u32 {
         self.tick.load(Relaxed).saturating_sub(self.idle_since.load(Relaxed))
     }
 
@@ -123,36 +123,36 @@ impl Pace {
     }
 
     /// The pieces of answers that were ready in one part of the time.
-    fn unread_of(&self, part: u32) -> Option<&AtomicU32> {
-        self.unread.get(part as usize % PARTS_KNOWN)
+    fn unread_count(&self, bucket: u32) -> Option<&AtomicU32> {
+        self.unread.get(bucket as usize % BUCKET_COUNT)
     }
 
     /// The part of the time that it is now.
-    fn part(&self, tick: u32) -> u32 {
-        tick / (self.write_ticks / UNREAD_PARTS).max(1)
+    fn bucket(&self, tick: u32) -> u32 {
+        tick / (self.write_ticks / UNREAD_BUCKETS).max(1)
     }
 
     /// Judges a peer that leaves an answer unread although there is room for it on the way: it does not open its HTTP/2 window.
     /// Its other requests may end first.
-    fn judge_unread(&self, now: u32) -> Option<Verdict> {
+    fn check_unread_timeout(&self, now: u32) -> Option<CloseMode> {
         if self.write_since.load(Relaxed) != 0 {
             return None;
         }
-        let part = self.part(now);
+        let bucket = self.bucket(now);
         let is_unread = |age: u32| {
-            let count = part.checked_sub(age).and_then(|part| self.unread_of(part));
+            let count = bucket.checked_sub(age).and_then(|bucket| self.unread_count(bucket));
             count.is_some_and(|count| count.load(Relaxed) != 0)
         };
         // What was ready at the end of a part has waited for one part less than its age.
-        let over = UNREAD_PARTS + 1;
-        match is_unread(PARTS_KNOWN as u32 - 1) {
-            true => Some(Verdict::Cut),
-            false => (over..PARTS_KNOWN as u32).any(is_unread).then_some(Verdict::Finish),
+        let over = UNREAD_BUCKETS + 1;
+        match is_unread(BUCKET_COUNT as u32 - 1) {
+            true => Some(CloseMode::Abort),
+            false => (over..BUCKET_COUNT as u32).any(is_unread).then_some(CloseMode::Graceful),
         }
     }
 
     /// Takes one tick and judges.
-    pub(super) fn on_tick(&self) -> Option<Verdict> {
+    pub(super) fn on_tick(&self) -> Option<CloseMode> {
         let now = self.tick.fetch_add(1, Relaxed) + 1;
         let is_over = |since: &AtomicU32, limit: u32| {
             let since = since.load(Relaxed);
@@ -161,16 +161,16 @@ impl Pace {
         if is_over(&self.head_since, self.head_ticks)
             || is_over(&self.write_since, self.write_ticks)
         {
-            return Some(Verdict::Cut);
+            return Some(CloseMode::Abort);
         }
-        if let Some(verdict) = self.judge_unread(now) {
-            return Some(verdict);
+        if let Some(close_mode) = self.check_unread_timeout(now) {
+            return Some(close_mode);
         }
         let is_idle = !self.is_busy() && self.head_since.load(Relaxed) == 0;
-        match self.idle_for().checked_sub(self.idle_ticks) {
-            Some(over) if is_idle && over >= self.head_ticks => Some(Verdict::Cut),
+        match self.idle_ticks_elapsed().checked_sub(self.idle_ticks) {
+            Some(over) if is_idle && over >= self.head_ticks => Some(CloseMode::Abort),
             // A peer that is gone does not answer the farewell: it has as long as for a head.
-            Some(_) if is_idle => Some(Verdict::Finish),
+            Some(_) if is_idle => Some(CloseMode::Graceful),
             _ => None,
         }
     }
@@ -183,46 +183,46 @@ pub(super) struct Idleness {
     pub(super) is_idle: bool,
     ticks: u32,
     /// Of two that are idle for as long, the one that has never asked for anything.
-    owes_head: bool,
+    awaits_head: bool,
 }
 
 /// What becomes of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum CloseMode {
     /// Finish what was begun, then close.
-    Finish,
+    Graceful,
     /// Close now.
-    Cut,
+    Abort,
 }
 
 /// Waits for the end that a connection is to be given.
-pub(super) struct PaceWatch<'a> {
-    pace: &'a Pace,
+pub(super) struct TimeoutWatcher<'a> {
+    timer: &'a ConnectionTimer,
     ticks: Interval,
     ending: bool,
 }
 
-impl<'a> PaceWatch<'a> {
-    pub(super) fn new(pace: &'a Pace) -> Self {
-        let mut ticks = interval(pace.period);
+impl<'a> TimeoutWatcher<'a> {
+    pub(super) fn new(timer: &'a ConnectionTimer) -> Self {
+        let mut ticks = interval(timer.period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.reset();
-        Self { pace, ticks, ending: false }
+        Self { timer, ticks, ending: false }
     }
 
-    pub(super) async fn next(&mut self) -> Verdict {
-        let pace = self.pace;
+    pub(super) async fn next(&mut self) -> CloseMode {
+        let timer = self.timer;
         loop {
             tokio::select! {
                 biased;
-                () = pace.end.cancelled(), if !self.ending => {
+                () = timer.end.cancelled(), if !self.ending => {
                     self.ending = true;
-                    let is_cut = pace.gives_way.load(Relaxed);
-                    return if is_cut { Verdict::Cut } else { Verdict::Finish };
+                    let is_evicted = timer.is_evicted.load(Relaxed);
+                    return if is_evicted { CloseMode::Abort } else { CloseMode::Graceful };
                 }
                 _ = self.ticks.tick() => {
-                    if let Some(verdict) = pace.on_tick() {
-                        return verdict;
+                    if let Some(close_mode) = timer.on_tick() {
+                        return close_mode;
                     }
                 }
             }
@@ -231,48 +231,48 @@ impl<'a> PaceWatch<'a> {
 }
 
 /// A request in hand on a connection, until its answer has been sent.
-pub(super) struct Busy(Arc<Pace>);
+pub(super) struct InFlightGuard(Arc<ConnectionTimer>);
 
-impl Busy {
-    pub(super) fn new(pace: &Arc<Pace>) -> Self {
-        pace.requests.fetch_add(1, Relaxed);
-        pace.head_since.store(0, Relaxed);
-        Self(Arc::clone(pace))
+impl InFlightGuard {
+    pub(super) fn new(timer: &Arc<ConnectionTimer>) -> Self {
+        timer.requests.fetch_add(1, Relaxed);
+        timer.head_since.store(0, Relaxed);
+        Self(Arc::clone(timer))
     }
 
     /// Begins with a piece of its answer.
-    pub(super) fn unread(&self) -> Unread {
-        Unread::new(&self.0)
+    pub(super) fn unread(&self) -> UnreadGuard {
+        UnreadGuard::new(&self.0)
     }
 }
 
-impl Drop for Busy {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        let pace = &self.0;
-        pace.idle_since.store(pace.tick.load(Relaxed), Relaxed);
-        pace.requests.fetch_sub(1, Relaxed);
+        let timer = &self.0;
+        timer.idle_since.store(timer.tick.load(Relaxed), Relaxed);
+        timer.requests.fetch_sub(1, Relaxed);
     }
 }
 
 /// A piece of an answer, until the peer has taken it.
-pub(super) struct Unread {
-    pace: Arc<Pace>,
-    part: u32,
+pub(super) struct UnreadGuard {
+    timer: Arc<ConnectionTimer>,
+    bucket: u32,
 }
 
-impl Unread {
-    fn new(pace: &Arc<Pace>) -> Self {
-        let part = pace.part(pace.tick.load(Relaxed));
-        if let Some(count) = pace.unread_of(part) {
+impl UnreadGuard {
+    fn new(timer: &Arc<ConnectionTimer>) -> Self {
+        let bucket = timer.bucket(timer.tick.load(Relaxed));
+        if let Some(count) = timer.unread_count(bucket) {
             count.fetch_add(1, Relaxed);
         }
-        Self { pace: Arc::clone(pace), part }
+        Self { timer: Arc::clone(timer), bucket }
     }
 }
 
-impl Drop for Unread {
+impl Drop for UnreadGuard {
     fn drop(&mut self) {
-        if let Some(count) = self.pace.unread_of(self.part) {
+        if let Some(count) = self.timer.unread_count(self.bucket) {
             count.fetch_sub(1, Relaxed);
         }
     }
@@ -282,82 +282,86 @@ impl Drop for Unread {
 mod tests {
     use super::*;
 
-    fn pace() -> Arc<Pace> {
+    fn timer() -> Arc<ConnectionTimer> {
         let limits = LimitsConfig {
             header_timeout: Duration::from_secs(4),
             body_timeout: Duration::from_secs(8),
             idle_timeout: Duration::from_secs(16),
             ..LimitsConfig::default()
         };
-        Arc::new(Pace::new(&limits, &CancellationToken::new()))
+        Arc::new(ConnectionTimer::new(&limits, &CancellationToken::new()))
     }
 
-    fn ticks(pace: &Pace, count: u32) -> Vec<Verdict> {
-        (0..count).filter_map(|_| pace.on_tick()).collect()
-    }
-
-    #[test]
-    fn a_client_that_says_nothing_is_cut_off_after_the_header_timeout() {
-        let pace = pace();
-        assert_eq!(ticks(&pace, 3), []);
-        assert_eq!(pace.on_tick(), Some(Verdict::Cut));
+    fn ticks(timer: &ConnectionTimer, count: u32) -> Vec<CloseMode> {
+        (0..count).filter_map(|_| timer.on_tick()).collect()
     }
 
     #[test]
-    fn a_connection_may_be_idle_for_the_idle_timeout_and_a_busy_one_for_ever() {
-        let pace = pace();
-        let busy = Busy::new(&pace);
-        assert_eq!(ticks(&pace, 100), []);
+    fn silent_client_is_aborted_after_header_timeout() {
+        let connection = timer();
+        assert_eq!(ticks(&connection, 3), []);
+        assert_eq!(connection.on_tick(), Some(CloseMode::Abort));
+    }
+
+    #[test]
+    fn idle_timeout_closes_only_idle_connections() {
+        let connection = timer();
+        let busy = InFlightGuard::new(&connection);
+        assert_eq!(ticks(&connection, 100), []);
         drop(busy);
-        assert_eq!(ticks(&pace, 15), []);
-        assert_eq!(ticks(&pace, 4), [Verdict::Finish; 4]);
-        assert_eq!(pace.on_tick(), Some(Verdict::Cut), "a peer that is gone says no farewell");
+        assert_eq!(ticks(&connection, 15), []);
+        assert_eq!(ticks(&connection, 4), [CloseMode::Graceful; 4]);
+        assert_eq!(
+            connection.on_tick(),
+            Some(CloseMode::Abort),
+            "a peer that is gone says no farewell"
+        );
     }
 
     #[test]
-    fn a_head_that_does_not_end_and_a_peer_that_does_not_read_are_cut_off() {
-        let pace = pace();
-        drop(Busy::new(&pace));
-        pace.on_head();
-        assert_eq!(ticks(&pace, 3), []);
-        assert_eq!(pace.on_tick(), Some(Verdict::Cut));
-        let pace = self::pace();
-        let _busy = Busy::new(&pace);
-        pace.on_write(true);
-        assert_eq!(ticks(&pace, 7), []);
-        assert_eq!(pace.on_tick(), Some(Verdict::Cut));
+    fn incomplete_head_or_blocked_write_aborts_connection() {
+        let connection = timer();
+        drop(InFlightGuard::new(&connection));
+        connection.on_head();
+        assert_eq!(ticks(&connection, 3), []);
+        assert_eq!(connection.on_tick(), Some(CloseMode::Abort));
+        let connection = self::timer();
+        let _busy = InFlightGuard::new(&connection);
+        connection.on_write(true);
+        assert_eq!(ticks(&connection, 7), []);
+        assert_eq!(connection.on_tick(), Some(CloseMode::Abort));
     }
 
     #[test]
-    fn an_answer_that_is_not_taken_ends_the_connection_unless_others_are_in_its_way() {
-        let pace = pace();
-        let _busy = Busy::new(&pace);
-        let unread = Unread::new(&pace);
-        assert_eq!(ticks(&pace, 9), []);
-        assert_eq!(ticks(&pace, 4), [Verdict::Finish; 4]);
-        assert_eq!(pace.on_tick(), Some(Verdict::Cut));
+    fn unread_response_closes_connection_unless_writes_progress() {
+        let connection = timer();
+        let _busy = InFlightGuard::new(&connection);
+        let unread = UnreadGuard::new(&connection);
+        assert_eq!(ticks(&connection, 9), []);
+        assert_eq!(ticks(&connection, 4), [CloseMode::Graceful; 4]);
+        assert_eq!(connection.on_tick(), Some(CloseMode::Abort));
         drop(unread);
-        assert_eq!(ticks(&pace, 100), []);
-        let _unread = Unread::new(&pace);
+        assert_eq!(ticks(&connection, 100), []);
+        let _unread = UnreadGuard::new(&connection);
         for _ in 0..100 {
             // What was written before is taken bit by bit.
-            pace.on_write(false);
-            pace.on_write(true);
-            assert_eq!(pace.on_tick(), None);
+            connection.on_write(false);
+            connection.on_write(true);
+            assert_eq!(connection.on_tick(), None);
         }
     }
 
     #[tokio::test]
-    async fn who_gives_way_goes_at_once_and_who_is_to_stop_ends_what_it_has_begun() {
+    async fn eviction_aborts_and_stop_closes_gracefully() {
         let stop = CancellationToken::new();
         let limits = LimitsConfig::default();
-        let [idle, busy] = [(); 2].map(|()| Arc::new(Pace::new(&limits, &stop)));
-        let _request = Busy::new(&busy);
+        let [idle, busy] = [(); 2].map(|()| Arc::new(ConnectionTimer::new(&limits, &stop)));
+        let _request = InFlightGuard::new(&busy);
         assert!(idle.idleness() > busy.idleness());
-        idle.give_way();
+        idle.evict();
         assert!(idle.idleness().is_none(), "it is told once");
-        assert_eq!(PaceWatch::new(&idle).next().await, Verdict::Cut);
+        assert_eq!(TimeoutWatcher::new(&idle).next().await, CloseMode::Abort);
         stop.cancel();
-        assert_eq!(PaceWatch::new(&busy).next().await, Verdict::Finish);
+        assert_eq!(TimeoutWatcher::new(&busy).next().await, CloseMode::Graceful);
     }
 }

@@ -24,58 +24,58 @@ use rustix::io::Errno;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::{admission::client_address, pace::Pace};
-use nomad_core::model::sparing::Sparing;
+use super::{admission::client_address, pace::ConnectionTimer};
+use nomad_core::model::sparing::LogLimiter;
 use nomad_ports::Clock;
 
 /// How many connections may be there beyond the places, because those that gave way are still being closed.
-pub const LEAVING_MAX: usize = 16;
+pub const CLOSING_MAX: usize = 16;
 /// How many connections are looked at for one that is idle.
-const LOOKED_AT_MAX: usize = 64;
+const EVICTION_SCAN_MAX: usize = 64;
 /// As many connections of a client are no matter.
-const FEW: usize = 8;
+const FAIRNESS_MARGIN: usize = 8;
 
 /// The places of some listeners.
-pub struct ConnectionPlaces {
+pub struct ConnectionSlots {
     max: usize,
-    taken: Mutex<TakenPlaces>,
+    taken: Mutex<SlotTable>,
     /// Tells that somebody has gone.
-    left: Notify,
+    released: Notify,
     /// How often there was no place for somebody but by closing another connection, or none at all.
-    short: AtomicU64,
-    log: Mutex<Sparing>,
+    shed_count: AtomicU64,
+    log: Mutex<LogLimiter>,
     clock: Arc<dyn Clock>,
 }
 
 #[derive(Default)]
-struct TakenPlaces {
+struct SlotTable {
     /// The connections in the order in which they came.
-    open: BTreeMap<u64, (Arc<Pace>, IpAddr)>,
+    open: BTreeMap<u64, (Arc<ConnectionTimer>, IpAddr)>,
     /// How many each client has.
     counts: BTreeMap<IpAddr, usize>, // invariant: the sum is the number of open, and none is 0
     next: u64,
     /// The connection that was looked at last.
-    hand: u64,
+    scan_cursor: u64,
 }
 
 /// A connection's place. Given back when dropped.
-pub(super) struct ConnectionPlace {
-    places: Arc<ConnectionPlaces>,
-    number: u64,
+pub(super) struct ConnectionSlot {
+    slots: Arc<ConnectionSlots>,
+    id: u64,
 }
 
-impl std::fmt::Debug for ConnectionPlaces {
+impl std::fmt::Debug for ConnectionSlots {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "ConnectionPlaces({} of {})", self.taken(), self.max)
     }
 }
 
-impl ConnectionPlaces {
+impl ConnectionSlots {
     /// Has so many places.
     pub fn new(max: usize, clock: Arc<dyn Clock>) -> Arc<Self> {
         let (taken, log) = (Mutex::default(), Mutex::default());
-        let (left, short) = (Notify::new(), AtomicU64::new(0));
-        Arc::new(Self { max, taken, left, short, log, clock })
+        let (released, shed_count) = (Notify::new(), AtomicU64::new(0));
+        Arc::new(Self { max, taken, released, shed_count, log, clock })
     }
 
     /// Returns how many there are.
@@ -89,10 +89,10 @@ impl ConnectionPlaces {
     }
 
     /// Waits while too many that gave their places away are still there. They go as soon as they run.
-    pub(super) async fn settled(&self) {
+    pub(super) async fn wait_for_closing(&self) {
         loop {
-            let left = self.left.notified();
-            if self.taken() < self.max + LEAVING_MAX {
+            let left = self.released.notified();
+            if self.taken() < self.max + CLOSING_MAX {
                 return;
             }
             left.await;
@@ -102,94 +102,94 @@ impl ConnectionPlaces {
     /// Takes a place for a connection from an address, if need be that of another one.
     pub(super) fn take(
         self: &Arc<Self>,
-        pace: &Arc<Pace>,
+        timer: &Arc<ConnectionTimer>,
         address: IpAddr,
-    ) -> Option<ConnectionPlace> {
+    ) -> Option<ConnectionSlot> {
         let client = client_address(address);
         let mut taken = lock(&self.taken);
         let count = taken.open.len();
         if count >= self.max {
-            let own = taken.count_of(client);
-            let has_room = taken.free_one(own);
-            self.on_short();
-            if !has_room {
+            let own = taken.connection_count(client);
+            let has_evicted = taken.evict_one(own);
+            self.on_limit_reached();
+            if !has_evicted {
                 return None;
             }
         }
-        let number = taken.next;
+        let id = taken.next;
         taken.next += 1;
-        taken.open.insert(number, (Arc::clone(pace), client));
+        taken.open.insert(id, (Arc::clone(timer), client));
         *taken.counts.entry(client).or_default() += 1;
-        Some(ConnectionPlace { places: Arc::clone(self), number })
+        Some(ConnectionSlot { slots: Arc::clone(self), id })
     }
 
     /// Hears that a connection could not be accepted. If there are no more files, another one makes room.
-    pub(super) fn on_failed(&self, error: &std::io::Error) {
+    pub(super) fn on_accept_error(&self, error: &std::io::Error) {
         if [Errno::MFILE, Errno::NFILE].contains(&Errno::from_io_error(error).unwrap_or(Errno::IO))
         {
-            lock(&self.taken).free_one(0);
+            lock(&self.taken).evict_one(0);
         }
-        self.say(&format!("a connection could not be accepted: {error}"));
+        self.log_warning(&format!("a connection could not be accepted: {error}"));
     }
 
-    fn on_short(&self) {
-        self.short.fetch_add(1, Relaxed);
-        self.say(
+    fn on_limit_reached(&self) {
+        self.shed_count.fetch_add(1, Relaxed);
+        self.log_warning(
             "no more connections can be open: whoever comes takes the place of another one, or is closed; see \
              limits.connections, and the files that the process may open",
         );
     }
 
-    fn say(&self, line: &str) {
-        if let Some(count) = lock(&self.log).count(self.clock.monotonic(), line) {
-            warn!(count, max = self.max, "{line}");
+    fn log_warning(&self, message: &str) {
+        if let Some(count) = lock(&self.log).admit(self.clock.monotonic(), message) {
+            warn!(count, max = self.max, "{message}");
         }
     }
 }
 
-impl TakenPlaces {
-    fn count_of(&self, client: IpAddr) -> usize {
+impl SlotTable {
+    fn connection_count(&self, client: IpAddr) -> usize {
         self.counts.get(&client).copied().unwrap_or(0)
     }
 
     /// Has a connection end, for a client that has so many. Returns false when none was found.
-    fn free_one(&mut self, own: usize) -> bool {
-        let behind = self.open.range((Excluded(self.hand), Unbounded));
-        let looked_at = behind.chain(self.open.range(..=self.hand)).take(LOOKED_AT_MAX);
-        let mut most = None;
-        let mut last = self.hand;
-        for (number, (pace, client)) in looked_at {
+    fn evict_one(&mut self, own: usize) -> bool {
+        let behind = self.open.range((Excluded(self.scan_cursor), Unbounded));
+        let candidates = behind.chain(self.open.range(..=self.scan_cursor)).take(EVICTION_SCAN_MAX);
+        let mut victim = None;
+        let mut last = self.scan_cursor;
+        for (number, (timer, client)) in candidates {
             last = *number;
-            let Some(idleness) = pace.idleness() else { continue };
-            let count = self.count_of(*client);
-            let is_due = match idleness.is_idle {
-                true => own <= count + FEW,
-                false => count > 2 * own + FEW,
+            let Some(idleness) = timer.idleness() else { continue };
+            let count = self.connection_count(*client);
+            let is_evictable = match idleness.is_idle {
+                true => own <= count + FAIRNESS_MARGIN,
+                false => count > 2 * own + FAIRNESS_MARGIN,
             };
             let rank = (idleness, count);
-            if is_due && most.is_none_or(|(most, _)| rank > most) {
-                most = Some((rank, pace));
+            if is_evictable && victim.is_none_or(|(victim, _)| rank > victim) {
+                victim = Some((rank, timer));
             }
         }
-        self.hand = last;
-        if let Some((_, pace)) = most {
-            pace.give_way();
+        self.scan_cursor = last;
+        if let Some((_, timer)) = victim {
+            timer.evict();
         }
-        most.is_some()
+        victim.is_some()
     }
 }
 
-impl Drop for ConnectionPlace {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut taken = lock(&self.places.taken);
-        let Some((_, client)) = taken.open.remove(&self.number) else { return };
-        let left = taken.count_of(client).saturating_sub(1);
+        let mut taken = lock(&self.slots.taken);
+        let Some((_, client)) = taken.open.remove(&self.id) else { return };
+        let left = taken.connection_count(client).saturating_sub(1);
         match left {
             0 => taken.counts.remove(&client),
             _ => taken.counts.insert(client, left),
         };
         drop(taken);
-        self.places.left.notify_waiters();
+        self.slots.released.notify_waiters();
     }
 }
 
@@ -199,9 +199,9 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The figures of the places that clients have.
 #[derive(Debug)]
-pub struct PlaceFigures(pub Arc<ConnectionPlaces>);
+pub struct ConnectionCollector(pub Arc<ConnectionSlots>);
 
-impl Collector for PlaceFigures {
+impl Collector for ConnectionCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let gauges = [
             ("connections", "Open connections of clients", self.0.taken()),
@@ -212,7 +212,7 @@ impl Collector for PlaceFigures {
             gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
         }
         let help = "Times that a connection was closed or refused because there were too many";
-        let short = ConstCounter::new(self.0.short.load(Relaxed));
+        let short = ConstCounter::new(self.0.shed_count.load(Relaxed));
         let name = "connections_short";
         short.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)
     }
@@ -225,80 +225,82 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::pace::Busy;
+    use crate::pace::InFlightGuard;
     use nomad_config::LimitsConfig;
     use nomad_core::model::time::UnixMs;
     use nomad_doubles::ManualClock;
 
-    fn places(max: usize) -> Arc<ConnectionPlaces> {
-        ConnectionPlaces::new(max, Arc::new(ManualClock::at(UnixMs(1_000))))
+    fn slots(max: usize) -> Arc<ConnectionSlots> {
+        ConnectionSlots::new(max, Arc::new(ManualClock::at(UnixMs(1_000))))
     }
 
-    fn pace() -> Arc<Pace> {
-        Arc::new(Pace::new(&LimitsConfig::default(), &CancellationToken::new()))
+    fn timer() -> Arc<ConnectionTimer> {
+        Arc::new(ConnectionTimer::new(&LimitsConfig::default(), &CancellationToken::new()))
     }
 
     /// Takes a place for the client with this number.
     fn take(
-        places: &Arc<ConnectionPlaces>,
-        pace: &Arc<Pace>,
+        slots: &Arc<ConnectionSlots>,
+        timer: &Arc<ConnectionTimer>,
         client: u8,
-    ) -> Option<ConnectionPlace> {
-        places.take(pace, Ipv4Addr::new(10, 0, 0, client).into())
+    ) -> Option<ConnectionSlot> {
+        slots.take(timer, Ipv4Addr::new(10, 0, 0, client).into())
     }
 
-    fn stays(pace: &Arc<Pace>) -> bool {
-        pace.idleness().is_some()
+    fn is_open(timer: &Arc<ConnectionTimer>) -> bool {
+        timer.idleness().is_some()
     }
 
     #[test]
-    fn whoever_is_idle_for_longest_makes_room_and_who_is_busy_stays() {
-        let places = places(3);
-        let paces = [pace(), pace(), pace()];
-        let mut held: Vec<_> = paces.iter().map(|pace| take(&places, pace, 1).unwrap()).collect();
-        let [first, second, third] = &paces;
-        let busy = [Busy::new(first), Busy::new(second)];
+    fn longest_idle_connection_is_evicted_first() {
+        let pool = slots(3);
+        let timers = [timer(), timer(), timer()];
+        let mut held: Vec<_> =
+            timers.iter().map(|connection| take(&pool, connection, 1).unwrap()).collect();
+        let [first, second, third] = &timers;
+        let busy = [InFlightGuard::new(first), InFlightGuard::new(second)];
         // The second was used later than the third has come.
         second.on_tick();
         third.on_tick();
         let [of_first, of_second] = busy;
         drop(of_second);
-        held.push(take(&places, &pace(), 1).unwrap());
-        assert_eq!(paces.each_ref().map(stays), [true, true, false]);
+        held.push(take(&pool, &timer(), 1).unwrap());
+        assert_eq!(timers.each_ref().map(is_open), [true, true, false]);
         held.remove(2);
-        assert_eq!((places.taken(), places.short.load(Relaxed)), (3, 1));
+        assert_eq!((pool.taken(), pool.shed_count.load(Relaxed)), (3, 1));
         // The newest has asked for nothing yet.
-        assert!(take(&places, &pace(), 1).is_some() && stays(second));
+        assert!(take(&pool, &timer(), 1).is_some() && is_open(second));
         drop(of_first);
     }
 
     #[test]
-    fn where_all_are_busy_newcomers_are_refused() {
-        let places = places(1);
-        let pace = pace();
-        let place = take(&places, &pace, 1).unwrap();
-        let busy = Busy::new(&pace);
-        assert!(take(&places, &self::pace(), 1).is_none());
-        assert!(take(&places, &self::pace(), 2).is_none(), "the other has no more than it");
+    fn new_connection_is_refused_when_all_are_busy() {
+        let pool = slots(1);
+        let connection = timer();
+        let slot = take(&pool, &connection, 1).unwrap();
+        let busy = InFlightGuard::new(&connection);
+        assert!(take(&pool, &self::timer(), 1).is_none());
+        assert!(take(&pool, &self::timer(), 2).is_none(), "the other has no more than it");
         drop(busy);
-        assert!(take(&places, &self::pace(), 1).is_some());
-        drop(place);
-        assert_eq!(places.taken(), 0);
-        assert!(lock(&places.taken).counts.is_empty());
+        assert!(take(&pool, &self::timer(), 1).is_some());
+        drop(slot);
+        assert_eq!(pool.taken(), 0);
+        assert!(lock(&pool.taken).counts.is_empty());
     }
 
     #[test]
-    fn a_client_with_many_connections_makes_room_for_others_and_takes_none_of_theirs() {
-        let places = places(40);
-        let good = pace();
-        let _of_good = take(&places, &good, 1).unwrap();
-        let greedy: Vec<_> = (0..39).map(|_| pace()).collect();
-        let held: Vec<_> = greedy.iter().map(|pace| take(&places, pace, 2).unwrap()).collect();
-        let busy: Vec<_> = greedy.iter().map(Busy::new).collect();
-        assert!(take(&places, &pace(), 2).is_none() && stays(&good));
-        assert!(take(&places, &pace(), 3).is_some() && !stays(&good), "an idle one goes first");
-        assert!(take(&places, &pace(), 1).is_some());
-        assert_eq!(greedy.iter().filter(|pace| !stays(pace)).count(), 1);
+    fn greedy_client_loses_slots_and_cannot_evict_others() {
+        let pool = slots(40);
+        let good = timer();
+        let _of_good = take(&pool, &good, 1).unwrap();
+        let greedy: Vec<_> = (0..39).map(|_| timer()).collect();
+        let held: Vec<_> =
+            greedy.iter().map(|connection| take(&pool, connection, 2).unwrap()).collect();
+        let busy: Vec<_> = greedy.iter().map(InFlightGuard::new).collect();
+        assert!(take(&pool, &timer(), 2).is_none() && is_open(&good));
+        assert!(take(&pool, &timer(), 3).is_some() && !is_open(&good), "an idle one goes first");
+        assert!(take(&pool, &timer(), 1).is_some());
+        assert_eq!(greedy.iter().filter(|connection| !is_open(connection)).count(), 1);
         drop((held, busy));
     }
 }

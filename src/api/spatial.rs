@@ -8,18 +8,18 @@ use bytes::Bytes;
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
-    model::{object::ObjectId, text::shorten},
+    model::{object::ObjectId, text::truncate},
     spatial::{PlacedObject, Rank, SpatialQuery},
     world::{Area, Position, Shape},
 };
-use nomad_service::{BatchDone, BatchOperation, PlacesAnswer};
+use nomad_service::{BatchOperation, BatchOutput, SpatialResult};
 
 /// The objects of a page that asks for no number.
 const PAGE_DEFAULT: usize = 100;
 
 /// What a client asks.
 #[derive(Debug)]
-pub struct AskedPlaces {
+pub struct SpatialParams {
     /// From where the distance counts; `None` = the order is that of the ids.
     pub from: Option<Position>,
     /// Where the objects have to stand; `None` = anywhere.
@@ -40,9 +40,9 @@ pub struct AskedPlaces {
 
 /// What was found.
 #[derive(Debug)]
-pub struct FoundPlaces {
+pub struct SpatialHits {
     /// The objects, in their order.
-    pub items: Vec<FoundPlace>,
+    pub items: Vec<SpatialHit>,
     /// The cursor of the next page.
     pub next: Option<String>,
     /// Whether it is all.
@@ -55,9 +55,9 @@ pub struct FoundPlaces {
 
 /// An object that was found.
 #[derive(Debug)]
-pub struct FoundPlace {
+pub struct SpatialHit {
     /// Where it stands.
-    pub placed: PlacedObject,
+    pub object: PlacedObject,
     /// How far it is.
     pub distance: Option<f64>,
     /// Where it lives.
@@ -72,10 +72,11 @@ pub struct FoundPlace {
 /// Names what is wrong with it, or says who does not answer.
 pub async fn find(
     call: &mut Call,
-    asked: AskedPlaces,
+    params: SpatialParams,
     mode: Option<RetrievalMode>,
-) -> Result<FoundPlaces, ApiError> {
-    let AskedPlaces { from, shape, prefix, heights, limit, cursor, with_values, partial } = asked;
+) -> Result<SpatialHits, ApiError> {
+    let SpatialParams { from, shape, prefix, heights, limit, cursor, with_values, partial } =
+        params;
     let page_size = call.backend().config.limits.page_size;
     if let Some(limit) = limit.filter(|limit| *limit > page_size) {
         let detail = format!("limit is {limit}, but a page has at most {page_size} objects");
@@ -88,50 +89,50 @@ pub async fn find(
         call.backend().service.view.load().world.position(from.x, from.y)?;
     }
     let mut query = SpatialQuery { from, area, prefix, heights, after: None, limit };
-    let name = query.fingerprint();
-    query.after = read_cursor(name, &cursor)?;
-    let mut found = call.find_places(query, mode, partial).await?;
-    let distance = |placed: &PlacedObject| from.map(|from| from.square_to(placed.at).sqrt());
+    let fingerprint = query.fingerprint();
+    query.after = read_cursor(fingerprint, &cursor)?;
+    let mut found = call.find_spatial(query, mode, partial).await?;
+    let distance = |object: &PlacedObject| from.map(|from| from.distance_squared(object.at).sqrt());
     let mut items: Vec<_> = std::mem::take(&mut found.items)
         .into_iter()
-        .map(|(home, placed)| FoundPlace { distance: distance(&placed), placed, home, value: None })
+        .map(|(home, object)| SpatialHit { distance: distance(&object), object, home, value: None })
         .collect();
     if with_values {
         add_values(call, &mut items, mode).await?;
     }
-    let next = found.next.take().map(|next| write_cursor(name, &next));
-    let PlacesAnswer { is_complete, groups, directory_age_ms, .. } = found;
-    Ok(FoundPlaces { items, next, is_complete, groups, directory_age_ms })
+    let next = found.next.take().map(|next| write_cursor(fingerprint, &next));
+    let SpatialResult { is_complete, groups, directory_age_ms, .. } = found;
+    Ok(SpatialHits { items, next, is_complete, groups, directory_age_ms })
 }
 
 /// Reads the values of what was found, as far as one answer has room for them.
 async fn add_values(
     call: &mut Call,
-    items: &mut [FoundPlace],
+    items: &mut [SpatialHit],
     mode: Option<RetrievalMode>,
 ) -> Result<(), ApiError> {
     let operations =
-        items.iter().map(|item| (item.placed.id.clone(), BatchOperation::Get)).collect();
+        items.iter().map(|item| (item.object.id.clone(), BatchOperation::Get)).collect();
     let mode = mode.map(|mode| match mode {
         RetrievalMode::Safe => StorageMode::Safe,
         RetrievalMode::Fast | RetrievalMode::Parallel => StorageMode::Fast,
     });
     let read = call.batch(operations, mode).await?;
     for (item, (read, _)) in items.iter_mut().zip(read) {
-        if let BatchDone::Read(Some(object)) = read? {
+        if let BatchOutput::Read(Some(object)) = read? {
             item.value = Some(object.value);
         }
     }
     Ok(())
 }
 
-fn write_cursor(name: u64, next: &Rank) -> String {
-    let numbers = [name.to_be_bytes(), next.square().to_bits().to_be_bytes()].concat();
+fn write_cursor(fingerprint: u64, next: &Rank) -> String {
+    let numbers = [fingerprint.to_be_bytes(), next.square().to_bits().to_be_bytes()].concat();
     URL_SAFE_NO_PAD.encode([&numbers, next.id.as_str().as_bytes()].concat())
 }
 
 /// Reads where to go on.
-fn read_cursor(name: u64, text: &str) -> Result<Option<Rank>, ApiError> {
+fn read_cursor(fingerprint: u64, text: &str) -> Result<Option<Rank>, ApiError> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -140,11 +141,11 @@ fn read_cursor(name: u64, text: &str) -> Result<Option<Rank>, ApiError> {
         let (of, rest) = bytes.split_first_chunk::<8>()?;
         let (square, id) = rest.split_first_chunk::<8>()?;
         let square = f64::from_bits(u64::from_be_bytes(*square));
-        let is_own = u64::from_be_bytes(*of) == name && square >= 0.0;
+        let is_own = u64::from_be_bytes(*of) == fingerprint && square >= 0.0;
         is_own.then(|| ObjectId::parse_bytes(id).ok()).flatten().map(|id| Rank::new(square, id))
     };
     read().map(Some).ok_or_else(|| {
-        let text = shorten(text, 80);
+        let text = truncate(text, 80);
         let detail = format!(
             "cursor is {text:?}, which no page of this question gave; ask the same again with it, or leave it out"
         );

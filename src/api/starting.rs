@@ -23,40 +23,40 @@ use nomad_core::model::{node_id::NodeId, trace::TraceId};
 
 /// A node that is starting.
 #[derive(Debug, Clone)]
-pub struct Starting {
+pub struct StartupResponder {
     node: NodeId,
     recorder: Arc<TraceRecorder>,
 }
 
-impl Starting {
+impl StartupResponder {
     /// Answers for this node.
     pub fn new(node: NodeId, recorder: Arc<TraceRecorder>) -> Self {
         Self { node, recorder }
     }
 
     /// Names a request.
-    fn name<B>(&self, request: &Request<B>) -> TraceId {
+    fn request_id<B>(&self, request: &Request<B>) -> TraceId {
         brought::trace(request.headers()).unwrap_or_else(|| self.recorder.new_trace()).trace
     }
 
     fn rest<B>(&self, request: &Request<B>) -> Response {
         if rest::is_liveness(request.uri().path()) {
-            return rest::alive(self.node, self.name(request));
+            return rest::alive(self.node, self.request_id(request));
         }
-        rest::problem::problem(&starting(), self.name(request))
+        rest::problem::problem(&starting_error(), self.request_id(request))
     }
 }
 
-fn starting() -> ApiError {
+fn starting_error() -> ApiError {
     ApiError::new(ErrorCode::Unavailable, "the node is starting: its store is being opened")
 }
 
 /// The REST listener of a node that is starting.
 #[derive(Debug, Clone)]
-pub struct StartingRest(pub Starting);
+pub struct StartupRestEdge(pub StartupResponder);
 
-impl Edge for StartingRest {
-    type Body = <Response as rest::Parts>::Body;
+impl Edge for StartupRestEdge {
+    type Body = <Response as rest::HasBody>::Body;
 
     const PROTOCOL: HttpProtocol = HttpProtocol::Http1;
 
@@ -76,15 +76,15 @@ impl Edge for StartingRest {
     }
 
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> Response {
-        rest::problem::problem(error, self.0.name(request))
+        rest::problem::problem(error, self.0.request_id(request))
     }
 }
 
 /// A gRPC listener of a node that is starting.
 #[derive(Debug, Clone)]
-pub struct StartingGrpc(pub Starting);
+pub struct StartupGrpcEdge(pub StartupResponder);
 
-impl Edge for StartingGrpc {
+impl Edge for StartupGrpcEdge {
     type Body = tonic::body::Body;
 
     const PROTOCOL: HttpProtocol = HttpProtocol::Http2;
@@ -101,11 +101,11 @@ impl Edge for StartingGrpc {
         &self,
         request: Request<LimitedBody<Incoming>>,
     ) -> impl Future<Output = http::Response<Self::Body>> + Send {
-        ready(grpc::refused(&starting(), self.0.name(&request)))
+        ready(grpc::error_response(&starting_error(), self.0.request_id(&request)))
     }
 
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> http::Response<Self::Body> {
-        grpc::refused(error, self.0.name(request))
+        grpc::error_response(error, self.0.request_id(request))
     }
 }
 
@@ -118,12 +118,12 @@ mod tests {
 
     /// What REST answers is tested where the sockets are, in the room `node`.
     #[test]
-    fn a_grpc_client_is_told_that_the_node_is_starting() {
+    fn grpc_call_during_startup_is_unavailable() {
         let clock = Arc::new(ManualClock::at(UnixMs(1_000)));
         let recorder = TraceRecorder::new(128, clock, Arc::new(OsEntropy));
-        let node = Starting::new(NodeId::from_key([7; 32]), Arc::new(recorder));
+        let node = StartupResponder::new(NodeId::from_key([7; 32]), Arc::new(recorder));
         let request = Request::post("/grpc.health.v1.Health/Check").body(()).unwrap();
-        let refused = grpc::refused(&starting(), node.name(&request));
+        let refused = grpc::error_response(&starting_error(), node.request_id(&request));
         assert_eq!(refused.headers()["grpc-status"], "14");
         assert!(refused.headers().contains_key("nomad-request-id"));
     }

@@ -11,28 +11,30 @@ use super::{
 use nomad_core::{
     group::{
         Settings,
-        clocks::ClockStanding,
-        membership::AwayFromGroup,
-        table::{GroupTable, Seat},
+        clocks::ClockStatus,
+        membership::ForeignCell,
+        table::{GroupTable, MemberEntry},
         view::{RoleState, View, WRONG_CLOCK},
     },
     model::node_id::NodeId,
     world::Position,
 };
-use nomad_ports::overlay::SilentPlace;
-use nomad_service::Reach;
+use nomad_ports::overlay::UnreachableBootstrap;
+use nomad_service::DurabilityScope;
 
 impl Backend {
     /// Says why the node is not ready, if it is not. Ready is a node that has started, does not stop, and is in a group.
-    pub fn unready(&self) -> Option<String> {
-        let standing = || {
-            let reason = self.service.view.load().unready()?;
-            let trouble = self.service.kit.clock.trouble().filter(|_| reason == WRONG_CLOCK);
+    pub fn unready_reason(&self) -> Option<String> {
+        let view_reason = || {
+            let reason = self.service.view.load().unready_reason()?;
+            let trouble = self.service.system.clock.fault().filter(|_| reason == WRONG_CLOCK);
             Some(trouble.map_or_else(|| reason.into_owned(), |trouble| trouble.to_string()))
         };
         match *self.phase.borrow() {
-            NodePhase::Retiring | NodePhase::Draining => Some(SHUTTING_DOWN.to_owned()),
-            NodePhase::Serving | NodePhase::Superseded => self.starts.hindrance().or_else(standing),
+            NodePhase::LameDuck | NodePhase::Draining => Some(SHUTTING_DOWN.to_owned()),
+            NodePhase::Serving | NodePhase::Superseded => {
+                self.boots.ineligibility_reason().or_else(view_reason)
+            }
         }
     }
 
@@ -40,20 +42,20 @@ impl Backend {
     pub fn status(&self) -> NodeStatus {
         let view = self.service.view.load();
         let (health, counts) = (self.store_stats)();
-        let unready = self.unready();
+        let unready = self.unready_reason();
         let read_only = health.refusal();
         let phase = *self.phase.borrow();
-        let is_stopping = matches!(phase, NodePhase::Retiring | NodePhase::Draining);
+        let is_stopping = matches!(phase, NodePhase::LameDuck | NodePhase::Draining);
         let is_leaving = is_stopping || view.state == RoleState::Leaving;
         let is_ready = unready.is_none();
         let reason = unready.or_else(|| read_only.map(|why| format!("writes are refused: {why}")));
-        let trouble = self.service.kit.clock.trouble();
+        let trouble = self.service.system.clock.fault();
         let ahead_ms = trouble.map_or(0, |trouble| trouble.ahead_ms());
         // That it was not compared yet is no trouble: it is a matter of a second.
-        let told = trouble.filter(|trouble| trouble.standing != ClockStanding::Uncompared);
-        let reason = reason.or_else(|| told.map(|trouble| trouble.to_string()));
+        let reportable = trouble.filter(|trouble| trouble.status != ClockStatus::Unchecked);
+        let reason = reason.or_else(|| reportable.map(|trouble| trouble.to_string()));
         let network = (self.network.state)();
-        let standing = self.figures.ledger.read();
+        let ledger_status = self.storage_stats.ledger.read();
         NodeStatus {
             node_id: view.this.node.to_string(),
             name: self.config.node.name.clone(),
@@ -65,13 +67,13 @@ impl Backend {
             permanent: view.permanent,
             group: view.group().map(|table| table.name.clone()),
             awaited_group: view.waits_for.as_ref().map(|wait| wait.group.clone()),
-            open: view.is_open(),
+            open: view.is_federated(),
             epoch: view.epoch(),
             term: view.term,
             super_peer: view.group().and(view.super_peer).map(|node| node.to_string()),
             majority: view.group().is_some() && view.has_majority,
             ready: is_ready,
-            reason: reason.or_else(|| view.trouble()),
+            reason: reason.or_else(|| view.degradation()),
             members: self.members(&view, is_leaving, &network.names),
             change: view.group().and_then(|table| ChangeStatus::of(table)),
             tolerates: view.tolerates(),
@@ -81,7 +83,7 @@ impl Backend {
             settings: SettingsStatus::of(view.settings()),
             store: StoreStatus {
                 state: if read_only.is_some() { "read-only" } else { "up" },
-                durability: self.service.assurance(Reach::Local).to_string(),
+                durability: self.service.durability(DurabilityScope::Local).to_string(),
                 writes: counts.writes,
                 fsyncs: counts.fsyncs,
                 waiting: counts.waiting,
@@ -90,24 +92,26 @@ impl Backend {
                 recoveries: counts.recoveries,
                 damaged: counts.damaged_left,
             },
-            outbox: self.figures.outbox.read().into(),
-            under_replicated_objects: standing.census.map(|census| census.under_replicated),
-            ledger: standing.into(),
-            repair: self.figures.repair.read().into(),
-            conflicts: self.figures.conflicts.found(),
+            outbox: self.storage_stats.outbox.read().into(),
+            under_replicated_objects: ledger_status
+                .totals
+                .map(|registry| registry.under_replicated),
+            ledger: ledger_status.into(),
+            repair: self.storage_stats.repair.read().into(),
+            conflicts: self.storage_stats.conflicts.found(),
             network: self.config.network.name.clone(),
             overlay: network.overlay.listens.clone(),
-            silent_bootstrap: self.silent_places(&network.overlay.silent),
+            silent_bootstrap: self.unreachable_bootstrap(&network.overlay.unreachable_bootstrap),
             known_groups: self.network.other_groups(&view),
             version: env!("CARGO_PKG_VERSION"),
-            at: self.service.kit.clock.wall().0,
+            at: self.service.system.clock.wall().0,
             clock_ahead_ms: ahead_ms,
             pid: std::process::id(),
-            uptime_seconds: self.service.kit.clock.monotonic().since(self.started) / 1_000_000,
+            uptime_seconds: self.service.system.clock.monotonic().since(self.started) / 1_000_000,
             resident_bytes: super::metrics::resident_bytes(),
-            requests_in_hand: self.admission.in_hand(),
-            connections: self.places.taken() as u64,
-            connections_max: self.places.max() as u64,
+            requests_in_hand: self.admission.in_flight(),
+            connections: self.connection_slots.taken() as u64,
+            connections_max: self.connection_slots.max() as u64,
         }
     }
 }
@@ -124,19 +128,21 @@ impl Backend {
             true => self.config.node.name.clone(),
             false => names.get(node).cloned(),
         };
-        let of = |seat: &Seat| MemberStatus {
-            name: name(&seat.member.node),
-            ..MemberStatus::of(view, table, seat, this_is_leaving)
+        let of = |entry: &MemberEntry| MemberStatus {
+            name: name(&entry.member.node),
+            ..MemberStatus::of(view, table, entry, this_is_leaving)
         };
-        table.seats.values().map(of).collect()
+        table.entries.values().map(of).collect()
     }
 
-    fn silent_places(&self, silent: &[SilentPlace]) -> Vec<SilentPlaceStatus> {
-        let wall = |at| self.service.kit.recorder.wall_of(at).0;
-        let shown = silent.iter().map(|SilentPlace { place, since, reason }| SilentPlaceStatus {
-            address: place.clone(),
-            since: wall(*since),
-            reason: reason.clone(),
+    fn unreachable_bootstrap(&self, silent: &[UnreachableBootstrap]) -> Vec<SilentAddressStatus> {
+        let wall = |at| self.service.system.recorder.to_wall_time(at).0;
+        let shown = silent.iter().map(|UnreachableBootstrap { address, since, reason }| {
+            SilentAddressStatus {
+                address: address.clone(),
+                since: wall(*since),
+                reason: reason.clone(),
+            }
         });
         shown.collect()
     }
@@ -212,7 +218,7 @@ pub struct NodeStatus {
     /// Where the node's overlay listens, as multiaddrs that `--bootstrap` takes.
     pub overlay: Vec<String>,
     /// The addresses of `bootstrap.peers` and `bootstrap.dns` at which no node answers; they are tried again and again.
-    pub silent_bootstrap: Vec<SilentPlaceStatus>,
+    pub silent_bootstrap: Vec<SilentAddressStatus>,
     /// How many other groups it has heard of lately.
     pub known_groups: u64,
     /// The program's version.
@@ -238,7 +244,7 @@ pub struct NodeStatus {
 /// An address to start from at which no node answers.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[schema(as = SilentAddress)]
-pub struct SilentPlaceStatus {
+pub struct SilentAddressStatus {
     /// As it is configured.
     pub address: String,
     /// Since when it is tried in vain, in milliseconds since 1970.
@@ -274,25 +280,25 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    fn of(view: &View, table: &GroupTable, seat: &Seat, this_is_leaving: bool) -> Self {
+    fn of(view: &View, table: &GroupTable, entry: &MemberEntry, this_is_leaving: bool) -> Self {
         // The table learns a moment later what a node says of itself.
-        let is_this = seat.member.node == view.this.node;
-        let member = if is_this { &view.this } else { &seat.member };
+        let is_this = entry.member.node == view.this.node;
+        let member = if is_this { &view.this } else { &entry.member };
         let node = member.node;
-        let sighting = view.sighting(&node);
+        let observation = view.observation(&node);
         let is_leaving = (node == view.this.node && this_is_leaving)
             || !table.configuration().members.contains(&node);
         Self {
             node_id: node.to_string(),
             name: None,
             role: if view.super_peer == Some(node) { "super-peer" } else { "peer" },
-            state: if is_leaving { "leaving" } else { sighting.liveness.as_str() },
+            state: if is_leaving { "leaving" } else { observation.liveness.as_str() },
             voter: view.voters.contains(&node),
             rest: member.rest.clone(),
             peer: member.peer.clone(),
             storage: member.storage.clone(),
             position: PositionStatus::of(member.position),
-            last_seen: sighting.last_seen.map(|at| at.0),
+            last_seen: observation.last_seen.map(|at| at.0),
         }
     }
 }
@@ -325,7 +331,7 @@ impl ChangeStatus {
             leaving: ids(&(&(&old.members - &now.members) - &old.lost)),
             lost: ids(&table.lost()),
             replication_factor: now.replication_factor,
-            waits_for: ids(&table.unfinished()),
+            waits_for: ids(&table.pending_rescans()),
         })
     }
 }
@@ -357,7 +363,7 @@ pub struct AwayStatus {
 }
 
 impl AwayStatus {
-    fn of(AwayFromGroup { cell, is_full }: &AwayFromGroup) -> Self {
+    fn of(ForeignCell { cell, is_full }: &ForeignCell) -> Self {
         Self { cell: cell.clone(), full: *is_full }
     }
 }

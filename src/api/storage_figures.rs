@@ -6,21 +6,21 @@ use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 use serde::Serialize;
 
 use crate::metrics::{put_counters, put_gauges};
-use nomad_actors::Kit;
+use nomad_actors::ActorSystem;
 use nomad_core::{
-    ledger::LedgerStanding,
+    ledger::LedgerSyncStatus,
     model::{hlc, time::UnixMs},
-    outbox::Figures,
+    outbox::OutboxStats,
     repair::RepairStatus,
 };
-use nomad_service::{ReadPath, StorageFigures};
+use nomad_service::{ReadPath, StorageStats};
 
 /// Reads them.
 pub struct StorageCollector {
     /// For the time.
-    pub kit: Kit,
+    pub system: ActorSystem,
     /// What the actors show of themselves.
-    pub figures: StorageFigures,
+    pub stats: StorageStats,
     /// The way to read, which counts hedges.
     pub reads: ReadPath,
 }
@@ -33,14 +33,14 @@ impl fmt::Debug for StorageCollector {
 
 impl Collector for StorageCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let StorageFigures { outbox, rounds, ledger, repair, conflicts } = &self.figures;
+        let StorageStats { outbox, rounds, ledger, repair, conflicts } = &self.stats;
         let (outbox, rounds) = (outbox.read(), rounds.read());
         let (ledger, repair) = (ledger.read(), repair.read());
-        let now = self.kit.clock.wall().0;
+        let now = self.system.clock.wall().0;
         let seconds = |since: Option<UnixMs>| {
             since.map_or(0.0, |since| now.saturating_sub(since.0) as f64 / 1_000.0)
         };
-        let trouble = self.kit.clock.trouble();
+        let trouble = self.system.clock.fault();
         let gauges = [
             (
                 "clock_ahead_seconds",
@@ -52,20 +52,20 @@ impl Collector for StorageCollector {
             (
                 "outbox_oldest_seconds",
                 "Age of the oldest of them",
-                seconds(outbox.oldest.map(hlc::at)),
+                seconds(outbox.oldest.map(hlc::to_wall)),
             ),
             ("outbox_merging", "Those that are being replicated", outbox.in_flight as f64),
             (
                 "ledger_keeps",
                 "1 while this node keeps its group's ledger",
-                f64::from(u8::from(ledger.keeps)),
+                f64::from(u8::from(ledger.has_full_ledger)),
             ),
             ("ledger_objects", "Objects in the ledger", ledger.objects as f64),
             ("ledger_replicas", "Replicas in the ledger", ledger.holdings as f64),
             (
                 "under_replicated_objects",
                 "Objects whose newest version too few members hold, where the ledger is kept",
-                ledger.census.map_or(0, |census| census.under_replicated) as f64,
+                ledger.totals.map_or(0, |registry| registry.under_replicated) as f64,
             ),
             ("repair_left", "Objects that wait for a repair or are in one", repair.left as f64),
             (
@@ -76,7 +76,7 @@ impl Collector for StorageCollector {
             (
                 "repair_kept_tombstones",
                 "Tombstones that have to stay for now",
-                repair.kept_tombstones as f64,
+                repair.retained_tombstones as f64,
             ),
         ];
         put_gauges(&mut encoder, gauges)?;
@@ -90,7 +90,7 @@ impl Collector for StorageCollector {
             (
                 "rounds_baseless",
                 "Replicas that lacked the object which a move builds on, and got all of it",
-                rounds.baseless,
+                rounds.missing_base,
             ),
             ("rounds_batched", "Changes decided along with others of their object", rounds.batched),
             ("rounds_agreed", "Safe reads that needed no round", rounds.agreed),
@@ -114,7 +114,7 @@ impl Collector for StorageCollector {
             (
                 "rounds_changed_on_the_way",
                 "Messages of other members dropped because the value in them has changed on the way",
-                rounds.changed_on_the_way,
+                rounds.checksum_failures,
             ),
             (
                 "rounds_damaged",
@@ -124,14 +124,14 @@ impl Collector for StorageCollector {
             (
                 "rounds_ahead",
                 "Values refused because their versions are from the future",
-                rounds.ahead,
+                rounds.future_versions,
             ),
             (
                 "read_hedges",
                 "Fast reads that asked another member because one was slow",
                 self.reads.hedges(),
             ),
-            ("ledger_notices", "Notices of other members taken", ledger.notices),
+            ("ledger_notices", "Notices of other members taken", ledger.notifications),
             ("ledger_gaps", "Notices of other members that were missing", ledger.gaps),
             ("ledger_corrected", "Entries that a comparison has corrected", ledger.corrected),
             ("repair_comparisons", "Comparisons with other members finished", repair.compared),
@@ -141,7 +141,7 @@ impl Collector for StorageCollector {
             ("repair_repaired", "Objects that were repaired", repair.repaired),
             ("repair_repaired_bytes", "Bytes that repairs have moved", repair.repaired_bytes),
             ("repair_expired", "Expired objects that were made tombstones", repair.expired),
-            ("repair_cleared", "Tombstones that were cleared away", repair.cleared),
+            ("repair_cleared", "Tombstones that were cleared away", repair.purged),
             (
                 "conflicts",
                 "Objects that two groups had both changed when they became one",
@@ -173,15 +173,15 @@ pub struct OutboxStatus {
     pub retried: u64,
 }
 
-impl From<Figures> for OutboxStatus {
-    fn from(figures: Figures) -> Self {
+impl From<OutboxStats> for OutboxStatus {
+    fn from(stats: OutboxStats) -> Self {
         Self {
-            entries: figures.entries,
-            bytes: figures.bytes,
-            oldest: figures.oldest.map(|oldest| hlc::at(oldest).0),
-            merging: figures.in_flight,
-            drained: figures.drained,
-            retried: figures.retried,
+            entries: stats.entries,
+            bytes: stats.bytes,
+            oldest: stats.oldest.map(|oldest| hlc::to_wall(oldest).0),
+            merging: stats.in_flight,
+            drained: stats.drained,
+            retried: stats.retried,
         }
     }
 }
@@ -206,16 +206,16 @@ pub struct LedgerStatus {
     pub under_replicated_ids: Vec<String>,
 }
 
-impl From<LedgerStanding> for LedgerStatus {
-    fn from(standing: LedgerStanding) -> Self {
-        let ids = standing.under_replicated.iter().map(ToString::to_string);
+impl From<LedgerSyncStatus> for LedgerStatus {
+    fn from(status: LedgerSyncStatus) -> Self {
+        let ids = status.under_replicated.iter().map(ToString::to_string);
         Self {
-            keeps: standing.keeps,
-            complete: standing.complete,
-            objects: standing.objects,
-            replicas: standing.holdings,
-            under_replicated: standing.census.map(|census| census.under_replicated),
-            under_replicated_since: standing.under_replicated_since.map(|at| at.0),
+            keeps: status.has_full_ledger,
+            complete: status.complete,
+            objects: status.objects,
+            replicas: status.holdings,
+            under_replicated: status.totals.map(|registry| registry.under_replicated),
+            under_replicated_since: status.under_replicated_since.map(|at| at.0),
             under_replicated_ids: ids.collect(),
         }
     }
@@ -260,7 +260,7 @@ impl From<RepairStatus> for RepairStatusShown {
         Self {
             running_since: status.running_since.map(|at| at.0),
             comparing_with: status.comparing.map(|node| node.to_string()),
-            ordered: status.ordered,
+            ordered: status.requested,
             compared: status.compared,
             last_compared: status.last_compared.map(|at| at.0),
             differing: status.differing,
@@ -268,9 +268,9 @@ impl From<RepairStatus> for RepairStatusShown {
             left: status.left,
             oldest: status.oldest.map(|at| at.0),
             expired: status.expired,
-            cleared: status.cleared,
-            kept_tombstones: status.kept_tombstones,
-            kept_for: status.kept_for.map(|node| node.to_string()),
+            cleared: status.purged,
+            kept_tombstones: status.retained_tombstones,
+            kept_for: status.gc_blocked_by.map(|node| node.to_string()),
             failed: status.failed,
         }
     }

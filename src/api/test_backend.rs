@@ -13,18 +13,18 @@ use tokio::sync::watch;
 use super::{
     admission::Admission,
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
-    metrics::{Metrics, StoreStats},
-    places::ConnectionPlaces,
+    metrics::{Metrics, StoreStatsFn},
+    places::ConnectionSlots,
 };
 use nomad_actors::{
-    Kit, TraceRecorder,
-    group_view::{GroupView, Published},
+    ActorSystem, TraceRecorder,
+    group_view::{GroupView, ViewCell},
     membership::MembershipMsg,
     recorder::Outcome,
-    shell::{Handling, Worker, worker},
-    starts::StartBook,
-    supervisor::Root,
-    vitals::Census,
+    shell::{ActorContext, Worker, worker},
+    starts::SharedBootRegistry,
+    supervisor::RootSupervisor,
+    vitals::ActorRegistry,
 };
 use nomad_config::Config;
 use nomad_core::{
@@ -32,20 +32,20 @@ use nomad_core::{
         Member, Settings,
         control::{ControlError, ControlRequest},
         decision::{ControlDecision, decide, decide_setting},
-        directory::HeardOffer,
-        membership::MembershipOrder,
-        offer::Offer,
-        starts::{Marks, OwnStarts, Starts},
-        table::{GroupTable, Seat, TableCommand},
-        view::{Founder, Liveness, Sighting, View},
+        directory::ReceivedAdvert,
+        membership::AdminCommand,
+        offer::GroupAdvert,
+        starts::{BootHistory, BootRegistry, DurableSeq},
+        table::{GroupTable, MemberEntry, TableCommand},
+        view::{Founder, Liveness, LivenessObservation, View},
     },
     model::{node_id::NodeId, time::UnixMs},
-    outbox::Limits,
+    outbox::OutboxLimits,
     world::World,
 };
 use nomad_doubles::{ManualClock, MemoryNetwork};
 use nomad_ports::{ObjectStore, OsEntropy, PeerProbe};
-use nomad_service::{NodeService, Storage, StorageArgs, WorldMap, durations::Operations};
+use nomad_service::{NodeService, Storage, StorageArgs, WorldMap, durations::OperationLatencies};
 use nomad_storage::MemoryStore;
 
 /// What the clock of a test node says at first, in seconds.
@@ -65,78 +65,81 @@ pub struct TestNode {
     /// The node's phase.
     pub phase: watch::Sender<NodePhase>,
     /// What its membership is asked, and what it answers, if it has one.
-    pub membership: Arc<Script>,
+    pub membership: Arc<MembershipScript>,
     /// The groups that it has heard of.
-    pub known: Arc<Mutex<Vec<Offer>>>,
-    root: Root,
+    pub known_groups: Arc<Mutex<Vec<GroupAdvert>>>,
+    root: RootSupervisor,
 }
 
 /// What a scripted membership is asked, and what it answers: `true` while nothing else is said.
 #[derive(Debug, Default)]
-pub struct Script {
+pub struct MembershipScript {
     /// Set to answer as the core decides, and to publish what that changes; what would need others is `true` at once.
     decides: bool,
     /// What it was asked, oldest first.
-    pub asked: Mutex<Vec<ControlRequest>>,
+    pub requests: Mutex<Vec<ControlRequest>>,
     /// What it answers next, first to last.
-    pub answers: Mutex<VecDeque<Result<bool, ControlError>>>,
+    pub responses: Mutex<VecDeque<Result<bool, ControlError>>>,
 }
 
 /// Answers what it is told to.
-struct Scripted {
-    script: Arc<Script>,
+struct ScriptedMembership {
+    script: Arc<MembershipScript>,
     view: GroupView,
 }
 
-impl Scripted {
-    fn decided(&self, decision: ControlDecision) -> bool {
+impl ScriptedMembership {
+    fn apply_decision(&self, decision: ControlDecision) -> bool {
         let mut view = View::clone(&self.view.load());
         match decision {
-            ControlDecision::Answer(answer) => return answer,
+            ControlDecision::Respond(response) => return response,
             ControlDecision::Settings(settings) => view.settings = settings,
-            ControlDecision::Order(MembershipOrder::Write(command)) => {
+            ControlDecision::Admin(AdminCommand::Write(command)) => {
                 let mut table = GroupTable::clone(view.table.as_ref().unwrap());
                 table.apply(&command);
                 let (node, epoch) = (view.this.node, table.epoch());
                 table.apply(&TableCommand::Acknowledge { node, epoch });
                 view.table = Some(Arc::new(table));
             }
-            ControlDecision::Order(MembershipOrder::Stand { position, .. }) => {
+            ControlDecision::Admin(AdminCommand::SetPosition { position, .. }) => {
                 view.this.position = position;
             }
-            ControlDecision::Order(_) => return true,
+            ControlDecision::Admin(_) => return true,
         }
         self.view.publish(view);
         true
     }
 }
 
-impl Worker for Scripted {
+impl Worker for ScriptedMembership {
     type Msg = MembershipMsg;
-    type Args = (Arc<Script>, GroupView);
+    type Args = (Arc<MembershipScript>, GroupView);
 
-    fn start((script, view): &Self::Args, _: &Handling<'_, MembershipMsg>) -> Result<Self, String> {
+    fn start(
+        (script, view): &Self::Args,
+        _: &ActorContext<'_, MembershipMsg>,
+    ) -> Result<Self, String> {
         Ok(Self { script: Arc::clone(script), view: Arc::clone(view) })
     }
 
     fn handle(
         &mut self,
-        _: &Handling<'_, MembershipMsg>,
+        _: &ActorContext<'_, MembershipMsg>,
         message: MembershipMsg,
     ) -> Result<Outcome, String> {
         let view = self.view.load_full();
         match message {
             MembershipMsg::Control { request, reply } if self.script.decides => {
                 let decision = decide(&request, &view, &[]);
-                reply.send(decision.map(|decision| self.decided(decision)));
+                reply.send(decision.map(|decision| self.apply_decision(decision)));
             }
             MembershipMsg::Control { request, reply } => {
-                self.script.asked.lock().unwrap().push(request);
-                reply.send(self.script.answers.lock().unwrap().pop_front().unwrap_or(Ok(true)));
+                self.script.requests.lock().unwrap().push(request);
+                reply.send(self.script.responses.lock().unwrap().pop_front().unwrap_or(Ok(true)));
             }
-            MembershipMsg::Set { change, reply } => {
-                let decision = decide_setting(change, &view);
-                reply.send(decision.map(|decision| self.decided(decision)));
+            MembershipMsg::Set { change: update_view, reply } => {
+                let decision = decide_setting(update_view, &view);
+                reply.send(decision.map(|decision| self.apply_decision(decision)));
             }
             other => return Err(format!("no test sends {other:?}")),
         }
@@ -145,9 +148,9 @@ impl Worker for Scripted {
 }
 
 /// Says of every address but the one with port 1 that a node serves there.
-struct Probe;
+struct FakeProbe;
 
-impl PeerProbe for Probe {
+impl PeerProbe for FakeProbe {
     fn serves(&self, address: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(async move { address.port() != 1 })
     }
@@ -155,7 +158,7 @@ impl PeerProbe for Probe {
 
 /// The network of a node that has none.
 pub fn no_network() -> Network {
-    Network { known: Arc::new(|_| Vec::new()), state: Arc::new(NetworkState::default) }
+    Network { known_groups: Arc::new(|_| Vec::new()), state: Arc::new(NetworkState::default) }
 }
 
 impl TestNode {
@@ -178,118 +181,131 @@ impl TestNode {
         let clock = Arc::new(ManualClock::at(UnixMs(NOW * 1000)));
         let entropy = Arc::new(OsEntropy);
         let recorder = TraceRecorder::new(config.trace.records, clock.clone(), entropy.clone());
-        let kit = Kit {
+        let system = ActorSystem {
             clock: clock.clone(),
             entropy,
             recorder: Arc::new(recorder),
-            census: Arc::new(Census::default()),
+            registry: Arc::new(ActorRegistry::default()),
         };
         let store = Arc::new(MemoryStore::new(clock.clone()));
         let port: Arc<dyn ObjectStore> = store.clone();
-        let view = Published::new(View::founded("group-TestNode".into(), &founder(&config)));
-        let known = Arc::new(Mutex::new(Vec::new()));
-        let offers = Arc::clone(&known);
-        let known_offers = Arc::new(move |_| offers.lock().unwrap().clone());
-        let network = Network { known: known_offers, ..no_network() };
-        let (offers, time) = (Arc::clone(&known), Arc::clone(&clock));
-        let heard = move || {
-            let heard_at = nomad_ports::Clock::monotonic(&*time);
-            let offers = offers.lock().unwrap().clone().into_iter();
-            offers.map(|offer| HeardOffer { offer, heard_at }).collect()
+        let view = ViewCell::new(View::founded("group-TestNode".into(), &founder(&config)));
+        let known_groups = Arc::new(Mutex::new(Vec::new()));
+        let adverts = Arc::clone(&known_groups);
+        let known_adverts = Arc::new(move |_| adverts.lock().unwrap().clone());
+        let network = Network { known_groups: known_adverts, ..no_network() };
+        let (adverts, time) = (Arc::clone(&known_groups), Arc::clone(&clock));
+        let received_adverts = move || {
+            let received_at = nomad_ports::Clock::monotonic(&*time);
+            let adverts = adverts.lock().unwrap().clone().into_iter();
+            adverts.map(|advert| ReceivedAdvert { advert, received_at }).collect()
         };
-        let script = Arc::new(Script { decides, ..Script::default() });
-        let (membership, membership_spec) =
-            worker::<Scripted>(&kit, "membership", "node", (script.clone(), view.clone()));
+        let script = Arc::new(MembershipScript { decides, ..MembershipScript::default() });
+        let (membership, membership_spec) = worker::<ScriptedMembership>(
+            &system,
+            "membership",
+            "node",
+            (script.clone(), view.clone()),
+        );
 
         let founder = founder(&config);
         let net = MemoryNetwork::new();
         let (links, _) = net.join(founder.this.node, &founder.this.peer);
         let (limits, schedule) = (&config.limits, &config.schedule);
-        let own = OwnStarts::first(1, 1, Marks::default());
-        let starts = StartBook::new(
-            Starts::new(view.load().this.node, own, []),
+        let own = BootHistory::first(1, 1, DurableSeq::default());
+        let boots = SharedBootRegistry::new(
+            BootRegistry::new(view.load().this.node, own, []),
             Box::new(|_| Ok(())),
-            Marks::default,
+            DurableSeq::default,
             Arc::downgrade(&port),
             view.clone(),
         );
         let storage = Storage::new(&StorageArgs {
-            kit: kit.clone(),
+            system: system.clone(),
             supervisor: "node",
             store: port.clone(),
             transport: links,
             view: view.clone(),
-            limits: Limits { entries: limits.outbox_entries, bytes: limits.outbox_bytes },
+            limits: OutboxLimits { entries: limits.outbox_entries, bytes: limits.outbox_bytes },
             ledger_cleanup: schedule.ledger_cleanup,
             repair: schedule.repair,
             cleanup: schedule.db_cleanup,
-            starts: Arc::clone(&starts),
-            left_behind: Arc::new(|| {}),
+            boots: Arc::clone(&boots),
+            on_left_behind: Arc::new(|| {}),
         });
 
         let (phase, watched) = watch::channel(NodePhase::Serving);
         let admission = Arc::new(Admission::new(limits.requests, limits.request_bytes));
-        let store_stats: StoreStats = Arc::new(move || (port.health(), port.counts()));
-        let census = kit.census.clone();
-        let operations = Arc::<Operations>::default();
+        let store_stats: StoreStatsFn = Arc::new(move || (port.health(), port.stats()));
+        let actor_registry = system.registry.clone();
+        let operations = Arc::<OperationLatencies>::default();
         let service = Arc::new(NodeService {
-            kit: kit.clone(),
+            system: system.clone(),
             store: storage.writer,
             reads: storage.reads,
             writes: storage.writes,
-            map: Arc::new(WorldMap::new(view.clone(), Arc::new(heard), kit.clock.clone(), 0)),
+            map: Arc::new(WorldMap::new(
+                view.clone(),
+                Arc::new(received_adverts),
+                system.clock.clone(),
+                0,
+            )),
             view: view.clone(),
             membership,
             ledger: storage.ledger,
             sweeper: storage.sweeper,
-            probe: Arc::new(Probe),
+            probe: Arc::new(FakeProbe),
             limits: service_limits(&config),
-            operations: operations.clone(),
+            latencies: operations.clone(),
         });
         let backend = Arc::new(Backend {
             metrics: Metrics::new(
-                census,
+                actor_registry,
                 store_stats.clone(),
                 admission.clone(),
                 (view, network.clone()),
                 operations,
             ),
             service,
-            figures: storage.figures,
+            storage_stats: storage.stats,
             network,
-            starts,
+            boots,
             phase: watched,
             admission,
-            places: ConnectionPlaces::new(limits.connections, clock.clone()),
+            connection_slots: ConnectionSlots::new(limits.connections, clock.clone()),
             store_stats,
             started: nomad_ports::Clock::monotonic(&*clock),
             config,
         });
         let mut children = vec![membership_spec];
         children.extend(storage.children);
-        let root = Root::start(&kit, "node", children).await.unwrap();
-        Self { backend, store, clock, phase, membership: script, known, root }
+        let root = RootSupervisor::start(&system, "node", children).await.unwrap();
+        Self { backend, store, clock, phase, membership: script, known_groups, root }
     }
 
     /// Publishes another view.
-    pub fn change(&self, change: impl FnOnce(&mut View)) {
+    pub fn update_view(&self, update_view: impl FnOnce(&mut View)) {
         let mut view = View::clone(&self.backend.service.view.load());
-        change(&mut view);
+        update_view(&mut view);
         self.backend.service.view.publish(view);
     }
 
     /// Lets another node into the group, alive and with a vote.
     pub fn add_member(&self, key: u8) {
-        let seat = Seat { member: Founder::example(key).this, claim: 1, permanent: false };
-        let node = seat.member.node;
-        self.change(|view| {
+        let entry =
+            MemberEntry { member: Founder::example(key).this, incarnation: 1, permanent: false };
+        let node = entry.member.node;
+        self.update_view(|view| {
             let table = Arc::make_mut(view.table.as_mut().unwrap());
-            table.apply(&TableCommand::Change { add: vec![seat], remove: Vec::new() });
+            table.apply(&TableCommand::Change { add: vec![entry], remove: Vec::new() });
             let epoch = table.epoch();
             table.apply(&TableCommand::Acknowledge { node: table.super_peer, epoch });
             view.voters.insert(node);
-            let seen = Sighting { liveness: Liveness::Alive, last_seen: Some(UnixMs(NOW * 1000)) };
-            view.sightings.insert(node, seen);
+            let seen = LivenessObservation {
+                liveness: Liveness::Alive,
+                last_seen: Some(UnixMs(NOW * 1000)),
+            };
+            view.observations.insert(node, seen);
         });
     }
 
@@ -310,7 +326,7 @@ fn founder(config: &Config) -> Founder {
             position: config.node.position,
         },
         permanent: false,
-        claim: 1,
+        incarnation: 1,
         capacity: config.node.max_peers as u32,
         world: World { width: config.node.world.width, height: config.node.world.height },
         settings: Settings {

@@ -15,29 +15,29 @@ use http::{Response, StatusCode};
 use tokio::{io::AsyncWrite, net::TcpStream};
 
 /// How the answers begin that hyper may make itself.
-const BEGINNING: &[u8] = b"HTTP/1.1 4";
+const CLIENT_ERROR_PREFIX: &[u8] = b"HTTP/1.1 4";
 
 /// The header by which hyper says that such an answer has no body.
 const NO_BODY: &str = "content-length: 0\r\n";
 
 /// An answer that is sent in place of one of hyper's.
 #[derive(Debug, Default)]
-pub struct Explained {
-    left: Option<Bytes>,
+pub struct ParseErrorRewriter {
+    remaining: Option<Bytes>,
 }
 
-impl Explained {
+impl ParseErrorRewriter {
     /// Tells whether what is to be written is an answer of hyper's own that has an explanation. It is asked again with the same
     /// bytes until they are written.
-    pub fn takes(
+    pub fn intercepts(
         &mut self,
         bytes: &[u8],
         explain: impl FnOnce(StatusCode) -> Option<Response<Bytes>>,
     ) -> bool {
-        if self.left.is_none() && bytes.starts_with(BEGINNING) {
-            self.left = complete(bytes, explain);
+        if self.remaining.is_none() && bytes.starts_with(CLIENT_ERROR_PREFIX) {
+            self.remaining = add_error_body(bytes, explain);
         }
-        self.left.is_some()
+        self.remaining.is_some()
     }
 
     /// Writes the answer. `len`: how long the one of hyper's was, which counts as written then.
@@ -47,20 +47,22 @@ impl Explained {
         cx: &mut Context<'_>,
         len: usize,
     ) -> Poll<io::Result<usize>> {
-        while let Some(left) = self.left.as_mut().filter(|left| !left.is_empty()) {
-            let wrote = ready!(Pin::new(&mut *stream).poll_write(cx, left))?;
+        while let Some(remaining) =
+            self.remaining.as_mut().filter(|remaining| !remaining.is_empty())
+        {
+            let wrote = ready!(Pin::new(&mut *stream).poll_write(cx, remaining))?;
             if wrote == 0 {
                 return Poll::Ready(Ok(0));
             }
-            left.advance(wrote);
+            remaining.advance(wrote);
         }
-        self.left = None;
+        self.remaining = None;
         Poll::Ready(Ok(len))
     }
 }
 
 /// Adds headers and body to an answer that is no more than a head.
-fn complete(
+fn add_error_body(
     bytes: &[u8],
     explain: impl FnOnce(StatusCode) -> Option<Response<Bytes>>,
 ) -> Option<Bytes> {
@@ -89,11 +91,12 @@ mod tests {
             assert_eq!(status, 431);
             Some(Response::builder().header("a", "b").body(Bytes::from_static(b"why")).unwrap())
         };
-        complete(bytes.as_bytes(), explain).map(|bytes| String::from_utf8(bytes.to_vec()).unwrap())
+        add_error_body(bytes.as_bytes(), explain)
+            .map(|bytes| String::from_utf8(bytes.to_vec()).unwrap())
     }
 
     #[test]
-    fn an_answer_without_a_body_gets_one_and_all_others_stay() {
+    fn only_empty_hyper_error_responses_get_a_body() {
         let own = "HTTP/1.1 431 Too Large\r\ncontent-length: 0\r\ndate: today\r\n\r\n";
         let whole = "HTTP/1.1 431 Too Large\r\ndate: today\r\na: b\r\ncontent-length: 3\r\n\r\nwhy";
         assert_eq!(explained(own).unwrap(), whole);

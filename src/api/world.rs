@@ -7,15 +7,15 @@ use utoipa::ToSchema;
 
 use crate::{backend::Call, status::PositionStatus};
 use nomad_core::{
-    group::{offer::Offer, view::View},
-    home::{GroupName, neighbour::MemberPlace},
+    group::{offer::GroupAdvert, view::View},
+    home::{GroupName, neighbour::MemberPosition},
     model::node_id::NodeId,
     world::{Cell, Cells, Site},
 };
 use nomad_service::{KnownGroup, KnownWorld};
 
 /// The most other groups that are asked where their members stand: the nearest.
-const ASKED_MAX: usize = 64;
+const QUERIED_GROUPS_MAX: usize = 64;
 
 /// The world as this node knows it.
 #[derive(Debug, Serialize, ToSchema)]
@@ -98,16 +98,16 @@ pub struct PlacedNode {
 
 /// What is known of a group beside its cell.
 #[derive(Default)]
-struct GroupFacts {
+struct GroupInfo {
     super_peer: Option<NodeId>,
     members: u32,
     capacity: u32,
 }
 
-impl GroupFacts {
+impl GroupInfo {
     fn all(view: &View, known: &KnownWorld) -> BTreeMap<String, Self> {
-        let offered = known.groups.values().map(|known| {
-            let Offer { group, super_peer, members, capacity, .. } = &known.offer;
+        let advertised = known.groups.values().map(|known| {
+            let GroupAdvert { group, super_peer, members, capacity, .. } = &known.advert;
             let (members, capacity) = (*members, *capacity);
             (group.clone(), Self { super_peer: Some(*super_peer), members, capacity })
         });
@@ -115,34 +115,34 @@ impl GroupFacts {
             let (super_peer, members) = (view.super_peer, table.count());
             (table.name.clone(), Self { super_peer, members, capacity: table.capacity })
         });
-        offered.chain(own).collect()
+        advertised.chain(own).collect()
     }
 }
 
 /// Looks at the world.
-pub async fn look(call: &mut Call) -> WorldStatus {
+pub async fn world_status(call: &mut Call) -> WorldStatus {
     let backend = call.backend();
     let view = backend.service.view.load_full();
     let world = backend.service.map.known();
     let cells = &*world.cells;
-    let mut facts = GroupFacts::all(&view, &world);
+    let mut infos = GroupInfo::all(&view, &world);
     let mut names = (backend.network.state)().names;
     names.extend(backend.config.node.name.clone().map(|name| (view.this.node, name)));
     let own = view.group().map(|table| table.name.clone());
     let sites = cells.all().iter().map(|cell| &cell.site);
     let mut sites: Vec<_> = sites.filter(|site| Some(&site.group) != own.as_ref()).collect();
-    let far = |site: &Site| site.at.square_to(view.this.position);
-    sites.sort_by(|a, b| far(a).total_cmp(&far(b)));
-    let others = sites.into_iter().take(ASKED_MAX).map(|site| site.group.as_str().into());
+    let distance_squared = |site: &Site| site.at.distance_squared(view.this.position);
+    sites.sort_by(|a, b| distance_squared(a).total_cmp(&distance_squared(b)));
+    let others = sites.into_iter().take(QUERIED_GROUPS_MAX).map(|site| site.group.as_str().into());
     let others: Vec<GroupName> = others.collect();
-    let mut places = call.members_of(&others).await;
+    let mut positions = call.member_positions(&others).await;
     if let Some(own) = &own {
-        places.insert(own.as_str().into(), view.places());
+        positions.insert(own.as_str().into(), view.member_positions());
     }
     let shown = |cell: &Cell| {
         let group = cell.site.group.as_str();
-        let GroupFacts { super_peer, members, capacity } = facts.remove(group).unwrap_or_default();
-        let placed = |place: &MemberPlace| PlacedNode::of(place, group, cells, &names);
+        let GroupInfo { super_peer, members, capacity } = infos.remove(group).unwrap_or_default();
+        let to_node = |member: &MemberPosition| PlacedNode::of(member, group, cells, &names);
         CellStatus {
             group: group.to_owned(),
             super_peer: super_peer.map(|node| node.to_string()),
@@ -151,39 +151,39 @@ pub async fn look(call: &mut Call) -> WorldStatus {
             site: PositionStatus::of(cell.site.at),
             corners: cell.corners.iter().copied().map(PositionStatus::of).collect(),
             neighbours: cell.neighbours.clone(),
-            nodes: places.get(group).map(|places| places.iter().map(placed).collect()),
+            nodes: positions.get(group).map(|positions| positions.iter().map(to_node).collect()),
         }
     };
-    let now = backend.service.kit.clock.monotonic();
+    let now = backend.service.system.clock.monotonic();
     let lost = |(group, known): (&GroupName, &KnownGroup)| LostGroupStatus {
         group: group.as_ref().to_owned(),
-        site: PositionStatus::of(known.offer.site),
-        silent_ms: now.since(known.heard_at) / 1_000,
+        site: PositionStatus::of(known.advert.site),
+        silent_ms: now.since(known.received_at) / 1_000,
     };
     WorldStatus {
         world: WorldSides { width: view.world.width, height: view.world.height },
         node_id: view.this.node.to_string(),
         group: own,
         cells: cells.all().iter().map(shown).collect(),
-        lost: world.groups.iter().filter(|(_, known)| !known.is_offered).map(lost).collect(),
+        lost: world.groups.iter().filter(|(_, known)| !known.is_advertised).map(lost).collect(),
     }
 }
 
 impl PlacedNode {
     fn of(
-        place: &MemberPlace,
+        member: &MemberPosition,
         group: &str,
         cells: &Cells,
         names: &BTreeMap<NodeId, String>,
     ) -> Self {
         // Groups may stand in one place: then none is nearer than the other.
-        let cell = cells.beyond(group, place.position, 0.0).map(|site| site.group.clone());
+        let cell = cells.better_owner(group, member.position, 0.0).map(|site| site.group.clone());
         Self {
-            node_id: place.node.to_string(),
-            name: names.get(&place.node).cloned(),
-            role: if place.leads { "super-peer" } else { "peer" },
-            state: if place.is_leaving { "leaving" } else { place.liveness.as_str() },
-            position: PositionStatus::of(place.position),
+            node_id: member.node.to_string(),
+            name: names.get(&member.node).cloned(),
+            role: if member.leads { "super-peer" } else { "peer" },
+            state: if member.is_leaving { "leaving" } else { member.liveness.as_str() },
+            position: PositionStatus::of(member.position),
             cell,
         }
     }

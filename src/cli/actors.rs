@@ -9,7 +9,7 @@ use super::{
     args::{Output, ShowArgs},
     error::CliError,
     objects::pretty,
-    rest::{CliRequest, Rest},
+    rest::{ApiClient, CliRequest},
     shown::{columns, micros, one_line, time},
 };
 
@@ -64,12 +64,12 @@ struct Percentiles {
 }
 
 /// Shows the actors.
-pub(super) async fn run(rest: &Rest, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
-    let ask = CliRequest::get("/nomad/debug/actors", "list the node's actors");
-    let answer = rest.send(ask).await?;
+pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
+    let request = CliRequest::get("/nomad/debug/actors", "list the node's actors");
+    let response = client.send(request).await?;
     match args.output {
-        Output::Json => Ok(pretty(&answer.json()?)),
-        Output::Text => Ok(table(&answer.json()?).into_bytes()),
+        Output::Json => Ok(pretty(&response.json()?)),
+        Output::Text => Ok(table(&response.json()?).into_bytes()),
     }
 }
 
@@ -87,16 +87,16 @@ fn table(tree: &Tree) -> String {
     };
     let mut shown = BTreeSet::new();
     for actor in tree.actors.iter().filter(is_root) {
-        add(tree, actor, 0, &mut shown, &mut rows);
+        add_subtree(tree, actor, 0, &mut shown, &mut rows);
     }
     // Nobody is lost, even in a circle.
     for actor in &tree.actors {
-        add(tree, actor, 0, &mut shown, &mut rows);
+        add_subtree(tree, actor, 0, &mut shown, &mut rows);
     }
-    written(&rows)
+    render_rows(&rows)
 }
 
-fn add<'a>(
+fn add_subtree<'a>(
     tree: &'a Tree,
     actor: &'a Actor,
     depth: usize,
@@ -109,7 +109,7 @@ fn add<'a>(
     rows.push(row(actor, depth));
     for child in &tree.actors {
         if child.parent.as_deref() == Some(&actor.name) {
-            add(tree, child, depth + 1, shown, rows);
+            add_subtree(tree, child, depth + 1, shown, rows);
         }
     }
 }
@@ -137,7 +137,7 @@ fn row(actor: &Actor, depth: usize) -> Row {
 }
 
 /// The lines of all rows, each with its notes below it.
-fn written(rows: &[Row]) -> String {
+fn render_rows(rows: &[Row]) -> String {
     let cells: Vec<_> = rows.iter().map(|row| &row.cells).collect();
     let mut text = String::new();
     for (line, row) in columns(&cells, 2).iter().zip(rows) {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn children_stand_under_their_supervisor_and_causes_under_the_actor() {
+    fn table_nests_children_and_restart_causes() {
         let causes: Vec<_> = (1..=4)
             .map(|n| serde_json::json!({"at": n * 1000, "text": format!("killed\nfor the {n}. time")}))
             .collect();
@@ -184,7 +184,7 @@ node             running            0        0        0       0        0     0 Â
     }
 
     #[test]
-    fn orphans_and_circles_are_shown_once() {
+    fn orphans_and_cycles_are_shown_once() {
         let tree = tree(serde_json::json!({"actors": [
             {"name": "orphan", "parent": "gone"},
             {"name": "self", "parent": "self"},

@@ -8,17 +8,17 @@ use serde::Deserialize;
 use super::{
     args::AdoptArgs,
     error::CliError,
-    rest::{CliRequest, Rest, encode},
+    rest::{ApiClient, CliRequest, encode},
     selection::is_confirmed,
-    shown::{bytes, one_line, say, time},
+    shown::{bytes, one_line, print_status, time},
 };
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownLoss {
+struct LossJson {
     group: String,
     lost_since: Option<u64>,
-    objects: ShownObjects,
+    objects: LostObjectsJson,
     counted_by: u64,
     nodes: u64,
     untold: u64,
@@ -26,7 +26,7 @@ struct ShownLoss {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownObjects {
+struct LostObjectsJson {
     copies: u64,
     bytes: u64,
     without_value: u64,
@@ -36,36 +36,36 @@ struct ShownObjects {
 }
 
 /// Declares it lost, or only counts.
-pub(super) async fn run(rest: &Rest, args: &AdoptArgs) -> Result<Vec<u8>, CliError> {
-    let counted: ShownLoss = rest.send(ask(args, true)).await?.json()?;
+pub(super) async fn run(client: &ApiClient, args: &AdoptArgs) -> Result<Vec<u8>, CliError> {
+    let counted: LossJson = client.send(adopt_request(args, true)).await?.json()?;
     if args.dry_run {
-        return Ok(counted.left().into_bytes());
+        return Ok(counted.inventory_text().into_bytes());
     }
     if !args.yes && counted.lost_since.is_none() {
-        say(counted.left().trim_end());
-        let question = format!(
+        print_status(counted.inventory_text().trim_end());
+        let confirmation = format!(
             "declare {} lost for good? Others take these objects over; it cannot be undone",
             one_line(&counted.group)
         );
-        if !is_confirmed(&question)? {
+        if !is_confirmed(&confirmation)? {
             return Err(CliError::NotAdopted);
         }
     }
-    let done: ShownLoss = rest.send(ask(args, false)).await?.json()?;
-    Ok(done.told().into_bytes())
+    let done: LossJson = client.send(adopt_request(args, false)).await?.json()?;
+    Ok(done.result_text().into_bytes())
 }
 
-fn ask(args: &AdoptArgs, only_counts: bool) -> CliRequest {
+fn adopt_request(args: &AdoptArgs, dry_run: bool) -> CliRequest {
     let path = format!("/nomad/v1/groups/{}/adopt", encode(&args.group));
     let what = format!("declare {:?} lost", one_line(&args.group));
-    let flag = only_counts.then(|| "true".to_owned());
+    let flag = dry_run.then(|| "true".to_owned());
     CliRequest::new(Method::POST, path, what).query([("dryRun", flag)])
 }
 
-impl ShownLoss {
+impl LossJson {
     /// Says what is left of the group's objects, and what is missing.
-    fn left(&self) -> String {
-        let ShownObjects { copies, bytes: size, without_value, unpublished, deleted, at_least } =
+    fn inventory_text(&self) -> String {
+        let LostObjectsJson { copies, bytes: size, without_value, unpublished, deleted, at_least } =
             self.objects;
         let mut text = String::new();
         if let Some(since) = self.lost_since {
@@ -106,7 +106,7 @@ impl ShownLoss {
     }
 
     /// Says what was done.
-    fn told(&self) -> String {
+    fn result_text(&self) -> String {
         let mut text = format!(
             "{} is lost: any node can change its objects from now on\n",
             one_line(&self.group)
@@ -127,18 +127,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_what_is_left_and_what_is_missing() {
+    fn inventory_lists_surviving_and_missing_objects() {
         let document = serde_json::json!({
             "group": "group-a", "lostSince": null, "countedBy": 4, "nodes": 6, "untold": 2,
             "objects": { "copies": 7, "bytes": 2048, "withoutValue": 1, "unpublished": 0,
                          "deleted": 3, "atLeast": false },
         });
-        let loss: ShownLoss = serde_json::from_value(document).unwrap();
-        let left = loss.left();
+        let loss: LossJson = serde_json::from_value(document).unwrap();
+        let inventory = loss.inventory_text();
         for text in ["copies of 7 (2", "1 are known", "3 are deleted", "2 of 6 nodes"] {
-            assert!(left.contains(text), "{text}: {left}");
+            assert!(inventory.contains(text), "{text}: {inventory}");
         }
-        assert!(!left.contains("never published"));
-        assert!(loss.told().contains("2 nodes do not answer"));
+        assert!(!inventory.contains("never published"));
+        assert!(loss.result_text().contains("2 nodes do not answer"));
     }
 }

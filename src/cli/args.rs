@@ -12,7 +12,7 @@ use http::HeaderValue;
 use super::{
     bench::{BenchArgs, RestBase},
     help,
-    world::GivenPoint,
+    world::PointArg,
 };
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
@@ -239,7 +239,7 @@ pub(super) struct ContentArgs {
 
 /// What questions about places have in common.
 #[derive(Debug, Args)]
-pub(super) struct PlacesArgs {
+pub(super) struct SpatialArgs {
     /// Most objects to list
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub limit: u32,
@@ -247,7 +247,7 @@ pub(super) struct PlacesArgs {
     #[arg(long)]
     pub prefix: Option<String>,
     /// What has to be in the answer [default: the node's]
-    #[arg(long, value_parser = places_mode())]
+    #[arg(long, value_parser = spatial_mode())]
     pub mode: Option<RetrievalMode>,
     /// Lines for people, or a document
     #[arg(long, value_enum, default_value_t)]
@@ -261,12 +261,12 @@ pub(super) struct PlacesArgs {
 pub(super) struct NearbyArgs {
     /// The point
     #[arg(value_name = "X,Y", allow_hyphen_values = true)]
-    pub from: GivenPoint,
+    pub from: PointArg,
     /// Only objects that are at most so far away
     #[arg(long, allow_hyphen_values = true)]
     pub radius: Option<f64>,
     #[command(flatten)]
-    pub places: PlacesArgs,
+    pub spatial: SpatialArgs,
 }
 
 /// `nomad within`.
@@ -280,7 +280,7 @@ pub(super) struct WithinArgs {
     #[arg(long, value_name = "FILE", group = "area")]
     pub polygon: Option<PathBuf>,
     #[command(flatten)]
-    pub places: PlacesArgs,
+    pub spatial: SpatialArgs,
 }
 
 /// `nomad move`.
@@ -496,7 +496,7 @@ pub(super) struct LeaveArgs {
 pub(super) struct PositionArgs {
     /// Where the node is to stand, inside the world: two numbers with a comma between them
     #[arg(value_name = "X,Y", allow_hyphen_values = true)]
-    pub to: Option<GivenPoint>,
+    pub to: Option<PointArg>,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
@@ -629,7 +629,7 @@ fn storage_mode() -> impl TypedValueParser<Value = StorageMode> {
         PossibleValue::new("fast").help("Once durable on this node"),
         PossibleValue::new("safe").help("Once durable on a quorum of the replicas"),
     ])
-    .try_map(|word| word.parse::<StorageMode>())
+    .try_map(|text| text.parse::<StorageMode>())
 }
 
 /// The words of a read's mode, each with what it means.
@@ -639,16 +639,16 @@ fn retrieval_mode() -> impl TypedValueParser<Value = RetrievalMode> {
         PossibleValue::new("safe").help("What a quorum of the replicas agrees on"),
         PossibleValue::new("parallel").help("All replicas at once; the first that has it"),
     ])
-    .try_map(|word| word.parse::<RetrievalMode>())
+    .try_map(|text| text.parse::<RetrievalMode>())
 }
 
 /// The words of the mode of a question about places, each with what it means.
-fn places_mode() -> impl TypedValueParser<Value = RetrievalMode> {
+fn spatial_mode() -> impl TypedValueParser<Value = RetrievalMode> {
     PossibleValuesParser::new([
         PossibleValue::new("fast").help("What is known now"),
         PossibleValue::new("safe").help("Every write that was acknowledged before"),
     ])
-    .try_map(|word| word.parse::<RetrievalMode>())
+    .try_map(|text| text.parse::<RetrievalMode>())
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -672,9 +672,9 @@ fn header_value(text: &str) -> Result<HeaderValue, String> {
 fn version(text: &str) -> Result<String, String> {
     // As it may have been copied from an ETag.
     let bare = text.trim_matches('"');
-    let is_good =
+    let is_valid =
         !bare.is_empty() && bare.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"');
-    match is_good {
+    match is_valid {
         true => Ok(bare.to_owned()),
         false => Err("it must be a version as nomad put or the ETag gives it".to_owned()),
     }

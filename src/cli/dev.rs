@@ -20,7 +20,7 @@ use super::{
     args::DevArgs,
     error::CliError,
     load_config, output,
-    shown::{self, say},
+    shown::{self, print_status},
     signals::Signals,
     start,
 };
@@ -28,7 +28,7 @@ use nomad_config::{Config, Loaded, Origin, Position};
 use nomad_node::{Node, StartOptions};
 
 /// How long the nodes may take to find their places before the network is shown as it is.
-const SETTLING_MAX: Duration = Duration::from_secs(20);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a node looks for a group before it founds one.
 const DISCOVERY_WINDOW: Duration = Duration::from_secs(1);
 /// The most nodes of one network: each has its own store, threads and listeners.
@@ -43,15 +43,15 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
         _ => {}
     }
     let mut loaded = load_config(args.config, Vec::new())?;
-    let dir = Place::take(args.data_dir)?;
+    let dir = DataDir::create(args.data_dir)?;
     prepare(&mut loaded, &dir);
     let (count, super_peers) = (count as usize, args.super_peers as usize);
-    let plan = Plan { config: loaded.config, count, super_peers };
+    let plan = DevPlan { config: loaded.config, count, super_peers };
     start::run_logged(&plan.config, async |signals| serve(&plan, count, &dir, signals).await)
 }
 
 /// What all nodes have in common.
-struct Plan {
+struct DevPlan {
     config: Config,
     /// How many nodes there are.
     count: usize,
@@ -60,14 +60,14 @@ struct Plan {
 }
 
 /// Where the network's data is.
-struct Place {
+struct DataDir {
     path: PathBuf,
     is_temporary: bool,
 }
 
-impl Place {
+impl DataDir {
     /// Takes the directory that the user names, else makes one that goes with the network.
-    fn take(named: Option<PathBuf>) -> Result<Self, CliError> {
+    fn create(named: Option<PathBuf>) -> Result<Self, CliError> {
         let is_temporary = named.is_none();
         let name = || std::env::temp_dir().join(format!("nomad-dev-{}", std::process::id()));
         let path = named.unwrap_or_else(name);
@@ -77,7 +77,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for DataDir {
     fn drop(&mut self) {
         if self.is_temporary {
             // What cannot be removed is left to the system, which clears its temporary directory.
@@ -87,7 +87,7 @@ impl Drop for Place {
 }
 
 /// Sets what makes the nodes a network of their own, whatever else runs on this machine.
-fn prepare(loaded: &mut Loaded, dir: &Place) {
+fn prepare(loaded: &mut Loaded, dir: &DataDir) {
     let is_default = |path| loaded.origins.of(path) == Origin::Default;
     let (log_is_default, name_is_default) = (is_default("log.level"), is_default("network.name"));
     let window_is_default = is_default("bootstrap.discoveryWindow");
@@ -115,13 +115,13 @@ fn prepare(loaded: &mut Loaded, dir: &Place) {
     }
 }
 
-impl Plan {
+impl DevPlan {
     fn options(&self, index: usize, dir: &Path, first: Option<&Node>) -> StartOptions {
         let mut config = self.config.clone();
         let name = format!("node-{index}");
         config.node.data_dir = Some(dir.join(&name));
         config.node.name = Some(name);
-        config.node.position = place(index, self.count, &config);
+        config.node.position = spiral_position(index, self.count, &config);
         config.bootstrap.peers.extend(first.map(|node| node.addresses().overlay.clone()));
         StartOptions { permanent: index < self.super_peers, ..StartOptions::new(config) }
     }
@@ -133,27 +133,27 @@ impl Plan {
 }
 
 /// Places node after node on a spiral from the middle of the world to its border, so that none stand in the same place.
-fn place(index: usize, count: usize, config: &Config) -> Position {
+fn spiral_position(index: usize, count: usize, config: &Config) -> Position {
     let (world, middle) = (&config.node.world, config.node.world.centre());
     let golden = PI * (3.0 - 5.0_f64.sqrt());
-    let (angle, reach) = (index as f64 * golden, (index as f64 / count.max(1) as f64).sqrt());
+    let (angle, radius) = (index as f64 * golden, (index as f64 / count.max(1) as f64).sqrt());
     Position {
-        x: middle.x + angle.cos() * reach * world.width / 2.0,
-        y: middle.y + angle.sin() * reach * world.height / 2.0,
+        x: middle.x + angle.cos() * radius * world.width / 2.0,
+        y: middle.y + angle.sin() * radius * world.height / 2.0,
     }
 }
 
 async fn serve(
-    plan: &Plan,
+    plan: &DevPlan,
     count: usize,
-    dir: &Place,
+    dir: &DataDir,
     signals: &mut Signals,
 ) -> Result<ExitCode, CliError> {
     let mut nodes = Vec::new();
     let built = tokio::select! {
         biased;
         code = signals.next() => Ok(Some(code)),
-        built = build(plan, count, &dir.path, &mut nodes) => built.map(|()| None),
+        built = start_nodes(plan, count, &dir.path, &mut nodes) => built.map(|()| None),
     };
     let ended = match built {
         Ok(None) => {
@@ -161,7 +161,7 @@ async fn serve(
             tokio::select! {
                 biased;
                 _ = signals.next() => Ok(ExitCode::SUCCESS),
-                reason = first_end(&mut nodes) => {
+                reason = first_exit(&mut nodes) => {
                     start::fail(&reason);
                     Ok(ExitCode::FAILURE)
                 }
@@ -170,7 +170,7 @@ async fn serve(
         Ok(Some(_)) => Ok(ExitCode::SUCCESS),
         Err(error) => Err(error),
     };
-    say(&format!("stopping {} nodes; a second signal stops at once", nodes.len()));
+    print_status(&format!("stopping {} nodes; a second signal stops at once", nodes.len()));
     tokio::select! {
         biased;
         code = signals.next() => {
@@ -186,15 +186,15 @@ async fn serve(
 
 /// Starts all nodes and waits until they have found their places, or the time for that is over. The nodes that have
 /// started are in `nodes`, also after an error.
-async fn build(
-    plan: &Plan,
+async fn start_nodes(
+    plan: &DevPlan,
     count: usize,
     dir: &Path,
     nodes: &mut Vec<Node>,
 ) -> Result<(), CliError> {
-    say(&format!("starting {count} nodes, with their data in {}", dir.display()));
+    print_status(&format!("starting {count} nodes, with their data in {}", dir.display()));
     let failed = |index| {
-        move |error: nomad_node::StartError| CliError::NodeOfNetwork {
+        move |error: nomad_node::StartError| CliError::DevNodeStart {
             index,
             reason: error.to_string(),
         }
@@ -214,41 +214,45 @@ async fn build(
     if let Some(error) = error {
         return Err(error);
     }
-    let most = plan.groups(count);
-    if !settle(nodes, most).await {
-        let limit = humantime::format_duration(SETTLING_MAX);
-        say(&format!("not every node has found its place within {limit}; the network goes on"));
+    let groups_max = plan.groups(count);
+    if !wait_for_convergence(nodes, groups_max).await {
+        let limit = humantime::format_duration(CONVERGENCE_TIMEOUT);
+        print_status(&format!(
+            "not every node has found its place within {limit}; the network goes on"
+        ));
     }
     Ok(())
 }
 
 /// Waits until every node is in a group that knows all its members, and there are no more groups than needed.
-async fn settle(nodes: &[Node], groups_max: usize) -> bool {
+async fn wait_for_convergence(nodes: &[Node], groups_max: usize) -> bool {
     let mut watches: Vec<_> =
         nodes.iter().map(|node| node.backend().service.view.watch()).collect();
-    let settled = async {
-        let mut said = 0;
+    let converged = async {
+        let mut reported = 0;
         loop {
-            let placed = nodes.iter().filter(|node| node.backend().unready().is_none()).count();
-            if placed != said {
-                say(&format!("{placed} of {} nodes are in a group", nodes.len()));
-                said = placed;
+            let ready_count =
+                nodes.iter().filter(|node| node.backend().unready_reason().is_none()).count();
+            if ready_count != reported {
+                print_status(&format!("{ready_count} of {} nodes are in a group", nodes.len()));
+                reported = ready_count;
             }
-            if is_settled(nodes, groups_max) {
+            if has_converged(nodes, groups_max) {
                 return;
             }
             select_all(watches.iter_mut().map(|watch| Box::pin(watch.changed()))).await.0.ok();
         }
     };
-    tokio::time::timeout(SETTLING_MAX, settled).await.is_ok()
+    tokio::time::timeout(CONVERGENCE_TIMEOUT, converged).await.is_ok()
 }
 
-fn is_settled(nodes: &[Node], groups_max: usize) -> bool {
+fn has_converged(nodes: &[Node], groups_max: usize) -> bool {
     let mut members: BTreeMap<String, Vec<u32>> = BTreeMap::new();
     for node in nodes {
         let backend = node.backend();
         let view = backend.service.view.load();
-        let (None, Some(table), Some(_)) = (backend.unready(), view.group(), view.super_peer)
+        let (None, Some(table), Some(_)) =
+            (backend.unready_reason(), view.group(), view.super_peer)
         else {
             return false;
         };
@@ -259,7 +263,7 @@ fn is_settled(nodes: &[Node], groups_max: usize) -> bool {
 }
 
 /// Waits until a node gives up, and says which and why.
-async fn first_end(nodes: &mut [Node]) -> String {
+async fn first_exit(nodes: &mut [Node]) -> String {
     let ends = nodes.iter_mut().enumerate().map(|(index, node)| {
         Box::pin(async move { format!("node {index} has ended: {}", node.ended().await) })
     });
@@ -312,20 +316,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_nodes_stand_in_the_world_and_apart() {
+    fn node_positions_are_distinct_and_inside_world() {
         let mut config = Config::default();
         config.node.world.width = 3.0;
         let count = NODES_MAX as usize;
-        let places: Vec<_> = (0..count).map(|index| place(index, count, &config)).collect();
-        for (index, at) in places.iter().enumerate() {
+        let positions: Vec<_> =
+            (0..count).map(|index| spiral_position(index, count, &config)).collect();
+        for (index, at) in positions.iter().enumerate() {
             assert!((0.0..=3.0).contains(&at.x) && (0.0..=10.0).contains(&at.y), "{index}: {at:?}");
-            assert!(!places.iter().skip(index + 1).any(|other| other == at), "{index}");
+            assert!(!positions.iter().skip(index + 1).any(|other| other == at), "{index}");
         }
     }
 
     #[test]
-    fn there_is_a_group_for_each_super_peer_and_room_for_every_node() {
-        let plan = |super_peers| Plan { config: Config::default(), count: 12, super_peers };
+    fn group_count_covers_super_peers_and_all_nodes() {
+        let plan = |super_peers| DevPlan { config: Config::default(), count: 12, super_peers };
         assert_eq!(plan(1).groups(4), 1);
         assert_eq!(plan(0).groups(12), 3);
         assert_eq!(plan(2).groups(4), 2);

@@ -15,12 +15,12 @@ const FAILED: u8 = 1;
 /// The user wrote something wrongly: on the command line, or in the configuration.
 const USAGE: u8 = 2;
 /// What is wanted is not there, or a condition does not hold.
-const UNMET: u8 = 3;
+const PRECONDITION_FAILED: u8 = 3;
 /// No node answers, or it cannot do it at the moment.
 const UNAVAILABLE: u8 = 4;
 
 /// How a node says that the same may work a moment later.
-const PASSING: [StatusCode; 3] =
+const TRANSIENT_STATUSES: [StatusCode; 3] =
     [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 
 /// Why a command did not do what it was told.
@@ -46,10 +46,10 @@ pub(super) enum CliError {
     },
     /// The environment's URL is none.
     #[error("environment variable NOMAD_URL: {0}")]
-    BadUrl(super::bench::PlanProblem),
+    BadUrl(super::bench::PlanError),
     /// A part of the request cannot be sent.
     #[error("{what} cannot be part of a request: {reason}")]
-    Unsendable {
+    InvalidRequest {
         /// Which part.
         what: &'static str,
         /// Why.
@@ -76,7 +76,7 @@ pub(super) enum CliError {
     },
     /// The answer is none of ours.
     #[error("the answer of {url} is not that of a nomad node: {reason}; check the address")]
-    Foreign {
+    UnexpectedResponse {
         /// What was asked.
         url: String,
         /// What is wrong with the answer.
@@ -136,7 +136,7 @@ pub(super) enum CliError {
     },
     /// A version can only be that of one object.
     #[error("--if-version is the version of one object; delete the others apart")]
-    VersionOfSeveral,
+    VersionWithMultipleIds,
     /// A capture is narrowed down, but not begun.
     #[error("a capture needs --limit, the number of steps that it ends with")]
     CaptureWithoutLimit,
@@ -170,7 +170,7 @@ pub(super) enum CliError {
     Bench(#[from] BenchError),
     /// Not one request of the load run succeeded.
     #[error("not one request succeeded")]
-    BenchInVain,
+    BenchAllFailed,
     /// The node takes longer to leave than the user waits.
     #[error(
         "the node has not left {group} within {}; it goes on leaving: nomad status shows how far it is, --within waits longer",
@@ -212,7 +212,7 @@ pub(super) enum CliError {
     },
     /// A network's node does not start.
     #[error("node {index} of the network does not start: {reason}")]
-    NodeOfNetwork {
+    DevNodeStart {
         /// Which one.
         index: usize,
         /// Why.
@@ -247,7 +247,7 @@ impl CliError {
         ExitCode::from(match self {
             Self::BadUrl(_)
             | Self::CaptureWithoutLimit
-            | Self::VersionOfSeveral
+            | Self::VersionWithMultipleIds
             | Self::NoValue
             | Self::NoNodes
             | Self::TooManyNodes { .. }
@@ -255,16 +255,16 @@ impl CliError {
             Self::SomeMissing { .. }
             | Self::NoneSelected { .. }
             | Self::NoObject { .. }
-            | Self::NotFound { .. } => UNMET,
+            | Self::NotFound { .. } => PRECONDITION_FAILED,
             Self::NoNode { .. }
             | Self::NoNodeIn { .. }
             | Self::Connection { .. }
             | Self::Timeout { .. } => UNAVAILABLE,
             Self::Refused { refused, .. } => match refused.status {
                 StatusCode::NOT_FOUND | StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => {
-                    UNMET
+                    PRECONDITION_FAILED
                 }
-                status if PASSING.contains(&status) => UNAVAILABLE,
+                status if TRANSIENT_STATUSES.contains(&status) => UNAVAILABLE,
                 _ => FAILED,
             },
             Self::Bench(error) => error.exit_code(),
@@ -273,17 +273,17 @@ impl CliError {
     }
 
     /// Whether the node says that the same may work a moment later.
-    pub(super) fn is_passing(&self) -> bool {
-        matches!(self, Self::Refused { refused, .. } if PASSING.contains(&refused.status))
+    pub(super) fn is_transient(&self) -> bool {
+        matches!(self, Self::Refused { refused, .. } if TRANSIENT_STATUSES.contains(&refused.status))
     }
 
     /// Whether the node says that there is no such thing.
-    pub(super) fn is_missing(&self) -> bool {
+    pub(super) fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused { refused, .. } if refused.status == StatusCode::NOT_FOUND)
     }
 
     /// Whether the reader of the output has gone, which is no failure: `nomad trace | head -1`.
-    pub(super) fn is_reader_gone(&self) -> bool {
+    pub(super) fn is_broken_pipe(&self) -> bool {
         let error = match self {
             Self::Output(error) | Self::Bench(BenchError::Output(error)) => error,
             _ => return false,

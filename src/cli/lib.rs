@@ -49,7 +49,7 @@ use self::{
         TraceCommand,
     },
     error::CliError,
-    rest::{CliRequest, Rest, encode},
+    rest::{ApiClient, CliRequest, encode},
 };
 use nomad_config::{self as config, Loaded, ProcessEnv, Sources};
 
@@ -68,7 +68,7 @@ pub fn run() -> ExitCode {
     };
     match dispatch(cli.command) {
         Ok(code) => code,
-        Err(error) if error.is_reader_gone() => ExitCode::SUCCESS,
+        Err(error) if error.is_broken_pipe() => ExitCode::SUCCESS,
         Err(error) => {
             let _ = writeln!(stderr(), "nomad: {error}");
             error.exit_code()
@@ -88,87 +88,89 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         }
         Command::Put(args) => {
             objects::check(&args.content)?;
-            show(&args.connection, async |rest| objects::put(&rest, &args).await)?;
+            run_and_print(&args.connection, async |client| objects::put(&client, &args).await)?;
         }
         Command::Update(args) => {
             objects::check(&args.content)?;
-            show(&args.connection, async |rest| objects::update(&rest, &args).await)?;
+            run_and_print(&args.connection, async |client| objects::update(&client, &args).await)?;
         }
-        Command::Get(args) => {
-            ask(&args.connection, async |rest| objects::get(&rest, &args, output::write).await)?
+        Command::Get(args) => with_client(&args.connection, async |client| {
+            objects::get(&client, &args, output::write).await
+        })?,
+        Command::List(args) => {
+            run_and_print(&args.connection, async |client| list::run(&client, &args).await)?
         }
-        Command::List(args) => show(&args.connection, async |rest| list::run(&rest, &args).await)?,
-        Command::Delete(args) => {
-            ask(&args.connection, async |rest| objects::delete(&rest, &args, output::write).await)?
-        }
+        Command::Delete(args) => with_client(&args.connection, async |client| {
+            objects::delete(&client, &args, output::write).await
+        })?,
         Command::Status(args) => {
-            show(&args.show.connection, async |rest| status::run(&rest, &args).await)?
+            run_and_print(&args.show.connection, async |client| status::run(&client, &args).await)?
         }
         Command::Locate(args) => {
-            let locate = async |rest| location::locate(&rest, &args, output::write).await;
-            ask(&args.show.connection, locate)?
+            let locate = async |client| location::locate(&client, &args, output::write).await;
+            with_client(&args.show.connection, locate)?
         }
-        Command::Nearby(args) => {
-            show(&args.places.connection, async |rest| nearby::nearby(&rest, &args).await)?
-        }
-        Command::Within(args) => {
-            show(&args.places.connection, async |rest| nearby::within(&rest, &args).await)?
-        }
+        Command::Nearby(args) => run_and_print(&args.spatial.connection, async |client| {
+            nearby::nearby(&client, &args).await
+        })?,
+        Command::Within(args) => run_and_print(&args.spatial.connection, async |client| {
+            nearby::within(&client, &args).await
+        })?,
         Command::Move(args) => {
-            show(&args.connection, async |rest| objects::move_to(&rest, &args).await)?
+            run_and_print(&args.connection, async |client| objects::move_to(&client, &args).await)?
         }
-        Command::MoveHome(args) => {
-            show(&args.connection, async |rest| location::move_home(&rest, &args).await)?
-        }
+        Command::MoveHome(args) => run_and_print(&args.connection, async |client| {
+            location::move_home(&client, &args).await
+        })?,
         Command::Adopt(args) => {
-            show(&args.connection, async |rest| adopt::run(&rest, &args).await)?
+            run_and_print(&args.connection, async |client| adopt::run(&client, &args).await)?
         }
         Command::Lost { command } => match command {
             LostCommand::List(args) => {
-                show(&args.connection, async |rest| lost::list(&rest, &args).await)?
+                run_and_print(&args.connection, async |client| lost::list(&client, &args).await)?
             }
             LostCommand::Get(args) => {
-                show(&args.connection, async |rest| lost::get(&rest, &args).await)?
+                run_and_print(&args.connection, async |client| lost::get(&client, &args).await)?
             }
             LostCommand::Take(args) => {
-                show(&args.connection, async |rest| lost::take(&rest, &args).await)?
+                run_and_print(&args.connection, async |client| lost::take(&client, &args).await)?
             }
             LostCommand::Drop(args) => {
-                show(&args.connection, async |rest| lost::discard(&rest, &args).await)?
+                run_and_print(&args.connection, async |client| lost::discard(&client, &args).await)?
             }
         },
         Command::Leave(args) => {
-            show(&args.connection, async |rest| leave::run(&rest, &args).await)?
+            run_and_print(&args.connection, async |client| leave::run(&client, &args).await)?
         }
         Command::World(args) => {
-            show(&args.connection, async |rest| world::run(&rest, &args).await)?
+            run_and_print(&args.connection, async |client| world::run(&client, &args).await)?
         }
         Command::Position(args) => {
-            show(&args.connection, async |rest| world::position(&rest, &args).await)?
+            run_and_print(&args.connection, async |client| world::position(&client, &args).await)?
         }
         Command::Repair(args) => {
-            show(&args.connection, async |rest| repair::run(&rest, &args).await)?
+            run_and_print(&args.connection, async |client| repair::run(&client, &args).await)?
         }
         Command::LogLevel(args) => {
-            show(&args.connection, async |rest| log_level::run(&rest, &args).await)?
+            run_and_print(&args.connection, async |client| log_level::run(&client, &args).await)?
         }
         Command::Actors(args) => {
-            show(&args.connection, async |rest| actors::run(&rest, &args).await)?
+            run_and_print(&args.connection, async |client| actors::run(&client, &args).await)?
         }
         Command::Trace(mut args) => match args.command.take() {
-            Some(TraceCommand::Capture(args)) => {
-                show(&args.connection, async |rest| trace::capture::run(&rest, &args).await)?
-            }
-            None => ask(&args.connection, async |rest| trace::run(&rest, &args).await)?,
+            Some(TraceCommand::Capture(args)) => run_and_print(&args.connection, async |client| {
+                trace::capture::run(&client, &args).await
+            })?,
+            None => with_client(&args.connection, async |client| trace::run(&client, &args).await)?,
         },
         Command::Debug { command: DebugCommand::Kill { actor, connection } } => {
-            show(&connection, async |rest| kill(&rest, &actor).await)?;
+            run_and_print(&connection, async |client| kill(&client, &actor).await)?;
         }
         Command::Snapshot(connection) => {
-            ask(&connection, async |rest| snapshot::save(&rest).await)?;
+            with_client(&connection, async |client| snapshot::save(&client).await)?;
         }
         Command::Restore(connection) => {
-            show(&connection, async |rest| snapshot::restore(&rest).await)?;
+            run_and_print(&connection, async |client| snapshot::restore(&client).await)?;
         }
         Command::Bench(args) => load::run(args)?,
     }
@@ -176,21 +178,21 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
 }
 
 /// Runs a command that talks to a node, and prints what it gives.
-fn show(
+fn run_and_print(
     connection: &ConnectionArgs,
-    command: impl AsyncFnOnce(Rest) -> Result<Vec<u8>, CliError>,
+    command: impl AsyncFnOnce(ApiClient) -> Result<Vec<u8>, CliError>,
 ) -> Result<(), CliError> {
-    ask(connection, async |rest| output::write(&command(rest).await?))
+    with_client(connection, async |client| output::write(&command(client).await?))
 }
 
 /// Runs a client command against the node that `connection` names.
-fn ask(
+fn with_client(
     connection: &ConnectionArgs,
-    command: impl AsyncFnOnce(Rest) -> Result<(), CliError>,
+    command: impl AsyncFnOnce(ApiClient) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     let base = node_address::find(connection, std::env::var_os("NOMAD_URL"), &cwd()?)?;
-    let rest = Rest::new(base, connection.timeout);
-    runtime(Builder::new_current_thread())?.block_on(command(rest))
+    let client = ApiClient::new(base, connection.timeout);
+    runtime(Builder::new_current_thread())?.block_on(command(client))
 }
 
 /// `nomad config check`.
@@ -210,9 +212,9 @@ fn load_config(
 }
 
 /// `nomad debug kill`.
-async fn kill(rest: &Rest, actor: &str) -> Result<Vec<u8>, CliError> {
+async fn kill(client: &ApiClient, actor: &str) -> Result<Vec<u8>, CliError> {
     let path = format!("/nomad/debug/actors/{}/kill", encode(actor));
-    rest.send(CliRequest::new(Method::POST, path, format!("kill {actor:?}"))).await?;
+    client.send(CliRequest::new(Method::POST, path, format!("kill {actor:?}"))).await?;
     Ok(format!("killed {actor}; nomad actors shows what became of it\n").into_bytes())
 }
 

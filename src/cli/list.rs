@@ -7,8 +7,8 @@ use super::{
     args::{ListArgs, Output},
     error::CliError,
     objects::pretty,
-    rest::{CliRequest, Rest},
-    shown::{bytes, columns, one_line, say, time},
+    rest::{ApiClient, CliRequest},
+    shown::{bytes, columns, one_line, print_status, time},
 };
 
 const HEADINGS: [&str; 6] = ["object", "size", "changed", "expires", "type", "version"];
@@ -33,17 +33,19 @@ struct ListedObject {
 }
 
 /// Lists the objects.
-pub(super) async fn run(rest: &Rest, args: &ListArgs) -> Result<Vec<u8>, CliError> {
+pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, CliError> {
     let (prefix, limit) = (args.prefix.as_deref().unwrap_or_default(), args.limit as usize);
     match args.output {
         Output::Json => {
-            let (items, more) = find::<Value>(rest, prefix, limit).await?;
+            let (items, more) = find::<Value>(client, prefix, limit).await?;
             Ok(pretty(&json!({ "items": items, "more": more })))
         }
         Output::Text => {
-            let (objects, more) = find(rest, prefix, limit).await?;
+            let (objects, more) = find(client, prefix, limit).await?;
             if more {
-                say(&format!("there are more than these {limit} objects; --limit N shows more"));
+                print_status(&format!(
+                    "there are more than these {limit} objects; --limit N shows more"
+                ));
             }
             Ok(table(&objects).into_bytes())
         }
@@ -52,16 +54,16 @@ pub(super) async fn run(rest: &Rest, args: &ListArgs) -> Result<Vec<u8>, CliErro
 
 /// Returns the first `limit` objects whose ids begin with `prefix`, and whether there are more.
 pub(super) async fn find<T: DeserializeOwned>(
-    rest: &Rest,
+    client: &ApiClient,
     prefix: &str,
     limit: usize,
 ) -> Result<(Vec<T>, bool), CliError> {
     let (mut found, mut cursor) = (Vec::new(), None);
     loop {
         let prefix = (!prefix.is_empty()).then(|| prefix.to_owned());
-        let ask = CliRequest::get("/nomad/v1/objects", "list the objects");
-        let ask = ask.query([("prefix", prefix), ("cursor", cursor)]);
-        let page: ObjectsPage<T> = rest.send(ask).await?.json()?;
+        let request = CliRequest::get("/nomad/v1/objects", "list the objects");
+        let request = request.query([("prefix", prefix), ("cursor", cursor)]);
+        let page: ObjectsPage<T> = client.send(request).await?.json()?;
         found.extend(page.items);
         cursor = page.next;
         // A page may be empty although there is a next one: only an object too many says that there are more.
@@ -93,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_is_a_row() {
+    fn table_has_one_row_per_object() {
         let object = json!({ "id": "a\nb", "size": 2048, "lastModified": 7, "ttl": 0,
             "version": "v-1", "contentType": null, "someLaterField": 1 });
         let expected = "\

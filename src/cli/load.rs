@@ -10,7 +10,7 @@ use super::{
     cwd,
     error::CliError,
     node_address,
-    rest::Rest,
+    rest::ApiClient,
     runtime, status,
 };
 
@@ -47,7 +47,7 @@ pub(super) fn run(args: BenchCommand) -> Result<(), CliError> {
             }
         };
         let report = bench::execute(&args, |_| Ok(found), stop, &mut stdout().lock()).await?;
-        if report.overall.count == 0 { Err(CliError::BenchInVain) } else { Ok(()) }
+        if report.overall.count == 0 { Err(CliError::BenchAllFailed) } else { Ok(()) }
     })
 }
 
@@ -65,8 +65,8 @@ async fn find(protocol: BenchProtocol, connection: ConnectionArgs) -> Result<Str
     if protocol == BenchProtocol::Rest {
         return Ok(base.to_string());
     }
-    let rest = Rest::new(base, connection.timeout);
-    let status: status::StatusPage = rest.send(status::ask()).await?.json()?;
+    let client = ApiClient::new(base, connection.timeout);
+    let status: status::StatusPage = client.send(status::status_request()).await?.json()?;
     let this = status.members.into_iter().find(|member| member.node_id == status.node_id);
     Ok(this.map(|member| member.storage).unwrap_or_default())
 }

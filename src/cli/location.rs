@@ -10,38 +10,39 @@ use super::{
     args::{LocateArgs, MoveHomeArgs, Output},
     error::CliError,
     objects::{path, pretty},
-    rest::{CliRequest, Rest},
+    rest::{ApiClient, CliRequest},
     shown::{columns, one_line, time},
 };
 use nomad_core::{home::HomeEpoch, model::hlc};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownLocation {
-    home: Option<ShownHome>,
-    on_its_way: Option<ShownWay>,
+struct LocationJson {
+    home: Option<HomeJson>,
+    #[serde(rename = "onItsWay")]
+    in_transfer: Option<TransferJson>,
     version: Option<String>,
-    replicas: Vec<ShownReplica>,
-    holders: Vec<ShownHolder>,
+    replicas: Vec<ReplicaJson>,
+    holders: Vec<HolderJson>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct ShownHome {
+struct HomeJson {
     group: String,
     epoch: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct ShownWay {
+struct TransferJson {
     from: String,
     to: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownReplica {
+struct ReplicaJson {
     node_id: String,
     state: String,
     version: Option<String>,
@@ -49,46 +50,50 @@ struct ShownReplica {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownHolder {
+struct HolderJson {
     node_id: String,
-    answers: bool,
-    entries: Vec<ShownHome>,
-    record: Option<ShownRecord>,
+    #[serde(rename = "answers")]
+    is_reachable: bool,
+    entries: Vec<HomeJson>,
+    record: Option<PublishedJson>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct ShownRecord {
-    home: ShownHome,
+struct PublishedJson {
+    home: HomeJson,
     version: String,
     kind: String,
 }
 
 /// Shows where an object lives. Who knows of one that is not there is shown too.
 pub(super) async fn locate(
-    rest: &Rest,
+    client: &ApiClient,
     args: &LocateArgs,
     mut write: impl FnMut(&[u8]) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     let what = format!("locate {:?}", args.id);
-    let ask = CliRequest::get(format!("{}/location", path(&args.id)), what);
-    let answer = rest.send(ask).await?;
-    let location: ShownLocation = answer.json()?;
+    let request = CliRequest::get(format!("{}/location", path(&args.id)), what);
+    let response = client.send(request).await?;
+    let location: LocationJson = response.json()?;
     match args.show.output {
-        Output::Json => write(&pretty(&answer.json()?))?,
+        Output::Json => write(&pretty(&response.json()?))?,
         Output::Text => write(page(&location).as_bytes())?,
     }
-    let is_there = location.home.is_some() || location.on_its_way.is_some();
-    is_there.then_some(()).ok_or_else(|| CliError::NoObject { id: one_line(&args.id) })
+    let exists = location.home.is_some() || location.in_transfer.is_some();
+    exists.then_some(()).ok_or_else(|| CliError::NoObject { id: one_line(&args.id) })
 }
 
 /// Has an object live in another group.
-pub(super) async fn move_home(rest: &Rest, args: &MoveHomeArgs) -> Result<Vec<u8>, CliError> {
+pub(super) async fn move_home(
+    client: &ApiClient,
+    args: &MoveHomeArgs,
+) -> Result<Vec<u8>, CliError> {
     let what = format!("move {:?}", args.id);
-    let ask = CliRequest::new(Method::POST, format!("{}/home", path(&args.id)), what)
+    let request = CliRequest::new(Method::POST, format!("{}/home", path(&args.id)), what)
         .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
         .body(json!({ "group": args.group }).to_string());
-    rest.send(ask).await?;
+    client.send(request).await?;
     Ok(format!("{} lives in {}\n", one_line(&args.id), one_line(&args.group)).into_bytes())
 }
 
@@ -96,19 +101,24 @@ pub(super) async fn move_home(rest: &Rest, args: &MoveHomeArgs) -> Result<Vec<u8
 fn since(epoch: &str) -> String {
     match epoch.parse().map(HomeEpoch) {
         Ok(HomeEpoch::FIRST) => ", since the object was created".to_owned(),
-        Ok(HomeEpoch(epoch)) => format!(", since {}", time(&hlc::at(epoch).0.into())),
+        Ok(HomeEpoch(epoch)) => format!(", since {}", time(&hlc::to_wall(epoch).0.into())),
         Err(_) => String::new(),
     }
 }
 
-fn page(location: &ShownLocation) -> String {
+fn page(location: &LocationJson) -> String {
     let mut page = String::new();
-    let _ = match (&location.home, &location.on_its_way) {
+    let _ = match (&location.home, &location.in_transfer) {
         (Some(home), _) => {
             writeln!(page, "home: {}{}", one_line(&home.group), since(&home.epoch))
         }
-        (None, Some(way)) => {
-            writeln!(page, "on its way from {} to {}", one_line(&way.from), one_line(&way.to))
+        (None, Some(transfer)) => {
+            writeln!(
+                page,
+                "on its way from {} to {}",
+                one_line(&transfer.from),
+                one_line(&transfer.to)
+            )
         }
         (None, None) => Ok(()),
     };
@@ -127,7 +137,8 @@ fn page(location: &ShownLocation) -> String {
             .record
             .as_ref()
             .map(|record| format!("{} {} of {}", record.kind, record.version, record.home.group));
-        let record = record.unwrap_or_else(|| if one.answers { "-" } else { "silent" }.to_owned());
+        let record =
+            record.unwrap_or_else(|| if one.is_reachable { "-" } else { "silent" }.to_owned());
         vec![one.node_id.clone(), groups.join(" "), record]
     });
     table(&mut page, &["holder", "homes", "record"], holders);
@@ -148,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_location_names_the_home_and_who_knows() {
+    fn location_page_shows_home_replicas_and_holders() {
         let document = serde_json::json!({
             "home": { "group": "group-a", "epoch": "018bcfe5687b0000-0000000000000007" }, "version": "v1",
             "replicas": [{ "nodeId": "n1", "state": "alive", "version": null }],
@@ -167,12 +178,12 @@ mod tests {
         ] {
             assert!(page.contains(text), "{text}: {page}");
         }
-        let away = ShownLocation {
-            on_its_way: Some(ShownWay { from: "a".into(), to: "b".into() }),
-            ..ShownLocation::default()
+        let away = LocationJson {
+            in_transfer: Some(TransferJson { from: "a".into(), to: "b".into() }),
+            ..LocationJson::default()
         };
         assert_eq!(super::page(&away), "on its way from a to b\n");
-        assert_eq!(super::page(&ShownLocation::default()), "");
+        assert_eq!(super::page(&LocationJson::default()), "");
         assert_eq!(since(&HomeEpoch::FIRST.0.to_string()), ", since the object was created");
     }
 }

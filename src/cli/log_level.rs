@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{
     args::LogLevelArgs,
     error::CliError,
-    rest::{CliRequest, Rest},
+    rest::{ApiClient, CliRequest},
     shown::one_line,
 };
 
@@ -19,13 +19,13 @@ struct LogLevel {
 }
 
 /// Changes the level if one is given, and shows what it is then.
-pub(super) async fn run(rest: &Rest, args: &LogLevelArgs) -> Result<Vec<u8>, CliError> {
-    let ask = match &args.level {
+pub(super) async fn run(client: &ApiClient, args: &LogLevelArgs) -> Result<Vec<u8>, CliError> {
+    let request = match &args.level {
         None => CliRequest::get(PATH, "get the log level"),
         Some(level) => CliRequest::new(Method::PUT, PATH, "set the log level")
             .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
             .body(json!({ "level": level }).to_string()),
     };
-    let LogLevel { level } = rest.send(ask).await?.json()?;
+    let LogLevel { level } = client.send(request).await?.json()?;
     Ok(format!("{}\n", one_line(&level)).into_bytes())
 }

@@ -9,7 +9,7 @@ use super::{
     args::{LostArgs, Output, ShowArgs},
     error::CliError,
     objects::{MODE, POSITION, POSITION_DETAIL, path, pretty},
-    rest::{CliAnswer, CliRequest, Rest, encode},
+    rest::{ApiClient, CliRequest, CliResponse, encode},
     shown::{bytes, columns, one_line, time},
 };
 
@@ -63,11 +63,11 @@ pub(super) fn first_page() -> CliRequest {
 }
 
 /// Lists them.
-pub(super) async fn list(rest: &Rest, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
-    let answer = rest.send(first_page()).await?;
+pub(super) async fn list(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
+    let response = client.send(first_page()).await?;
     match args.output {
-        Output::Json => Ok(pretty(&answer.json()?)),
-        Output::Text => Ok(page(&answer.json()?).into_bytes()),
+        Output::Json => Ok(pretty(&response.json()?)),
+        Output::Text => Ok(page(&response.json()?).into_bytes()),
     }
 }
 
@@ -89,58 +89,58 @@ fn page(found: &LostPage) -> String {
 }
 
 /// Prints a value.
-pub(super) async fn get(rest: &Rest, args: &LostArgs) -> Result<Vec<u8>, CliError> {
-    Ok(value(rest, args).await?.body.into())
+pub(super) async fn get(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>, CliError> {
+    Ok(value(client, args).await?.body.into())
 }
 
 /// Puts a value back under its object's id, and drops the entry.
-pub(super) async fn take(rest: &Rest, args: &LostArgs) -> Result<Vec<u8>, CliError> {
-    let id = find(rest, &args.entry).await?.id;
-    let answer = value(rest, args).await?;
+pub(super) async fn take(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>, CliError> {
+    let id = find(client, &args.entry).await?.id;
+    let response = value(client, args).await?;
     let what = format!("put {:?} back", one_line(&id));
-    let is_deletion = answer.version().is_none();
+    let is_deletion = response.version().is_none();
     let method = if is_deletion { Method::DELETE } else { Method::PUT };
     let mut put =
         CliRequest::new(method, path(&id), what).header(MODE, HeaderValue::from_static("safe"));
     if !is_deletion {
-        put = put.body(answer.body.clone());
+        put = put.body(response.body.clone());
         for name in [header::CONTENT_TYPE, POSITION, POSITION_DETAIL] {
-            if let Some(said) = answer.headers.get(&name) {
-                put = put.header(name, said.clone());
+            if let Some(header_value) = response.headers.get(&name) {
+                put = put.header(name, header_value.clone());
             }
         }
     }
-    match rest.send(put).await {
+    match client.send(put).await {
         // It is deleted already.
-        Err(error) if is_deletion && error.is_missing() => {}
+        Err(error) if is_deletion && error.is_not_found() => {}
         sent => drop(sent?),
     }
-    discard(rest, args).await?;
+    discard(client, args).await?;
     let done = if is_deletion { "is deleted again" } else { "has this value again" };
     Ok(format!("{} {done}\n", one_line(&id)).into_bytes())
 }
 
 /// Drops an entry.
-pub(super) async fn discard(rest: &Rest, args: &LostArgs) -> Result<Vec<u8>, CliError> {
-    rest.send(ask(Method::DELETE, args, "drop")).await?;
+pub(super) async fn discard(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>, CliError> {
+    client.send(entry_request(Method::DELETE, args, "drop")).await?;
     Ok(format!("{} is dropped\n", one_line(&args.entry)).into_bytes())
 }
 
-async fn value(rest: &Rest, args: &LostArgs) -> Result<CliAnswer, CliError> {
-    rest.send(ask(Method::GET, args, "get")).await
+async fn value(client: &ApiClient, args: &LostArgs) -> Result<CliResponse, CliError> {
+    client.send(entry_request(Method::GET, args, "get")).await
 }
 
-fn ask(method: Method, args: &LostArgs, verb: &str) -> CliRequest {
+fn entry_request(method: Method, args: &LostArgs, verb: &str) -> CliRequest {
     let what = format!("{verb} {:?}", one_line(&args.entry));
     CliRequest::new(method, format!("/nomad/v1/lost/{}", encode(&args.entry)), what)
 }
 
 /// Finds an entry by its name.
-async fn find(rest: &Rest, key: &str) -> Result<LostEntry, CliError> {
+async fn find(client: &ApiClient, key: &str) -> Result<LostEntry, CliError> {
     let mut cursor = None;
     loop {
-        let answer = rest.send(first_page().query([("cursor", cursor)])).await?;
-        let LostPage { items, next } = answer.json()?;
+        let response = client.send(first_page().query([("cursor", cursor)])).await?;
+        let LostPage { items, next } = response.json()?;
         if let Some(found) = items.into_iter().find(|item| item.key == key) {
             return Ok(found);
         }
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_is_a_row_with_both_versions() {
+    fn entry_row_shows_both_versions() {
         let document = serde_json::json!({ "items": [{
             "key": "k-1", "id": "item:1", "foundAt": 0,
             "lost": { "group": "group-a", "version": "v1", "size": 3 },

@@ -7,10 +7,10 @@ pub(super) use sd_notify::NotifyState;
 use tracing::warn;
 
 /// The shortest time between two signs of life.
-const BEAT_MIN: Duration = Duration::from_millis(10);
+const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Tells the service manager how the node is.
-pub(super) fn tell(state: NotifyState<'_>) {
+pub(super) fn notify(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         warn!(%error, "the service manager in NOTIFY_SOCKET does not hear this node");
     }
@@ -18,12 +18,12 @@ pub(super) fn tell(state: NotifyState<'_>) {
 
 /// Gives a sign of life twice in the time that the service manager waits for one. A thread of the runtime gives it: a node whose
 /// threads are all stuck is killed, and started again.
-pub(super) async fn stay_alive() -> Infallible {
+pub(super) async fn run_watchdog() -> Infallible {
     let Some(limit) = sd_notify::watchdog_enabled() else { return pending().await };
-    let mut beats = tokio::time::interval((limit / 2).max(BEAT_MIN));
+    let mut heartbeats = tokio::time::interval((limit / 2).max(HEARTBEAT_INTERVAL_MIN));
     loop {
-        beats.tick().await;
+        heartbeats.tick().await;
         // One that is missing is noticed by who waits for it.
-        let _ = tokio::spawn(async { tell(NotifyState::Watchdog) }).await;
+        let _ = tokio::spawn(async { notify(NotifyState::Watchdog) }).await;
     }
 }

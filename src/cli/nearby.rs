@@ -7,11 +7,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
-    args::{NearbyArgs, Output, PlacesArgs, WithinArgs},
+    args::{NearbyArgs, Output, SpatialArgs, WithinArgs},
     error::CliError,
     objects::{MODE, pretty},
-    rest::{CliRequest, Rest},
-    shown::say,
+    rest::{ApiClient, CliRequest},
+    shown::print_status,
 };
 
 /// The longest file with a polygon.
@@ -39,19 +39,19 @@ struct FoundPoint {
 }
 
 /// Lists the objects near a point.
-pub(super) async fn nearby(rest: &Rest, args: &NearbyArgs) -> Result<Vec<u8>, CliError> {
-    let ask = || {
+pub(super) async fn nearby(client: &ApiClient, args: &NearbyArgs) -> Result<Vec<u8>, CliError> {
+    let make_request = || {
         CliRequest::get("/nomad/v1/nearby", "ask what is nearby").query([
             ("x", Some(args.from.x.to_string())),
             ("y", Some(args.from.y.to_string())),
             ("radius", args.radius.map(|radius| radius.to_string())),
         ])
     };
-    all(rest, &args.places, ask).await
+    fetch_all(client, &args.spatial, make_request).await
 }
 
 /// Lists the objects in an area.
-pub(super) async fn within(rest: &Rest, args: &WithinArgs) -> Result<Vec<u8>, CliError> {
+pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<u8>, CliError> {
     let what = "ask what is within";
     if let Some(file) = &args.polygon {
         let from = file.display().to_string();
@@ -60,41 +60,42 @@ pub(super) async fn within(rest: &Rest, args: &WithinArgs) -> Result<Vec<u8>, Cl
         let opened = fs::File::open(file).map_err(read)?;
         opened.take(AREA_BYTES_MAX).read_to_string(&mut text).map_err(read)?;
         let body = format!("{{\"polygon\":{}}}", text.trim());
-        let ask = || {
+        let make_request = || {
             CliRequest::new(Method::POST, "/nomad/v1/within", what)
                 .body(body.clone())
                 .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
         };
-        return all(rest, &args.places, ask).await;
+        return fetch_all(client, &args.spatial, make_request).await;
     }
-    let ask = || CliRequest::get("/nomad/v1/within", what).query([("bbox", args.bbox.clone())]);
-    all(rest, &args.places, ask).await
+    let make_request =
+        || CliRequest::get("/nomad/v1/within", what).query([("bbox", args.bbox.clone())]);
+    fetch_all(client, &args.spatial, make_request).await
 }
 
 /// Reads page after page, up to the limit.
-async fn all(
-    rest: &Rest,
-    args: &PlacesArgs,
-    ask: impl Fn() -> CliRequest,
+async fn fetch_all(
+    client: &ApiClient,
+    args: &SpatialArgs,
+    request: impl Fn() -> CliRequest,
 ) -> Result<Vec<u8>, CliError> {
     let (mut cursor, mut shown) = (None::<String>, Vec::new());
-    let (mut left, mut is_complete) = (args.limit, true);
+    let (mut remaining, mut is_complete) = (args.limit, true);
     loop {
-        let mut ask = ask().query([
-            ("limit", Some(left.min(1_000).to_string())),
+        let mut request = request().query([
+            ("limit", Some(remaining.min(1_000).to_string())),
             ("prefix", args.prefix.clone()),
             ("cursor", cursor.take()),
         ]);
         if let Some(mode) = args.mode {
-            ask = ask.header(MODE, HeaderValue::from_static(mode.as_str()));
+            request = request.header(MODE, HeaderValue::from_static(mode.as_str()));
         }
-        let answer = rest.send(ask).await?;
-        let page: FoundPage = answer.json()?;
-        left = left.saturating_sub(page.items.len() as u32);
+        let response = client.send(request).await?;
+        let page: FoundPage = response.json()?;
+        remaining = remaining.saturating_sub(page.items.len() as u32);
         is_complete &= page.complete;
         match args.output {
             Output::Json => {
-                let mut items: Value = answer.json()?;
+                let mut items: Value = response.json()?;
                 if let Some(Value::Array(items)) = items.get_mut("items").map(Value::take) {
                     shown.extend(items);
                 }
@@ -102,12 +103,12 @@ async fn all(
             Output::Text => shown.extend(page.items.iter().map(|item| Value::String(line(item)))),
         }
         cursor = page.next;
-        if cursor.is_none() || left == 0 {
+        if cursor.is_none() || remaining == 0 {
             break;
         }
     }
     if !is_complete {
-        say("some members or groups have not answered: there may be more");
+        print_status("some members or groups have not answered: there may be more");
     }
     Ok(match args.output {
         Output::Json => pretty(&Value::Array(shown)),
@@ -120,6 +121,7 @@ async fn all(
 
 fn line(FoundItem { id, position: FoundPoint { x, y, z }, distance }: &FoundItem) -> String {
     let height = z.map_or_else(String::new, |z| format!(",{z}"));
-    let far = distance.map_or_else(String::new, |distance| format!("  {distance:.6} away"));
-    format!("{id}  {x},{y}{height}{far}")
+    let distance_text =
+        distance.map_or_else(String::new, |distance| format!("  {distance:.6} away"));
+    format!("{id}  {x},{y}{height}{distance_text}")
 }

@@ -14,7 +14,7 @@ use rustix::{
 };
 use serde::Deserialize;
 
-use super::{args::ConnectionArgs, bench::RestBase, error::CliError, shown::say};
+use super::{args::ConnectionArgs, bench::RestBase, error::CliError, shown::print_status};
 
 /// Where nodes without a data directory of their own keep theirs.
 const DATA_ROOT: &str = "nomad-data";
@@ -49,8 +49,8 @@ pub(super) fn find(
     if connection.data_dir.is_none()
         && let Some(killed) = killed_before(&dir)
     {
-        let (killed, asked) = (killed.display(), dir.display());
-        say(&format!("the node in {killed} was killed, so the one in {asked} is asked"));
+        let (killed, chosen) = (killed.display(), dir.display());
+        print_status(&format!("the node in {killed} was killed, so the one in {chosen} is asked"));
     }
     format!("http://{}", addresses.rest).parse().map_err(|problem| CliError::NoNodeIn {
         dir,
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     /// A process id that no process has: above the highest that Linux gives.
-    const DEAD: i32 = i32::MAX;
+    const DEAD_PID: i32 = i32::MAX;
 
     fn node(root: &Path, name: &str, pid: i32, port: u16) {
         let dir = root.join(name);
@@ -144,17 +144,17 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_node_that_runs_is_taken() {
+    fn lowest_running_node_is_chosen() {
         let cwd = tempfile::tempdir().unwrap();
         let me = std::process::id() as i32;
         for (name, pid, port) in [
-            ("nomad-data/node-0", DEAD, 1),
+            ("nomad-data/node-0", DEAD_PID, 1),
             ("nomad-data/node-10", me, 10),
             ("nomad-data/node-9", me, 9),
             ("nomad-data/node-1", 0, 2),
             ("nomad-data/node-x", me, 3),
             ("elsewhere", me, 4),
-            ("killed", DEAD, 5),
+            ("killed", DEAD_PID, 5),
         ] {
             node(cwd.path(), name, pid, port);
         }
@@ -174,11 +174,11 @@ mod tests {
         assert_eq!(find(Some("http://b:2"), None, Some("http://a:1")).unwrap(), "http://b:2");
         assert!(find(None, None, Some("nonsense")).unwrap_err().contains("NOMAD_URL"));
         let killed = find(None, Some("killed"), None).unwrap_err();
-        assert!(killed.contains("killed") && killed.contains(&DEAD.to_string()), "{killed}");
+        assert!(killed.contains("killed") && killed.contains(&DEAD_PID.to_string()), "{killed}");
     }
 
     #[test]
-    fn a_directory_without_a_node_says_what_to_do() {
+    fn missing_node_error_suggests_next_steps() {
         let cwd = tempfile::tempdir().unwrap();
         let error = find(&connection(None, None), None, cwd.path()).unwrap_err().to_string();
         for part in ["nomad start", "--url", "NOMAD_URL", "--data-dir"] {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::{
     args::{ContentArgs, DeleteArgs, GetArgs, GetOutput, MoveArgs, Output, PutArgs, UpdateArgs},
     error::CliError,
-    rest::{CliAnswer, CliRequest, Rest, encode},
+    rest::{ApiClient, CliRequest, CliResponse, encode},
     selection::Selection,
 };
 
@@ -31,39 +31,39 @@ pub(super) const POSITION_DETAIL: HeaderName = HeaderName::from_static("nomad-po
 const SHADOWED: [&str; 3] = ["health", "peer-ledger", "object-ledger"];
 
 /// Creates an object and says so.
-pub(super) async fn put(rest: &Rest, args: &PutArgs) -> Result<Vec<u8>, CliError> {
-    let ask =
+pub(super) async fn put(client: &ApiClient, args: &PutArgs) -> Result<Vec<u8>, CliError> {
+    let request =
         write(&args.content, "put")?.header(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
     let hint = "; nomad update replaces it";
-    let answer = rest.send(ask).await.map_err(|error| hinted(error, hint))?;
-    Ok(done(&answer, &args.content.id, "created", args.output))
+    let response = client.send(request).await.map_err(|error| with_hint(error, hint))?;
+    Ok(format_result(&response, &args.content.id, "created", args.output))
 }
 
 /// Replaces an object and says so.
-pub(super) async fn update(rest: &Rest, args: &UpdateArgs) -> Result<Vec<u8>, CliError> {
+pub(super) async fn update(client: &ApiClient, args: &UpdateArgs) -> Result<Vec<u8>, CliError> {
     let (condition, hint) = match &args.if_version {
         Some(version) => (quoted(version)?, ""),
         None => (HeaderValue::from_static("*"), "; nomad put creates it"),
     };
-    let ask = write(&args.content, "update")?.header(header::IF_MATCH, condition);
-    let answer = rest.send(ask).await.map_err(|error| hinted(error, hint))?;
-    Ok(done(&answer, &args.content.id, "updated", args.output))
+    let request = write(&args.content, "update")?.header(header::IF_MATCH, condition);
+    let response = client.send(request).await.map_err(|error| with_hint(error, hint))?;
+    Ok(format_result(&response, &args.content.id, "updated", args.output))
 }
 
 /// Moves an object and says so.
-pub(super) async fn move_to(rest: &Rest, args: &MoveArgs) -> Result<Vec<u8>, CliError> {
+pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u8>, CliError> {
     let MoveArgs { id, to, mode, output, .. } = args;
     let body = json!({ "x": to.at.x, "y": to.at.y, "z": to.z }).to_string();
     let path = format!("{}/position", path(id));
-    let mut ask = CliRequest::new(Method::PUT, path, format!("move {id:?}"))
+    let mut request = CliRequest::new(Method::PUT, path, format!("move {id:?}"))
         .body(body)
         .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if let Some(mode) = mode {
-        ask = ask.header(MODE, HeaderValue::from_static(mode.as_str()));
+        request = request.header(MODE, HeaderValue::from_static(mode.as_str()));
     }
-    let answer = rest.send(ask).await?;
+    let response = client.send(request).await?;
     let (moved, durability) =
-        (answer.header("nomad-position-version"), answer.header("nomad-durability"));
+        (response.header("nomad-position-version"), response.header("nomad-durability"));
     Ok(match output {
         Output::Json => pretty(&json!({
             "id": id,
@@ -71,7 +71,7 @@ pub(super) async fn move_to(rest: &Rest, args: &MoveArgs) -> Result<Vec<u8>, Cli
             "position": { "x": to.at.x, "y": to.at.y, "z": to.z },
             "positionVersion": moved,
             "durability": durability,
-            "requestId": answer.header("nomad-request-id"),
+            "requestId": response.header("nomad-request-id"),
         })),
         Output::Text => {
             let durability = durability.unwrap_or("unknown");
@@ -82,49 +82,49 @@ pub(super) async fn move_to(rest: &Rest, args: &MoveArgs) -> Result<Vec<u8>, Cli
 
 /// Deletes objects and says so of each.
 pub(super) async fn delete(
-    rest: &Rest,
+    client: &ApiClient,
     args: &DeleteArgs,
     write: impl Fn(&[u8]) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     if args.if_version.is_some() && args.which.ids.len() > 1 {
-        return Err(CliError::VersionOfSeveral);
+        return Err(CliError::VersionWithMultipleIds);
     }
-    let selection = Selection::of(rest, &args.which).await?;
+    let selection = Selection::of(client, &args.which).await?;
     if !args.yes {
         selection.confirm_deletion()?;
     }
-    selection.each(async |id| delete_one(rest, args, id).await, write).await
+    selection.each(async |id| delete_one(client, args, id).await, write).await
 }
 
-async fn delete_one(rest: &Rest, args: &DeleteArgs, id: &str) -> Result<Vec<u8>, CliError> {
-    let mut ask = CliRequest::new(Method::DELETE, path(id), format!("delete {id:?}"));
+async fn delete_one(client: &ApiClient, args: &DeleteArgs, id: &str) -> Result<Vec<u8>, CliError> {
+    let mut request = CliRequest::new(Method::DELETE, path(id), format!("delete {id:?}"));
     if let Some(version) = &args.if_version {
-        ask = ask.header(header::IF_MATCH, quoted(version)?);
+        request = request.header(header::IF_MATCH, quoted(version)?);
     }
-    let answer = rest.send(ask).await?;
-    Ok(done(&answer, id, "deleted", args.output))
+    let response = client.send(request).await?;
+    Ok(format_result(&response, id, "deleted", args.output))
 }
 
 /// Reads objects, one after the other: their values as they are, or all of each as JSON.
 pub(super) async fn get(
-    rest: &Rest,
+    client: &ApiClient,
     args: &GetArgs,
     write: impl Fn(&[u8]) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let selection = Selection::of(rest, &args.which).await?;
-    selection.each(async |id| get_one(rest, args, id).await, write).await
+    let selection = Selection::of(client, &args.which).await?;
+    selection.each(async |id| get_one(client, args, id).await, write).await
 }
 
-async fn get_one(rest: &Rest, args: &GetArgs, id: &str) -> Result<Vec<u8>, CliError> {
+async fn get_one(client: &ApiClient, args: &GetArgs, id: &str) -> Result<Vec<u8>, CliError> {
     let what = format!("get {id:?}");
     let mode = args.mode.map(|mode| mode.as_str().to_owned());
     match args.output {
         GetOutput::Raw => {
-            let mut ask = CliRequest::get(path(id), what);
+            let mut request = CliRequest::get(path(id), what);
             if let Some(mode) = mode {
-                ask = ask.header(MODE, word(&mode)?);
+                request = request.header(MODE, header_value(&mode)?);
             }
-            let mut value = rest.send(ask).await?.body.to_vec();
+            let mut value = client.send(request).await?.body.to_vec();
             // People see the value and then their prompt; files and pipes get the bytes as they are.
             if stdout().is_terminal() && !value.ends_with(b"\n") {
                 value.push(b'\n');
@@ -133,7 +133,7 @@ async fn get_one(rest: &Rest, args: &GetArgs, id: &str) -> Result<Vec<u8>, CliEr
         }
         GetOutput::Json => {
             let mode = match mode {
-                None if SHADOWED.contains(&id) => Some(default_mode(rest).await?),
+                None if SHADOWED.contains(&id) => Some(default_mode(client).await?),
                 named => named,
             };
             let id = encode(id);
@@ -141,28 +141,29 @@ async fn get_one(rest: &Rest, args: &GetArgs, id: &str) -> Result<Vec<u8>, CliEr
                 None => format!("/nomad/storage/get/{id}"),
                 Some(mode) => format!("/nomad/group-storage/{mode}-get/{id}"),
             };
-            let answer = rest.send(CliRequest::get(path, what)).await?;
-            Ok(pretty(&object(&answer)?))
+            let response = client.send(CliRequest::get(path, what)).await?;
+            Ok(pretty(&object(&response)?))
         }
     }
 }
 
 /// The node's own mode of reading.
-async fn default_mode(rest: &Rest) -> Result<String, CliError> {
-    let status = rest.send(CliRequest::get("/nomad/v1/status", "ask for the node's mode")).await?;
+async fn default_mode(client: &ApiClient) -> Result<String, CliError> {
+    let status =
+        client.send(CliRequest::get("/nomad/v1/status", "ask for the node's mode")).await?;
     let status: Value = status.json()?;
     let mode = status.pointer("/settings/retrievalMode").and_then(Value::as_str);
     Ok(mode.unwrap_or("fast").to_owned())
 }
 
 /// The object that the answer holds, with the fields that may be absent when they are empty.
-fn object(answer: &CliAnswer) -> Result<Value, CliError> {
-    let mut object: serde_json::Map<String, Value> = answer.json()?;
+fn object(response: &CliResponse) -> Result<Value, CliError> {
+    let mut object: serde_json::Map<String, Value> = response.json()?;
     for name in ["creationTime", "lastModified", "ttl"] {
         object.entry(name).or_insert(json!(0));
     }
     object.entry("value").or_insert(json!(STANDARD.encode([])));
-    if let Some(version) = answer.version() {
+    if let Some(version) = response.version() {
         object.entry("version").or_insert(json!(version));
     }
     Ok(Value::Object(object))
@@ -174,23 +175,23 @@ pub(super) fn path(id: &str) -> String {
 
 fn write(content: &ContentArgs, verb: &str) -> Result<CliRequest, CliError> {
     let what = format!("{verb} {:?}", content.id);
-    let mut ask = CliRequest::new(Method::PUT, path(&content.id), what).body(value(content)?);
+    let mut request = CliRequest::new(Method::PUT, path(&content.id), what).body(value(content)?);
     if let Some(ttl) = content.ttl {
-        ask = ask.header(TTL, ttl.as_secs().into());
+        request = request.header(TTL, ttl.as_secs().into());
     }
     if let Some(at) = content.expires {
-        ask = ask.header(EXPIRES, at.into());
+        request = request.header(EXPIRES, at.into());
     }
     if let Some(at) = &content.at {
-        ask = ask.header(POSITION, word(&at.to_string())?);
+        request = request.header(POSITION, header_value(&at.to_string())?);
     }
     if let Some(kind) = &content.content_type {
-        ask = ask.header(header::CONTENT_TYPE, kind.clone());
+        request = request.header(header::CONTENT_TYPE, kind.clone());
     }
     if let Some(mode) = content.mode {
-        ask = ask.header(MODE, HeaderValue::from_static(mode.as_str()));
+        request = request.header(MODE, HeaderValue::from_static(mode.as_str()));
     }
-    Ok(ask)
+    Ok(request)
 }
 
 /// Whether a value is given at all, which is known before any node is looked for.
@@ -235,18 +236,18 @@ fn has_input() -> bool {
 }
 
 fn quoted(version: &str) -> Result<HeaderValue, CliError> {
-    word(&format!("\"{version}\""))
+    header_value(&format!("\"{version}\""))
 }
 
-fn word(text: &str) -> Result<HeaderValue, CliError> {
-    HeaderValue::from_str(text).map_err(|error| CliError::Unsendable {
+fn header_value(text: &str) -> Result<HeaderValue, CliError> {
+    HeaderValue::from_str(text).map_err(|error| CliError::InvalidRequest {
         what: "a header",
         reason: format!("{text:?}: {error}"),
     })
 }
 
 /// Adds a hint where a condition did not hold.
-fn hinted(error: CliError, hint: &'static str) -> CliError {
+fn with_hint(error: CliError, hint: &'static str) -> CliError {
     match error {
         CliError::Refused { what, refused, .. }
             if refused.status == StatusCode::PRECONDITION_FAILED =>
@@ -257,16 +258,16 @@ fn hinted(error: CliError, hint: &'static str) -> CliError {
     }
 }
 
-fn done(answer: &CliAnswer, id: &str, what: &str, output: Output) -> Vec<u8> {
-    let version = answer.version();
-    let durability = answer.header("nomad-durability");
+fn format_result(response: &CliResponse, id: &str, what: &str, output: Output) -> Vec<u8> {
+    let version = response.version();
+    let durability = response.header("nomad-durability");
     match output {
         Output::Json => pretty(&json!({
             "id": id,
             "result": what,
             "version": version,
             "durability": durability,
-            "requestId": answer.header("nomad-request-id"),
+            "requestId": response.header("nomad-request-id"),
         })),
         Output::Text => {
             let mut text = format!("{what} {id}");

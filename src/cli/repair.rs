@@ -8,13 +8,13 @@ use serde::Deserialize;
 use super::{
     args::RepairArgs,
     error::CliError,
-    rest::{CliRequest, Rest},
-    shown::say,
-    status::{self, Repair, StatusPage},
+    rest::{ApiClient, CliRequest},
+    shown::print_status,
+    status::{self, RepairJson, StatusPage},
 };
 
 /// How long to wait before looking again.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Deserialize)]
 struct RepairBegun {
@@ -22,11 +22,11 @@ struct RepairBegun {
 }
 
 /// Repairs; what happens is told on standard error, the result is returned.
-pub(super) async fn run(rest: &Rest, args: &RepairArgs) -> Result<Vec<u8>, CliError> {
-    let before = look(rest).await?;
-    let ask = CliRequest::new(Method::POST, "/nomad/v1/repair", "repair");
-    let RepairBegun { members } = rest.send(ask).await?.json()?;
-    let after = tokio::time::timeout(args.within, until_done(rest)).await;
+pub(super) async fn run(client: &ApiClient, args: &RepairArgs) -> Result<Vec<u8>, CliError> {
+    let before = fetch_repair_status(client).await?;
+    let request = CliRequest::new(Method::POST, "/nomad/v1/repair", "repair");
+    let RepairBegun { members } = client.send(request).await?.json()?;
+    let after = tokio::time::timeout(args.within, until_done(client)).await;
     let after = after.map_err(|_| CliError::StillRepairing { within: args.within })??;
     let (differing, repaired) = (
         after.differing - before.differing.min(after.differing),
@@ -38,23 +38,23 @@ pub(super) async fn run(rest: &Rest, args: &RepairArgs) -> Result<Vec<u8>, CliEr
     Ok(text.into_bytes())
 }
 
-async fn look(rest: &Rest) -> Result<Repair, CliError> {
-    Ok(rest.send(status::ask()).await?.json::<StatusPage>()?.repair)
+async fn fetch_repair_status(client: &ApiClient) -> Result<RepairJson, CliError> {
+    Ok(client.send(status::status_request()).await?.json::<StatusPage>()?.repair)
 }
 
-async fn until_done(rest: &Rest) -> Result<Repair, CliError> {
-    let mut said = String::new();
+async fn until_done(client: &ApiClient) -> Result<RepairJson, CliError> {
+    let mut last_progress = String::new();
     loop {
-        let now = look(rest).await?;
+        let now = fetch_repair_status(client).await?;
         if now.ordered == 0 && now.left == 0 {
             return Ok(now);
         }
-        let Repair { ordered, left, .. } = now;
+        let RepairJson { ordered, left, .. } = now;
         let progress = format!("{ordered} members left to compare with, {left} objects to repair");
-        if progress != said {
-            say(&progress);
-            said = progress;
+        if progress != last_progress {
+            print_status(&progress);
+            last_progress = progress;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

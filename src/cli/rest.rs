@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::{bench::RestBase, error::CliError};
 
 /// The largest answer that is read: the largest object in base64, and then some.
-const ANSWER_BYTES_MAX: usize = 128 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// What is encoded in a path or a query. A dot is, because `.` and `..` mean something in a path.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b':');
@@ -29,7 +29,7 @@ pub(super) fn encode(text: &str) -> String {
 
 /// One node.
 #[derive(Debug, Clone)]
-pub(super) struct Rest {
+pub(super) struct ApiClient {
     base: RestBase,
     timeout: Duration,
     client: Client<HttpConnector, Full<Bytes>>,
@@ -43,14 +43,14 @@ pub(super) struct CliRequest {
     headers: HeaderMap,
     body: Bytes,
     /// What the user wants, as in "cannot get x".
-    what: String,
+    action: String,
 }
 
 impl CliRequest {
     /// A request of a path that is encoded already. `what` completes "cannot ..".
-    pub(super) fn new(method: Method, path: impl Into<String>, what: impl Into<String>) -> Self {
-        let (path, what) = (path.into(), what.into());
-        Self { method, path, headers: HeaderMap::new(), body: Bytes::new(), what }
+    pub(super) fn new(method: Method, path: impl Into<String>, action: impl Into<String>) -> Self {
+        let (path, action) = (path.into(), action.into());
+        Self { method, path, headers: HeaderMap::new(), body: Bytes::new(), action }
     }
 
     /// A `GET` of such a path.
@@ -77,8 +77,8 @@ impl CliRequest {
     ) -> Self {
         for (name, value) in parameters {
             let Some(value) = value else { continue };
-            let mark = if self.path.contains('?') { '&' } else { '?' };
-            self.path.push_str(&format!("{mark}{name}={}", encode(&value)));
+            let separator = if self.path.contains('?') { '&' } else { '?' };
+            self.path.push_str(&format!("{separator}{name}={}", encode(&value)));
         }
         self
     }
@@ -86,13 +86,13 @@ impl CliRequest {
 
 /// A successful answer.
 #[derive(Debug)]
-pub(super) struct CliAnswer {
+pub(super) struct CliResponse {
     pub headers: HeaderMap,
     pub body: Bytes,
     url: String,
 }
 
-impl CliAnswer {
+impl CliResponse {
     /// A header's text, if it is there.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
@@ -105,8 +105,10 @@ impl CliAnswer {
 
     /// The body as this type.
     pub(super) fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, CliError> {
-        serde_json::from_slice(&self.body)
-            .map_err(|error| CliError::Foreign { url: self.url.clone(), reason: error.to_string() })
+        serde_json::from_slice(&self.body).map_err(|error| CliError::UnexpectedResponse {
+            url: self.url.clone(),
+            reason: error.to_string(),
+        })
     }
 }
 
@@ -140,13 +142,13 @@ impl fmt::Display for CliRefusal {
         f.write_str(&self.detail)?;
         match (&self.code, &self.request) {
             (Some(code), Some(request)) => write!(f, " ({code}, request {request})"),
-            (Some(word), None) | (None, Some(word)) => write!(f, " ({word})"),
+            (Some(text), None) | (None, Some(text)) => write!(f, " ({text})"),
             (None, None) => Ok(()),
         }
     }
 }
 
-impl Rest {
+impl ApiClient {
     /// Talks to the node at this base. Connects when the first request is sent.
     pub(super) fn new(base: RestBase, timeout: Duration) -> Self {
         let client = Client::builder(TokioExecutor::new()).build_http();
@@ -154,51 +156,59 @@ impl Rest {
     }
 
     /// Returns the way to another node, at `host:port`.
-    pub(super) fn to(&self, authority: &str) -> Self {
+    pub(super) fn with_authority(&self, authority: &str) -> Self {
         let base = RestBase::at(authority);
         Self { base, timeout: self.timeout, client: self.client.clone() }
     }
 
     /// Sends a request and reads the whole answer; an error that the node answers is an error here.
-    pub(super) async fn send(&self, ask: CliRequest) -> Result<CliAnswer, CliError> {
-        self.send_within(ask, self.timeout).await
+    pub(super) async fn send(&self, request: CliRequest) -> Result<CliResponse, CliError> {
+        self.send_within(request, self.timeout).await
     }
 
     /// As `send`, for a request that the node may hold back for so long before it answers.
-    pub(super) async fn send_held(
+    pub(super) async fn send_long_poll(
         &self,
-        ask: CliRequest,
-        held: Duration,
-    ) -> Result<CliAnswer, CliError> {
-        self.send_within(ask, self.timeout.saturating_add(held)).await
+        request: CliRequest,
+        wait: Duration,
+    ) -> Result<CliResponse, CliError> {
+        self.send_within(request, self.timeout.saturating_add(wait)).await
     }
 
-    async fn send_within(&self, ask: CliRequest, limit: Duration) -> Result<CliAnswer, CliError> {
-        let url = format!("{}{}", self.base, ask.path);
+    async fn send_within(
+        &self,
+        cli_request: CliRequest,
+        limit: Duration,
+    ) -> Result<CliResponse, CliError> {
+        let url = format!("{}{}", self.base, cli_request.path);
         let uri: Uri = url.parse().map_err(|error: http::uri::InvalidUri| {
-            CliError::Unsendable { what: "the address", reason: format!("{url}: {error}") }
+            CliError::InvalidRequest { what: "the address", reason: format!("{url}: {error}") }
         })?;
-        let mut request = Request::new(Full::new(ask.body));
-        *request.method_mut() = ask.method;
+        let mut request = Request::new(Full::new(cli_request.body));
+        *request.method_mut() = cli_request.method;
         *request.uri_mut() = uri;
-        *request.headers_mut() = ask.headers;
+        *request.headers_mut() = cli_request.headers;
         let exchange = async {
-            let answer = self.client.request(request).await.map_err(|error| self.lost(&error))?;
-            let (head, body) = answer.into_parts();
-            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-            let body = body.map_err(|error| self.lost(&*error))?.to_bytes();
+            let response = self
+                .client
+                .request(request)
+                .await
+                .map_err(|error| self.connection_error(&error))?;
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+            let body = body.map_err(|error| self.connection_error(&*error))?.to_bytes();
             Ok::<_, CliError>((head, body))
         };
         let timed_out = |_| CliError::Timeout { url: self.base.clone(), waited: limit };
         let (head, body) = tokio::time::timeout(limit, exchange).await.map_err(timed_out)??;
         if head.status.is_success() {
-            return Ok(CliAnswer { headers: head.headers, body, url });
+            return Ok(CliResponse { headers: head.headers, body, url });
         }
         let refused = Box::new(CliRefusal::read(head.status, &head.headers, &body));
-        Err(CliError::Refused { what: ask.what, refused, hint: "" })
+        Err(CliError::Refused { what: cli_request.action, refused, hint: "" })
     }
 
-    fn lost(&self, error: &(dyn std::error::Error + 'static)) -> CliError {
+    fn connection_error(&self, error: &(dyn std::error::Error + 'static)) -> CliError {
         // The last cause is the system's; those above it say only "client error (Connect)".
         let mut last = error;
         while let Some(cause) = last.source() {
@@ -213,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_one_segment_of_a_path() {
+    fn id_encodes_as_one_path_segment() {
         for (id, encoded) in [
             ("item:99", "item:99"),
             ("a/b", "a%2Fb"),
@@ -230,17 +240,17 @@ mod tests {
     }
 
     #[test]
-    fn a_query_has_the_parameters_that_are_given() {
-        let ask = CliRequest::get("/p", "").query([
+    fn query_omits_absent_parameters() {
+        let request = CliRequest::get("/p", "").query([
             ("a", None),
             ("b", Some("1 2".to_owned())),
             ("c", Some("&".to_owned())),
         ]);
-        assert_eq!(ask.path, "/p?b=1%202&c=%26");
+        assert_eq!(request.path, "/p?b=1%202&c=%26");
     }
 
     #[test]
-    fn an_error_shows_what_the_node_said() {
+    fn refusal_displays_detail_code_and_request_id() {
         let mut headers = HeaderMap::new();
         headers.insert("nomad-request-id", HeaderValue::from_static("4bf9"));
         let read = |body: &str| CliRefusal::read(StatusCode::NOT_FOUND, &headers, body.as_bytes());

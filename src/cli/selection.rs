@@ -5,14 +5,14 @@ use std::io::{BufRead as _, Read as _, Write as _, stderr, stdin};
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 
-use super::{args::SelectionArgs, error::CliError, list, rest::Rest, shown::say};
+use super::{args::SelectionArgs, error::CliError, list, rest::ApiClient, shown::print_status};
 
 /// The most objects that one prefix may mean.
 const SELECTED_MAX: usize = 1_000_000;
 /// How many objects are worked on at the same time.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 /// The longest answer to a question that is read.
-const ANSWER_BYTES_MAX: u64 = 64;
+const INPUT_BYTES_MAX: u64 = 64;
 
 /// The objects that a command is about.
 #[derive(Debug)]
@@ -28,21 +28,21 @@ struct ListedId {
 }
 
 /// Asks a question, and tells whether the answer is yes.
-pub(super) fn is_confirmed(question: &str) -> Result<bool, CliError> {
-    let _ = write!(stderr(), "nomad: {question} [y/N] ");
-    let mut answer = String::new();
-    let read = stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut answer);
+pub(super) fn is_confirmed(message: &str) -> Result<bool, CliError> {
+    let _ = write!(stderr(), "nomad: {message} [y/N] ");
+    let mut input = String::new();
+    let read = stdin().lock().take(INPUT_BYTES_MAX).read_line(&mut input);
     read.map_err(|source| CliError::Input { from: "standard input".to_owned(), source })?;
-    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+    Ok(matches!(input.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }
 
 impl Selection {
     /// Finds out which objects are meant.
-    pub(super) async fn of(rest: &Rest, args: &SelectionArgs) -> Result<Self, CliError> {
+    pub(super) async fn of(client: &ApiClient, args: &SelectionArgs) -> Result<Self, CliError> {
         let Some(prefix) = args.prefix.clone() else {
             return Ok(Self { ids: args.ids.clone(), prefix: None });
         };
-        let (found, more) = list::find::<ListedId>(rest, &prefix, SELECTED_MAX).await?;
+        let (found, more) = list::find::<ListedId>(client, &prefix, SELECTED_MAX).await?;
         match found.len() {
             0 => Err(CliError::NoneSelected { prefix }),
             _ if more => Err(CliError::TooManySelected { prefix, max: SELECTED_MAX }),
@@ -56,14 +56,14 @@ impl Selection {
     /// Asks whether they are to be deleted, unless it is one that is named.
     pub(super) fn confirm_deletion(&self) -> Result<(), CliError> {
         let count = self.ids.len();
-        let question = match &self.prefix {
+        let message = match &self.prefix {
             None if count == 1 => return Ok(()),
             None => format!("delete these {count} objects?"),
             Some(prefix) => {
                 format!("delete the objects whose ids begin with {prefix:?}, {count} of them?")
             }
         };
-        if is_confirmed(&question)? { Ok(()) } else { Err(CliError::NotConfirmed) }
+        if is_confirmed(&message)? { Ok(()) } else { Err(CliError::NotConfirmed) }
     }
 
     /// Does the same with each, and writes what comes of it, in their order. One of several that is not there holds up none of
@@ -74,14 +74,14 @@ impl Selection {
         write: impl Fn(&[u8]) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let (mut missing, count) = (0, self.ids.len());
-        let mut results = stream::iter(&self.ids).map(|id| work(id)).buffered(AT_ONCE);
+        let mut results = stream::iter(&self.ids).map(|id| work(id)).buffered(CONCURRENCY);
         while let Some(result) = results.next().await {
             match result {
                 Ok(bytes) => write(&bytes)?,
                 // It has gone since it was listed.
-                Err(error) if error.is_missing() && self.prefix.is_some() => {}
-                Err(error) if error.is_missing() && count > 1 => {
-                    say(&error.to_string());
+                Err(error) if error.is_not_found() && self.prefix.is_some() => {}
+                Err(error) if error.is_not_found() && count > 1 => {
+                    print_status(&error.to_string());
                     missing += 1;
                 }
                 Err(error) => return Err(error),

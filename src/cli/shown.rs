@@ -23,12 +23,12 @@ pub(super) fn bytes(count: u64) -> String {
 }
 
 /// A number of things, each of which is called `thing`.
-pub(super) fn number(count: u64, thing: &str) -> String {
+pub(super) fn pluralize(count: u64, thing: &str) -> String {
     format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Seconds as days, hours, minutes and seconds.
-pub(super) fn span(seconds: u64) -> String {
+pub(super) fn duration(seconds: u64) -> String {
     humantime::format_duration(Duration::from_secs(seconds)).to_string()
 }
 
@@ -46,7 +46,7 @@ pub(super) fn time(at: &Value) -> String {
 }
 
 /// Tells how far it is, on standard error.
-pub(super) fn say(text: &str) {
+pub(super) fn print_status(text: &str) {
     // Where nobody reads it, there is nobody to tell.
     let _ = writeln!(stderr(), "nomad: {text}");
 }
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_short() {
+    fn numbers_are_formatted_compactly() {
         assert_eq!(
             [0, 9_999, 10_000, 12_345_678].map(micros),
             ["0 µs", "9999 µs", "10.0 ms", "12.3 s"]
@@ -92,26 +92,29 @@ mod tests {
             ["0 B", "1023 B", "1.0 KiB", "1.5 MiB", "1.0 PiB"]
         );
         assert_eq!(bytes(u64::MAX), "16.0 EiB");
-        assert_eq!(span(0), "0s");
-        assert_eq!([0, 1, 2].map(|count| number(count, "node")), ["0 nodes", "1 node", "2 nodes"]);
+        assert_eq!(duration(0), "0s");
+        assert_eq!(
+            [0, 1, 2].map(|count| pluralize(count, "node")),
+            ["0 nodes", "1 node", "2 nodes"]
+        );
     }
 
     #[test]
-    fn a_time_is_a_text_or_milliseconds() {
+    fn time_accepts_text_or_milliseconds() {
         assert_eq!(time(&1_700_000_000_123u64.into()), "2023-11-14T22:13:20.123Z");
         assert_eq!(time(&"2023-11-14T22:13:20Z".into()), "2023-11-14T22:13:20Z");
         assert_eq!(time(&Value::Null), "");
     }
 
     #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
+    fn columns_fit_widest_cell() {
         let row = |cells: [&str; 3]| cells.map(str::to_owned).to_vec();
         let text = columns(&[row(["a", "wide", "c"]), row(["", "µ", ""])], 3).concat();
         assert_eq!(text, "a  wide  c\n   µ\n");
     }
 
     #[test]
-    fn a_foreign_text_cannot_leave_its_line() {
+    fn one_line_replaces_control_characters() {
         assert_eq!(one_line("a\nb\u{1b}[2Jc"), "a b [2Jc");
     }
 }

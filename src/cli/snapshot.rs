@@ -16,8 +16,8 @@ use super::{
     error::CliError,
     objects::{MODE, POSITION, POSITION_DETAIL},
     output,
-    rest::{CliAnswer, CliRequest, Rest, encode},
-    shown::say,
+    rest::{ApiClient, CliRequest, CliResponse, encode},
+    shown::print_status,
     status::{self, StatusPage},
 };
 use nomad_core::model::object::Version;
@@ -25,12 +25,12 @@ use nomad_core::model::object::Version;
 /// The format that is written, and the only one that is read.
 const FORMAT: u32 = 1;
 /// How many objects are on their way at the same time.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 /// The longest line: the largest object in base64, and what is around it.
 const LINE_BYTES_MAX: u64 = 96 * 1024 * 1024;
 /// How often a node is asked that is not available at the moment, and the pause between: ten seconds in all.
-const TRIES: u32 = 40;
-const PAUSE: Duration = Duration::from_millis(250);
+const ATTEMPTS_MAX: u32 = 40;
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
 
@@ -71,39 +71,40 @@ struct SavedObject {
 /// A page of the listing.
 #[derive(Debug, Deserialize)]
 struct SnapshotPage {
-    items: Vec<ToSave>,
+    items: Vec<ListedObject>,
     next: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct ToSave {
+struct ListedObject {
     id: String,
     version: String,
     content_type: Option<String>,
 }
 
 /// What became of an object that was to be put back.
-enum PutBack {
-    Done,
-    WasThere,
-    HasExpired,
+enum RestoreOutcome {
+    Restored,
+    AlreadyExists,
+    Expired,
 }
 
 // ---- out ----
 
 /// Writes all objects to standard output, each as it is at some moment from now on.
-pub(super) async fn save(rest: &Rest) -> Result<(), CliError> {
-    let StatusPage { group, at, .. } = rest.send(status::ask()).await?.json()?;
+pub(super) async fn save(client: &ApiClient) -> Result<(), CliError> {
+    let StatusPage { group, at, .. } = client.send(status::status_request()).await?.json()?;
     write(&SnapshotLine::Snapshot { format: FORMAT, group, at })?;
     let (mut objects, mut cursor) = (0, None);
     loop {
-        let ask = || {
-            let ask = CliRequest::get("/nomad/v1/objects", "list the objects");
-            ask.query([("cursor", cursor.clone())])
+        let request = || {
+            let request = CliRequest::get("/nomad/v1/objects", "list the objects");
+            request.query([("cursor", cursor.clone())])
         };
-        let page: SnapshotPage = insist(rest, ask).await?.json()?;
-        let mut read = stream::iter(&page.items).map(|item| read(rest, item)).buffered(AT_ONCE);
+        let page: SnapshotPage = send_with_retry(client, request).await?.json()?;
+        let mut read =
+            stream::iter(&page.items).map(|item| read(client, item)).buffered(CONCURRENCY);
         while let Some(object) = read.next().await {
             if let Some(object) = object? {
                 write(&SnapshotLine::Object(object))?;
@@ -113,7 +114,7 @@ pub(super) async fn save(rest: &Rest) -> Result<(), CliError> {
         cursor = page.next;
         if cursor.is_none() {
             write(&SnapshotLine::End { objects })?;
-            say(&format!("{objects} objects"));
+            print_status(&format!("{objects} objects"));
             return Ok(());
         }
     }
@@ -128,24 +129,28 @@ fn write(line: &SnapshotLine) -> Result<(), CliError> {
 /// Reads an object that was listed, in that version or a newer one. `None`: it has gone since.
 ///
 /// A fast write may be on the asked node alone, where a safe read does not look, and a fast read may find an older copy.
-async fn read(rest: &Rest, listed: &ToSave) -> Result<Option<SavedObject>, CliError> {
+async fn read(client: &ApiClient, listed: &ListedObject) -> Result<Option<SavedObject>, CliError> {
     let mut found: Option<SavedObject> = None;
     for mode in ["fast", "safe"] {
-        let ask = || {
+        let request = || {
             let path = format!("/nomad/v1/objects/{}", encode(&listed.id));
-            let ask = CliRequest::get(path, format!("get {:?}", listed.id));
-            ask.header(MODE, HeaderValue::from_static(mode))
+            let request = CliRequest::get(path, format!("get {:?}", listed.id));
+            request.header(MODE, HeaderValue::from_static(mode))
         };
-        let answer = match insist(rest, ask).await {
-            Err(error) if error.is_missing() => continue,
-            answer => answer?,
+        let response = match send_with_retry(client, request).await {
+            Err(error) if error.is_not_found() => continue,
+            response => response?,
         };
-        let object = SavedObject::of(listed, &answer);
-        let is_newer = |than: &SavedObject| order(&object.version) > order(&than.version);
+        let object = SavedObject::of(listed, &response);
+        let is_newer =
+            |than: &SavedObject| parse_version(&object.version) > parse_version(&than.version);
         if found.as_ref().is_none_or(is_newer) {
             found = Some(object);
         }
-        if found.as_ref().is_some_and(|found| order(&found.version) >= order(&listed.version)) {
+        if found
+            .as_ref()
+            .is_some_and(|found| parse_version(&found.version) >= parse_version(&listed.version))
+        {
             break;
         }
     }
@@ -153,24 +158,24 @@ async fn read(rest: &Rest, listed: &ToSave) -> Result<Option<SavedObject>, CliEr
 }
 
 /// Versions in their order; one that cannot be read is older than all.
-fn order(version: &str) -> Option<Version> {
+fn parse_version(version: &str) -> Option<Version> {
     version.parse().ok()
 }
 
 impl SavedObject {
-    fn of(listed: &ToSave, answer: &CliAnswer) -> Self {
+    fn of(listed: &ListedObject, response: &CliResponse) -> Self {
         // Of an object without a type, the answer has one all the same.
         let of_bytes =
             |kind: &&str| listed.content_type.is_some() || *kind != "application/octet-stream";
-        let kind = answer.header(header::CONTENT_TYPE.as_str()).filter(of_bytes);
+        let kind = response.header(header::CONTENT_TYPE.as_str()).filter(of_bytes);
         Self {
             id: listed.id.clone(),
-            version: answer.version().unwrap_or_default().to_owned(),
+            version: response.version().unwrap_or_default().to_owned(),
             content_type: kind.map(str::to_owned),
-            expires: answer.header(EXPIRES.as_str()).and_then(|at| at.parse().ok()),
-            position: answer.header(POSITION.as_str()).map(str::to_owned),
-            position_detail: answer.header(POSITION_DETAIL.as_str()).map(str::to_owned),
-            value: STANDARD.encode(&answer.body),
+            expires: response.header(EXPIRES.as_str()).and_then(|at| at.parse().ok()),
+            position: response.header(POSITION.as_str()).map(str::to_owned),
+            position_detail: response.header(POSITION_DETAIL.as_str()).map(str::to_owned),
+            value: STANDARD.encode(&response.body),
         }
     }
 }
@@ -178,28 +183,32 @@ impl SavedObject {
 // ---- back ----
 
 /// Puts the objects on standard input back. What is there stays as it is.
-pub(super) async fn restore(rest: &Rest) -> Result<Vec<u8>, CliError> {
+pub(super) async fn restore(client: &ApiClient) -> Result<Vec<u8>, CliError> {
     let lines = SnapshotReader::begin(BufReader::new(stdin())).await?;
     let objects = stream::try_unfold(lines, async |mut lines| {
         Ok::<_, CliError>(lines.next().await?.map(|object| (object, lines)))
     });
-    let mut put =
-        pin!(objects.map_ok(|object| put_back(rest, object)).try_buffer_unordered(AT_ONCE));
-    let (mut done, mut there, mut expired) = (0_u64, 0_u64, 0_u64);
+    let mut put = pin!(
+        objects.map_ok(|object| restore_object(client, object)).try_buffer_unordered(CONCURRENCY)
+    );
+    let (mut done, mut existing, mut expired) = (0_u64, 0_u64, 0_u64);
     while let Some(outcome) = put.try_next().await? {
         match outcome {
-            PutBack::Done => done += 1,
-            PutBack::WasThere => there += 1,
-            PutBack::HasExpired => expired += 1,
+            RestoreOutcome::Restored => done += 1,
+            RestoreOutcome::AlreadyExists => existing += 1,
+            RestoreOutcome::Expired => expired += 1,
         }
     }
     let text =
-        format!("{done} objects restored, {there} were there already, {expired} have expired\n");
+        format!("{done} objects restored, {existing} were there already, {expired} have expired\n");
     Ok(text.into_bytes())
 }
 
-async fn put_back(rest: &Rest, object: SavedObject) -> Result<PutBack, CliError> {
-    let unreadable = |what: &str| CliError::Unsendable {
+async fn restore_object(
+    client: &ApiClient,
+    object: SavedObject,
+) -> Result<RestoreOutcome, CliError> {
+    let unreadable = |what: &str| CliError::InvalidRequest {
         what: "an object of the snapshot",
         reason: format!("{:?}: {what}", object.id),
     };
@@ -207,57 +216,63 @@ async fn put_back(rest: &Rest, object: SavedObject) -> Result<PutBack, CliError>
     let value = Bytes::from(value);
     let kind = object.content_type.as_deref().map(HeaderValue::from_str).transpose();
     let kind = kind.map_err(|error| unreadable(&error.to_string()))?;
-    let place = [(POSITION, &object.position), (POSITION_DETAIL, &object.position_detail)];
-    let place = place.into_iter().filter_map(|(name, text)| Some((name, text.as_deref()?)));
-    let place: Result<Vec<_>, _> =
-        place.map(|(name, text)| HeaderValue::from_str(text).map(|text| (name, text))).collect();
-    let place = place.map_err(|error| unreadable(&error.to_string()))?;
-    let ask = || {
+    let position_headers =
+        [(POSITION, &object.position), (POSITION_DETAIL, &object.position_detail)];
+    let position_headers =
+        position_headers.into_iter().filter_map(|(name, text)| Some((name, text.as_deref()?)));
+    let position_headers: Result<Vec<_>, _> = position_headers
+        .map(|(name, text)| HeaderValue::from_str(text).map(|text| (name, text)))
+        .collect();
+    let position_headers = position_headers.map_err(|error| unreadable(&error.to_string()))?;
+    let request = || {
         let path = format!("/nomad/v1/objects/{}", encode(&object.id));
-        let mut ask = CliRequest::new(Method::PUT, path, format!("restore {:?}", object.id))
+        let mut request = CliRequest::new(Method::PUT, path, format!("restore {:?}", object.id))
             .body(value.clone())
             .header(MODE, HeaderValue::from_static("safe"))
             .header(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
         if let Some(kind) = &kind {
-            ask = ask.header(header::CONTENT_TYPE, kind.clone());
+            request = request.header(header::CONTENT_TYPE, kind.clone());
         }
-        for (name, text) in &place {
-            ask = ask.header(name.clone(), text.clone());
+        for (name, text) in &position_headers {
+            request = request.header(name.clone(), text.clone());
         }
         match object.expires {
-            Some(at) => ask.header(EXPIRES, at.into()),
-            None => ask,
+            Some(at) => request.header(EXPIRES, at.into()),
+            None => request,
         }
     };
-    match insist(rest, ask).await {
-        Ok(_) => Ok(PutBack::Done),
+    match send_with_retry(client, request).await {
+        Ok(_) => Ok(RestoreOutcome::Restored),
         Err(CliError::Refused { refused, .. })
             if refused.status == StatusCode::PRECONDITION_FAILED =>
         {
-            Ok(PutBack::WasThere)
+            Ok(RestoreOutcome::AlreadyExists)
         }
         Err(error) => match object.expires {
-            Some(at) if at <= time_at(rest).await? => Ok(PutBack::HasExpired),
+            Some(at) if at <= node_time_secs(client).await? => Ok(RestoreOutcome::Expired),
             _ => Err(error),
         },
     }
 }
 
 /// The node's time in seconds since 1970.
-async fn time_at(rest: &Rest) -> Result<u64, CliError> {
-    let StatusPage { at, .. } = rest.send(status::ask()).await?.json()?;
+async fn node_time_secs(client: &ApiClient) -> Result<u64, CliError> {
+    let StatusPage { at, .. } = client.send(status::status_request()).await?.json()?;
     Ok(at / 1000)
 }
 
 /// Asks again while the node is not available, within limits: it may be electing, or have too much to do.
-async fn insist(rest: &Rest, ask: impl Fn() -> CliRequest) -> Result<CliAnswer, CliError> {
-    for _ in 1..TRIES {
-        match rest.send(ask()).await {
-            Err(error) if error.is_passing() => tokio::time::sleep(PAUSE).await,
-            answer => return answer,
+async fn send_with_retry(
+    client: &ApiClient,
+    make_request: impl Fn() -> CliRequest,
+) -> Result<CliResponse, CliError> {
+    for _ in 1..ATTEMPTS_MAX {
+        match client.send(make_request()).await {
+            Err(error) if error.is_transient() => tokio::time::sleep(RETRY_DELAY).await,
+            response => return response,
         }
     }
-    rest.send(ask()).await
+    client.send(make_request()).await
 }
 
 /// Reads a snapshot line by line, and finds out whether it is whole.
@@ -327,7 +342,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_is_read_whole_or_the_line_is_named_that_is_wrong() {
+    async fn invalid_snapshot_reports_line_number() {
         assert_eq!(ids(WHOLE).await.unwrap(), ["a"]);
         let (cut, _) = WHOLE.rsplit_once("{\"end").unwrap();
         for (text, line) in [

@@ -12,7 +12,7 @@ use super::{
     load_config,
     manager::{self, NotifyState},
     runtime,
-    shown::say,
+    shown::print_status,
     signals::Signals,
 };
 use nomad_config::{Config, Loaded};
@@ -108,17 +108,17 @@ async fn serve_one(options: StartOptions, signals: &mut Signals) -> Option<ExitC
             return Some(ExitCode::FAILURE);
         }
     };
-    manager::tell(NotifyState::Ready);
-    let mut alive = pin!(manager::stay_alive());
+    manager::notify(NotifyState::Ready);
+    let mut alive = pin!(manager::run_watchdog());
     let mut ready = pin!(node.ready().fuse());
     let mut superseded = pin!(node.superseded().fuse());
-    let mut is_told = false;
+    let mut is_signalled = false;
     let code = loop {
         tokio::select! {
             biased;
             _ = signals.next() => {
                 info!("stopping; a second signal stops at once");
-                is_told = true;
+                is_signalled = true;
                 break Some(ExitCode::SUCCESS);
             }
             reason = node.ended() => {
@@ -126,15 +126,15 @@ async fn serve_one(options: StartOptions, signals: &mut Signals) -> Option<ExitC
                 break Some(ExitCode::FAILURE);
             }
             () = &mut superseded, if rejoins => break None,
-            () = &mut ready => say_running(&node),
+            () = &mut ready => log_running(&node),
             never = &mut alive => match never {},
         }
     };
     if code.is_some() {
-        manager::tell(NotifyState::Stopping);
+        manager::notify(NotifyState::Stopping);
     }
     let stopped = async {
-        if is_told {
+        if is_signalled {
             node.retire().await;
         }
         node.stop().await;
@@ -148,7 +148,7 @@ async fn serve_one(options: StartOptions, signals: &mut Signals) -> Option<ExitC
     }
 }
 
-fn say_running(node: &Node) {
+fn log_running(node: &Node) {
     let (addresses, view) = (node.addresses(), node.backend().service.view.load_full());
     info!(
         role = view.role(),
@@ -169,6 +169,6 @@ pub(super) fn fail(reason: &str) {
     if tracing::enabled!(Level::ERROR) {
         error!("{reason}");
     } else {
-        say(reason);
+        print_status(reason);
     }
 }

@@ -6,21 +6,21 @@ use serde::Deserialize;
 use super::{
     args::LeaveArgs,
     error::CliError,
-    rest::{CliRequest, Rest},
+    rest::{ApiClient, CliRequest},
 };
 
 /// The name of a pod is that of its machine, as the pod sees it.
-const POD_NAME: &str = "/proc/sys/kernel/hostname";
+const HOSTNAME_PATH: &str = "/proc/sys/kernel/hostname";
 
 /// What is read of a StatefulSet.
 #[derive(Debug, Deserialize)]
 struct StatefulSet {
-    spec: PodsWanted,
+    spec: StatefulSetSpec,
 }
 
 /// Which pods there are to be.
 #[derive(Debug, Deserialize)]
-struct PodsWanted {
+struct StatefulSetSpec {
     replicas: u64,
     #[serde(default)]
     ordinals: Ordinals,
@@ -31,7 +31,7 @@ struct Ordinals {
     start: u64,
 }
 
-impl PodsWanted {
+impl StatefulSetSpec {
     /// Whether a pod is one too many. A set that is scaled to none is at rest: all of its pods come back as they were.
     fn drops(&self, pod: &str) -> bool {
         let ordinal = pod.rsplit('-').next().and_then(|number| number.parse::<u64>().ok());
@@ -43,10 +43,11 @@ impl PodsWanted {
 /// Asks whether this pod's place is gone.
 pub(super) async fn drops_this_pod(args: &LeaveArgs) -> Result<bool, CliError> {
     let Some(address) = &args.stateful_set else { return Ok(false) };
-    let pod = std::fs::read_to_string(POD_NAME).map_err(CliError::setup("read the pod's name"))?;
-    let asked = Rest::new(address.clone(), args.connection.timeout);
-    let answer = asked.send(CliRequest::get("", "read the StatefulSet")).await?;
-    Ok(answer.json::<StatefulSet>()?.spec.drops(pod.trim()))
+    let pod =
+        std::fs::read_to_string(HOSTNAME_PATH).map_err(CliError::setup("read the pod's name"))?;
+    let client = ApiClient::new(address.clone(), args.connection.timeout);
+    let response = client.send(CliRequest::get("", "read the StatefulSet")).await?;
+    Ok(response.json::<StatefulSet>()?.spec.drops(pod.trim()))
 }
 
 #[cfg(test)]
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_goes_for_good_when_its_set_has_no_place_for_it() {
+    fn pod_is_dropped_when_ordinal_exceeds_replicas() {
         let drops = |spec: &str, pod: &str| {
             let text = format!(r#"{{"kind":"StatefulSet","spec":{spec},"status":{{}}}}"#);
             serde_json::from_str::<StatefulSet>(&text).unwrap().spec.drops(pod)

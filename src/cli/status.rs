@@ -9,8 +9,8 @@ use super::{
     error::CliError,
     lost::{self, LostPage},
     objects::pretty,
-    rest::{CliRequest, Rest},
-    shown::{bytes, columns, number, one_line, span},
+    rest::{ApiClient, CliRequest},
+    shown::{bytes, columns, duration, one_line, pluralize},
 };
 
 /// What the page shows of the status document. What is absent is shown as empty, so that a node of another version can
@@ -31,17 +31,17 @@ pub(super) struct StatusPage {
     tolerates: u64,
     ready: bool,
     pub reason: Option<String>,
-    pub members: Vec<ShownMember>,
-    change: Option<ShownChange>,
+    pub members: Vec<MemberJson>,
+    change: Option<ChangeJson>,
     capacity: u64,
-    position: ShownPosition,
-    away: Option<ShownAway>,
-    settings: ShownSettings,
-    store: ShownStore,
-    outbox: ShownOutbox,
+    position: PositionJson,
+    away: Option<AwayJson>,
+    settings: SettingsJson,
+    store: StoreJson,
+    outbox: OutboxJson,
     under_replicated_objects: Option<u64>,
-    ledger: ShownLedger,
-    pub repair: Repair,
+    ledger: LedgerJson,
+    pub repair: RepairJson,
     network: String,
     overlay: Vec<String>,
     silent_bootstrap: Vec<SilentAddress>,
@@ -51,14 +51,15 @@ pub(super) struct StatusPage {
     pid: u64,
     uptime_seconds: u64,
     resident_bytes: u64,
-    requests_in_hand: u64,
+    #[serde(rename = "requestsInHand")]
+    requests_in_flight: u64,
     connections: u64,
     connections_max: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct ShownMember {
+pub(super) struct MemberJson {
     pub node_id: String,
     pub name: Option<String>,
     role: String,
@@ -67,13 +68,13 @@ pub(super) struct ShownMember {
     pub rest: String,
     peer: String,
     pub storage: String,
-    position: ShownPosition,
+    position: PositionJson,
     last_seen: Option<u64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownChange {
+struct ChangeJson {
     joining: Vec<String>,
     leaving: Vec<String>,
     lost: Vec<String>,
@@ -90,12 +91,12 @@ struct SilentAddress {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct ShownPosition {
+pub(super) struct PositionJson {
     x: f64,
     y: f64,
 }
 
-impl ShownPosition {
+impl PositionJson {
     /// Returns it with four decimals at most, for a table.
     pub(super) fn rounded(&self) -> Self {
         let round = |number: f64| (number * 1e4).round() / 1e4;
@@ -105,12 +106,12 @@ impl ShownPosition {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct ShownAway {
+struct AwayJson {
     cell: String,
     full: bool,
 }
 
-impl fmt::Display for ShownPosition {
+impl fmt::Display for PositionJson {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { x, y } = self;
         write!(f, "({x}, {y})")
@@ -119,7 +120,7 @@ impl fmt::Display for ShownPosition {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownSettings {
+struct SettingsJson {
     storage_mode: String,
     retrieval_mode: String,
     migration: bool,
@@ -128,7 +129,7 @@ struct ShownSettings {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownStore {
+struct StoreJson {
     state: String,
     durability: String,
     writes: u64,
@@ -142,7 +143,7 @@ struct ShownStore {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownOutbox {
+struct OutboxJson {
     entries: u64,
     bytes: u64,
     oldest: Option<u64>,
@@ -150,7 +151,7 @@ struct ShownOutbox {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Repair {
+pub(super) struct RepairJson {
     pub ordered: u64,
     pub differing: u64,
     pub repaired: u64,
@@ -160,29 +161,29 @@ pub(super) struct Repair {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownLedger {
+struct LedgerJson {
     under_replicated_since: Option<u64>,
 }
 
 /// Where the status document is.
-pub(super) fn ask() -> CliRequest {
+pub(super) fn status_request() -> CliRequest {
     CliRequest::get("/nomad/v1/status", "get the node's status")
 }
 
 /// Shows the node, or tells whether it is ready.
-pub(super) async fn run(rest: &Rest, args: &StatusArgs) -> Result<Vec<u8>, CliError> {
+pub(super) async fn run(client: &ApiClient, args: &StatusArgs) -> Result<Vec<u8>, CliError> {
     if args.check {
-        rest.send(CliRequest::get("/readyz", "call the node ready")).await?;
+        client.send(CliRequest::get("/readyz", "call the node ready")).await?;
         return Ok(b"ready\n".to_vec());
     }
-    let answer = rest.send(ask()).await?;
+    let response = client.send(status_request()).await?;
     match args.show.output {
-        Output::Json => Ok(pretty(&answer.json()?)),
+        Output::Json => Ok(pretty(&response.json()?)),
         Output::Text => {
             // Of the whole group, whichever member has found them. A node that has no group has none to tell of.
-            let lost = rest.send(lost::first_page()).await.ok();
-            let lost = lost.and_then(|answer| answer.json::<LostPage>().ok());
-            Ok(page(&answer.json()?, &lost.unwrap_or_default()).into_bytes())
+            let lost = client.send(lost::first_page()).await.ok();
+            let lost = lost.and_then(|response| response.json::<LostPage>().ok());
+            Ok(page(&response.json()?, &lost.unwrap_or_default()).into_bytes())
         }
     }
 }
@@ -207,25 +208,25 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
         format!(
             "as process {}, for {}, version {}, {} of memory, {} in hand, {} of {} connections",
             status.pid,
-            span(status.uptime_seconds),
+            duration(status.uptime_seconds),
             status.version,
             bytes(status.resident_bytes),
-            number(status.requests_in_hand, "request"),
+            pluralize(status.requests_in_flight, "request"),
             status.connections,
             status.connections_max
         ),
     );
-    let groups = number(status.known_groups, "other group");
+    let groups = pluralize(status.known_groups, "other group");
     let mut network = format!("{}, {groups} known", status.network);
     if let Some(overlay) = status.overlay.first() {
         network.push_str(&format!(", overlay {overlay}"));
     }
     row("network", network);
     for SilentAddress { address, since, reason } in &status.silent_bootstrap {
-        let age = span(status.at.saturating_sub(*since) / 1000);
+        let age = duration(status.at.saturating_sub(*since) / 1000);
         row("bootstrap", format!("no node answers at {address}, for {age}: {reason}"));
     }
-    let away = status.away.as_ref().map(|ShownAway { cell, full }| {
+    let away = status.away.as_ref().map(|AwayJson { cell, full }| {
         let then = if *full { "which is full: the node stays" } else { "where the node is to go" };
         format!(", in the cell of {cell}, {then}")
     });
@@ -249,9 +250,9 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
         row("majority", majority(status));
     }
     if let Some(change) = &status.change {
-        let list = |word: &str, nodes: &[String]| match nodes {
+        let list = |label: &str, nodes: &[String]| match nodes {
             [] => String::new(),
-            nodes => format!(", {word} {}", nodes.join(", ")),
+            nodes => format!(", {label} {}", nodes.join(", ")),
         };
         let (joining, leaving) = (&change.joining, &change.leaving);
         let nodes = [
@@ -295,13 +296,13 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     let outbox = &status.outbox;
     let wait = format!(
         "{} not replicated yet, {}{}",
-        number(outbox.entries, "fast write"),
+        pluralize(outbox.entries, "fast write"),
         bytes(outbox.bytes),
         since(status.at, outbox.oldest)
     );
     row("outbox", wait);
     let repair = &status.repair;
-    let under_for = |at: u64| format!(" for {}", span(status.at.saturating_sub(at) / 1000));
+    let under_for = |at: u64| format!(" for {}", duration(status.at.saturating_sub(at) / 1000));
     let under_for = status.ledger.under_replicated_since.map(under_for).unwrap_or_default();
     // A member that is down keeps its copies, and may come back with them.
     let away = status.members.iter().filter(|member| member.state != "alive").count();
@@ -311,7 +312,7 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     };
     let under = match status.under_replicated_objects {
         Some(count) => {
-            format!("{} under-replicated{under_for}{away}", number(count, "object"))
+            format!("{} under-replicated{under_for}{away}", pluralize(count, "object"))
         }
         None => "the super-peer counts those that are under-replicated".to_owned(),
     };
@@ -362,7 +363,7 @@ fn fsync(durability: &str) -> String {
 
 /// Says for how long the oldest of some things waits, if there are any.
 fn since(now: u64, oldest: Option<u64>) -> String {
-    let age = |at: u64| format!(", the oldest for {}", span(now.saturating_sub(at) / 1000));
+    let age = |at: u64| format!(", the oldest for {}", duration(now.saturating_sub(at) / 1000));
     oldest.map(age).unwrap_or_default()
 }
 
@@ -371,14 +372,14 @@ fn members(status: &StatusPage) -> String {
     const HEADINGS: [&str; 9] =
         ["member", "state", "votes", "position", "seen", "REST", "peer", "storage", "node"];
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
-    let is_led = |member: &&ShownMember| member.role == "super-peer";
-    let (leading, others): (Vec<_>, Vec<_>) = status.members.iter().partition(is_led);
+    let is_leader = |member: &&MemberJson| member.role == "super-peer";
+    let (leading, others): (Vec<_>, Vec<_>) = status.members.iter().partition(is_leader);
     for member in leading.into_iter().chain(others) {
         let is_this = member.node_id == status.node_id;
         let seen = match member.last_seen {
             _ if is_this => "this node".to_owned(),
             None => "never".to_owned(),
-            Some(at) => format!("{} ago", span(status.at.saturating_sub(at) / 1000)),
+            Some(at) => format!("{} ago", duration(status.at.saturating_sub(at) / 1000)),
         };
         let cells = [
             format!("{}{}", member.role, if is_this { " *" } else { "" }),
@@ -401,7 +402,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_shows_place_group_and_store() {
+    fn page_shows_node_group_and_store() {
         let document = serde_json::json!({
             "nodeId": "12D3KooWabc", "name": "edge-1", "role": "peer", "state": "peer",
             "group": "g-abc", "epoch": 3, "term": 2, "superPeer": "12D3KooWdef", "ready": false,
@@ -455,7 +456,7 @@ peer        dead   no     (0, 0)    never      c [2J                            
     }
 
     #[test]
-    fn a_node_without_a_group_says_so() {
+    fn page_shows_missing_group() {
         let document = serde_json::json!({
             "nodeId": "n", "role": "peer", "state": "discovering", "group": null, "superPeer": null,
             "ready": false, "reason": "looking for a group", "members": [], "awaitedGroup": "group-x"
@@ -473,7 +474,7 @@ peer        dead   no     (0, 0)    never      c [2J                            
     }
 
     #[test]
-    fn a_document_of_another_version_is_shown_as_far_as_it_is_known() {
+    fn page_tolerates_missing_fields() {
         let node = serde_json::from_str(r#"{"nodeId":"n"}"#).unwrap();
         let page = page(&node, &LostPage::default());
         assert!(page.starts_with("node       n\n"), "{page}");

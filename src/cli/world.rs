@@ -9,9 +9,9 @@ use super::{
     args::{Output, PositionArgs, ShowArgs},
     error::CliError,
     objects::pretty,
-    rest::{CliRequest, Rest},
+    rest::{ApiClient, CliRequest},
     shown::{columns, one_line},
-    status::ShownPosition,
+    status::PositionJson,
 };
 
 const HEADINGS: [&str; 8] =
@@ -19,12 +19,12 @@ const HEADINGS: [&str; 8] =
 
 /// Two numbers with a comma between them, as a command takes them.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(super) struct GivenPoint {
+pub(super) struct PointArg {
     pub x: f64,
     pub y: f64,
 }
 
-impl FromStr for GivenPoint {
+impl FromStr for PointArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -40,82 +40,82 @@ impl FromStr for GivenPoint {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct WorldPage {
-    cells: Vec<ShownCell>,
-    lost: Vec<ShownLost>,
+    cells: Vec<CellJson>,
+    lost: Vec<LostGroupJson>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownLost {
+struct LostGroupJson {
     group: String,
     silent_ms: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct ShownCell {
+struct CellJson {
     group: String,
     members: u64,
     capacity: u64,
-    site: ShownPosition,
+    site: PositionJson,
     /// None where another group stands in the same place.
     corners: Option<Vec<IgnoredAny>>,
-    nodes: Option<Vec<ShownPlace>>,
+    nodes: Option<Vec<NodeJson>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ShownPlace {
+struct NodeJson {
     node_id: String,
     name: Option<String>,
     role: String,
     state: String,
-    position: ShownPosition,
+    position: PositionJson,
     cell: Option<String>,
 }
 
 /// Shows the world.
-pub(super) async fn run(rest: &Rest, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
-    let answer = rest.send(CliRequest::get("/nomad/v1/world", "show the world")).await?;
+pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
+    let response = client.send(CliRequest::get("/nomad/v1/world", "show the world")).await?;
     match args.output {
-        Output::Json => Ok(pretty(&answer.json()?)),
-        Output::Text => Ok(page(&answer.json()?).into_bytes()),
+        Output::Json => Ok(pretty(&response.json()?)),
+        Output::Text => Ok(page(&response.json()?).into_bytes()),
     }
 }
 
 /// Has the node stand somewhere, if a place is given, and shows where it stands.
-pub(super) async fn position(rest: &Rest, args: &PositionArgs) -> Result<Vec<u8>, CliError> {
+pub(super) async fn position(client: &ApiClient, args: &PositionArgs) -> Result<Vec<u8>, CliError> {
     const PATH: &str = "/nomad/v1/position";
-    let ask = match &args.to {
+    let request = match &args.to {
         None => CliRequest::get(PATH, "get the position"),
         Some(to) => CliRequest::new(Method::PUT, PATH, "set the position")
             .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
             .body(serde_json::json!(to).to_string()),
     };
-    let position: ShownPosition = rest.send(ask).await?.json()?;
+    let position: PositionJson = client.send(request).await?.json()?;
     Ok(format!("{position}\n").into_bytes())
 }
 
 fn page(world: &WorldPage) -> String {
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];
-    for ShownCell { group, members, capacity, site, corners, nodes } in &world.cells {
+    for CellJson { group, members, capacity, site, corners, nodes } in &world.cells {
         let has_cell = corners.as_ref().is_none_or(|corners| !corners.is_empty());
         let note = if has_cell { "" } else { ", no cell" };
         let site = format!("{}{note}", site.rounded());
         let mut head = [one_line(group), site, format!("{members} of {capacity}")];
-        let silent = ShownPlace { node_id: "does not answer".into(), ..ShownPlace::default() };
-        let places = nodes.as_deref().unwrap_or(std::slice::from_ref(&silent));
-        for place in places {
+        let silent = NodeJson { node_id: "does not answer".into(), ..NodeJson::default() };
+        let listed_nodes = nodes.as_deref().unwrap_or(std::slice::from_ref(&silent));
+        for node in listed_nodes {
             let at =
-                if nodes.is_some() { place.position.rounded().to_string() } else { String::new() };
-            let name = place.name.as_ref().unwrap_or(&place.node_id);
-            let cell = place.cell.as_deref().unwrap_or("");
-            let texts: [&str; 5] = [name, &place.role, &place.state, &at, cell];
+                if nodes.is_some() { node.position.rounded().to_string() } else { String::new() };
+            let name = node.name.as_ref().unwrap_or(&node.node_id);
+            let cell = node.cell.as_deref().unwrap_or("");
+            let texts: [&str; 5] = [name, &node.role, &node.state, &at, cell];
             rows.push(std::mem::take(&mut head).into_iter().chain(texts.map(one_line)).collect());
         }
     }
     let mut lines = columns(&rows, HEADINGS.len());
-    lines.extend(world.lost.iter().map(|ShownLost { group, silent_ms }| {
+    lines.extend(world.lost.iter().map(|LostGroupJson { group, silent_ms }| {
         let (group, seconds) = (one_line(group), silent_ms / 1_000);
         format!("{group} had objects, and is not heard of for {seconds} s\n")
     }));
@@ -127,15 +127,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_is_two_numbers() {
-        assert_eq!("2.5, 4".parse(), Ok(GivenPoint { x: 2.5, y: 4.0 }));
+    fn point_parses_two_finite_numbers() {
+        assert_eq!("2.5, 4".parse(), Ok(PointArg { x: 2.5, y: 4.0 }));
         for wrong in ["", "1", "1,", "a,b", "1,2,3", "nan,1", "1,inf"] {
-            assert!(wrong.parse::<GivenPoint>().is_err(), "{wrong}");
+            assert!(wrong.parse::<PointArg>().is_err(), "{wrong}");
         }
     }
 
     #[test]
-    fn the_world_is_a_table_of_groups_and_their_nodes() {
+    fn world_renders_table_of_groups_and_nodes() {
         let document = serde_json::json!({ "cells": [
             { "group": "group-a", "members": 2, "capacity": 5, "site": { "x": 1.0, "y": 2.0 }, "nodes": [
                 { "nodeId": "n1", "name": "one", "role": "super-peer", "state": "alive", "position": { "x": 1.0, "y": 2.0 } },

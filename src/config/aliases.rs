@@ -17,14 +17,14 @@ pub(super) fn check(yaml: &str) -> Result<(), String> {
         return Ok(());
     }
     let left = Cell::new(VALUES_MAX);
-    let counted = Values(&left).deserialize(serde_yaml_ng::Deserializer::from_str(yaml));
+    let counted = ValueCounter(&left).deserialize(serde_yaml_ng::Deserializer::from_str(yaml));
     counted.map_err(|error| error.to_string())
 }
 
 /// Counts values down and keeps none.
-struct Values<'a>(&'a Cell<usize>);
+struct ValueCounter<'a>(&'a Cell<usize>);
 
-impl Values<'_> {
+impl ValueCounter<'_> {
     fn count<E: Error>(&self) -> Result<(), E> {
         let left = self.0.get().checked_sub(1).ok_or_else(|| {
             E::custom(format!(
@@ -36,7 +36,7 @@ impl Values<'_> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Values<'_> {
+impl<'de> DeserializeSeed<'de> for ValueCounter<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, value: D) -> Result<(), D::Error> {
@@ -44,7 +44,7 @@ impl<'de> DeserializeSeed<'de> for Values<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Values<'_> {
+impl<'de> Visitor<'de> for ValueCounter<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -77,14 +77,14 @@ impl<'de> Visitor<'de> for Values<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
         self.count()?;
-        while items.next_element_seed(Values(self.0))?.is_some() {}
+        while items.next_element_seed(ValueCounter(self.0))?.is_some() {}
         Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
         self.count()?;
-        while entries.next_key_seed(Values(self.0))?.is_some() {
-            entries.next_value_seed(Values(self.0))?;
+        while entries.next_key_seed(ValueCounter(self.0))?.is_some() {
+            entries.next_value_seed(ValueCounter(self.0))?;
         }
         Ok(())
     }
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn aliases_may_be_used_but_not_to_blow_a_file_up() {
+    fn aliases_are_allowed_but_expansion_is_bounded() {
         assert_eq!(check("a: &a 5\nb: [*a, *a]\n"), Ok(()));
         let mut bomb = "a0: &a0 [x, x]\n".to_owned();
         for n in 1..64 {

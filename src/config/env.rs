@@ -13,9 +13,9 @@ use super::{
 };
 
 /// Sections with names so common that their variables are mostly other people's.
-const COMMON: [&str; 7] = ["node", "network", "group", "log", "trace", "debug", "otlp"];
+const COMMON_SECTIONS: [&str; 7] = ["node", "network", "group", "log", "trace", "debug", "otlp"];
 /// With at most so many wrong letters, a variable of a section with a common name counts as a typing mistake, and not as a variable of another program.
-const SLIP_LETTERS_MAX: usize = 2;
+const TYPO_DISTANCE_MAX: usize = 2;
 
 /// The variables that configuration may come from.
 pub trait Env {
@@ -47,9 +47,9 @@ pub(super) fn read(env: &dyn Env, layers: &mut Layers) {
     // What comes later wins: other spellings first, in a fixed order.
     vars.sort_by_cached_key(|(name, _)| (name.to_ascii_uppercase() == *name, name.clone()));
     for (name, value) in vars {
-        match key_of(&name) {
+        match find_key(&name) {
             Some(key) => match value.into_string() {
-                Ok(text) => layers.offer(key, &ValueKind::String(text), Origin::Env { name }),
+                Ok(text) => layers.set(key, &ValueKind::String(text), Origin::Env { name }),
                 Err(raw) => {
                     let text = ValueKind::String(raw.to_string_lossy().into_owned());
                     let setting = Setting::new(key.path, &text, Origin::Env { name });
@@ -62,7 +62,7 @@ pub(super) fn read(env: &dyn Env, layers: &mut Layers) {
     }
 }
 
-fn key_of(name: &str) -> Option<&'static ConfigKey> {
+fn find_key(name: &str) -> Option<&'static ConfigKey> {
     Config::keys().iter().find(|key| key.env_name().eq_ignore_ascii_case(name))
 }
 
@@ -74,8 +74,8 @@ fn warning(name: &str) -> Option<String> {
         upper.strip_prefix(&section).is_some_and(|rest| rest.starts_with('_'))
     };
     let section = keys::sections().into_iter().rfind(|section| is_in(section))?;
-    let (letters, key) = nearest::variable(name, section);
-    if COMMON.contains(&section) && letters > SLIP_LETTERS_MAX {
+    let (distance, key) = nearest::variable(name, section);
+    if COMMON_SECTIONS.contains(&section) && distance > TYPO_DISTANCE_MAX {
         return None;
     }
     Some(format!(
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_peoples_variables_are_left_alone() {
+    fn unrelated_variables_cause_no_warning() {
         for name in [
             "NODE_ENV",
             "NODE_FOO",
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_in_our_section_that_names_no_key_is_warned_of() {
+    fn unknown_variable_in_known_section_warns() {
         for (name, meant) in [
             ("NODE_STORAGE_REPLICATION_FACTOR", "NODE_STORAGE_REPLICATIONFACTOR"),
             ("NODE_STORAGE_FOO", "NODE_STORAGE_"),

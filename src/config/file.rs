@@ -12,7 +12,7 @@ use super::{
     aliases, keys, lines,
     load::Layers,
     nearest,
-    problem::{Advice, ConfigProblem, Origin, Setting},
+    problem::{ConfigProblem, Origin, Setting, Suggestion},
 };
 
 /// Most bytes of a configuration file.
@@ -49,7 +49,7 @@ fn read_yaml(path: &Path, bytes: Vec<u8>, layers: &mut Layers) {
         .map_err(|error| format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to()))
         .and_then(|text| parse(&text).map(|table| (lines::keys_by_line(&text), table)));
     match parsed {
-        Ok((lines, table)) => Walk { path, lines, layers }.section("", table),
+        Ok((lines, table)) => SectionVisitor { path, lines, layers }.section("", table),
         Err(cause) => {
             layers.problems.push(ConfigProblem::FileSyntax { path: path.to_owned(), cause });
         }
@@ -58,9 +58,8 @@ fn read_yaml(path: &Path, bytes: Vec<u8>, layers: &mut Layers) {
 
 fn parse(text: &str) -> Result<Map<String, Value>, String> {
     let text = text.trim_start_matches('\u{feff}');
-    let says_nothing =
-        |line: &str| matches!(line.trim(), "" | "---") || line.trim().starts_with('#');
-    if text.lines().all(says_nothing) {
+    let is_blank = |line: &str| matches!(line.trim(), "" | "---") || line.trim().starts_with('#');
+    if text.lines().all(is_blank) {
         return Ok(Map::new());
     }
     aliases::check(text)?;
@@ -68,13 +67,13 @@ fn parse(text: &str) -> Result<Map<String, Value>, String> {
 }
 
 /// Goes through the sections of a parsed file.
-struct Walk<'a> {
+struct SectionVisitor<'a> {
     path: &'a Path,
     lines: Vec<(usize, String)>,
     layers: &'a mut Layers,
 }
 
-impl Walk<'_> {
+impl SectionVisitor<'_> {
     fn section(&mut self, section: &str, table: Map<String, Value>) {
         let join = |name: &str| match section {
             "" => name.to_owned(),
@@ -83,10 +82,11 @@ impl Walk<'_> {
         let mut entries: Vec<_> =
             table.into_iter().map(|(name, value)| (join(&name), name, value.kind)).collect();
         // The parser's map has no order; a reader goes from top to bottom.
-        entries.sort_by_cached_key(|(path, ..)| (lines::line_of(&self.lines, path), path.clone()));
+        entries
+            .sort_by_cached_key(|(path, ..)| (lines::line_number(&self.lines, path), path.clone()));
         for (path, name, value) in entries {
             if name.contains('.') {
-                self.unknown(&path, &value, Advice::Nest);
+                self.report_unknown(&path, &value, Suggestion::Nest);
             } else {
                 self.entry(&path, value);
             }
@@ -94,12 +94,12 @@ impl Walk<'_> {
     }
 
     fn entry(&mut self, path: &str, value: ValueKind) {
-        match (keys::find(path), keys::first_in(path), value) {
+        match (keys::find(path), keys::first_key_in_section(path), value) {
             // Nothing after the colon, as when all below it is commented out.
             (Some(_), _, ValueKind::Nil) | (_, Some(_), ValueKind::Nil) => {}
             (Some(key), _, value) => {
                 let origin = self.origin(path);
-                self.layers.offer(key, &value, origin);
+                self.layers.set(key, &value, origin);
             }
             (None, Some(_), ValueKind::Table(table)) => self.section(path, table),
             (None, Some(example), value) => {
@@ -107,23 +107,23 @@ impl Walk<'_> {
                 let problem = ConfigProblem::SectionNeeded { setting, example: example.path };
                 self.layers.problems.push(problem);
             }
-            (None, None, value) => self.unknown(path, &value, advice(path)),
+            (None, None, value) => self.report_unknown(path, &value, suggestion(path)),
         }
     }
 
-    fn unknown(&mut self, path: &str, value: &ValueKind, advice: Advice) {
+    fn report_unknown(&mut self, path: &str, value: &ValueKind, suggestion: Suggestion) {
         let setting = Setting::new(path, value, self.origin(path));
-        self.layers.problems.push(ConfigProblem::UnknownKey { setting, advice });
+        self.layers.problems.push(ConfigProblem::UnknownKey { setting, suggestion });
     }
 
     fn origin(&self, path: &str) -> Origin {
-        Origin::File { path: self.path.to_owned(), line: lines::line_of(&self.lines, path) }
+        Origin::File { path: self.path.to_owned(), line: lines::line_number(&self.lines, path) }
     }
 }
 
-fn advice(path: &str) -> Advice {
+fn suggestion(path: &str) -> Suggestion {
     match path {
-        "node.type" => Advice::Role,
-        _ => Advice::Nearest(nearest::key_or_section(path)),
+        "node.type" => Suggestion::Role,
+        _ => Suggestion::Nearest(nearest::key_or_section(path)),
     }
 }

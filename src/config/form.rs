@@ -17,7 +17,7 @@ use super::unit::{Durability, parse_durability};
 
 /// What a text must look like.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum Syntax {
     /// A directory, or empty.
     Directory,
     /// An IP address to bind.
@@ -42,7 +42,7 @@ pub enum Form {
     Origin,
 }
 
-impl Form {
+impl Syntax {
     /// What is allowed, in words that follow "write".
     pub fn allowed(self) -> &'static str {
         match self {
@@ -71,8 +71,8 @@ impl Form {
             && match self {
                 Self::Directory => true,
                 Self::Ip => text.parse::<IpAddr>().is_ok(),
-                Self::OptionalHost => text.is_empty() || HostPort::read(text).is_some(),
-                Self::Host => HostPort::read(text).is_some(),
+                Self::OptionalHost => text.is_empty() || HostPort::parse(text).is_some(),
+                Self::Host => HostPort::parse(text).is_some(),
                 Self::PeerAddress => match text.strip_prefix('/') {
                     Some(parts) => is_multiaddr(parts),
                     None => address::is_host_and_port(text),
@@ -97,9 +97,9 @@ fn is_durability(text: &str) -> bool {
 
 /// A single name is a target to the filter's parser. So `inof` would turn the node's log off without a message.
 fn is_log_filter(text: &str) -> bool {
-    let is_word = |byte: u8| byte.is_ascii_alphanumeric() || b"_:-".contains(&byte);
+    let is_identifier_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_:-".contains(&byte);
     let is_level = |part: &str| !part.is_empty() && part.parse::<LevelFilter>().is_ok();
-    let is_stray = |part: &str| part.bytes().all(is_word) && !is_level(part);
+    let is_stray = |part: &str| part.bytes().all(is_identifier_byte) && !is_level(part);
     !text.split(',').any(is_stray) && EnvFilter::try_new(text).is_ok()
 }
 
@@ -117,7 +117,7 @@ fn is_origin(text: &str) -> bool {
         && scheme.bytes().all(|byte| byte.is_ascii_lowercase() || b"+-.".contains(&byte))
         && !host.bytes().any(|byte| byte.is_ascii_uppercase())
         && !host.ends_with(usual)
-        && HostPort::read(host).is_some()
+        && HostPort::parse(host).is_some()
 }
 
 /// The parts of a multiaddr after its first slash: an address, a transport with its port, then whatever follows.
@@ -143,7 +143,7 @@ fn is_multiaddr(parts: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn check(form: Form, good: &[&str], bad: &[&str]) {
+    fn check(form: Syntax, good: &[&str], bad: &[&str]) {
         for text in good {
             assert!(form.matches(text), "{form:?} refuses {text:?}");
         }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_names_or_addresses_with_an_optional_port() {
+    fn host_accepts_name_or_ip_with_optional_port() {
         let good = [
             "example.org",
             "node-0.nomad.svc.cluster.local.",
@@ -183,16 +183,16 @@ mod tests {
             "host:80:90",
             "café",
         ];
-        check(Form::Host, &good, &bad);
-        check(Form::OptionalHost, &good, &bad);
-        check(Form::OptionalHost, &[""], &[]);
-        check(Form::Host, &[], &["", &"a".repeat(64)]);
+        check(Syntax::Host, &good, &bad);
+        check(Syntax::OptionalHost, &good, &bad);
+        check(Syntax::OptionalHost, &[""], &[]);
+        check(Syntax::Host, &[], &["", &"a".repeat(64)]);
     }
 
     #[test]
-    fn an_origin_is_what_a_browser_sends() {
+    fn origin_accepts_only_browser_serialization() {
         check(
-            Form::Origin,
+            Syntax::Origin,
             &[
                 "https://game.example",
                 "http://localhost:3000",
@@ -215,9 +215,9 @@ mod tests {
     }
 
     #[test]
-    fn peers_are_multiaddrs_or_host_and_port() {
+    fn peer_address_accepts_multiaddr_or_host_port() {
         check(
-            Form::PeerAddress,
+            Syntax::PeerAddress,
             &[
                 "/ip4/10.0.0.1/tcp/4001",
                 "/ip6/::1/udp/4001/quic-v1",
@@ -246,9 +246,9 @@ mod tests {
     }
 
     #[test]
-    fn a_log_filter_is_levels_and_targets_with_a_level() {
+    fn log_filter_requires_level_per_directive() {
         check(
-            Form::LogFilter,
+            Syntax::LogFilter,
             &["info", "OFF", "info,nomad=debug", "warn,hyper=off", "nomad[request{id=7}]=trace"],
             &[
                 "",
@@ -265,23 +265,23 @@ mod tests {
     }
 
     #[test]
-    fn durability_keeps_within_one_minute() {
+    fn durability_interval_is_at_most_one_minute() {
         check(
-            Form::Durability,
+            Syntax::Durability,
             &["always", "interval:1ms", "interval:60s", "interval:1500us"],
             &["interval:0s", "interval:61s", "interval:100", "never", ""],
         );
     }
 
     #[test]
-    fn other_forms() {
-        check(Form::Ip, &["127.0.0.1", "::"], &["", "localhost", "127.0.0.1:80"]);
-        check(Form::Name, &["nomad", "a.b_c-1"], &["", "a b", "a/b", &"a".repeat(65)]);
+    fn ip_name_url_and_directory_are_validated() {
+        check(Syntax::Ip, &["127.0.0.1", "::"], &["", "localhost", "127.0.0.1:80"]);
+        check(Syntax::Name, &["nomad", "a.b_c-1"], &["", "a b", "a/b", &"a".repeat(65)]);
         check(
-            Form::OptionalHttpUrl,
+            Syntax::OptionalHttpUrl,
             &["", "http://127.0.0.1:4317", "http://collector/v1"],
             &["https://collector", "collector:4317", "http://", "/v1", "grpc://collector"],
         );
-        check(Form::Directory, &["", "/var/lib/nomad", "data dir"], &["a\0b"]);
+        check(Syntax::Directory, &["", "/var/lib/nomad", "data dir"], &["a\0b"]);
     }
 }

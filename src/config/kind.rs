@@ -8,15 +8,15 @@ use std::{ops::RangeInclusive, time::Duration};
 use config::ValueKind;
 
 use super::{
-    form::Form,
+    form::Syntax,
     unit::{self, UnitError, format_duration, format_size},
 };
 
 /// The type and range of one key's value.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Kind {
+pub enum ValueType {
     /// `true` or `false`.
-    Switch,
+    Bool,
     /// A whole number.
     Count {
         /// Least value allowed.
@@ -29,7 +29,7 @@ pub enum Kind {
         /// Least value allowed.
         min: f64,
         /// Whether `min` itself is excluded.
-        above: bool,
+        min_exclusive: bool,
         /// Greatest value allowed.
         max: f64,
     },
@@ -50,17 +50,17 @@ pub enum Kind {
     /// One of a few words.
     Choice(&'static [&'static str]),
     /// A text of one form.
-    Text(Form),
-    /// Up to `MOST_ITEMS` texts of one form.
-    List(Form),
+    Text(Syntax),
+    /// Up to `LIST_ITEMS_MAX` texts of one form.
+    List(Syntax),
 }
 
 /// Most items of a list.
-pub const MOST_ITEMS: usize = 64;
+pub const LIST_ITEMS_MAX: usize = 64;
 
 /// Why a value is refused, beyond what is allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Misread {
+pub enum ValueError {
     /// The value is outside the range, or of another type.
     #[error("not allowed")]
     NotAllowed,
@@ -86,28 +86,29 @@ pub enum Misread {
     },
 }
 
-impl Kind {
+impl ValueType {
     /// Reads a value and checks its range.
     ///
     /// # Errors
     /// When the value is not allowed for this kind.
-    pub(super) fn read(self, value: &ValueKind) -> Result<ValueKind, Misread> {
+    pub(super) fn read(self, value: &ValueKind) -> Result<ValueKind, ValueError> {
         match self {
-            Self::Switch => read_switch(value).map(ValueKind::Boolean),
+            Self::Bool => read_bool(value).map(ValueKind::Boolean),
             Self::Count { min, max } => {
-                within(read_count(value).ok_or(Misread::NotAllowed)?, min..=max).map(ValueKind::U64)
+                within(read_count(value).ok_or(ValueError::NotAllowed)?, min..=max)
+                    .map(ValueKind::U64)
             }
-            Self::Real { min, above, max } => {
+            Self::Real { min, min_exclusive, max } => {
                 let number = within(read_real(value)?, min..=max)?;
-                let excluded = above && number <= min;
-                if excluded { Err(Misread::NotAllowed) } else { Ok(ValueKind::Float(number)) }
+                let excluded = min_exclusive && number <= min;
+                if excluded { Err(ValueError::NotAllowed) } else { Ok(ValueKind::Float(number)) }
             }
             Self::Duration { min, max } => {
                 let duration = within(read_duration(value)?, min..=max)?;
                 Ok(ValueKind::String(format_duration(duration)))
             }
             Self::Size { min, max } => within(read_size(value)?, min..=max).map(ValueKind::U64),
-            Self::Choice(words) => read_choice(value, words),
+            Self::Choice(choices) => read_choice(value, choices),
             Self::Text(form) => read_text(value, form),
             Self::List(form) => read_list(value, form),
         }
@@ -116,25 +117,31 @@ impl Kind {
     /// What is allowed, in words that follow "write".
     pub fn allowed(self) -> String {
         match self {
-            Self::Switch => "true or false".to_owned(),
+            Self::Bool => "true or false".to_owned(),
             Self::Count { min, max } => format!("a whole number from {min} to {max}"),
-            Self::Real { min, above: false, max } => format!("a number from {min} to {max}"),
-            Self::Real { min, above: true, max } => format!("a number above {min} and up to {max}"),
+            Self::Real { min, min_exclusive: false, max } => {
+                format!("a number from {min} to {max}")
+            }
+            Self::Real { min, min_exclusive: true, max } => {
+                format!("a number above {min} and up to {max}")
+            }
             Self::Duration { min, max } => {
-                format!("a duration from {} to {}", spoken(min), spoken(max))
+                format!("a duration from {} to {}", format_bound(min), format_bound(max))
             }
             Self::Size { min, max } => {
                 format!("a size from {} to {}", format_size(min), format_size(max))
             }
-            Self::Choice(words) => words.join(" or "),
+            Self::Choice(choices) => choices.join(" or "),
             Self::Text(form) => form.allowed().to_owned(),
-            Self::List(form) => format!("a list of at most {MOST_ITEMS}, each {}", form.allowed()),
+            Self::List(form) => {
+                format!("a list of at most {LIST_ITEMS_MAX}, each {}", form.allowed())
+            }
         }
     }
 }
 
 /// A bound in the largest unit that fits: 2592000 seconds are hard to read.
-fn spoken(duration: Duration) -> String {
+fn format_bound(duration: Duration) -> String {
     const HOUR: u64 = 3600;
     match duration.as_secs() {
         0 => format_duration(duration),
@@ -144,16 +151,16 @@ fn spoken(duration: Duration) -> String {
     }
 }
 
-fn within<T: PartialOrd>(value: T, range: RangeInclusive<T>) -> Result<T, Misread> {
-    if range.contains(&value) { Ok(value) } else { Err(Misread::NotAllowed) }
+fn within<T: PartialOrd>(value: T, range: RangeInclusive<T>) -> Result<T, ValueError> {
+    if range.contains(&value) { Ok(value) } else { Err(ValueError::NotAllowed) }
 }
 
-fn read_switch(value: &ValueKind) -> Result<bool, Misread> {
+fn read_bool(value: &ValueKind) -> Result<bool, ValueError> {
     match value {
         ValueKind::Boolean(on) => Ok(*on),
         ValueKind::String(text) if text.trim().eq_ignore_ascii_case("true") => Ok(true),
         ValueKind::String(text) if text.trim().eq_ignore_ascii_case("false") => Ok(false),
-        _ => Err(Misread::NotAllowed),
+        _ => Err(ValueError::NotAllowed),
     }
 }
 
@@ -176,65 +183,67 @@ fn read_count(value: &ValueKind) -> Option<u64> {
     }
 }
 
-fn read_real(value: &ValueKind) -> Result<f64, Misread> {
+fn read_real(value: &ValueKind) -> Result<f64, ValueError> {
     match value {
         #[expect(clippy::cast_precision_loss, reason = "no key needs more than 53 bits")]
         ValueKind::I64(number) => Ok(*number as f64),
         #[expect(clippy::cast_precision_loss, reason = "no key needs more than 53 bits")]
         ValueKind::U64(number) => Ok(*number as f64),
         ValueKind::Float(number) => Ok(*number),
-        ValueKind::String(text) => text.trim().parse().map_err(|_| Misread::NotAllowed),
-        _ => Err(Misread::NotAllowed),
+        ValueKind::String(text) => text.trim().parse().map_err(|_| ValueError::NotAllowed),
+        _ => Err(ValueError::NotAllowed),
     }
 }
 
-fn read_duration(value: &ValueKind) -> Result<Duration, Misread> {
+fn read_duration(value: &ValueKind) -> Result<Duration, ValueError> {
     match value {
         ValueKind::String(text) => Ok(unit::parse_duration(text)?),
         ValueKind::I64(_) | ValueKind::U64(_) | ValueKind::Float(_) => {
             Err(UnitError::BareNumber.into())
         }
-        _ => Err(Misread::NotAllowed),
+        _ => Err(ValueError::NotAllowed),
     }
 }
 
-fn read_size(value: &ValueKind) -> Result<u64, Misread> {
+fn read_size(value: &ValueKind) -> Result<u64, ValueError> {
     match value {
         ValueKind::String(text) => Ok(unit::parse_size(text)?),
-        _ => read_count(value).ok_or(Misread::NotAllowed),
+        _ => read_count(value).ok_or(ValueError::NotAllowed),
     }
 }
 
-fn read_choice(value: &ValueKind, words: &[&str]) -> Result<ValueKind, Misread> {
-    let ValueKind::String(text) = value else { return Err(Misread::NotAllowed) };
-    let word = words.iter().find(|word| word.eq_ignore_ascii_case(text.trim()));
-    word.map(|word| ValueKind::from(*word)).ok_or(Misread::NotAllowed)
+fn read_choice(value: &ValueKind, choices: &[&str]) -> Result<ValueKind, ValueError> {
+    let ValueKind::String(text) = value else { return Err(ValueError::NotAllowed) };
+    let choice = choices.iter().find(|choice| choice.eq_ignore_ascii_case(text.trim()));
+    choice.map(|choice| ValueKind::from(*choice)).ok_or(ValueError::NotAllowed)
 }
 
-fn read_text(value: &ValueKind, form: Form) -> Result<ValueKind, Misread> {
+fn read_text(value: &ValueKind, form: Syntax) -> Result<ValueKind, ValueError> {
     match value {
         ValueKind::String(text) if form.matches(text) => Ok(ValueKind::String(text.clone())),
-        ValueKind::String(text) if form == Form::Durability => {
-            Err(unit::parse_durability(text).err().map_or(Misread::NotAllowed, Misread::from))
+        ValueKind::String(text) if form == Syntax::Durability => {
+            Err(unit::parse_durability(text).err().map_or(ValueError::NotAllowed, ValueError::from))
         }
-        ValueKind::I64(_) | ValueKind::Float(_) | ValueKind::Boolean(_) => Err(Misread::Unquoted),
-        _ => Err(Misread::NotAllowed),
+        ValueKind::I64(_) | ValueKind::Float(_) | ValueKind::Boolean(_) => {
+            Err(ValueError::Unquoted)
+        }
+        _ => Err(ValueError::NotAllowed),
     }
 }
 
 /// A list, or a text with commas between the items; an empty text is an empty list.
-fn read_list(value: &ValueKind, form: Form) -> Result<ValueKind, Misread> {
+fn read_list(value: &ValueKind, form: Syntax) -> Result<ValueKind, ValueError> {
     let items: Vec<String> = match value {
         ValueKind::Array(items) => items.iter().map(|item| item.kind.to_string()).collect(),
         ValueKind::String(text) if text.trim().is_empty() => Vec::new(),
         ValueKind::String(text) => text.split(',').map(|item| item.trim().to_owned()).collect(),
-        _ => return Err(Misread::NotAllowed),
+        _ => return Err(ValueError::NotAllowed),
     };
-    if items.len() > MOST_ITEMS {
-        return Err(Misread::TooMany { count: items.len() });
+    if items.len() > LIST_ITEMS_MAX {
+        return Err(ValueError::TooMany { count: items.len() });
     }
     match items.iter().position(|item| !form.matches(item)) {
-        Some(index) => Err(Misread::Item {
+        Some(index) => Err(ValueError::Item {
             position: index + 1,
             item: items.into_iter().nth(index).unwrap_or_default(),
         }),
@@ -246,7 +255,7 @@ fn read_list(value: &ValueKind, form: Form) -> Result<ValueKind, Misread> {
 mod tests {
     use super::*;
 
-    const COUNT: Kind = Kind::Count { min: 1, max: 1_000_000 };
+    const COUNT: ValueType = ValueType::Count { min: 1, max: 1_000_000 };
 
     fn text(text: &str) -> ValueKind {
         ValueKind::from(text)
@@ -273,65 +282,66 @@ mod tests {
             ValueKind::Nil,
         ];
         for value in refused {
-            assert_eq!(COUNT.read(&value), Err(Misread::NotAllowed), "{value:?}");
+            assert_eq!(COUNT.read(&value), Err(ValueError::NotAllowed), "{value:?}");
         }
     }
 
     #[test]
     fn reals_are_finite_and_in_range() {
-        let side = Kind::Real { min: 0.0, above: true, max: 1e9 };
-        let ratio = Kind::Real { min: 0.0, above: false, max: 1.0 };
+        let side = ValueType::Real { min: 0.0, min_exclusive: true, max: 1e9 };
+        let ratio = ValueType::Real { min: 0.0, min_exclusive: false, max: 1.0 };
         assert_eq!(side.read(&text("100.0")), Ok(ValueKind::Float(100.0)));
         assert_eq!(side.read(&ValueKind::I64(7)), Ok(ValueKind::Float(7.0)));
         assert_eq!(ratio.read(&ValueKind::I64(0)), Ok(ValueKind::Float(0.0)));
         for refused in ["0", "-1", "NaN", "inf", "1e300", "", "ten"] {
-            assert_eq!(side.read(&text(refused)), Err(Misread::NotAllowed), "{refused}");
+            assert_eq!(side.read(&text(refused)), Err(ValueError::NotAllowed), "{refused}");
         }
     }
 
     #[test]
-    fn switches_are_true_or_false_only() {
-        assert_eq!(Kind::Switch.read(&text("TRUE")), Ok(ValueKind::Boolean(true)));
-        assert_eq!(Kind::Switch.read(&ValueKind::Boolean(false)), Ok(ValueKind::Boolean(false)));
+    fn bool_accepts_only_true_or_false() {
+        assert_eq!(ValueType::Bool.read(&text("TRUE")), Ok(ValueKind::Boolean(true)));
+        assert_eq!(ValueType::Bool.read(&ValueKind::Boolean(false)), Ok(ValueKind::Boolean(false)));
         for value in [text("yes"), text("1"), text(""), ValueKind::I64(1)] {
-            assert_eq!(Kind::Switch.read(&value), Err(Misread::NotAllowed), "{value:?}");
+            assert_eq!(ValueType::Bool.read(&value), Err(ValueError::NotAllowed), "{value:?}");
         }
     }
 
     #[test]
-    fn a_duration_without_a_unit_says_so() {
-        let kind = Kind::Duration { min: Duration::from_millis(10), max: Duration::from_secs(60) };
+    fn duration_without_unit_is_refused() {
+        let kind =
+            ValueType::Duration { min: Duration::from_millis(10), max: Duration::from_secs(60) };
         assert_eq!(kind.read(&text("1m")), Ok(text("60s")));
         for value in [ValueKind::I64(20), text("20"), ValueKind::Float(0.5)] {
             assert_eq!(kind.read(&value), Err(UnitError::BareNumber.into()), "{value:?}");
         }
         for value in [text("0s"), text("61s"), text("1ms"), ValueKind::Boolean(true)] {
-            assert_eq!(kind.read(&value), Err(Misread::NotAllowed), "{value:?}");
+            assert_eq!(kind.read(&value), Err(ValueError::NotAllowed), "{value:?}");
         }
         assert_eq!(kind.allowed(), "a duration from 10ms to 60s");
     }
 
     #[test]
-    fn lists_are_lists_or_texts_with_commas() {
-        let kind = Kind::List(Form::Host);
+    fn list_accepts_sequence_or_comma_separated_text() {
+        let kind = ValueType::List(Syntax::Host);
         let both = ValueKind::from(vec!["a", "b:1"]);
         assert_eq!(kind.read(&both), Ok(both.clone()));
         assert_eq!(kind.read(&text("a, b:1")), Ok(both));
         assert_eq!(kind.read(&text("")), Ok(ValueKind::from(Vec::<String>::new())));
-        let trailing = Err(Misread::Item { position: 2, item: String::new() });
+        let trailing = Err(ValueError::Item { position: 2, item: String::new() });
         assert_eq!(kind.read(&text("a,")), trailing);
-        let many = vec!["a"; MOST_ITEMS + 1];
-        assert_eq!(kind.read(&ValueKind::from(many)), Err(Misread::TooMany { count: 65 }));
-        assert_eq!(kind.read(&ValueKind::I64(5)), Err(Misread::NotAllowed));
+        let many = vec!["a"; LIST_ITEMS_MAX + 1];
+        assert_eq!(kind.read(&ValueKind::from(many)), Err(ValueError::TooMany { count: 65 }));
+        assert_eq!(kind.read(&ValueKind::I64(5)), Err(ValueError::NotAllowed));
     }
 
     #[test]
-    fn texts_are_not_made_from_numbers() {
-        let kind = Kind::Text(Form::Name);
+    fn text_refuses_unquoted_numbers() {
+        let kind = ValueType::Text(Syntax::Name);
         assert_eq!(kind.read(&text("5")), Ok(text("5")));
-        assert_eq!(kind.read(&ValueKind::I64(5)), Err(Misread::Unquoted));
-        let durability = Kind::Text(Form::Durability);
+        assert_eq!(kind.read(&ValueKind::I64(5)), Err(ValueError::Unquoted));
+        let durability = ValueType::Text(Syntax::Durability);
         assert_eq!(durability.read(&text("interval:5")), Err(UnitError::BareNumber.into()));
-        assert_eq!(durability.read(&text("interval:5m")), Err(Misread::NotAllowed));
+        assert_eq!(durability.read(&text("interval:5m")), Err(ValueError::NotAllowed));
     }
 }

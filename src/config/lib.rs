@@ -24,9 +24,9 @@ mod unit;
 mod validate;
 
 pub use env::{Env, ProcessEnv};
-pub use form::Form;
+pub use form::Syntax;
 pub use keys::{ConfigKey, key_table_markdown};
-pub use kind::{Kind, MOST_ITEMS, Misread};
+pub use kind::{LIST_ITEMS_MAX, ValueError, ValueType};
 pub use load::{DEFAULT_FILE, Loaded, Sources, load};
 pub use model::{
     BootstrapConfig, Config, DebugConfig, GroupConfig, LimitsConfig, LogConfig, LogFormat,
@@ -37,5 +37,5 @@ pub use node::{
     GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position, RetrievalMode,
     StorageConfig, StorageMode, WorldConfig,
 };
-pub use problem::{Advice, ConfigErrors, ConfigProblem, Origin, Origins, Setting};
+pub use problem::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestion};
 pub use unit::{Durability, UnitError, format_duration, format_size, parse_duration, parse_size};

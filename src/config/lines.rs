@@ -8,7 +8,7 @@ pub(super) fn keys_by_line(yaml: &str) -> Vec<(usize, String)> {
     let mut open: Vec<(usize, &str)> = Vec::new();
     let mut found = Vec::new();
     for (index, line) in yaml.lines().enumerate() {
-        let Some((indent, name)) = key_on(line) else { continue };
+        let Some((indent, name)) = parse_key(line) else { continue };
         open.retain(|(outer, _)| *outer < indent);
         open.push((indent, name));
         let names: Vec<&str> = open.iter().map(|(_, name)| *name).collect();
@@ -18,7 +18,7 @@ pub(super) fn keys_by_line(yaml: &str) -> Vec<(usize, String)> {
 }
 
 /// The line of a key, or of the innermost section around it that has one.
-pub(super) fn line_of(lines: &[(usize, String)], path: &str) -> Option<usize> {
+pub(super) fn line_number(lines: &[(usize, String)], path: &str) -> Option<usize> {
     let mut path = path;
     loop {
         if let Some((line, _)) = lines.iter().find(|(_, key)| key == path) {
@@ -29,7 +29,7 @@ pub(super) fn line_of(lines: &[(usize, String)], path: &str) -> Option<usize> {
 }
 
 /// The indentation and the name when the line opens with a key.
-fn key_on(line: &str) -> Option<(usize, &str)> {
+fn parse_key(line: &str) -> Option<(usize, &str)> {
     let text = line.trim_start_matches(' ');
     let (name, rest) = text.split_once(':')?;
     let ends = rest.is_empty() || rest.starts_with([' ', '\t', '\r']);
@@ -64,10 +64,10 @@ mod tests {
     }
 
     #[test]
-    fn a_key_inside_a_flow_mapping_has_the_line_of_its_section() {
+    fn flow_mapping_key_uses_section_line() {
         let found = keys_by_line(YAML);
-        assert_eq!(line_of(&found, "node.world.height"), Some(6));
-        assert_eq!(line_of(&found, "schedule.repair"), Some(9));
-        assert_eq!(line_of(&found, "trace.records"), None);
+        assert_eq!(line_number(&found, "node.world.height"), Some(6));
+        assert_eq!(line_number(&found, "schedule.repair"), Some(9));
+        assert_eq!(line_number(&found, "trace.records"), None);
     }
 }

@@ -16,9 +16,9 @@ use super::{
     env::{self, Env},
     file,
     keys::{self, ConfigKey},
-    kind::Kind,
+    kind::ValueType,
     nearest,
-    problem::{Advice, ConfigErrors, ConfigProblem, Origin, Origins, Setting},
+    problem::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestion},
 };
 
 /// The file that is read when the user names none, relative to the working directory.
@@ -62,9 +62,9 @@ pub struct Loaded {
 /// Every problem of every source at once.
 pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigErrors> {
     let mut layers = Layers::default();
-    let named = sources.file.is_some();
+    let is_explicit = sources.file.is_some();
     let path = sources.file.unwrap_or(sources.default_file);
-    let file = file::read(&path, named, &mut layers).then_some(path);
+    let file = file::read(&path, is_explicit, &mut layers).then_some(path);
     env::read(sources.env, &mut layers);
     read_flags(sources.flags, &mut layers);
 
@@ -86,7 +86,7 @@ pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigErrors> {
 fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::ConfigError> {
     // A node stands in the middle of its world, where nothing else is said.
     let centre = WorldConfig::default().centre();
-    for (place, side, middle) in [
+    for (coordinate, side, middle) in [
         ("node.position.x", "node.world.width", centre.x),
         ("node.position.y", "node.world.height", centre.y),
     ] {
@@ -94,7 +94,7 @@ fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::
             Some(ValueKind::Float(side)) => side / 2.0,
             _ => middle,
         };
-        values.entry(place).or_insert(ValueKind::Float(middle));
+        values.entry(coordinate).or_insert(ValueKind::Float(middle));
     }
     // Only those who reach a node over the network need time to see that it stops.
     let is_local = match values.get("node.listen") {
@@ -117,19 +117,19 @@ fn read_flags(flags: Vec<(String, String, &'static str)>, layers: &mut Layers) {
         let origin = Origin::Flag { name };
         let Some(key) = keys::find(&path) else {
             let setting = Setting::new(&path, &ValueKind::String(text), origin);
-            let advice = Advice::Nearest(nearest::key_or_section(&path));
-            layers.problems.push(ConfigProblem::UnknownKey { setting, advice });
+            let suggestion = Suggestion::Nearest(nearest::key_or_section(&path));
+            layers.problems.push(ConfigProblem::UnknownKey { setting, suggestion });
             continue;
         };
         let begun = lists.iter_mut().find(|(list, ..)| list.path == key.path);
         match (key.kind, begun) {
-            (Kind::List(_), Some((_, items, _))) => *items = format!("{items},{text}"),
-            (Kind::List(_), None) => lists.push((key, text, origin)),
-            _ => layers.offer(key, &ValueKind::String(text), origin),
+            (ValueType::List(_), Some((_, items, _))) => *items = format!("{items},{text}"),
+            (ValueType::List(_), None) => lists.push((key, text, origin)),
+            _ => layers.set(key, &ValueKind::String(text), origin),
         }
     }
     for (key, items, origin) in lists {
-        layers.offer(key, &ValueKind::String(items), origin);
+        layers.set(key, &ValueKind::String(items), origin);
     }
 }
 
@@ -147,16 +147,16 @@ pub(super) struct Layers {
 
 impl Layers {
     /// Sets a key over what earlier sources said, or notes why not.
-    pub(super) fn offer(&mut self, key: &'static ConfigKey, value: &ValueKind, origin: Origin) {
+    pub(super) fn set(&mut self, key: &'static ConfigKey, value: &ValueKind, origin: Origin) {
         match key.kind.read(value) {
             Ok(read) => {
                 self.values.insert(key.path, read);
                 self.origins.0.insert(key.path, origin);
             }
-            Err(misread) => {
+            Err(error) => {
                 let setting = Setting::new(key.path, value, origin);
                 let allowed = key.kind.allowed();
-                self.refuse(key, ConfigProblem::NotAllowed { setting, misread, allowed });
+                self.refuse(key, ConfigProblem::NotAllowed { setting, error, allowed });
             }
         }
     }

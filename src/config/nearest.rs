@@ -11,15 +11,15 @@ pub(super) fn key_or_section(unknown: &str) -> &'static str {
         |section: &str| unknown.strip_prefix(section).is_some_and(|inside| inside.starts_with('.'));
     let sections = keys::sections().into_iter().filter(|section| !is_around(section));
     let paths = Config::keys().iter().map(|key| key.path).chain(sections);
-    let unknown = fold(unknown);
+    let unknown = normalize(unknown);
     paths
-        .min_by_key(|path| (unlikeness(&unknown, &fold(path)), path.len()))
+        .min_by_key(|path| (weighted_distance(&unknown, &normalize(path)), path.len()))
         .expect("the table of keys is not empty")
 }
 
 /// How many letters are wrong; a right name in the wrong section, or half a name in the right one, is nearer than its
 /// letters say.
-fn unlikeness(unknown: &str, known: &str) -> usize {
+fn weighted_distance(unknown: &str, known: &str) -> usize {
     let (unknown_section, unknown_name) = unknown.rsplit_once('.').unwrap_or(("", unknown));
     let (section, name) = known.rsplit_once('.').unwrap_or(("", known));
     let letters = distance(unknown_name, name);
@@ -35,7 +35,7 @@ fn unlikeness(unknown: &str, known: &str) -> usize {
 
 /// The key of this section whose environment variable is nearest to a name, and how many letters are wrong.
 pub(super) fn variable(name: &str, section: &str) -> (usize, &'static ConfigKey) {
-    let bare = |text: &str| fold(text).replace('.', "");
+    let bare = |text: &str| normalize(text).replace('.', "");
     let name = bare(name);
     Config::keys()
         .iter()
@@ -46,7 +46,7 @@ pub(super) fn variable(name: &str, section: &str) -> (usize, &'static ConfigKey)
 }
 
 /// Case, `_` and `-` are the usual slips.
-fn fold(path: &str) -> String {
+fn normalize(path: &str) -> String {
     path.chars().filter(|letter| !"_-".contains(*letter)).flat_map(char::to_lowercase).collect()
 }
 
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slips_find_their_key() {
+    fn typos_suggest_intended_key() {
         for (unknown, meant) in [
             ("node.maxPeer", "node.maxPeers"),
             ("node.max_peers", "node.maxPeers"),
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hopeless_name_still_gets_an_answer() {
+    fn unrelated_name_still_gets_suggestion() {
         assert!(!key_or_section(&"x".repeat(10_000)).is_empty());
     }
 }

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, fmt, io, path::PathBuf};
 
 use config::ValueKind;
-use nomad_core::model::text::shorten;
+use nomad_core::model::text::truncate;
 
-use super::kind::Misread;
+use super::kind::ValueError;
 
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -68,20 +68,20 @@ pub struct Setting {
 
 impl Setting {
     pub(super) fn new(key: &str, value: &ValueKind, origin: Origin) -> Self {
-        Self { key: key.to_owned(), value: shown(value), origin }
+        Self { key: key.to_owned(), value: format_value(value), origin }
     }
 }
 
 /// A value as a reader would write it, in at most one line's length.
-fn shown(value: &ValueKind) -> String {
-    const MOST_CHARS: usize = 80;
+fn format_value(value: &ValueKind) -> String {
+    const CHARS_MAX: usize = 80;
     let text = match value {
         ValueKind::Nil => "nothing".to_owned(),
         ValueKind::Float(number) => format!("{number:?}"),
         ValueKind::String(text) if is_plain(text) => text.clone(),
         ValueKind::String(text) => format!("{text:?}"),
         ValueKind::Array(items) => {
-            let items: Vec<_> = items.iter().map(|item| shown(&item.kind)).collect();
+            let items: Vec<_> = items.iter().map(|item| format_value(&item.kind)).collect();
             format!("[{}]", items.join(", "))
         }
         ValueKind::Table(table) => {
@@ -91,7 +91,7 @@ fn shown(value: &ValueKind) -> String {
         }
         other => other.to_string(),
     };
-    shorten(&text, MOST_CHARS).into_owned()
+    truncate(&text, CHARS_MAX).into_owned()
 }
 
 fn is_plain(text: &str) -> bool {
@@ -108,12 +108,12 @@ impl fmt::Display for Setting {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigProblem {
     /// The value is of the wrong type, form or range.
-    #[error("{setting}: {misread}; write {allowed}")]
+    #[error("{setting}: {error}; write {allowed}")]
     NotAllowed {
         /// The value.
         setting: Setting,
         /// Why.
-        misread: Misread,
+        error: ValueError,
         /// What would do, in words.
         allowed: String,
     },
@@ -126,12 +126,12 @@ pub enum ConfigProblem {
         allowed: String,
     },
     /// There is no such key.
-    #[error("{setting}: unknown key; {advice}")]
+    #[error("{setting}: unknown key; {suggestion}")]
     UnknownKey {
         /// What was written.
         setting: Setting,
         /// What may have been meant.
-        advice: Advice,
+        suggestion: Suggestion,
     },
     /// A value where a section is wanted.
     #[error("{setting}: this is a section; write its keys below it, such as {example}")]
@@ -175,15 +175,15 @@ pub enum ConfigProblem {
         second: Setting,
     },
     /// The node stands outside the world.
-    #[error("{place}: outside the world, {side}; write a number from 0 to that side")]
+    #[error("{coordinate}: outside the world, {side}; write a number from 0 to that side")]
     OutsideWorld {
         /// `node.position.x` or `.y`.
-        place: Setting,
+        coordinate: Setting,
         /// `node.world.width` or `.height`.
         side: Setting,
     },
     /// The file cannot be read.
-    #[error("{}: cannot read the configuration file: {kind}{}", .path.display(), way_out(*.kind))]
+    #[error("{}: cannot read the configuration file: {kind}{}", .path.display(), io_hint(*.kind))]
     FileUnreadable {
         /// As it was named.
         path: PathBuf,
@@ -214,7 +214,7 @@ pub enum ConfigProblem {
     },
 }
 
-fn way_out(kind: io::ErrorKind) -> &'static str {
+fn io_hint(kind: io::ErrorKind) -> &'static str {
     match kind {
         io::ErrorKind::NotFound => "; create it, or leave the name out to use the defaults",
         io::ErrorKind::PermissionDenied => "; let this user read it",
@@ -224,7 +224,7 @@ fn way_out(kind: io::ErrorKind) -> &'static str {
 
 /// What may have been meant by an unknown key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Advice {
+pub enum Suggestion {
     /// The nearest key or section.
     #[error("the nearest is {0}")]
     Nearest(&'static str),
@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_shown_as_they_would_be_written() {
+    fn values_are_formatted_as_written() {
         let table = config::Map::from([("b".to_owned(), 1), ("a".to_owned(), 2)]);
         for (value, text) in [
             (ValueKind::from("safe"), "safe"),
@@ -282,14 +282,14 @@ mod tests {
             (ValueKind::from(table), "{a, b}"),
             (ValueKind::Nil, "nothing"),
         ] {
-            assert_eq!(shown(&value), text);
+            assert_eq!(format_value(&value), text);
         }
-        let long = shown(&ValueKind::from("é".repeat(100)));
+        let long = format_value(&ValueKind::from("é".repeat(100)));
         assert_eq!(long.chars().count(), 83);
     }
 
     #[test]
-    fn one_problem_is_one_line_and_more_are_a_list() {
+    fn single_error_is_inline_and_several_are_listed() {
         let problem = || ConfigProblem::FileUnreadable {
             path: "my.yaml".into(),
             kind: io::ErrorKind::NotFound,

@@ -102,7 +102,7 @@ pub fn format_durability(durability: Durability) -> String {
 }
 
 /// Makes the serde modules of values that are written as a text.
-macro_rules! as_texts {
+macro_rules! string_serde_modules {
     ($($module:ident: $value:ty, $format:ident, $parse:ident;)+) => {$(
         pub(super) mod $module {
             use super::*;
@@ -118,7 +118,7 @@ macro_rules! as_texts {
     )+};
 }
 
-as_texts! {
+string_serde_modules! {
     durability: Durability, format_durability, parse_durability;
     duration: Duration, format_duration, parse_duration;
     size: u64, format_size, parse_size;
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bare_number_is_told_to_carry_a_unit() {
+    fn duration_without_unit_is_refused() {
         assert_eq!(parse_duration("20"), Err(UnitError::BareNumber));
         assert_eq!(parse_duration(" 1.5 "), Err(UnitError::BareNumber));
         assert_eq!(parse_duration("soon"), Err(UnitError::Duration));
@@ -187,7 +187,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_reads_back(nanos in 0..u64::MAX, bytes in any::<u64>(), shift in 0..40u32) {
+        fn durations_and_sizes_round_trip(nanos in 0..u64::MAX, bytes in any::<u64>(), shift in 0..40u32) {
             for duration in [Duration::from_nanos(nanos), Duration::from_millis(nanos >> 20)] {
                 prop_assert_eq!(parse_duration(&format_duration(duration)), Ok(duration));
             }

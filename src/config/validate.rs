@@ -12,9 +12,9 @@ use super::{
 };
 
 /// What a request may have beside the value of its object.
-const BESIDE_VALUE_BYTES: u64 = 64 * KIB;
+const REQUEST_OVERHEAD_BYTES: u64 = 64 * KIB;
 /// What an entry of the outbox may have beside the value of its object.
-const BESIDE_ENTRY_BYTES: u64 = 4 * KIB;
+const OUTBOX_ENTRY_OVERHEAD_BYTES: u64 = 4 * KIB;
 
 /// What a check found.
 #[derive(Debug, Default)]
@@ -40,19 +40,19 @@ impl Config {
         let tree = serde_yaml_ng::to_value(self).expect("a configuration always serialises");
         let refused = refused.clone();
         let mut check =
-            Check { config: self, tree, origins, refused, findings: Findings::default() };
+            Validator { config: self, tree, origins, refused, findings: Findings::default() };
         check.ranges();
         check.object_fits_in_requests();
         check.object_fits_in_outbox();
         check.ports_are_distinct();
         check.position_is_inside();
-        check.replicas_find_members();
+        check.replicas_fit_in_group();
         check.voters_are_odd();
         check.findings
     }
 }
 
-struct Check<'a> {
+struct Validator<'a> {
     config: &'a Config,
     /// `config` as it would be written.
     tree: Value,
@@ -61,17 +61,13 @@ struct Check<'a> {
     findings: Findings,
 }
 
-impl Check<'_> {
+impl Validator<'_> {
     fn ranges(&mut self) {
         for key in Config::keys() {
             let value = self.value(key.path);
-            if let Err(misread) = key.kind.read(&value) {
+            if let Err(error) = key.kind.read(&value) {
                 let (setting, allowed) = (self.setting(key.path), key.kind.allowed());
-                self.findings.problems.push(ConfigProblem::NotAllowed {
-                    setting,
-                    misread,
-                    allowed,
-                });
+                self.findings.problems.push(ConfigProblem::NotAllowed { setting, error, allowed });
                 self.refused.insert(key.path);
             }
         }
@@ -79,12 +75,12 @@ impl Check<'_> {
 
     fn object_fits_in_requests(&mut self) {
         let paths = ["limits.requestBytes", "node.storage.maxObjectBytes"];
-        if !self.may_judge(&paths) {
+        if !self.are_valid(&paths) {
             return;
         }
         // The greatest request has the value in base64, and room for its other fields.
         let needed_bytes =
-            self.config.node.storage.max_object_bytes.div_ceil(3) * 4 + BESIDE_VALUE_BYTES;
+            self.config.node.storage.max_object_bytes.div_ceil(3) * 4 + REQUEST_OVERHEAD_BYTES;
         if self.config.limits.request_bytes < needed_bytes {
             let [requests, object] = paths.map(|path| self.setting(path));
             let problem = ConfigProblem::ObjectExceedsRequests { requests, object, needed_bytes };
@@ -94,10 +90,10 @@ impl Check<'_> {
 
     fn object_fits_in_outbox(&mut self) {
         let paths = ["limits.outboxBytes", "node.storage.maxObjectBytes"];
-        if !self.may_judge(&paths) {
+        if !self.are_valid(&paths) {
             return;
         }
-        let needed_bytes = self.config.node.storage.max_object_bytes + BESIDE_ENTRY_BYTES;
+        let needed_bytes = self.config.node.storage.max_object_bytes + OUTBOX_ENTRY_OVERHEAD_BYTES;
         if self.config.limits.outbox_bytes < needed_bytes {
             let [outbox, object] = paths.map(|path| self.setting(path));
             let problem = ConfigProblem::ObjectExceedsOutbox { outbox, object, needed_bytes };
@@ -116,7 +112,7 @@ impl Check<'_> {
         for (index, (second, port)) in ports.iter().enumerate() {
             let same = ports.iter().take(index).find(|(_, other)| other == port && *port != 0);
             if let Some((first, _)) = same
-                && self.may_judge(&[first, second])
+                && self.are_valid(&[first, second])
             {
                 let (first, second) = (self.setting(first), self.setting(second));
                 self.findings.problems.push(ConfigProblem::SamePort { first, second });
@@ -126,20 +122,20 @@ impl Check<'_> {
 
     fn position_is_inside(&mut self) {
         let (position, world) = (self.config.node.position, &self.config.node.world);
-        for (place, at, side, extent) in [
+        for (coordinate, at, side, extent) in [
             ("node.position.x", position.x, "node.world.width", world.width),
             ("node.position.y", position.y, "node.world.height", world.height),
         ] {
-            if at > extent && self.may_judge(&[place, side]) {
-                let (place, side) = (self.setting(place), self.setting(side));
-                self.findings.problems.push(ConfigProblem::OutsideWorld { place, side });
+            if at > extent && self.are_valid(&[coordinate, side]) {
+                let (coordinate, side) = (self.setting(coordinate), self.setting(side));
+                self.findings.problems.push(ConfigProblem::OutsideWorld { coordinate, side });
             }
         }
     }
 
-    fn replicas_find_members(&mut self) {
+    fn replicas_fit_in_group(&mut self) {
         let paths = ["node.storage.replicationFactor", "node.maxPeers"];
-        if self.may_judge(&paths)
+        if self.are_valid(&paths)
             && self.config.node.storage.replication_factor > self.config.node.max_peers
         {
             let [replicas, members] = paths.map(|path| self.setting(path));
@@ -150,7 +146,7 @@ impl Check<'_> {
 
     fn voters_are_odd(&mut self) {
         let voters = self.config.group.voters;
-        if self.may_judge(&["group.voters"]) && voters.is_multiple_of(2) {
+        if self.are_valid(&["group.voters"]) && voters.is_multiple_of(2) {
             let setting = self.setting("group.voters");
             let text =
                 format!("{setting}: an even number of voters is no safer than {}", voters - 1);
@@ -159,7 +155,7 @@ impl Check<'_> {
     }
 
     /// Whether none of these keys has a problem of its own.
-    fn may_judge(&self, paths: &[&str]) -> bool {
+    fn are_valid(&self, paths: &[&str]) -> bool {
         !paths.iter().any(|path| self.refused.contains(path))
     }
 

@@ -8,36 +8,41 @@ use openraft::EntryPayload;
 use tokio::sync::watch;
 
 use super::{
-    machine::Machine,
-    store::{Handle, KeptLog},
+    machine::TableStateMachine,
+    store::{PersistedLog, StoreHandle},
     types::RaftMembership,
 };
 use nomad_core::{
-    group::{log_state::LogState, starts::notes_needed},
+    group::{log_state::LogState, starts::acks_needed},
     model::node_id::NodeId,
 };
 
 /// Who has taken note of this node's start; `None` = nobody has to.
-pub type Noted = watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>;
+pub type BootAcks = watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>;
 
 /// Tells whether a node may take part in the log that it has kept.
-pub fn is_admitted(kept: &KeptLog, node: NodeId, noted: &Noted) -> bool {
-    let noted = noted.borrow();
-    let (Some(noted), Some(membership)) = (noted.as_ref(), newest(kept)) else { return true };
+pub fn is_eligible(persisted: &PersistedLog, node: NodeId, acknowledgers: &BootAcks) -> bool {
+    let acknowledgers = acknowledgers.borrow();
+    let (Some(acknowledgers), Some(membership)) =
+        (acknowledgers.as_ref(), effective_membership(persisted))
+    else {
+        return true;
+    };
     membership.get_joint_config().iter().all(|voters| {
         let others: Vec<_> = nodes(&membership, voters).filter(|other| *other != node).collect();
-        let count = others.iter().filter(|other| noted.contains(other)).count();
-        count >= notes_needed(voters.len(), others.len())
+        let count = others.iter().filter(|other| acknowledgers.contains(other)).count();
+        count >= acks_needed(voters.len(), others.len())
     })
 }
 
 /// Returns who votes by the last entry about it, committed or not.
-fn newest(kept: &KeptLog) -> Option<RaftMembership> {
-    let of_entry = kept.log.values().rev().find_map(|(entry, _)| match &entry.payload {
+fn effective_membership(persisted: &PersistedLog) -> Option<RaftMembership> {
+    let of_entry = persisted.log.values().rev().find_map(|(entry, _)| match &entry.payload {
         EntryPayload::Membership(membership) => Some(membership.clone()),
         _ => None,
     });
-    let of_snapshot = || Some(kept.snapshot.as_ref()?.meta.last_membership.membership().clone());
+    let of_snapshot =
+        || Some(persisted.snapshot.as_ref()?.meta.last_membership.membership().clone());
     of_entry.or_else(of_snapshot)
 }
 
@@ -53,17 +58,18 @@ fn nodes<'a>(
 ///
 /// # Errors
 /// When it does not read back.
-pub fn state(handle: Handle) -> Result<LogState, String> {
-    let term = handle.read(|kept| kept.vote.map_or(0, |vote| vote.leader_id.term));
-    let state = Machine::new(handle, watch::Sender::default())?.look();
-    let membership = state.membership.membership();
+pub fn held_back_state(handle: StoreHandle) -> Result<LogState, String> {
+    let term = handle.read(|persisted| persisted.vote.map_or(0, |vote| vote.leader_id.term));
+    let held_back_state =
+        TableStateMachine::new(handle, watch::Sender::default())?.replay_committed();
+    let membership = held_back_state.membership.membership();
     let voters = membership.get_joint_config();
     Ok(LogState {
-        table: state.table.clone(),
-        applied: state.applied.map_or(0, |applied| applied.index),
+        table: held_back_state.table.clone(),
+        applied: held_back_state.applied.map_or(0, |applied| applied.index),
         term,
         voters: nodes(membership, voters.iter().flatten()).collect(),
-        settled_voters: nodes(membership, voters.first().into_iter().flatten()).collect(),
+        stable_voters: nodes(membership, voters.first().into_iter().flatten()).collect(),
         ..LogState::default()
     })
 }

@@ -22,26 +22,27 @@ type VoterChange = ChangeMembers<u64, Participant>;
 
 impl RaftContext {
     /// Brings the membership to these voters and learners. Without voters those of before stay.
-    pub async fn arrange(
+    pub async fn change_membership(
         &self,
         voters: &BTreeSet<NodeId>,
         learners: &BTreeSet<NodeId>,
     ) -> Result<(), ConsensusError> {
-        let _one_at_a_time = self.arranging.lock().await;
+        let _one_at_a_time = self.membership_lock.lock().await;
         for _ in 0..STEPS_MAX {
             let table = self.applied.borrow().table.clone();
-            let look = self.look().await.ok_or_else(|| self.over())?;
-            if !look.leads {
+            let reading = self.read_state().await.ok_or_else(|| self.stopped_error())?;
+            if !reading.leads {
                 return Err(ConsensusError::NotLeader { leader: self.leader() });
             }
-            let wanted = Wanted::new(table.as_deref(), &look.membership, voters, learners)?;
-            let Some(change) = wanted.next_step(&look.membership) else { return Ok(()) };
+            let target =
+                TargetMembership::new(table.as_deref(), &reading.membership, voters, learners)?;
+            let Some(change) = target.next_step(&reading.membership) else { return Ok(()) };
             match self.raft.change_membership(change, true).await {
                 Ok(_) => {}
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::InProgress(_),
                 ))) => tokio::time::sleep(self.times.heartbeat / 2).await,
-                Err(error) => return Err(self.refusal(error)),
+                Err(error) => return Err(self.write_error(error)),
             }
         }
         Err(ConsensusError::Unknown)
@@ -50,12 +51,12 @@ impl RaftContext {
 
 /// The participants that there are to be, by their numbers.
 #[derive(Debug)]
-struct Wanted {
+struct TargetMembership {
     voters: BTreeMap<u64, Participant>,
     learners: BTreeMap<u64, Participant>,
 }
 
-impl Wanted {
+impl TargetMembership {
     /// Takes nodes under the claims of their seats. Without a seat, a voter of now stays what it is, and a learner is left
     /// out.
     fn new(
@@ -64,23 +65,23 @@ impl Wanted {
         voters: &BTreeSet<NodeId>,
         learners: &BTreeSet<NodeId>,
     ) -> Result<Self, ConsensusError> {
-        let seated = |node: NodeId| {
-            let claim = table?.seats.get(&node)?.claim;
-            Some(Participant { node, claim })
+        let from_table = |node: NodeId| {
+            let incarnation = table?.entries.get(&node)?.incarnation;
+            Some(Participant { node, incarnation })
         };
         let voting = |node: NodeId| {
             let voters = membership.voter_ids();
             voters.filter_map(|voter| membership.get_node(&voter).copied()).find(|p| p.node == node)
         };
-        let numbered = |participant: Participant| (participant.number(), participant);
-        let named_voters = voters.iter().map(|&node| {
-            let named = seated(node).or_else(|| voting(node));
-            named.map(numbered).ok_or(ConsensusError::NoSeat { node })
+        let numbered = |participant: Participant| (participant.raft_id(), participant);
+        let target_voters = voters.iter().map(|&node| {
+            let participants = from_table(node).or_else(|| voting(node));
+            participants.map(numbered).ok_or(ConsensusError::NotAMember { node })
         });
-        let named_learners = learners.iter().filter_map(|&node| seated(node).map(numbered));
+        let target_learners = learners.iter().filter_map(|&node| from_table(node).map(numbered));
         Ok(Self {
-            voters: named_voters.collect::<Result<_, _>>()?,
-            learners: named_learners.collect(),
+            voters: target_voters.collect::<Result<_, _>>()?,
+            learners: target_learners.collect(),
         })
     }
 
@@ -115,61 +116,62 @@ mod tests {
     use super::*;
     use crate::test_cluster::{id, table_of};
 
-    type Named = BTreeMap<u64, Participant>;
+    type Participants = BTreeMap<u64, Participant>;
 
-    fn named(range: std::ops::Range<u8>, claim: u64) -> Named {
-        let participants = range.map(|n| Participant { node: id(n), claim });
-        participants.map(|participant| (participant.number(), participant)).collect()
+    fn participants(range: std::ops::Range<u8>, incarnation: u64) -> Participants {
+        let all = range.map(|n| Participant { node: id(n), incarnation });
+        all.map(|participant| (participant.raft_id(), participant)).collect()
     }
 
-    fn numbers(named: &Named) -> BTreeSet<u64> {
-        named.keys().copied().collect()
+    fn numbers(participants: &Participants) -> BTreeSet<u64> {
+        participants.keys().copied().collect()
     }
 
-    fn membership(configs: &[&Named], all: &Named) -> RaftMembership {
+    fn membership(configs: &[&Participants], all: &Participants) -> RaftMembership {
         RaftMembership::new(configs.iter().copied().map(numbers).collect(), all.clone())
     }
 
     #[test]
-    fn newcomers_follow_before_they_vote_and_the_gone_are_dropped_last() {
-        let (old, new, all) = (named(1..4, 1), named(2..5, 1), named(1..5, 1));
-        let wanted = Wanted { voters: new.clone(), learners: Named::new() };
-        let step = wanted.next_step(&membership(&[&old], &old)).unwrap();
-        assert_eq!(step, VoterChange::AddNodes(named(4..5, 1)));
-        let step = wanted.next_step(&membership(&[&old], &all)).unwrap();
+    fn adds_learners_then_changes_voters_then_removes() {
+        let (old, new, all) = (participants(1..4, 1), participants(2..5, 1), participants(1..5, 1));
+        let target = TargetMembership { voters: new.clone(), learners: Participants::new() };
+        let step = target.next_step(&membership(&[&old], &old)).unwrap();
+        assert_eq!(step, VoterChange::AddNodes(participants(4..5, 1)));
+        let step = target.next_step(&membership(&[&old], &all)).unwrap();
         assert_eq!(step, VoterChange::ReplaceAllVoters(numbers(&new)));
-        assert_eq!(wanted.next_step(&membership(&[&old, &new], &all)), Some(step));
+        assert_eq!(target.next_step(&membership(&[&old, &new], &all)), Some(step));
         let changed = membership(&[&new], &all);
-        let step = wanted.next_step(&changed).unwrap();
-        assert_eq!(step, VoterChange::RemoveNodes(numbers(&named(1..2, 1))));
-        let wanted = Wanted { learners: named(1..2, 1), ..wanted };
-        assert_eq!(wanted.next_step(&changed), None);
+        let step = target.next_step(&changed).unwrap();
+        assert_eq!(step, VoterChange::RemoveNodes(numbers(&participants(1..2, 1))));
+        let target = TargetMembership { learners: participants(1..2, 1), ..target };
+        assert_eq!(target.next_step(&changed), None);
     }
 
     #[test]
-    fn a_node_under_a_new_claim_is_a_newcomer_and_who_it_was_goes() {
-        let old = named(1..4, 1);
-        let mut new = named(1..3, 1);
-        new.extend(named(3..4, 2));
-        let wanted = Wanted { voters: new.clone(), learners: Named::new() };
-        let step = wanted.next_step(&membership(&[&old], &old)).unwrap();
-        assert_eq!(step, VoterChange::AddNodes(named(3..4, 2)));
+    fn new_incarnation_replaces_old_participant() {
+        let old = participants(1..4, 1);
+        let mut new = participants(1..3, 1);
+        new.extend(participants(3..4, 2));
+        let target = TargetMembership { voters: new.clone(), learners: Participants::new() };
+        let step = target.next_step(&membership(&[&old], &old)).unwrap();
+        assert_eq!(step, VoterChange::AddNodes(participants(3..4, 2)));
         let mut all = old.clone();
-        all.extend(named(3..4, 2));
-        let step = wanted.next_step(&membership(&[&old], &all)).unwrap();
+        all.extend(participants(3..4, 2));
+        let step = target.next_step(&membership(&[&old], &all)).unwrap();
         assert_eq!(step, VoterChange::ReplaceAllVoters(numbers(&new)));
-        let step = wanted.next_step(&membership(&[&new], &all)).unwrap();
-        assert_eq!(step, VoterChange::RemoveNodes(numbers(&named(3..4, 1))));
+        let step = target.next_step(&membership(&[&new], &all)).unwrap();
+        assert_eq!(step, VoterChange::RemoveNodes(numbers(&participants(3..4, 1))));
     }
 
     #[test]
-    fn who_has_no_seat_votes_only_if_it_does_already() {
-        let (table, old) = (table_of("group-a", 1), named(1..3, 1));
+    fn non_member_votes_only_if_already_voter() {
+        let (table, old) = (table_of("group-a", 1), participants(1..3, 1));
         let (voters, learners) = (BTreeSet::from([id(1), id(2)]), BTreeSet::from([id(3)]));
         let membership = membership(&[&old], &old);
-        let wanted = Wanted::new(Some(&table), &membership, &voters, &learners).unwrap();
-        assert_eq!((wanted.voters, wanted.learners), (old, Named::new()));
-        let refused = Wanted::new(Some(&table), &membership, &learners, &voters).unwrap_err();
-        assert_eq!(refused, ConsensusError::NoSeat { node: id(3) });
+        let target = TargetMembership::new(Some(&table), &membership, &voters, &learners).unwrap();
+        assert_eq!((target.voters, target.learners), (old, Participants::new()));
+        let refused =
+            TargetMembership::new(Some(&table), &membership, &learners, &voters).unwrap_err();
+        assert_eq!(refused, ConsensusError::NotAMember { node: id(3) });
     }
 }

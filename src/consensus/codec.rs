@@ -36,7 +36,7 @@ pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, Strin
 ///
 /// # Errors
 /// Says what does not fit.
-pub fn decode_kept<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub fn decode_persisted<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let lacking = |count| decode(DISK, &[bytes, &vec![0; count]].concat());
     decode(DISK, bytes).or_else(|why| {
         let mut known = (1..=4).map(lacking);
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_reads_back_and_anything_else_is_refused() {
+    fn value_round_trips_and_malformed_bytes_are_rejected() {
         let value = (7u64, "seven".to_owned());
         let bytes = encode(DISK, &value).unwrap();
         assert_eq!(decode::<(u64, String)>(DISK, &bytes), Ok(value));
@@ -57,14 +57,22 @@ mod tests {
             decode::<(u64, String)>(DISK, &bytes[..len]).unwrap_err();
         }
         decode::<(u64, String)>(DISK, &[&bytes[..], &[0]].concat()).unwrap_err();
-        let kept = (7u64, std::collections::BTreeSet::<u64>::new());
-        let bytes_kept = encode(DISK, &kept).unwrap();
-        assert_eq!(decode_kept(&bytes_kept), Ok(kept.clone()));
-        assert_eq!(decode_kept(&bytes_kept[..2]), Ok(kept), "without its last field");
+        let persisted = (7u64, std::collections::BTreeSet::<u64>::new());
+        let persisted_bytes = encode(DISK, &persisted).unwrap();
+        assert_eq!(decode_persisted(&persisted_bytes), Ok(persisted.clone()));
+        assert_eq!(
+            decode_persisted(&persisted_bytes[..2]),
+            Ok(persisted),
+            "without its last field"
+        );
         let bytes = encode(DISK, &(7u64, 0u8, false)).unwrap();
-        assert_eq!(decode_kept(&bytes[..2]), Ok((7u64, 0u8, false)), "without two");
+        assert_eq!(decode_persisted(&bytes[..2]), Ok((7u64, 0u8, false)), "without two");
         let bytes = encode(DISK, &(7u64, 0u8, false, None::<u8>)).unwrap();
-        assert_eq!(decode_kept(&bytes[..2]), Ok((7u64, 0u8, false, None::<u8>)), "without three");
+        assert_eq!(
+            decode_persisted(&bytes[..2]),
+            Ok((7u64, 0u8, false, None::<u8>)),
+            "without three"
+        );
         let error = decode::<(u64, String)>(2, &bytes).unwrap_err();
         assert_eq!(error, "version 1, where 2 is read");
     }

@@ -9,7 +9,7 @@ use tracing::{debug, info};
 use super::{
     options::RaftTimes,
     raft_consensus::{RaftContext, RaftReading},
-    rpc::{RaftAnswer, Rpc},
+    rpc::{RaftResponse, Rpc},
     types::{Participant, RaftLogId, RaftMembership},
 };
 
@@ -26,61 +26,64 @@ enum ElectionDue {
 }
 
 /// Calls elections until the log stops.
-pub async fn run(parts: Arc<RaftContext>) {
+pub async fn run(context: Arc<RaftContext>) {
     let mut first = false;
     let mut retry = None;
-    while let Some(look) = parts.look().await {
-        let due = retry.take().map_or_else(|| due(&look, &parts, first), ElectionDue::In);
+    while let Some(reading) = context.read_state().await {
+        let due = retry.take().map_or_else(|| due(&reading, &context, first), ElectionDue::In);
         let wait = match due {
             ElectionDue::Never => {
                 first = false;
-                parts.times.election_min
+                context.times.election_min
             }
             ElectionDue::In(wait) => wait,
             ElectionDue::Now => {
-                if parts.has_consent(&look).await {
-                    info!(group = parts.group(), "stands for election");
-                    let _ = parts.raft.trigger().elect().await;
+                if context.wins_pre_vote(&reading).await {
+                    info!(group = context.group(), "stands for election");
+                    let _ = context.raft.trigger().elect().await;
                 }
                 // Others may be asking for votes now: one turn for them.
-                retry = Some(parts.times.heartbeat / 2 + turn(&look, &parts, first));
+                retry =
+                    Some(context.times.heartbeat / 2 + election_delay(&reading, &context, first));
                 continue;
             }
         };
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
-            () = parts.campaign.notified() => first = true,
+            () = context.campaign.notified() => first = true,
         }
     }
 }
 
-fn due(look: &RaftReading, parts: &RaftContext, first: bool) -> ElectionDue {
-    let voters = look.membership.voter_ids().count();
-    if look.leads || !look.membership.voter_ids().any(|voter| voter == parts.caller.me.number()) {
+fn due(reading: &RaftReading, context: &RaftContext, first: bool) -> ElectionDue {
+    let voters = reading.membership.voter_ids().count();
+    if reading.leads
+        || !reading.membership.voter_ids().any(|voter| voter == context.caller.me.raft_id())
+    {
         return ElectionDue::Never;
     }
     if voters == 1 {
         return ElectionDue::Now;
     }
-    let turn = turn(look, parts, first);
+    let delay = election_delay(reading, context, first);
     // A vote that was not won is waited for no longer than a question takes.
-    let patience = if look.vote.committed { parts.times.election_min } else { Duration::ZERO };
-    match (patience + MARGIN + turn).checked_sub(look.silent()) {
+    let lease = if reading.vote.committed { context.times.election_min } else { Duration::ZERO };
+    match (lease + MARGIN + delay).checked_sub(reading.vote_age()) {
         Some(wait) if !wait.is_zero() => ElectionDue::In(wait),
         _ => ElectionDue::Now,
     }
 }
 
 /// Returns when this node's turn comes, after the first one's: by its place among the voters, the last leader left out.
-fn turn(look: &RaftReading, parts: &RaftContext, first: bool) -> Duration {
-    let RaftTimes { election_min, election_max, .. } = parts.times;
+fn election_delay(reading: &RaftReading, context: &RaftContext, first: bool) -> Duration {
+    let RaftTimes { election_min, election_max, .. } = context.times;
     let turns = election_max.saturating_sub(election_min);
-    let leader = look.vote.committed.then_some(look.vote.leader_id.node_id);
-    let me = parts.caller.me.number();
-    let voters = || look.membership.voter_ids();
+    let leader = reading.vote.committed.then_some(reading.vote.leader_id.node_id);
+    let me = context.caller.me.raft_id();
+    let voters = || reading.membership.voter_ids();
     let count = |count: usize| count.try_into().unwrap_or(u32::MAX);
-    match parts.heir(look) {
-        Some(heir) if heir == me => Duration::ZERO,
+    match context.transfer_target(reading) {
+        Some(transfer_target) if transfer_target == me => Duration::ZERO,
         Some(_) => turns,
         None if first => Duration::ZERO,
         None => {
@@ -93,46 +96,54 @@ fn turn(look: &RaftReading, parts: &RaftContext, first: bool) -> Duration {
 impl RaftContext {
     /// Tells whether this node would vote for `candidate`, whose log ends with `last_log_id`: no leader is heard, none has
     /// named another heir, and that log is no shorter.
-    pub async fn would_vote(&self, candidate: Participant, last_log_id: Option<RaftLogId>) -> bool {
-        let Some(look) = self.look().await else { return false };
-        if self.heir(&look).is_some_and(|heir| heir != candidate.number()) {
+    pub async fn grants_pre_vote(
+        &self,
+        candidate: Participant,
+        last_log_id: Option<RaftLogId>,
+    ) -> bool {
+        let Some(reading) = self.read_state().await else { return false };
+        if self
+            .transfer_target(&reading)
+            .is_some_and(|transfer_target| transfer_target != candidate.raft_id())
+        {
             return false;
         }
-        !self.hears_leader(&look) && self.store.read(|kept| kept.last_log_id()) <= last_log_id
+        !self.has_live_leader(&reading)
+            && self.store.read(|persisted| persisted.last_log_id()) <= last_log_id
     }
 
     /// Tells whether there is a leader, which this node may be itself: one that was heard within its lease.
-    pub fn hears_leader(&self, look: &RaftReading) -> bool {
-        if look.leads {
+    pub fn has_live_leader(&self, reading: &RaftReading) -> bool {
+        if reading.leads {
             let silent = self.raft.metrics().borrow().millis_since_quorum_ack;
             let lease = self.times.election_min.as_millis();
             !*self.paused.borrow() && silent.is_some_and(|silent| u128::from(silent) < lease)
         } else {
-            look.vote.committed && look.silent() <= self.times.election_min
+            reading.vote.committed && reading.vote_age() <= self.times.election_min
         }
     }
 
     /// Asks all voters at once whether they would vote for this node. Nothing changes by being asked.
-    async fn has_consent(&self, look: &RaftReading) -> bool {
-        let last_log_id = self.store.read(|kept| kept.last_log_id());
-        let me = self.caller.me.number();
-        let mut consent = vec![me];
-        let others = look.membership.voter_ids().filter(|voter| *voter != me);
+    async fn wins_pre_vote(&self, reading: &RaftReading) -> bool {
+        let last_log_id = self.store.read(|persisted| persisted.last_log_id());
+        let me = self.caller.me.raft_id();
+        let mut granted = vec![me];
+        let others = reading.membership.voter_ids().filter(|voter| *voter != me);
         let mut asked: FuturesUnordered<_> = others
-            .filter_map(|voter| Some((voter, *look.membership.get_node(&voter)?)))
+            .filter_map(|voter| Some((voter, *reading.membership.get_node(&voter)?)))
             .map(async |(voter, participant)| {
-                let rpc = Rpc::WouldVote { last_log_id };
+                let rpc = Rpc::PreVote { last_log_id };
                 let reply =
-                    self.caller.ask(participant, &look.vote, rpc, self.times.heartbeat).await;
-                matches!(reply, Ok(RaftAnswer::WouldVote(true))).then_some(voter)
+                    self.caller.ask(participant, &reading.vote, rpc, self.times.heartbeat).await;
+                matches!(reply, Ok(RaftResponse::PreVote(true))).then_some(voter)
             })
             .collect();
-        while !is_majority(&look.membership, &consent) {
+        while !is_majority(&reading.membership, &granted) {
             match asked.next().await {
-                Some(Some(voter)) => consent.push(voter),
+                Some(Some(voter)) => granted.push(voter),
                 Some(None) => {}
                 None => {
-                    debug!(group = self.group(), agreed = consent.len(), "no majority would vote");
+                    debug!(group = self.group(), agreed = granted.len(), "no majority would vote");
                     return false;
                 }
             }
@@ -143,22 +154,22 @@ impl RaftContext {
 
 /// Tells whether these voters are a majority: in a joint membership, of both halves.
 fn is_majority(membership: &RaftMembership, voters: &[u64]) -> bool {
-    let is_most = |config: &std::collections::BTreeSet<u64>| {
+    let has_majority = |config: &std::collections::BTreeSet<u64>| {
         2 * config.iter().filter(|voter| voters.contains(voter)).count() > config.len()
     };
-    membership.get_joint_config().iter().all(is_most)
+    membership.get_joint_config().iter().all(has_majority)
 }
 
 /// Ends pauses of the heartbeats: with the leadership, or when it has led to nothing.
-pub async fn end_pauses(parts: Arc<RaftContext>) {
-    let mut paused = parts.paused.subscribe();
-    let mut metrics = parts.raft.metrics();
+pub async fn end_pauses(context: Arc<RaftContext>) {
+    let mut paused = context.paused.subscribe();
+    let mut metrics = context.raft.metrics();
     while paused.wait_for(|paused| *paused).await.is_ok() {
         tokio::select! {
-            () = tokio::time::sleep(3 * parts.times.election_max) => {}
+            () = tokio::time::sleep(3 * context.times.election_max) => {}
             _ = metrics.wait_for(|metrics| !metrics.state.is_leader()) => {}
             _ = paused.wait_for(|paused| !*paused) => {}
         }
-        parts.pause(false);
+        context.pause(false);
     }
 }

@@ -5,14 +5,14 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     codec::{self, DISK, WIRE},
     machine,
-    rpc::{RaftAnswer, RaftRequest},
-    store::KeptSnapshot,
+    rpc::{RaftRequest, RaftResponse},
+    store::PersistedSnapshot,
     types::{RaftEntry, RaftLogId, RaftVote},
 };
 use nomad_core::{
     group::{
-        deed::GroupDeed,
-        table::{GroupClaim, GroupTable},
+        deed::GroupCredentials,
+        table::{GroupIncarnation, GroupTable},
     },
     model::node_id::NodeId,
 };
@@ -32,22 +32,22 @@ fn check_stored<T: Serialize + DeserializeOwned>(name: &str) {
 #[test]
 fn raft_messages_match() {
     check::<RaftRequest>("raft-request", WIRE);
-    check::<RaftAnswer>("raft-response", WIRE);
+    check::<RaftResponse>("raft-response", WIRE);
 }
 
 #[test]
 fn log_entries_match_and_decode() {
     check::<RaftEntry>("raft-entry", DISK);
     for record in all_versions("raft-entry") {
-        codec::decode_kept::<RaftEntry>(&record).unwrap();
+        codec::decode_persisted::<RaftEntry>(&record).unwrap();
     }
 }
 
 #[test]
 fn log_metadata_matches_and_decodes() {
     check_stored::<NodeId>("raft-node");
-    check_stored::<GroupClaim>("raft-group");
-    check_stored::<GroupDeed>("raft-credentials");
+    check_stored::<GroupIncarnation>("raft-group");
+    check_stored::<GroupCredentials>("raft-credentials");
     check_stored::<RaftVote>("raft-vote");
     check_stored::<Option<RaftLogId>>("raft-committed");
     check_stored::<RaftLogId>("raft-purged");
@@ -55,7 +55,7 @@ fn log_metadata_matches_and_decodes() {
 
 #[test]
 fn snapshots_match_and_decode() {
-    check_stored::<KeptSnapshot>("raft-snapshot");
+    check_stored::<PersistedSnapshot>("raft-snapshot");
     check_type("raft-snapshot-table", DISK, |table: Option<GroupTable>| {
         machine::encode_table(table.as_ref()).unwrap()
     });

@@ -8,50 +8,53 @@ use openraft::raft::AppendEntriesRequest;
 
 use super::{
     raft_consensus::{RaftContext, RaftReading},
-    rpc::{Piece, Rpc},
+    rpc::{Rpc, SnapshotChunk},
     types::{Participant, RaftLogId, RaftVote, Types},
 };
 use nomad_core::group::table::GroupTable;
 
 /// How far the term of a message may be ahead of this node's. Each election adds one, so that years of them are in it. From the
 /// greatest possible term no member gets to the end of all terms by itself: each step is a message, and an fsync.
-pub const TERM_LEAP_MAX: u64 = 1 << 20;
+pub const TERM_JUMP_MAX: u64 = 1 << 20;
 
 impl RaftContext {
     /// Tells whether a node with the group's word may take part in the log now.
-    pub fn may_speak(&self, look: &RaftReading, from: Participant) -> bool {
-        let number = from.number();
-        let seat = |table: &GroupTable| {
-            table.seats.get(&from.node).is_some_and(|seat| seat.claim == from.claim)
+    pub fn accepts_sender(&self, reading: &RaftReading, from: Participant) -> bool {
+        let number = from.raft_id();
+        let is_member = |table: &GroupTable| {
+            table
+                .entries
+                .get(&from.node)
+                .is_some_and(|is_member| is_member.incarnation == from.incarnation)
         };
-        let is_followed = look.vote.committed && look.vote.leader_id.node_id == number;
+        let is_followed = reading.vote.committed && reading.vote.leader_id.node_id == number;
         is_followed
-            || look.membership.get_node(&number).is_some()
-            || self.applied.borrow().table.as_deref().is_some_and(seat)
-            || !self.hears_leader(look)
+            || reading.membership.get_node(&number).is_some()
+            || self.applied.borrow().table.as_deref().is_some_and(is_member)
+            || !self.has_live_leader(reading)
     }
 
     /// Checks a message against this node's log, and leaves of it what follows from the message itself.
     ///
     /// # Errors
     /// Says what no member sends in good faith.
-    pub fn check(&self, look: &RaftReading, rpc: &mut Rpc) -> Result<(), String> {
+    pub fn check(&self, reading: &RaftReading, rpc: &mut Rpc) -> Result<(), String> {
         let vote = match rpc {
             Rpc::Append(append) => Some(append.vote),
             Rpc::Vote(request) => Some(request.vote),
-            Rpc::Snapshot(piece) => Some(piece.vote),
-            Rpc::Heir { .. } | Rpc::WouldVote { .. } => None,
+            Rpc::Snapshot(chunk) => Some(chunk.vote),
+            Rpc::TransferLeader { .. } | Rpc::PreVote { .. } => None,
         };
         let Some(vote) = vote else { return Ok(()) };
-        check_term(&look.vote, &vote)?;
-        if vote < look.vote {
+        check_term(&reading.vote, &vote)?;
+        if vote < reading.vote {
             // Openraft tells it of the later vote, and does nothing else.
             return Ok(());
         }
-        let log = KnownLog { committed: look.committed, context: self };
+        let log = CommittedLog { committed: reading.committed, context: self };
         match rpc {
             Rpc::Append(append) => log.check_append(append),
-            Rpc::Snapshot(piece) => log.check_piece(piece),
+            Rpc::Snapshot(chunk) => log.check_chunk(chunk),
             _ => Ok(()),
         }
     }
@@ -81,24 +84,24 @@ impl RaftContext {
 /// Looks whether elections can have led from one vote to another. A node without a vote believes the first one.
 pub fn check_term(ours: &RaftVote, theirs: &RaftVote) -> Result<(), String> {
     let (ours, theirs) = (ours.leader_id.term, theirs.leader_id.term);
-    if ours > 0 && theirs.saturating_sub(ours) > TERM_LEAP_MAX {
+    if ours > 0 && theirs.saturating_sub(ours) > TERM_JUMP_MAX {
         return Err(format!("the term {theirs} is too far ahead of {ours}"));
     }
     Ok(())
 }
 
 /// This node's log, as far as it is committed.
-struct KnownLog<'a> {
+struct CommittedLog<'a> {
     committed: Option<RaftLogId>,
     context: &'a RaftContext,
 }
 
-impl KnownLog<'_> {
+impl CommittedLog<'_> {
     /// Returns the id of an entry that is kept here.
     fn at(&self, index: u64) -> Option<RaftLogId> {
-        self.context.store.read(|kept| {
-            let entry = kept.log.get(&index).map(|(entry, _)| entry.log_id);
-            entry.or(kept.purged.filter(|purged| purged.index == index))
+        self.context.store.read(|persisted| {
+            let entry = persisted.log.get(&index).map(|(entry, _)| entry.log_id);
+            entry.or(persisted.purged.filter(|purged| purged.index == index))
         })
     }
 
@@ -122,18 +125,18 @@ impl KnownLog<'_> {
         ids.chain(&append.prev_log_id).try_for_each(|id| self.check_id(id))?;
         let Some(commit) = append.leader_commit else { return Ok(()) };
         self.check_id(&commit)?;
-        let joins = |prev: &RaftLogId| {
+        let connects = |prev: &RaftLogId| {
             let is_committed = self.committed.is_some_and(|ours| prev.index <= ours.index);
             is_committed || self.at(prev.index) == Some(*prev)
         };
-        if !append.prev_log_id.as_ref().is_none_or(joins) {
+        if !append.prev_log_id.as_ref().is_none_or(connects) {
             // Openraft says so, and commits nothing.
             return Ok(());
         }
         // What the message itself shows to be in both logs; the next one shows more.
         let last = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
-        let is_beyond = last.is_none_or(|last| commit.index >= last.index);
-        if is_beyond {
+        let is_after_last = last.is_none_or(|last| commit.index >= last.index);
+        if is_after_last {
             append.leader_commit = last;
             return Ok(());
         }
@@ -145,7 +148,7 @@ impl KnownLog<'_> {
         Err(format!("{commit} is said to be committed, and is no entry of this log"))
     }
 
-    fn check_piece(&self, piece: &Piece) -> Result<(), String> {
-        piece.meta.last_log_id.as_ref().map_or(Ok(()), |last| self.check_id(last))
+    fn check_chunk(&self, chunk: &SnapshotChunk) -> Result<(), String> {
+        chunk.meta.last_log_id.as_ref().map_or(Ok(()), |last| self.check_id(last))
     }
 }

@@ -9,10 +9,10 @@ use tracing::warn;
 
 use super::{
     codec::{self, WIRE},
-    incoming::Taken,
+    incoming::ChunkOutcome,
     machine,
     raft_consensus::{RaftContext, RaftInner, RaftReading},
-    rpc::{self, Piece, RaftAnswer, Received, Rpc},
+    rpc::{self, ChunkResponse, RaftResponse, Rpc, SnapshotChunk},
     types::Participant,
 };
 use nomad_core::model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext};
@@ -31,7 +31,7 @@ impl Handler {
 }
 
 impl PeerHandler for Handler {
-    fn answer(
+    fn handle_request(
         &self,
         from: NodeId,
         _: TraceContext,
@@ -39,66 +39,68 @@ impl PeerHandler for Handler {
     ) -> BoxFuture<'static, Result<Bytes, String>> {
         let running = self.inner.upgrade().and_then(|inner| inner.running());
         Box::pin(async move {
-            let question = rpc::decode_question(from, &body)?;
-            let group = &question.group;
-            let Some(running) = running.filter(|running| running.parts.group() == group) else {
+            let request = rpc::decode_request(from, &body)?;
+            let group = &request.group;
+            let Some(running) = running.filter(|running| running.context.group() == group) else {
                 return Err(format!("this node keeps no log of the group {group:?}"));
             };
-            let me = running.parts.caller.me;
-            if question.to != me.number() {
-                let (to, claim) = (question.to, me.claim);
-                return Err(format!("this node has the claim {claim}, which is not number {to}"));
+            let me = running.context.caller.me;
+            if request.to != me.raft_id() {
+                let (to, incarnation) = (request.to, me.incarnation);
+                return Err(format!(
+                    "this node has the claim {incarnation}, which is not number {to}"
+                ));
             }
-            let from = Participant { node: from, claim: question.from_claim };
-            let reply = running.parts.reply(from, question.word, question.rpc).await?;
+            let from = Participant { node: from, incarnation: request.from_incarnation };
+            let reply = running.context.reply(from, request.token, request.rpc).await?;
             codec::encode(WIRE, &reply).map(Bytes::from)
         })
     }
 
     /// Nothing about the log is said without an answer.
-    fn heard(&self, _: NodeId, _: TraceContext, _: Bytes) {}
+    fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
 }
 
 impl RaftContext {
     async fn reply(
         &self,
         from: Participant,
-        word: u128,
+        token: u128,
         mut rpc: Rpc,
-    ) -> Result<RaftAnswer, String> {
+    ) -> Result<RaftResponse, String> {
         if from.node == self.caller.me.node {
             return Err("this node does not follow itself".into());
         }
-        if word != self.caller.word && self.caller.word != 0 {
+        if token != self.caller.token && self.caller.token != 0 {
             return Err(self.refuse(from.node, "it is no member of this group"));
         }
         // One at a time, so that openraft takes a message in the state that it was checked in.
-        let turn = self.turn.lock().await;
-        let look = self.look().await.ok_or("the log has stopped")?;
-        if !self.may_speak(&look, from) {
+        let guard = self.inbound_lock.lock().await;
+        let reading = self.read_state().await.ok_or("the log has stopped")?;
+        if !self.accepts_sender(&reading, from) {
             return Err(format!("{} is no member that this node knows", from.node));
         }
-        self.check(&look, &mut rpc).map_err(|reason| self.refuse(from.node, &reason))?;
+        self.check(&reading, &mut rpc).map_err(|reason| self.refuse(from.node, &reason))?;
         match rpc {
             Rpc::Append(append) => {
-                self.hear(from);
-                let answered = in_turn(turn, self.raft.append_entries(append)).await;
-                answered.map(RaftAnswer::Append).map_err(|error| error.to_string())
+                self.record_leader(from);
+                let result = submit_in_order(guard, self.raft.append_entries(append)).await;
+                result.map(RaftResponse::Append).map_err(|error| error.to_string())
             }
             Rpc::Vote(request) => {
-                let answered = in_turn(turn, self.raft.vote(request)).await;
-                answered.map(RaftAnswer::Vote).map_err(|error| error.to_string())
+                let result = submit_in_order(guard, self.raft.vote(request)).await;
+                result.map(RaftResponse::Vote).map_err(|error| error.to_string())
             }
-            Rpc::WouldVote { last_log_id } => {
-                Ok(RaftAnswer::WouldVote(self.would_vote(from, last_log_id).await))
+            Rpc::PreVote { last_log_id } => {
+                Ok(RaftResponse::PreVote(self.grants_pre_vote(from, last_log_id).await))
             }
-            Rpc::Heir { vote, heir } => {
-                self.keep_heir(vote, heir).await;
-                Ok(RaftAnswer::Heir)
+            Rpc::TransferLeader { vote, target } => {
+                self.record_transfer_target(vote, target).await;
+                Ok(RaftResponse::TransferLeader)
             }
-            Rpc::Snapshot(piece) => {
-                let taken = self.take_piece(&look, turn, from, piece).await;
-                taken.map(RaftAnswer::Snapshot)
+            Rpc::Snapshot(chunk) => {
+                let taken = self.take_chunk(&reading, guard, from, chunk).await;
+                taken.map(RaftResponse::Snapshot)
             }
         }
     }
@@ -106,38 +108,38 @@ impl RaftContext {
     /// Counts what no member says in good faith, and names its sender in the log, once a minute at most.
     fn refuse(&self, from: NodeId, reason: &str) -> String {
         let now = MonotonicUs(self.opened.elapsed().as_micros() as u64);
-        let mut intruders = self.intruders.lock();
-        if intruders.refuse(now, from) {
-            let count = intruders.take_count(from);
+        let mut rejected_peers = self.rejected_peers.lock();
+        if rejected_peers.refuse(now, from) {
+            let count = rejected_peers.take_count(from);
             warn!(%from, reason, count, "a message about the group's log was refused");
         }
         format!("{from} was refused: {reason}")
     }
 
-    async fn take_piece(
+    async fn take_chunk(
         &self,
-        look: &RaftReading,
-        turn: MutexGuard<'_, ()>,
+        reading: &RaftReading,
+        guard: MutexGuard<'_, ()>,
         from: Participant,
-        piece: Piece,
-    ) -> Result<Received, String> {
+        chunk: SnapshotChunk,
+    ) -> Result<ChunkResponse, String> {
         let mut incoming = self.incoming.lock().await;
-        match incoming.take(from, self.group(), &piece)? {
-            Taken::Answer(answer) => Ok(answer),
-            Taken::Whole(bytes) => {
-                if piece.vote >= look.vote && piece.meta.last_log_id > look.committed {
+        match incoming.receive(from, self.group(), &chunk)? {
+            ChunkOutcome::Respond(reply) => Ok(reply),
+            ChunkOutcome::Complete(bytes) => {
+                if chunk.vote >= reading.vote && chunk.meta.last_log_id > reading.committed {
                     let table = machine::decode_table(&bytes)?;
                     let checked = self.check_table(table.as_ref());
                     checked.map_err(|reason| self.refuse(from.node, &reason))?;
                 }
-                self.hear(from);
-                let Piece { vote, meta, .. } = piece;
+                self.record_leader(from);
+                let SnapshotChunk { vote, meta, .. } = chunk;
                 let snapshot = Box::new(std::io::Cursor::new(bytes));
                 let snapshot = openraft::Snapshot { meta, snapshot };
                 let installed =
-                    in_turn(turn, self.raft.install_full_snapshot(vote, snapshot)).await;
+                    submit_in_order(guard, self.raft.install_full_snapshot(vote, snapshot)).await;
                 installed
-                    .map(|response| Received::Installed(response.vote))
+                    .map(|response| ChunkResponse::Installed(response.vote))
                     .map_err(|error| error.to_string())
             }
         }
@@ -145,11 +147,11 @@ impl RaftContext {
 }
 
 /// Hands a message to openraft, and then gives the turn on: the order in which openraft takes them is settled.
-async fn in_turn<T>(turn: MutexGuard<'_, ()>, work: impl Future<Output = T>) -> T {
+async fn submit_in_order<T>(guard: MutexGuard<'_, ()>, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     if let Poll::Ready(done) = futures::poll!(work.as_mut()) {
         return done;
     }
-    drop(turn);
+    drop(guard);
     work.await
 }

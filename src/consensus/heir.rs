@@ -12,54 +12,60 @@ use tracing::debug;
 
 use super::{
     raft_consensus::{RaftContext, RaftReading},
-    rpc::{RaftAnswer, Rpc},
+    rpc::{RaftResponse, Rpc},
     types::{Participant, RaftVote},
 };
 use nomad_core::model::node_id::NodeId;
 
 /// How often a voter that does not answer is told.
-const TELLS_MAX: u32 = 3;
+const NOTIFY_ATTEMPTS_MAX: u32 = 3;
 
 /// The member that the leader has named to lead next.
 #[derive(Debug, Clone, Copy)]
-pub struct Heir {
+pub struct TransferTarget {
     /// The vote of the leader that named it. Under any other vote the naming does not count.
     vote: RaftVote,
-    heir: u64,
+    target: u64,
     /// Until when the others make way.
     until: Instant,
 }
 
 impl RaftContext {
     /// Stops the heartbeats in favour of a voter, or starts them again.
-    pub fn make_way(self: &Arc<Self>, heir: Option<NodeId>) {
-        self.pause(heir.is_some());
-        if let Some(heir) = heir {
-            let parts = Arc::clone(self);
-            tokio::spawn(async move { parts.name_heir(heir).await });
+    pub fn set_transfer_target(self: &Arc<Self>, target: Option<NodeId>) {
+        self.pause(target.is_some());
+        if let Some(target) = target {
+            let context = Arc::clone(self);
+            tokio::spawn(async move { context.announce_transfer_target(target).await });
         }
     }
 
-    async fn name_heir(&self, heir: NodeId) {
-        let Some(look) = self.look().await.filter(|look| look.leads) else { return };
-        let voters = || look.membership.voter_ids();
-        let named = |number| look.membership.get_node(&number).copied();
-        let Some(heir) = voters().filter_map(named).find(|voter| voter.node == heir) else {
+    async fn announce_transfer_target(&self, target: NodeId) {
+        let Some(reading) = self.read_state().await.filter(|reading| reading.leads) else { return };
+        let voters = || reading.membership.voter_ids();
+        let named = |number| reading.membership.get_node(&number).copied();
+        let Some(target) = voters().filter_map(named).find(|voter| voter.node == target) else {
             return;
         };
-        let (vote, me) = (look.vote, self.caller.me);
-        self.keep_heir(vote, heir.number()).await;
+        let (vote, me) = (reading.vote, self.caller.me);
+        self.record_transfer_target(vote, target.raft_id()).await;
         let others = voters().filter_map(named).filter(|voter| *voter != me);
-        join_all(others.map(|voter| self.tell_heir(voter, vote, heir))).await;
+        join_all(others.map(|voter| self.notify_transfer_target(voter, vote, target))).await;
     }
 
-    async fn tell_heir(&self, voter: Participant, vote: RaftVote, heir: Participant) {
-        for _ in 0..TELLS_MAX {
-            let (rpc, limit) = (Rpc::Heir { vote, heir: heir.number() }, self.times.heartbeat);
+    async fn notify_transfer_target(
+        &self,
+        voter: Participant,
+        vote: RaftVote,
+        target: Participant,
+    ) {
+        for _ in 0..NOTIFY_ATTEMPTS_MAX {
+            let (rpc, limit) =
+                (Rpc::TransferLeader { vote, target: target.raft_id() }, self.times.heartbeat);
             match self.caller.ask(voter, &vote, rpc, limit).await {
-                Ok(RaftAnswer::Heir) => return,
-                answer => {
-                    debug!(voter = %voter.node, ?answer, "was not told who leads next");
+                Ok(RaftResponse::TransferLeader) => return,
+                response => {
+                    debug!(voter = %voter.node, answer = ?response, "was not told who leads next");
                     tokio::time::sleep(limit / 4).await;
                 }
             }
@@ -67,21 +73,23 @@ impl RaftContext {
     }
 
     /// Records the member that is to lead next, if the present leader says so. It is valid for a limited time.
-    pub async fn keep_heir(&self, vote: RaftVote, heir: u64) {
-        if self.look().await.is_none_or(|look| look.vote != vote) {
+    pub async fn record_transfer_target(&self, vote: RaftVote, target: u64) {
+        if self.read_state().await.is_none_or(|reading| reading.vote != vote) {
             return;
         }
         let until = now() + self.times.election_min + self.times.election_max;
-        *self.heir.lock() = Some(Heir { vote, heir, until });
-        if heir == self.caller.me.number() {
+        *self.transfer_target.lock() = Some(TransferTarget { vote, target, until });
+        if target == self.caller.me.raft_id() {
             self.campaign.notify_one();
         }
     }
 
     /// Returns who is to lead next, when the leader of this vote has named one lately.
-    pub fn heir(&self, look: &RaftReading) -> Option<u64> {
-        let heir = *self.heir.lock();
-        heir.filter(|heir| heir.vote == look.vote && now() < heir.until).map(|heir| heir.heir)
+    pub fn transfer_target(&self, reading: &RaftReading) -> Option<u64> {
+        let target = *self.transfer_target.lock();
+        target
+            .filter(|target| target.vote == reading.vote && now() < target.until)
+            .map(|target| target.target)
     }
 }
 

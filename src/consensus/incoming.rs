@@ -2,18 +2,18 @@
 
 use super::{
     machine,
-    rpc::{Piece, Received},
+    rpc::{ChunkResponse, SnapshotChunk},
     types::{Participant, SnapshotMeta},
 };
 
 /// A snapshot under way.
 #[derive(Debug, Default)]
-pub struct IncomingSnapshot {
-    begun: Option<Begun>,
+pub struct SnapshotReceiver {
+    partial: Option<PartialSnapshot>,
 }
 
 #[derive(Debug)]
-struct Begun {
+struct PartialSnapshot {
     from: Participant,
     meta: SnapshotMeta,
     total: u64,
@@ -22,42 +22,47 @@ struct Begun {
 
 /// What a piece has led to.
 #[derive(Debug, PartialEq)]
-pub enum Taken {
+pub enum ChunkOutcome {
     /// An answer.
-    Answer(Received),
+    Respond(ChunkResponse),
     /// The whole snapshot, looked over.
-    Whole(Vec<u8>),
+    Complete(Vec<u8>),
 }
 
-impl IncomingSnapshot {
+impl SnapshotReceiver {
     /// Takes a piece that was already checked by itself.
     ///
     /// # Errors
     /// When the whole is no snapshot of a table.
-    pub fn take(&mut self, from: Participant, group: &str, piece: &Piece) -> Result<Taken, String> {
-        if piece.offset == 0 {
-            let (meta, total) = (piece.meta.clone(), piece.total);
-            self.begun = Some(Begun { from, meta, total, bytes: Vec::new() });
+    pub fn receive(
+        &mut self,
+        from: Participant,
+        group: &str,
+        chunk: &SnapshotChunk,
+    ) -> Result<ChunkOutcome, String> {
+        if chunk.offset == 0 {
+            let (meta, total) = (chunk.meta.clone(), chunk.total);
+            self.partial = Some(PartialSnapshot { from, meta, total, bytes: Vec::new() });
         }
-        let fits = |begun: &Begun| {
-            begun.from == from
-                && begun.meta == piece.meta
-                && begun.total == piece.total
-                && begun.bytes.len() as u64 == piece.offset
+        let fits = |partial: &PartialSnapshot| {
+            partial.from == from
+                && partial.meta == chunk.meta
+                && partial.total == chunk.total
+                && partial.bytes.len() as u64 == chunk.offset
         };
-        let Some(mut begun) = self.begun.take().filter(fits) else {
-            return Ok(Taken::Answer(Received::Again));
+        let Some(mut partial) = self.partial.take().filter(fits) else {
+            return Ok(ChunkOutcome::Respond(ChunkResponse::Restart));
         };
-        begun.bytes.extend_from_slice(&piece.data);
-        if (begun.bytes.len() as u64) < begun.total {
-            self.begun = Some(begun);
-            return Ok(Taken::Answer(Received::More));
+        partial.bytes.extend_from_slice(&chunk.data);
+        if (partial.bytes.len() as u64) < partial.total {
+            self.partial = Some(partial);
+            return Ok(ChunkOutcome::Respond(ChunkResponse::More));
         }
-        match machine::decode_table(&begun.bytes)? {
+        match machine::decode_table(&partial.bytes)? {
             Some(table) if table.name != group => {
                 Err(format!("a snapshot of {:?} for {group:?}", table.name))
             }
-            _ => Ok(Taken::Whole(begun.bytes)),
+            _ => Ok(ChunkOutcome::Complete(partial.bytes)),
         }
     }
 }

@@ -44,7 +44,7 @@ mod test_rpc;
 mod test_store;
 mod types;
 
-pub use options::{DeedMaker, LogOpenError, RaftOptions, RaftTimes};
+pub use options::{CredentialsFactory, LogOpenError, RaftOptions, RaftTimes};
 pub use raft_consensus::RaftConsensus;
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use openraft::{
 };
 
 use super::{
-    store::{Handle, KEY_COMMITTED, KEY_PURGED, KEY_VOTE, LogWaiter},
+    store::{KEY_COMMITTED, KEY_PURGED, KEY_VOTE, LogWaiter, StoreHandle},
     types::{RaftEntry, RaftLogId, RaftVote, StorageError, Types},
 };
 
@@ -18,11 +18,11 @@ pub const ENTRIES_BYTES_MAX: usize = 512 << 10;
 /// The log of one group.
 #[derive(Debug, Clone)]
 pub struct LogStore {
-    handle: Handle,
+    handle: StoreHandle,
 }
 
 impl LogStore {
-    pub fn new(handle: Handle) -> Self {
+    pub fn new(handle: StoreHandle) -> Self {
         Self { handle }
     }
 }
@@ -36,9 +36,9 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<RaftEntry>, StorageError> {
-        let entries = self.handle.read(|kept| {
+        let entries = self.handle.read(|persisted| {
             let range = (range.start_bound().cloned(), range.end_bound().cloned());
-            kept.log.range(range).map(|(_, (entry, _))| entry.clone()).collect()
+            persisted.log.range(range).map(|(_, (entry, _))| entry.clone()).collect()
         });
         Ok(entries)
     }
@@ -48,14 +48,14 @@ impl RaftLogReader<Types> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<RaftEntry>, StorageError> {
-        let entries = self.handle.read(|kept| {
+        let entries = self.handle.read(|persisted| {
             let mut bytes = 0;
             let fits = |(_, (_, len)): &(&u64, &(RaftEntry, usize))| {
                 let is_first = bytes == 0;
                 bytes += len;
                 is_first || bytes <= ENTRIES_BYTES_MAX
             };
-            let entries = kept.log.range(start..end).take_while(fits);
+            let entries = persisted.log.range(start..end).take_while(fits);
             entries.map(|(_, (entry, _))| entry.clone()).collect()
         });
         Ok(entries)
@@ -66,9 +66,9 @@ impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
-        Ok(self.handle.read(|kept| LogState {
-            last_purged_log_id: kept.purged,
-            last_log_id: kept.last_log_id(),
+        Ok(self.handle.read(|persisted| LogState {
+            last_purged_log_id: persisted.purged,
+            last_log_id: persisted.last_log_id(),
         }))
     }
 
@@ -77,8 +77,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), StorageError> {
-        let saved = self.handle.write(|kept, changes| {
-            kept.vote = Some(*vote);
+        let saved = self.handle.write(|persisted, changes| {
+            persisted.vote = Some(*vote);
             changes.put(KEY_VOTE, vote)
         });
         let saved = saved.await;
@@ -86,20 +86,20 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, StorageError> {
-        Ok(self.handle.read(|kept| kept.vote))
+        Ok(self.handle.read(|persisted| persisted.vote))
     }
 
     /// Durable too: what is applied after this is what this node has shown, and shows again when it comes back.
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), StorageError> {
-        let saved = self.handle.write(|kept, changes| {
-            kept.committed = committed;
+        let saved = self.handle.write(|persisted, changes| {
+            persisted.committed = committed;
             changes.put(KEY_COMMITTED, &committed)
         });
         saved.await.map_err(log_error)
     }
 
     async fn read_committed(&mut self) -> Result<Option<RaftLogId>, StorageError> {
-        Ok(self.handle.read(|kept| kept.committed))
+        Ok(self.handle.read(|persisted| persisted.committed))
     }
 
     async fn append<I>(&mut self, entries: I, done: LogFlushed<Types>) -> Result<(), StorageError>
@@ -108,10 +108,10 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let submitted = self.handle.submit(
-            |kept, changes| {
+            |persisted, changes| {
                 for entry in entries {
                     let len = changes.entry(&entry)?;
-                    kept.log.insert(entry.log_id.index, (entry, len));
+                    persisted.log.insert(entry.log_id.index, (entry, len));
                 }
                 Ok(())
             },
@@ -121,12 +121,12 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn truncate(&mut self, since: RaftLogId) -> Result<(), StorageError> {
-        let truncated = self.handle.write(|kept, changes| {
-            if let Some(committed) = kept.committed.filter(|upto| since.index <= upto.index) {
+        let truncated = self.handle.write(|persisted, changes| {
+            if let Some(committed) = persisted.committed.filter(|upto| since.index <= upto.index) {
                 // Whatever has led here, this is never given up.
                 return Err(format!("{since} is to be deleted, and {committed} is committed"));
             }
-            let cut = kept.log.split_off(&since.index);
+            let cut = persisted.log.split_off(&since.index);
             cut.into_keys().for_each(|index| changes.remove_entry(index));
             Ok(())
         });
@@ -134,11 +134,11 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, upto: RaftLogId) -> Result<(), StorageError> {
-        let purged = self.handle.write(|kept, changes| {
-            let left = kept.log.split_off(&upto.index.saturating_add(1));
-            let cut = std::mem::replace(&mut kept.log, left);
+        let purged = self.handle.write(|persisted, changes| {
+            let left = persisted.log.split_off(&upto.index.saturating_add(1));
+            let cut = std::mem::replace(&mut persisted.log, left);
             cut.into_keys().for_each(|index| changes.remove_entry(index));
-            kept.purged = kept.purged.max(Some(upto));
+            persisted.purged = persisted.purged.max(Some(upto));
             changes.put(KEY_PURGED, &upto)
         });
         purged.await.map_err(log_error)

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::{
     codec::{self, DISK},
-    store::{Handle, KEY_SNAPSHOT, KeptSnapshot},
+    store::{KEY_SNAPSHOT, PersistedSnapshot, StoreHandle},
     types::{
         RaftEntry, RaftLogId, RaftRecord, SnapshotMeta, StorageError, StoredMembership, Types,
     },
@@ -28,8 +28,8 @@ pub struct AppliedState {
 
 /// The state machine of one group; publishes its state.
 #[derive(Debug)]
-pub struct Machine {
-    handle: Handle,
+pub struct TableStateMachine {
+    handle: StoreHandle,
     state: AppliedState,
     published: watch::Sender<AppliedState>,
 }
@@ -44,10 +44,10 @@ pub fn encode_table(table: Option<&GroupTable>) -> Result<Vec<u8>, String> {
 /// # Errors
 /// Says what does not fit.
 pub fn decode_table(bytes: &[u8]) -> Result<Option<GroupTable>, String> {
-    codec::decode_kept(bytes)
+    codec::decode_persisted(bytes)
 }
 
-fn state_of(meta: &SnapshotMeta, bytes: &[u8]) -> Result<AppliedState, String> {
+fn decode_state(meta: &SnapshotMeta, bytes: &[u8]) -> Result<AppliedState, String> {
     Ok(AppliedState {
         table: decode_table(bytes)?.map(Arc::new),
         applied: meta.last_log_id,
@@ -55,15 +55,18 @@ fn state_of(meta: &SnapshotMeta, bytes: &[u8]) -> Result<AppliedState, String> {
     })
 }
 
-impl Machine {
+impl TableStateMachine {
     /// Starts from the snapshot that is kept, if there is one.
     ///
     /// # Errors
     /// When it does not read back.
-    pub fn new(handle: Handle, published: watch::Sender<AppliedState>) -> Result<Self, String> {
-        let snapshot = handle.read(|kept| kept.snapshot.clone());
+    pub fn new(
+        handle: StoreHandle,
+        published: watch::Sender<AppliedState>,
+    ) -> Result<Self, String> {
+        let snapshot = handle.read(|persisted| persisted.snapshot.clone());
         let state = match snapshot {
-            Some(KeptSnapshot { meta, data }) => state_of(&meta, &data)
+            Some(PersistedSnapshot { meta, data }) => decode_state(&meta, &data)
                 .map_err(|why| format!("the snapshot does not read back: {why}"))?,
             None => AppliedState::default(),
         };
@@ -72,12 +75,12 @@ impl Machine {
     }
 
     /// Returns the state after the last entry that is known here to be committed, without openraft.
-    pub fn look(mut self) -> AppliedState {
+    pub fn replay_committed(mut self) -> AppliedState {
         let applied = self.state.applied.map(|applied| applied.index);
-        let entries: Vec<_> = self.handle.read(|kept| {
-            let committed = kept.committed.map(|committed| committed.index);
+        let entries: Vec<_> = self.handle.read(|persisted| {
+            let committed = persisted.committed.map(|committed| committed.index);
             let is_next = |index: u64| Some(index) > applied && Some(index) <= committed;
-            let entries = kept.log.values().map(|(entry, _)| entry);
+            let entries = persisted.log.values().map(|(entry, _)| entry);
             entries.filter(|entry| is_next(entry.log_id.index)).cloned().collect()
         });
         for entry in entries {
@@ -89,29 +92,29 @@ impl Machine {
     fn apply_one(&mut self, entry: RaftEntry) -> Applied {
         self.state.applied = Some(entry.log_id);
         match entry.payload {
-            EntryPayload::Blank => Applied::Nothing,
+            EntryPayload::Blank => Applied::Unchanged,
             EntryPayload::Membership(membership) => {
                 self.state.membership = StoredMembership::new(Some(entry.log_id), membership);
-                Applied::Nothing
+                Applied::Unchanged
             }
             EntryPayload::Normal(RaftRecord::Found(table)) => match self.state.table {
-                Some(_) => Applied::Nothing,
+                Some(_) => Applied::Unchanged,
                 None => {
                     self.state.table = Some(table);
                     Applied::Done
                 }
             },
-            EntryPayload::Normal(RaftRecord::Do(command)) => match &mut self.state.table {
+            EntryPayload::Normal(RaftRecord::Command(command)) => match &mut self.state.table {
                 Some(table) => Arc::make_mut(table).apply(&command),
                 // The founding is the first record of each log.
-                None => Applied::Nothing,
+                None => Applied::Unchanged,
             },
         }
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
-    type SnapshotBuilder = Builder;
+impl RaftStateMachine<Types> for TableStateMachine {
+    type SnapshotBuilder = TableSnapshotBuilder;
 
     async fn applied_state(
         &mut self,
@@ -129,8 +132,8 @@ impl RaftStateMachine<Types> for Machine {
         Ok(applied)
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { handle: self.handle.clone(), state: self.state.clone() }
+    async fn get_snapshot_builder(&mut self) -> TableSnapshotBuilder {
+        TableSnapshotBuilder { handle: self.handle.clone(), state: self.state.clone() }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
@@ -146,17 +149,17 @@ impl RaftStateMachine<Types> for Machine {
             StorageIOError::write_snapshot(Some(meta.signature()), AnyError::error(reason))
         };
         let data = snapshot.into_inner();
-        let state = state_of(meta, &data).map_err(failed)?;
-        let kept = KeptSnapshot { meta: meta.clone(), data: Arc::new(data) };
-        keep(&self.handle, kept).await.map_err(failed)?;
+        let state = decode_state(meta, &data).map_err(failed)?;
+        let stored = PersistedSnapshot { meta: meta.clone(), data: Arc::new(data) };
+        persist_snapshot(&self.handle, stored).await.map_err(failed)?;
         self.state = state;
         self.published.send_replace(self.state.clone());
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        let kept = self.handle.read(|kept| kept.snapshot.clone());
-        Ok(kept.map(|KeptSnapshot { meta, data }| Snapshot {
+        let persisted = self.handle.read(|persisted| persisted.snapshot.clone());
+        Ok(persisted.map(|PersistedSnapshot { meta, data }| Snapshot {
             meta,
             snapshot: Box::new(Cursor::new(data.to_vec())),
         }))
@@ -165,12 +168,12 @@ impl RaftStateMachine<Types> for Machine {
 
 /// Makes a snapshot of the state that it was made with.
 #[derive(Debug)]
-pub struct Builder {
-    handle: Handle,
+pub struct TableSnapshotBuilder {
+    handle: StoreHandle,
     state: AppliedState,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for TableSnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
         let AppliedState { table, applied, membership } = self.state.clone();
         // The same entries make the same table, so that the last one names the snapshot.
@@ -180,21 +183,21 @@ impl RaftSnapshotBuilder<Types> for Builder {
             StorageIOError::write_snapshot(Some(meta.signature()), AnyError::error(reason))
         };
         let data = encode_table(table.as_deref()).map_err(failed)?;
-        let kept = KeptSnapshot { meta: meta.clone(), data: Arc::new(data.clone()) };
-        keep(&self.handle, kept).await.map_err(failed)?;
+        let persisted = PersistedSnapshot { meta: meta.clone(), data: Arc::new(data.clone()) };
+        persist_snapshot(&self.handle, persisted).await.map_err(failed)?;
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(data)) })
     }
 }
 
 /// Keeps a snapshot, unless there is a later one: one that was sent can overtake one that is being built.
-async fn keep(handle: &Handle, snapshot: KeptSnapshot) -> Result<(), String> {
-    let kept = handle.write(|kept, changes| {
-        let held = kept.snapshot.as_ref().map(|held| held.meta.last_log_id);
+async fn persist_snapshot(handle: &StoreHandle, snapshot: PersistedSnapshot) -> Result<(), String> {
+    let log = handle.write(|log, changes| {
+        let held = log.snapshot.as_ref().map(|held| held.meta.last_log_id);
         if held.is_none_or(|held| held <= snapshot.meta.last_log_id) {
             changes.put(KEY_SNAPSHOT, &snapshot)?;
-            kept.snapshot = Some(snapshot);
+            log.snapshot = Some(snapshot);
         }
         Ok(())
     });
-    kept.await
+    log.await
 }

@@ -18,7 +18,7 @@ use openraft::{
 
 use super::{
     codec::{self, WIRE},
-    rpc::{self, CHUNK_BYTES, Piece, RaftAnswer, RaftRequest, Received, Rpc},
+    rpc::{self, CHUNK_BYTES, ChunkResponse, RaftRequest, RaftResponse, Rpc, SnapshotChunk},
     types::{Participant, RaftVote, Types},
 };
 use nomad_core::model::{node_id::NodeId, trace::TraceContext};
@@ -30,17 +30,17 @@ use nomad_ports::{
 /// How long after a failed message the next one to the same member waits.
 const BACKOFF: Duration = Duration::from_millis(250);
 /// How often a snapshot starts again when pieces got lost.
-const AGAIN_MAX: u32 = 3;
+const RESTARTS_MAX: u32 = 3;
 
-type Failure<E = openraft::error::Infallible> = RPCError<u64, Participant, RaftError<u64, E>>;
+type RpcFailure<E = openraft::error::Infallible> = RPCError<u64, Participant, RaftError<u64, E>>;
 
 /// Asks other members about the log of one group.
 #[derive(Clone)]
-pub struct Caller {
+pub struct RaftClient {
     pub me: Participant,
     pub group: Arc<str>,
     /// The group's word; 0 = it has none.
-    pub word: u128,
+    pub token: u128,
     pub transport: Arc<dyn PeerTransport>,
 }
 
@@ -52,16 +52,16 @@ pub enum CallError {
     Link(#[from] LinkError),
     /// The answer is none.
     #[error("{from} gave no proper answer: {reason}")]
-    Answer { from: NodeId, reason: String },
+    InvalidResponse { from: NodeId, reason: String },
 }
 
-impl fmt::Debug for Caller {
+impl fmt::Debug for RaftClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Caller({})", self.group)
     }
 }
 
-impl Caller {
+impl RaftClient {
     /// Asks a member, under a vote of this node's.
     ///
     /// # Errors
@@ -72,62 +72,66 @@ impl Caller {
         vote: &RaftVote,
         rpc: Rpc,
         limit: Duration,
-    ) -> Result<RaftAnswer, CallError> {
-        let no_answer = |reason| CallError::Answer { from: to.node, reason };
-        let (group, from_claim) = (self.group.to_string(), self.me.claim);
-        let question = RaftRequest { group, from_claim, word: self.word, to: to.number(), rpc };
-        let body = Bytes::from(codec::encode(WIRE, &question).map_err(no_answer)?);
+    ) -> Result<RaftResponse, CallError> {
+        let invalid_response = |reason| CallError::InvalidResponse { from: to.node, reason };
+        let (group, from_incarnation) = (self.group.to_string(), self.me.incarnation);
+        let request =
+            RaftRequest { group, from_incarnation, token: self.token, to: to.raft_id(), rpc };
+        let body = Bytes::from(codec::encode(WIRE, &request).map_err(invalid_response)?);
         let trace = TraceContext::default();
-        let answer = self.transport.ask(to.node, Service::Log, trace, body, limit).await?;
-        rpc::decode_reply(self.me.number(), vote, &answer).map_err(no_answer)
+        let response = self.transport.ask(to.node, Service::Log, trace, body, limit).await?;
+        rpc::decode_response(self.me.raft_id(), vote, &response).map_err(invalid_response)
     }
 }
 
 fn unexpected(from: Participant) -> CallError {
-    CallError::Answer { from: from.node, reason: "the answer to another question".into() }
+    CallError::InvalidResponse { from: from.node, reason: "the answer to another question".into() }
 }
 
-impl<E: std::error::Error> From<CallError> for Failure<E> {
+impl<E: std::error::Error> From<CallError> for RpcFailure<E> {
     /// Openraft waits a little before it asks again.
     fn from(error: CallError) -> Self {
         Self::Unreachable(Unreachable::new(&error))
     }
 }
 
-impl RaftNetworkFactory<Types> for Caller {
-    type Network = Line;
+impl RaftNetworkFactory<Types> for RaftClient {
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, _: u64, participant: &Participant) -> Line {
-        Line { caller: self.clone(), to: *participant }
+    async fn new_client(&mut self, _: u64, participant: &Participant) -> PeerClient {
+        PeerClient { caller: self.clone(), to: *participant }
     }
 }
 
 /// The way to one member.
 #[derive(Debug)]
-pub struct Line {
-    caller: Caller,
+pub struct PeerClient {
+    caller: RaftClient,
     to: Participant,
 }
 
-impl Line {
-    async fn send_pieces(
+impl PeerClient {
+    async fn send_chunks(
         &self,
         vote: RaftVote,
         snapshot: Snapshot<Types>,
         limit: Duration,
     ) -> Result<RaftVote, CallError> {
         let (meta, bytes) = (snapshot.meta, snapshot.snapshot.into_inner());
-        let (mut offset, mut again) = (0, 0);
+        let (mut offset, mut restarts) = (0, 0);
         loop {
             let left = bytes.get(offset..).unwrap_or_default();
             let data = left.get(..CHUNK_BYTES).unwrap_or(left).to_vec();
             let (end, total) = (offset + data.len(), bytes.len() as u64);
-            let piece = Piece { vote, meta: meta.clone(), total, offset: offset as u64, data };
-            match self.caller.ask(self.to, &vote, Rpc::Snapshot(piece), limit).await? {
-                RaftAnswer::Snapshot(Received::Installed(answered)) => return Ok(answered),
-                RaftAnswer::Snapshot(Received::More) if end < bytes.len() => offset = end,
-                RaftAnswer::Snapshot(Received::Again) if again < AGAIN_MAX => {
-                    (offset, again) = (0, again + 1);
+            let chunk =
+                SnapshotChunk { vote, meta: meta.clone(), total, offset: offset as u64, data };
+            match self.caller.ask(self.to, &vote, Rpc::Snapshot(chunk), limit).await? {
+                RaftResponse::Snapshot(ChunkResponse::Installed(their_vote)) => {
+                    return Ok(their_vote);
+                }
+                RaftResponse::Snapshot(ChunkResponse::More) if end < bytes.len() => offset = end,
+                RaftResponse::Snapshot(ChunkResponse::Restart) if restarts < RESTARTS_MAX => {
+                    (offset, restarts) = (0, restarts + 1);
                 }
                 _ => return Err(unexpected(self.to)),
             }
@@ -135,20 +139,20 @@ impl Line {
     }
 }
 
-impl RaftNetwork<Types> for Line {
+impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Failure> {
+    ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
         let (vote, is_first) = (request.vote, request.prev_log_id.is_none());
         let rpc = Rpc::Append(request);
         match self.caller.ask(self.to, &vote, rpc, option.hard_ttl()).await? {
             // What follows nothing conflicts with nothing.
-            RaftAnswer::Append(AppendEntriesResponse::Conflict) if is_first => {
+            RaftResponse::Append(AppendEntriesResponse::Conflict) if is_first => {
                 Err(unexpected(self.to).into())
             }
-            RaftAnswer::Append(response) => Ok(response),
+            RaftResponse::Append(response) => Ok(response),
             _ => Err(unexpected(self.to).into()),
         }
     }
@@ -159,7 +163,7 @@ impl RaftNetwork<Types> for Line {
         &mut self,
         _: InstallSnapshotRequest<Types>,
         _: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, Failure<InstallSnapshotError>> {
+    ) -> Result<InstallSnapshotResponse<u64>, RpcFailure<InstallSnapshotError>> {
         let error = io::Error::from(io::ErrorKind::Unsupported);
         Err(RPCError::Network(NetworkError::new(&error)))
     }
@@ -168,10 +172,10 @@ impl RaftNetwork<Types> for Line {
         &mut self,
         request: VoteRequest<u64>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, Failure> {
+    ) -> Result<VoteResponse<u64>, RpcFailure> {
         let vote = request.vote;
         match self.caller.ask(self.to, &vote, Rpc::Vote(request), option.hard_ttl()).await? {
-            RaftAnswer::Vote(response) => Ok(response),
+            RaftResponse::Vote(response) => Ok(response),
             _ => Err(unexpected(self.to).into()),
         }
     }
@@ -183,7 +187,7 @@ impl RaftNetwork<Types> for Line {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
-        let sent = self.send_pieces(vote, snapshot, option.hard_ttl());
+        let sent = self.send_chunks(vote, snapshot, option.hard_ttl());
         tokio::select! {
             closed = cancel => Err(closed.into()),
             sent = sent => match sent {

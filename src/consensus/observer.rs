@@ -16,17 +16,17 @@ use nomad_core::group::log_state::LogState;
 const BEHIND_MAX: u64 = 16;
 
 /// Publishes until the log stops or fails.
-pub async fn run(parts: Arc<RaftContext>, log_state: watch::Sender<LogState>) {
-    let (mut metrics, mut applied) = (parts.raft.metrics(), parts.applied.clone());
+pub async fn run(context: Arc<RaftContext>, log_state: watch::Sender<LogState>) {
+    let (mut metrics, mut applied) = (context.raft.metrics(), context.applied.clone());
     let mut elected = None;
     loop {
         let (seen, state) =
             (metrics.borrow_and_update().clone(), applied.borrow_and_update().clone());
         if elected.is_none_or(|(term, _)| term != seen.current_term) {
             // Not each time: openraft reports anew whenever it is looked at.
-            elected = parts.look().await.map(|look| (seen.current_term, look.since));
+            elected = context.read_state().await.map(|reading| (seen.current_term, reading.since));
         }
-        let next = parts.log_state(&seen, &state, elected.and_then(|(_, since)| since));
+        let next = context.log_state(&seen, &state, elected.and_then(|(_, since)| since));
         let is_over = next.failed.is_some();
         publish(&log_state, next);
         let is_open = !is_over
@@ -37,8 +37,8 @@ pub async fn run(parts: Arc<RaftContext>, log_state: watch::Sender<LogState>) {
         if !is_open {
             let last = metrics.borrow().clone();
             let state = applied.borrow().clone();
-            let mut next = parts.log_state(&last, &state, None);
-            next.failed.get_or_insert_with(|| parts.failure());
+            let mut next = context.log_state(&last, &state, None);
+            next.failed.get_or_insert_with(|| context.failure());
             next.leader = None;
             return publish(&log_state, next);
         }
@@ -69,8 +69,8 @@ fn is_same(a: &LogState, b: &LogState) -> bool {
     };
     same_table
         && rest(a) == rest(b)
-        && (&a.voters, &a.settled_voters, &a.learners, &a.caught_up, &a.failed)
-            == (&b.voters, &b.settled_voters, &b.learners, &b.caught_up, &b.failed)
+        && (&a.voters, &a.stable_voters, &a.learners, &a.caught_up, &a.failed)
+            == (&b.voters, &b.stable_voters, &b.learners, &b.caught_up, &b.failed)
 }
 
 impl RaftContext {
@@ -90,33 +90,35 @@ impl RaftContext {
         let quorum_silent_ms = leads.then(|| self.quorum_silent_ms(metrics, since));
         // A node under an older claim than its seat's is another participant: as the member that it is now it is missing.
         let is_present = |participant: &&Participant| {
-            let seat = state.table.as_ref().and_then(|table| table.seats.get(&participant.node));
-            seat.is_none_or(|seat| seat.claim == participant.claim)
+            let member_entry =
+                state.table.as_ref().and_then(|table| table.entries.get(&participant.node));
+            member_entry
+                .is_none_or(|member_entry| member_entry.incarnation == participant.incarnation)
         };
         let listed = |number: &u64| {
             membership.get_node(number).filter(is_present).map(|participant| participant.node)
         };
         let last = metrics.last_log_index.unwrap_or_default();
         let replication = metrics.replication.iter().filter(|_| leads).flatten();
-        let has_most = |(number, matched): (&u64, &Option<RaftLogId>)| {
+        let is_caught_up = |(number, matched): (&u64, &Option<RaftLogId>)| {
             let behind = last.saturating_sub(matched.as_ref()?.index);
             if behind <= BEHIND_MAX { listed(number) } else { None }
         };
-        let settled = membership.get_joint_config().first().into_iter().flatten();
+        let stable = membership.get_joint_config().first().into_iter().flatten();
         LogState {
             table: state.table.clone(),
             applied: state.applied.map_or(0, |applied| applied.index),
             term: metrics.current_term,
             leader: self.leader_in(metrics).filter(|_| !leads || is_confirmed),
             voters: membership.voter_ids().filter_map(|number| listed(&number)).collect(),
-            settled_voters: settled.filter_map(listed).collect(),
+            stable_voters: stable.filter_map(listed).collect(),
             learners: membership.learner_ids().filter_map(|number| listed(&number)).collect(),
             quorum_silent_ms,
             lags: leads
                 && state.applied.map(|applied| applied.leader_id.term)
                     != Some(metrics.current_term),
-            deed: self.store.read(|kept| kept.deed.clone()),
-            caught_up: replication.filter_map(has_most).collect(),
+            credentials: self.store.read(|persisted| persisted.credentials.clone()),
+            caught_up: replication.filter_map(is_caught_up).collect(),
             failed: metrics.running_state.is_err().then(|| self.failure()),
         }
     }
@@ -128,7 +130,7 @@ impl RaftContext {
             let silent = since.map_or(Duration::ZERO, |since| since.elapsed());
             silent.as_millis().try_into().unwrap_or(u64::MAX)
         });
-        let calm = u128::from(silent) < 2 * self.times.heartbeat.as_millis();
-        if calm { 0 } else { silent }
+        let is_recent = u128::from(silent) < 2 * self.times.heartbeat.as_millis();
+        if is_recent { 0 } else { silent }
     }
 }

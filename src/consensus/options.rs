@@ -5,13 +5,13 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 use openraft::{Config, SnapshotPolicy};
 use thiserror::Error;
 
-use nomad_core::{group::deed::GroupDeed, model::node_id::NodeId};
+use nomad_core::{group::deed::GroupCredentials, model::node_id::NodeId};
 use nomad_storage::{self as storage, FaultInjector, Sequence};
 
 /// How many entries are applied before the table is written down as a whole.
 const SNAPSHOT_EVERY: u64 = 1_000;
 /// How many entries are kept behind a snapshot, for members that are only a little behind.
-const KEPT_BEHIND: u64 = 200;
+const RETAINED_ENTRIES: u64 = 200;
 /// The most entries of one message; `log_store` limits their bytes.
 const ENTRIES_MAX: u64 = 256;
 
@@ -57,7 +57,7 @@ impl RaftTimes {
             install_snapshot_timeout: 10_000,
             max_payload_entries: ENTRIES_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
-            max_in_snapshot_log_to_keep: KEPT_BEHIND,
+            max_in_snapshot_log_to_keep: RETAINED_ENTRIES,
             purge_batch_size: 1,
             replication_lag_threshold: 2 * SNAPSHOT_EVERY,
             ..Config::default()
@@ -75,7 +75,7 @@ pub struct RaftOptions {
     /// Its times.
     pub times: RaftTimes,
     /// Makes the deeds of groups that this node founds. Without it they have none, and whoever names them is heard.
-    pub deeds: Option<DeedMaker>,
+    pub credentials_factory: Option<CredentialsFactory>,
     /// Counts its batches.
     pub sequence: Arc<Sequence>,
     /// Faults of the disk to inject, for tests.
@@ -83,7 +83,7 @@ pub struct RaftOptions {
 }
 
 /// Makes the deed of the group that this node founds under a claim, or says why it cannot.
-pub type DeedMaker = Arc<dyn Fn(u64) -> Result<GroupDeed, String> + Send + Sync>;
+pub type CredentialsFactory = Arc<dyn Fn(u64) -> Result<GroupCredentials, String> + Send + Sync>;
 
 impl RaftOptions {
     /// Opens `dir` for `node`, with the default times.
@@ -92,7 +92,7 @@ impl RaftOptions {
             dir: dir.into(),
             node,
             times: RaftTimes::default(),
-            deeds: None,
+            credentials_factory: None,
             sequence: Arc::default(),
             faults: None,
         }
@@ -135,7 +135,7 @@ pub enum LogOpenError {
          away to look for a group anew",
         dir.display()
     )]
-    Stranger {
+    WrongOwner {
         /// The directory.
         dir: PathBuf,
         /// Whose it is.

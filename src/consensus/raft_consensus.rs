@@ -17,14 +17,14 @@ use tokio::{
 use tracing::{info, warn};
 
 use super::{
-    admission::{self, Noted},
+    admission::{self, BootAcks},
     elector,
     handler::Handler,
-    heir::{self, Heir},
-    incoming::IncomingSnapshot,
+    heir::{self, TransferTarget},
+    incoming::SnapshotReceiver,
     log_store::LogStore,
-    machine::{AppliedState, Machine},
-    network::Caller,
+    machine::{AppliedState, TableStateMachine},
+    network::RaftClient,
     observer,
     options::{LogOpenError, RaftOptions, RaftTimes},
     store::RaftStore,
@@ -35,10 +35,10 @@ use super::{
 };
 use nomad_core::{
     group::{
-        deed::GroupDeed,
-        intruders::Intruders,
+        deed::GroupCredentials,
+        intruders::RejectedPeers,
         log_state::LogState,
-        table::{Applied, GroupClaim, GroupTable, TableCommand},
+        table::{Applied, GroupIncarnation, GroupTable, TableCommand},
     },
     model::node_id::NodeId,
 };
@@ -57,12 +57,12 @@ pub struct RaftInner {
     options: RaftOptions,
     transport: Arc<dyn PeerTransport>,
     log_state: watch::Sender<LogState>,
-    intruders: Arc<Mutex<Intruders>>,
-    running: RwLock<Option<Arc<Running>>>,
+    rejected_peers: Arc<Mutex<RejectedPeers>>,
+    running: RwLock<Option<Arc<RunningLog>>>,
     /// Held while the log starts, stops or changes its group. `None` once it is closed or could not be opened.
     store: tokio::sync::Mutex<Option<Arc<RaftStore>>>,
     /// Set once the log may be taken up.
-    noted: OnceLock<Noted>,
+    acknowledgers: OnceLock<BootAcks>,
 }
 
 impl std::fmt::Debug for RaftInner {
@@ -73,12 +73,12 @@ impl std::fmt::Debug for RaftInner {
 
 /// A log that runs, with its tasks, which end with it.
 #[derive(Debug)]
-pub struct Running {
-    pub parts: Arc<RaftContext>,
+pub struct RunningLog {
+    pub context: Arc<RaftContext>,
     tasks: Vec<AbortHandle>,
 }
 
-impl Drop for Running {
+impl Drop for RunningLog {
     fn drop(&mut self) {
         self.tasks.iter().for_each(AbortHandle::abort);
     }
@@ -86,7 +86,7 @@ impl Drop for Running {
 
 /// What the tasks of a running log share.
 pub struct RaftContext {
-    pub caller: Caller,
+    pub caller: RaftClient,
     pub raft: Raft,
     pub store: Arc<RaftStore>,
     pub times: RaftTimes,
@@ -94,21 +94,21 @@ pub struct RaftContext {
     pub campaign: Notify,
     pub paused: watch::Sender<bool>,
     /// Held while a message of another member is checked and handed to openraft.
-    pub turn: tokio::sync::Mutex<()>,
+    pub inbound_lock: tokio::sync::Mutex<()>,
     /// Who said what no member says.
-    pub intruders: Arc<Mutex<Intruders>>,
+    pub rejected_peers: Arc<Mutex<RejectedPeers>>,
     pub opened: Instant,
-    pub incoming: tokio::sync::Mutex<IncomingSnapshot>,
-    pub arranging: tokio::sync::Mutex<()>,
+    pub incoming: tokio::sync::Mutex<SnapshotReceiver>,
+    pub membership_lock: tokio::sync::Mutex<()>,
     /// Who spoke as the leader last: a newcomer hears it before it knows the members.
-    heard: Mutex<Option<Participant>>,
+    last_leader: Mutex<Option<Participant>>,
     /// The member that the leader has named to lead next.
-    pub heir: Mutex<Option<Heir>>,
+    pub transfer_target: Mutex<Option<TransferTarget>>,
 }
 
 impl RaftReading {
     /// Returns how long ago the vote was given, or its leader last heard.
-    pub fn silent(&self) -> Duration {
+    pub fn vote_age(&self) -> Duration {
         self.since.map_or(Duration::MAX, |since| since.elapsed())
     }
 }
@@ -136,20 +136,20 @@ impl RaftContext {
     }
 
     /// Looks at openraft's state; `None` once it has stopped.
-    pub async fn look(&self) -> Option<RaftReading> {
-        let look = self.raft.with_raft_state(|state| RaftReading {
+    pub async fn read_state(&self) -> Option<RaftReading> {
+        let reading = self.raft.with_raft_state(|state| RaftReading {
             vote: *state.vote_ref(),
             since: state.vote_last_modified(),
             leads: state.server_state.is_leader(),
             committed: state.committed,
             membership: state.membership_state.effective().membership().clone(),
         });
-        look.await.ok()
+        reading.await.ok()
     }
 
     /// Remembers which node sends as the leader.
-    pub fn hear(&self, leader: Participant) {
-        *self.heard.lock() = Some(leader);
+    pub fn record_leader(&self, leader: Participant) {
+        *self.last_leader.lock() = Some(leader);
     }
 
     pub fn leader(&self) -> Option<NodeId> {
@@ -158,9 +158,9 @@ impl RaftContext {
 
     pub fn leader_in(&self, metrics: &RaftMetrics) -> Option<NodeId> {
         let number = metrics.current_leader?;
-        let heard = *self.heard.lock();
+        let last_leader = *self.last_leader.lock();
         let named = metrics.membership_config.membership().get_node(&number).copied();
-        named.or(heard).filter(|leader| leader.number() == number).map(|leader| leader.node)
+        named.or(last_leader).filter(|leader| leader.raft_id() == number).map(|leader| leader.node)
     }
 
     pub fn pause(&self, paused: bool) {
@@ -175,11 +175,11 @@ impl RaftContext {
         self.store.failure().unwrap_or(fatal)
     }
 
-    pub fn over(&self) -> ConsensusError {
+    pub fn stopped_error(&self) -> ConsensusError {
         ConsensusError::Failed { reason: self.failure() }
     }
 
-    pub fn refusal(&self, error: WriteError) -> ConsensusError {
+    pub fn write_error(&self, error: WriteError) -> ConsensusError {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
                 let leader = to.leader_node.map(|participant| participant.node);
@@ -192,13 +192,13 @@ impl RaftContext {
             RaftError::Fatal(Fatal::Stopped) if self.store.failure().is_none() => {
                 ConsensusError::Unknown
             }
-            RaftError::Fatal(_) => self.over(),
+            RaftError::Fatal(_) => self.stopped_error(),
         }
     }
 }
 
 impl RaftConsensus {
-    /// Opens the log of a directory. Nothing of it runs before [`take_up`](Self::take_up).
+    /// Opens the log of a directory. Nothing of it runs before [`start`](Self::take_up).
     ///
     /// # Errors
     /// Says why it does not open, with the way out.
@@ -209,10 +209,10 @@ impl RaftConsensus {
         let store = RaftStore::open(&options, false).await?;
         let inner = Arc::new(RaftInner {
             log_state: watch::Sender::default(),
-            intruders: Arc::default(),
+            rejected_peers: Arc::default(),
             running: RwLock::new(None),
             store: tokio::sync::Mutex::new(Some(store)),
-            noted: OnceLock::new(),
+            acknowledgers: OnceLock::new(),
             options,
             transport,
         });
@@ -220,31 +220,31 @@ impl RaftConsensus {
     }
 
     /// Takes the group up again that is kept here, if there is one: at once, or when enough of the other voters have taken
-    /// note of this node's start (rule 18). `noted`: who has.
+    /// note of this node's start (rule 18). `acknowledgers`: who has.
     ///
     /// # Errors
     /// Says why that does not work, with the way out.
-    pub fn take_up(&self, noted: Noted) -> BoxFuture<'_, Result<(), LogOpenError>> {
+    pub fn start(&self, acknowledgers: BootAcks) -> BoxFuture<'_, Result<(), LogOpenError>> {
         // Boxed: else all of openraft is compiled once more, in the room that awaits this.
         Box::pin(async move {
             let held = self.0.store.lock().await;
             // Set once: a process has one start.
-            if self.0.noted.set(noted.clone()).is_ok() {
-                tokio::spawn(wait_for_notes(Arc::downgrade(&self.0), noted));
+            if self.0.acknowledgers.set(acknowledgers.clone()).is_ok() {
+                tokio::spawn(wait_for_boot_acks(Arc::downgrade(&self.0), acknowledgers));
             }
             let Some(store) = held.as_ref().filter(|_| self.0.running().is_none()) else {
                 return Ok(());
             };
             let unusable =
                 |reason| LogOpenError::Unusable { dir: self.0.options.dir.clone(), reason };
-            self.0.take_up(store).await.map_err(unusable)
+            self.0.start(store).await.map_err(unusable)
         })
     }
 
     /// Tells whether a group is kept here.
-    pub async fn keeps_group(&self) -> bool {
+    pub async fn has_group(&self) -> bool {
         let store = self.0.store.lock().await;
-        store.as_ref().is_some_and(|store| store.read(|kept| kept.bond.is_some()))
+        store.as_ref().is_some_and(|store| store.read(|persisted| persisted.binding.is_some()))
     }
 
     /// Returns what answers the other members, for [`Service::Log`](nomad_ports::peer_transport::Service::Log).
@@ -254,7 +254,7 @@ impl RaftConsensus {
 
     /// Returns how many messages were refused because no member sends such.
     pub fn refused(&self) -> u64 {
-        self.0.intruders.lock().refused()
+        self.0.rejected_peers.lock().refused()
     }
 
     /// Stops, and closes the database. The log stays as it is on disk.
@@ -268,11 +268,11 @@ impl RaftConsensus {
 }
 
 impl RaftInner {
-    pub fn running(&self) -> Option<Arc<Running>> {
+    pub fn running(&self) -> Option<Arc<RunningLog>> {
         self.running.read().clone()
     }
 
-    fn parts(&self) -> Result<Arc<Running>, ConsensusError> {
+    fn require_running(&self) -> Result<Arc<RunningLog>, ConsensusError> {
         if let Some(running) = self.running() {
             return Ok(running);
         }
@@ -282,38 +282,44 @@ impl RaftInner {
         }
     }
 
-    fn set_running(&self, running: Option<Running>) {
+    fn set_running(&self, running: Option<RunningLog>) {
         let mut slot = self.running.write();
         *slot = running.map(Arc::new);
     }
 
     /// Starts what is kept, if anything is.
-    async fn take_up(&self, store: &Arc<RaftStore>) -> Result<(), String> {
-        let Some(GroupClaim { group, claim }) = store.read(|kept| kept.bond.clone()) else {
+    async fn start(&self, store: &Arc<RaftStore>) -> Result<(), String> {
+        let Some(GroupIncarnation { group, incarnation }) =
+            store.read(|persisted| persisted.binding.clone())
+        else {
             return Ok(());
         };
         let handle = store.handle();
         let me = self.options.node;
-        let is_held_back =
-            |noted: &Noted| !store.read(|kept| admission::is_admitted(kept, me, noted));
-        if self.noted.get().is_some_and(is_held_back) {
-            info!(%group, claim, "the group's log waits for other voters to take note of this node's start");
-            observer::publish(&self.log_state, admission::state(handle)?);
+        let is_held_back = |acknowledgers: &BootAcks| {
+            !store.read(|persisted| admission::is_eligible(persisted, me, acknowledgers))
+        };
+        if self.acknowledgers.get().is_some_and(is_held_back) {
+            info!(%group, claim = incarnation, "the group's log waits for other voters to take note of this node's start");
+            observer::publish(&self.log_state, admission::held_back_state(handle)?);
             return Ok(());
         }
         let (published, applied) = watch::channel(AppliedState::default());
-        let machine = Machine::new(handle.clone(), published)?;
-        let (me, times) = (Participant { node: self.options.node, claim }, self.options.times);
-        let word = store.read(|kept| kept.deed.as_ref().map_or(0, |deed| deed.word()));
+        let machine = TableStateMachine::new(handle.clone(), published)?;
+        let (me, times) =
+            (Participant { node: self.options.node, incarnation }, self.options.times);
+        let token = store.read(|persisted| {
+            persisted.credentials.as_ref().map_or(0, |credentials| credentials.token())
+        });
         let transport = Arc::clone(&self.transport);
-        let caller = Caller { me, group: group.as_str().into(), word, transport };
+        let caller = RaftClient { me, group: group.as_str().into(), token, transport };
         let config = Arc::new(times.config(&group).validate().map_err(|error| error.to_string())?);
         let (network, log) = (caller.clone(), LogStore::new(handle));
         // A task of its own, so that openraft's spans do not hang below whoever has called.
-        let made = async move { Raft::new(me.number(), config, network, log, machine).await };
+        let made = async move { Raft::new(me.raft_id(), config, network, log, machine).await };
         let made = tokio::spawn(made).await.map_err(|error| error.to_string())?;
         let raft = made.map_err(|error| error.to_string())?;
-        let parts = Arc::new(RaftContext {
+        let context = Arc::new(RaftContext {
             caller,
             raft,
             store: Arc::clone(store),
@@ -321,26 +327,26 @@ impl RaftInner {
             applied,
             campaign: Notify::new(),
             paused: watch::Sender::new(false),
-            turn: tokio::sync::Mutex::default(),
-            intruders: Arc::clone(&self.intruders),
+            inbound_lock: tokio::sync::Mutex::default(),
+            rejected_peers: Arc::clone(&self.rejected_peers),
             opened: heir::now(),
             incoming: tokio::sync::Mutex::default(),
-            arranging: tokio::sync::Mutex::default(),
-            heard: Mutex::default(),
-            heir: Mutex::default(),
+            membership_lock: tokio::sync::Mutex::default(),
+            last_leader: Mutex::default(),
+            transfer_target: Mutex::default(),
         });
-        info!(%group, claim, "the group's log is open");
+        info!(%group, claim = incarnation, "the group's log is open");
         // What was shown before is shown again from the first moment on.
-        let (metrics, state) = (parts.raft.metrics(), parts.applied.borrow().clone());
-        let first = parts.log_state(&metrics.borrow(), &state, None);
+        let (metrics, state) = (context.raft.metrics(), context.applied.borrow().clone());
+        let first = context.log_state(&metrics.borrow(), &state, None);
         observer::publish(&self.log_state, first);
-        let observer = observer::run(Arc::clone(&parts), self.log_state.clone());
+        let observer = observer::run(Arc::clone(&context), self.log_state.clone());
         let tasks = vec![
             tokio::spawn(observer).abort_handle(),
-            tokio::spawn(elector::run(Arc::clone(&parts))).abort_handle(),
-            tokio::spawn(elector::end_pauses(Arc::clone(&parts))).abort_handle(),
+            tokio::spawn(elector::run(Arc::clone(&context))).abort_handle(),
+            tokio::spawn(elector::end_pauses(Arc::clone(&context))).abort_handle(),
         ];
-        self.set_running(Some(Running { parts, tasks }));
+        self.set_running(Some(RunningLog { context, tasks }));
         Ok(())
     }
 
@@ -349,34 +355,34 @@ impl RaftInner {
         let Some(running) = self.running() else { return };
         self.set_running(None);
         running.tasks.iter().for_each(AbortHandle::abort);
-        if timeout(STOP_LIMIT, running.parts.raft.shutdown()).await.is_err() {
+        if timeout(STOP_LIMIT, running.context.raft.shutdown()).await.is_err() {
             warn!("the group's log did not stop within {STOP_LIMIT:?}");
         }
     }
 
     /// Puts another group or claim, or none, in the place of what is kept, and starts it.
-    async fn change_bond(
+    async fn rebind(
         &self,
-        bond: Option<&GroupClaim>,
-        deed: Option<GroupDeed>,
+        binding: Option<&GroupIncarnation>,
+        credentials: Option<GroupCredentials>,
         entries: &[RaftEntry],
     ) -> Result<(), ConsensusError> {
         let held = self.store.lock().await;
         let failed = |reason| ConsensusError::Failed { reason };
         let store = held.as_ref().ok_or_else(|| failed("it is closed".into()))?;
-        let is_kept = store.read(|kept| kept.bond.as_ref() == bond);
-        if is_kept && (bond.is_none() || self.running().is_some()) {
+        let is_persisted = store.read(|persisted| persisted.binding.as_ref() == binding);
+        if is_persisted && (binding.is_none() || self.running().is_some()) {
             return Ok(());
         }
         self.stop().await;
         // What the same participant has kept is never made anew: it may have voted.
-        let made = if is_kept {
+        let made = if is_persisted {
             store.failure().map_or(Ok(()), Err)
         } else {
-            store.replace(bond, deed, entries).await
+            store.replace(binding, credentials, entries).await
         };
         let changed = match made {
-            Ok(()) => self.take_up(store).await,
+            Ok(()) => self.start(store).await,
             Err(reason) => Err(reason),
         };
         if let Err(reason) = changed {
@@ -384,7 +390,7 @@ impl RaftInner {
             observer::publish(&self.log_state, state);
             return Err(failed(reason));
         }
-        if bond.is_none() {
+        if binding.is_none() {
             observer::publish(&self.log_state, LogState::default());
         }
         Ok(())
@@ -392,8 +398,8 @@ impl RaftInner {
 
     async fn resume(&self) -> Result<(), ConsensusError> {
         let mut held = self.store.lock().await;
-        let is_well = held.as_ref().is_some_and(|store| store.failure().is_none());
-        if is_well && self.log_state.borrow().failed.is_none() {
+        let is_healthy = held.as_ref().is_some_and(|store| store.failure().is_none());
+        if is_healthy && self.log_state.borrow().failed.is_none() {
             return Ok(());
         }
         self.stop().await;
@@ -403,10 +409,10 @@ impl RaftInner {
         let resumed = match RaftStore::open(&self.options, true).await {
             Ok(store) => {
                 let store = held.insert(store);
-                if store.read(|kept| kept.bond.is_none()) {
+                if store.read(|persisted| persisted.binding.is_none()) {
                     observer::publish(&self.log_state, LogState::default());
                 }
-                self.take_up(store).await
+                self.start(store).await
             }
             Err(error) => Err(error.to_string()),
         };
@@ -419,12 +425,12 @@ impl RaftInner {
 }
 
 /// Takes a log up that was held back, once there are enough notes.
-async fn wait_for_notes(log: Weak<RaftInner>, mut noted: Noted) {
-    while noted.changed().await.is_ok() {
+async fn wait_for_boot_acks(log: Weak<RaftInner>, mut acknowledgers: BootAcks) {
+    while acknowledgers.changed().await.is_ok() {
         let Some(log) = log.upgrade() else { return };
         let held = log.store.lock().await;
         let Some(store) = held.as_ref().filter(|_| log.running().is_none()) else { continue };
-        if let Err(reason) = log.take_up(store).await {
+        if let Err(reason) = log.start(store).await {
             log.log_state.send_modify(|state| state.failed = Some(reason));
         }
     }
@@ -439,14 +445,22 @@ impl Consensus for RaftConsensus {
         let inner = Arc::clone(&self.0);
         Box::pin(async move {
             let me = inner.options.node;
-            let bond = table.claim_of(&me).ok_or(ConsensusError::NoSeat { node: me })?;
-            let founder = Participant { node: me, claim: bond.claim };
-            let deed = inner.options.deeds.as_ref().map(|make| make(bond.claim)).transpose();
-            let deed = deed.map_err(|reason| ConsensusError::Failed { reason })?;
-            inner.change_bond(Some(&bond), deed, &types::first_entries(founder, table)).await?;
-            let running = inner.parts()?;
+            let binding =
+                table.incarnation_of(&me).ok_or(ConsensusError::NotAMember { node: me })?;
+            let founder = Participant { node: me, incarnation: binding.incarnation };
+            let credentials = inner
+                .options
+                .credentials_factory
+                .as_ref()
+                .map(|make| make(binding.incarnation))
+                .transpose();
+            let credentials = credentials.map_err(|reason| ConsensusError::Failed { reason })?;
+            inner
+                .rebind(Some(&binding), credentials, &types::first_entries(founder, table))
+                .await?;
+            let running = inner.require_running()?;
             // Alone it elects itself, and applies what the log starts with.
-            let mut metrics = running.parts.raft.metrics();
+            let mut metrics = running.context.raft.metrics();
             let mut log_state = inner.log_state.subscribe();
             let leads = async {
                 let _ = metrics.wait_for(|m| m.state.is_leader() || m.running_state.is_err()).await;
@@ -465,13 +479,13 @@ impl Consensus for RaftConsensus {
     fn follow(
         &self,
         group: String,
-        claim: u64,
-        deed: Option<Box<GroupDeed>>,
+        incarnation: u64,
+        credentials: Option<Box<GroupCredentials>>,
     ) -> BoxFuture<'static, Result<(), ConsensusError>> {
         let inner = Arc::clone(&self.0);
-        let deed = deed.map(|deed| *deed);
-        let bond = GroupClaim { group, claim };
-        Box::pin(async move { inner.change_bond(Some(&bond), deed, &[]).await })
+        let credentials = credentials.map(|credentials| *credentials);
+        let binding = GroupIncarnation { group, incarnation };
+        Box::pin(async move { inner.rebind(Some(&binding), credentials, &[]).await })
     }
 
     fn propose(
@@ -480,10 +494,10 @@ impl Consensus for RaftConsensus {
     ) -> BoxFuture<'static, Result<Applied, ConsensusError>> {
         let inner = Arc::clone(&self.0);
         Box::pin(async move {
-            let running = inner.parts()?;
-            let parts = &running.parts;
-            let written = parts.raft.client_write(RaftRecord::Do(command));
-            match timeout(parts.times.propose_limit, written).await {
+            let running = inner.require_running()?;
+            let context = &running.context;
+            let written = context.raft.client_write(RaftRecord::Command(command));
+            match timeout(context.times.propose_limit, written).await {
                 Err(_) => Err(ConsensusError::Unknown),
                 Ok(Ok(written)) => {
                     // Whoever has the answer finds what it says in the state that is watched.
@@ -491,43 +505,43 @@ impl Consensus for RaftConsensus {
                     let shown = state.wait_for(|state| {
                         state.applied >= written.log_id.index || state.failed.is_some()
                     });
-                    let _ = timeout(parts.times.propose_limit, shown).await;
+                    let _ = timeout(context.times.propose_limit, shown).await;
                     Ok(written.data)
                 }
-                Ok(Err(error)) => Err(parts.refusal(error)),
+                Ok(Err(error)) => Err(context.write_error(error)),
             }
         })
     }
 
-    fn arrange(
+    fn change_membership(
         &self,
         voters: BTreeSet<NodeId>,
         learners: BTreeSet<NodeId>,
     ) -> BoxFuture<'static, Result<(), ConsensusError>> {
         let inner = Arc::clone(&self.0);
         Box::pin(async move {
-            let running = inner.parts()?;
-            let arranged = running.parts.arrange(&voters, &learners);
-            let limit = running.parts.times.propose_limit;
-            timeout(limit, arranged).await.unwrap_or(Err(ConsensusError::Unknown))
+            let running = inner.require_running()?;
+            let changed = running.context.change_membership(&voters, &learners);
+            let limit = running.context.times.propose_limit;
+            timeout(limit, changed).await.unwrap_or(Err(ConsensusError::Unknown))
         })
     }
 
     fn campaign(&self) {
         if let Some(running) = self.0.running() {
-            running.parts.campaign.notify_one();
+            running.context.campaign.notify_one();
         }
     }
 
-    fn pause_heartbeats(&self, heir: Option<NodeId>) {
+    fn pause_heartbeats(&self, transfer_target: Option<NodeId>) {
         if let Some(running) = self.0.running() {
-            running.parts.make_way(heir);
+            running.context.set_transfer_target(transfer_target);
         }
     }
 
     fn leave(&self) -> BoxFuture<'static, Result<(), ConsensusError>> {
         let inner = Arc::clone(&self.0);
-        Box::pin(async move { inner.change_bond(None, None, &[]).await })
+        Box::pin(async move { inner.rebind(None, None, &[]).await })
     }
 
     fn resume(&self) -> BoxFuture<'static, Result<(), ConsensusError>> {
@@ -536,6 +550,6 @@ impl Consensus for RaftConsensus {
     }
 
     fn group(&self) -> Option<String> {
-        self.0.running().map(|running| running.parts.group().to_owned())
+        self.0.running().map(|running| running.context.group().to_owned())
     }
 }

@@ -35,9 +35,9 @@ const NUMBER_MAX: u64 = 1 << 56;
 pub struct RaftRequest {
     pub group: String,
     /// The claim under which the sender takes part.
-    pub from_claim: u64,
+    pub from_incarnation: u64,
     /// The group's word, by which its members recognise each other; 0 = it has none.
-    pub word: u128,
+    pub token: u128,
     /// The number of the participant that is asked.
     pub to: u64,
     pub rpc: Rpc,
@@ -51,16 +51,16 @@ pub enum Rpc {
     /// A candidate wants a vote.
     Vote(VoteRequest<u64>),
     /// A voter wants to know whether it would get a vote.
-    WouldVote { last_log_id: Option<RaftLogId> },
+    PreVote { last_log_id: Option<RaftLogId> },
     /// A piece of the leader's snapshot.
-    Snapshot(Piece),
+    Snapshot(SnapshotChunk),
     /// The leader stops its heartbeats, so that this voter leads next.
-    Heir { vote: RaftVote, heir: u64 },
+    TransferLeader { vote: RaftVote, target: u64 },
 }
 
 /// A piece of a snapshot. The pieces come in order; the last one fills it up to `total`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Piece {
+pub struct SnapshotChunk {
     pub vote: RaftVote,
     pub meta: SnapshotMeta,
     pub total: u64,
@@ -70,39 +70,39 @@ pub struct Piece {
 
 /// The answer to the question of the same name.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum RaftAnswer {
+pub enum RaftResponse {
     Append(AppendEntriesResponse<u64>),
     Vote(VoteResponse<u64>),
-    WouldVote(bool),
-    Snapshot(Received),
-    Heir,
+    PreVote(bool),
+    Snapshot(ChunkResponse),
+    TransferLeader,
 }
 
 /// What became of a piece.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Received {
+pub enum ChunkResponse {
     /// It was taken.
     More,
     /// It was the last one, and the snapshot is installed, unless a higher vote is given.
     Installed(RaftVote),
     /// Pieces before it are missing: start again.
-    Again,
+    Restart,
 }
 
 /// Reads a question, and refuses what its sender may not say or what openraft would stumble over.
 ///
 /// # Errors
 /// Says what is wrong.
-pub fn decode_question(from: NodeId, bytes: &[u8]) -> Result<RaftRequest, String> {
+pub fn decode_request(from: NodeId, bytes: &[u8]) -> Result<RaftRequest, String> {
     if bytes.len() > MESSAGE_MAX {
         return Err(format!("a message of {} bytes is longer than {MESSAGE_MAX}", bytes.len()));
     }
-    let question: RaftRequest = codec::decode(WIRE, bytes)?;
-    if question.group.len() > GROUP_NAME_MAX {
-        return Err(format!("a group's name of {} bytes is too long", question.group.len()));
+    let request: RaftRequest = codec::decode(WIRE, bytes)?;
+    if request.group.len() > GROUP_NAME_MAX {
+        return Err(format!("a group's name of {} bytes is too long", request.group.len()));
     }
-    let from = Participant { node: from, claim: question.from_claim };
-    match &question.rpc {
+    let from = Participant { node: from, incarnation: request.from_incarnation };
+    match &request.rpc {
         Rpc::Append(append) => check_append(&from, append)?,
         Rpc::Vote(VoteRequest { vote, last_log_id }) => {
             check_sender(&from, vote)?;
@@ -111,19 +111,21 @@ pub fn decode_question(from: NodeId, bytes: &[u8]) -> Result<RaftRequest, String
             }
             check_log_id(last_log_id.as_ref())?;
         }
-        Rpc::WouldVote { last_log_id } => check_log_id(last_log_id.as_ref())?,
-        Rpc::Snapshot(piece) => check_piece(&from, piece)?,
-        Rpc::Heir { vote, .. } => check_leader(&from, vote)?,
+        Rpc::PreVote { last_log_id } => check_log_id(last_log_id.as_ref())?,
+        Rpc::Snapshot(chunk) => check_chunk(&from, chunk)?,
+        Rpc::TransferLeader { vote, .. } => check_leader(&from, vote)?,
     }
-    Ok(question)
+    Ok(request)
 }
 
 /// The leader or candidate of a message is the node that sent it, which the link has proved, under the claim it names.
 fn check_sender(from: &Participant, vote: &RaftVote) -> Result<(), String> {
     let (term, named) = (vote.leader_id.term, vote.leader_id.node_id);
-    if named != from.number() {
-        let Participant { node, claim } = from;
-        return Err(format!("{node} speaks for number {named}, not its own under claim {claim}"));
+    if named != from.raft_id() {
+        let Participant { node, incarnation } = from;
+        return Err(format!(
+            "{node} speaks for number {named}, not its own under claim {incarnation}"
+        ));
     }
     check_number("term", term)
 }
@@ -152,7 +154,7 @@ fn check_append(from: &Participant, append: &AppendEntriesRequest<Types>) -> Res
         }
         match payload {
             EntryPayload::Blank
-            | EntryPayload::Normal(RaftRecord::Do(_) | RaftRecord::Found(_)) => {}
+            | EntryPayload::Normal(RaftRecord::Command(_) | RaftRecord::Found(_)) => {}
             EntryPayload::Membership(membership) => check_membership(membership)?,
         }
         prev = Some(*log_id);
@@ -173,7 +175,7 @@ fn check_membership(membership: &RaftMembership) -> Result<(), String> {
     let configs = membership.get_joint_config();
     let is_made = (1..=2).contains(&configs.len()) && !configs.iter().any(BTreeSet::is_empty);
     let are_named = membership.voter_ids().all(|voter| membership.get_node(&voter).is_some());
-    let are_right = membership.nodes().all(|(number, named)| named.number() == *number);
+    let are_right = membership.nodes().all(|(number, named)| named.raft_id() == *number);
     let are_few = membership.nodes().count() <= NODES_MAX;
     if is_made && are_named && are_right && are_few {
         Ok(())
@@ -182,8 +184,8 @@ fn check_membership(membership: &RaftMembership) -> Result<(), String> {
     }
 }
 
-fn check_piece(from: &Participant, piece: &Piece) -> Result<(), String> {
-    let Piece { vote, meta, total, offset, data } = piece;
+fn check_chunk(from: &Participant, chunk: &SnapshotChunk) -> Result<(), String> {
+    let SnapshotChunk { vote, meta, total, offset, data } = chunk;
     check_leader(from, vote)?;
     check_log_id(meta.last_log_id.as_ref())?;
     check_log_id(meta.last_membership.log_id().as_ref())?;
@@ -206,28 +208,28 @@ fn check_piece(from: &Participant, piece: &Piece) -> Result<(), String> {
 ///
 /// # Errors
 /// Says what is wrong.
-pub fn decode_reply(me: u64, vote: &RaftVote, bytes: &[u8]) -> Result<RaftAnswer, String> {
+pub fn decode_response(me: u64, vote: &RaftVote, bytes: &[u8]) -> Result<RaftResponse, String> {
     if bytes.len() > MESSAGE_MAX {
         return Err(format!("an answer of {} bytes is longer than {MESSAGE_MAX}", bytes.len()));
     }
-    let reply: RaftAnswer = codec::decode(WIRE, bytes)?;
+    let reply: RaftResponse = codec::decode(WIRE, bytes)?;
     let higher = match &reply {
-        RaftAnswer::Append(AppendEntriesResponse::PartialSuccess(_)) => {
+        RaftResponse::Append(AppendEntriesResponse::PartialSuccess(_)) => {
             return Err("half an append was not asked for".into());
         }
-        RaftAnswer::Append(AppendEntriesResponse::HigherVote(higher)) if higher <= vote => {
+        RaftResponse::Append(AppendEntriesResponse::HigherVote(higher)) if higher <= vote => {
             return Err(format!("the vote {higher} is not higher than {vote}"));
         }
-        RaftAnswer::Append(AppendEntriesResponse::HigherVote(higher)) => Some(higher),
-        RaftAnswer::Vote(VoteResponse { vote, last_log_id, .. }) => {
+        RaftResponse::Append(AppendEntriesResponse::HigherVote(higher)) => Some(higher),
+        RaftResponse::Vote(VoteResponse { vote, last_log_id, .. }) => {
             check_log_id(last_log_id.as_ref())?;
             Some(vote)
         }
-        RaftAnswer::Snapshot(Received::Installed(vote)) => Some(vote),
-        RaftAnswer::Append(_)
-        | RaftAnswer::WouldVote(_)
-        | RaftAnswer::Snapshot(_)
-        | RaftAnswer::Heir => None,
+        RaftResponse::Snapshot(ChunkResponse::Installed(vote)) => Some(vote),
+        RaftResponse::Append(_)
+        | RaftResponse::PreVote(_)
+        | RaftResponse::Snapshot(_)
+        | RaftResponse::TransferLeader => None,
     };
     if let Some(higher) = higher {
         guard::check_term(vote, higher)?;

@@ -23,15 +23,15 @@ use super::{
     types::{RaftEntry, RaftLogId, RaftVote, SnapshotMeta, Types},
 };
 use nomad_core::{
-    group::{deed::GroupDeed, table::GroupClaim},
+    group::{deed::GroupCredentials, table::GroupIncarnation},
     model::node_id::NodeId,
 };
 use nomad_storage::{self as storage, Engine, EngineOptions, FaultInjector, FaultPoint};
 
 const KEY_FORMAT: &[u8] = b"\x01format";
 const KEY_NODE: &[u8] = b"\x01node";
-const KEY_BOND: &[u8] = b"\x01bond";
-const KEY_DEED: &[u8] = b"\x01deed";
+const KEY_BINDING: &[u8] = b"\x01bond";
+const KEY_CREDENTIALS: &[u8] = b"\x01deed";
 pub const KEY_VOTE: &[u8] = b"\x01vote";
 pub const KEY_COMMITTED: &[u8] = b"\x01committed";
 pub const KEY_PURGED: &[u8] = b"\x01purged";
@@ -48,26 +48,26 @@ const SEALED_MAX: usize = 2;
 
 /// A snapshot: what it covers, and the table.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
-pub struct KeptSnapshot {
+pub struct PersistedSnapshot {
     pub meta: SnapshotMeta,
     pub data: Arc<Vec<u8>>,
 }
 
 /// What is kept. In memory it is ahead of the disk by the writes under way.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct KeptLog {
-    pub bond: Option<GroupClaim>,
+pub struct PersistedLog {
+    pub binding: Option<GroupIncarnation>,
     /// The group's deed. `None` for a group that an earlier version has founded.
-    pub deed: Option<Arc<GroupDeed>>,
+    pub credentials: Option<Arc<GroupCredentials>>,
     pub vote: Option<RaftVote>,
     pub committed: Option<RaftLogId>,
     pub purged: Option<RaftLogId>,
     /// Entries with their lengths in bytes; their indices follow one another.
     pub log: BTreeMap<u64, (RaftEntry, usize)>,
-    pub snapshot: Option<KeptSnapshot>,
+    pub snapshot: Option<PersistedSnapshot>,
 }
 
-impl KeptLog {
+impl PersistedLog {
     pub fn last_log_id(&self) -> Option<RaftLogId> {
         self.log.last_key_value().map(|(_, (entry, _))| entry.log_id).or(self.purged)
     }
@@ -102,7 +102,7 @@ fn entry_key(index: u64) -> Vec<u8> {
 
 /// Who waits for a write.
 pub enum LogWaiter {
-    Told(oneshot::Sender<Result<(), String>>),
+    Channel(oneshot::Sender<Result<(), String>>),
     Flushed(LogFlushed<Types>),
 }
 
@@ -114,7 +114,7 @@ struct Job {
 struct Shared {
     /// `None` once it is closed.
     engine: Option<Arc<Engine>>,
-    kept: KeptLog,
+    persisted: PersistedLog,
     /// Which handles may write.
     generation: u64,
     queue: Vec<Job>,
@@ -136,12 +136,12 @@ impl std::fmt::Debug for RaftStore {
 
 /// The right to write for one group.
 #[derive(Debug, Clone)]
-pub struct Handle {
+pub struct StoreHandle {
     store: Arc<RaftStore>,
     generation: u64,
 }
 
-fn place(options: &RaftOptions) -> EngineOptions {
+fn engine_options(options: &RaftOptions) -> EngineOptions {
     EngineOptions {
         dir: options.dir.clone(),
         keyspace: "group",
@@ -154,38 +154,43 @@ fn place(options: &RaftOptions) -> EngineOptions {
 }
 
 impl RaftStore {
-    /// Opens the store. After a failure, `anew` first makes everything durable again.
+    /// Opens the store. After a failure, `after_failure` first makes everything durable again.
     ///
     /// # Errors
     /// Says why it does not open, with the way out.
-    pub async fn open(options: &RaftOptions, anew: bool) -> Result<Arc<Self>, LogOpenError> {
+    pub async fn open(
+        options: &RaftOptions,
+        after_failure: bool,
+    ) -> Result<Arc<Self>, LogOpenError> {
         let owned = options.clone();
-        let opened = tokio::task::spawn_blocking(move || Self::open_now(&owned, anew)).await;
+        let opened =
+            tokio::task::spawn_blocking(move || Self::open_now(&owned, after_failure)).await;
         opened.unwrap_or_else(|error| {
             Err(LogOpenError::Unusable { dir: options.dir.clone(), reason: error.to_string() })
         })
     }
 
-    fn open_now(options: &RaftOptions, anew: bool) -> Result<Arc<Self>, LogOpenError> {
+    fn open_now(options: &RaftOptions, after_failure: bool) -> Result<Arc<Self>, LogOpenError> {
         let dir = &options.dir;
         let unusable = |reason| LogOpenError::Unusable { dir: dir.clone(), reason };
-        if anew {
+        if after_failure {
             if let Some(faults) = &options.faults {
                 faults(FaultPoint::Reopen).map_err(|error| unusable(error.to_string()))?;
             }
-            storage::renew(&place(options)).map_err(unusable)?;
+            storage::renew(&engine_options(options)).map_err(unusable)?;
         }
-        let engine = storage::open_engine(&place(options)).map_err(|error| match error {
-            storage::StoreOpenError::Damaged { journal, at, reason } => LogOpenError::Damaged {
-                dir: dir.clone(),
-                what: format!("{} at byte {at} ({reason})", journal.display()),
-            },
-            error => LogOpenError::Engine(error),
-        })?;
-        let kept = load(&engine, options)?;
+        let engine =
+            storage::open_engine(&engine_options(options)).map_err(|error| match error {
+                storage::StoreOpenError::Damaged { journal, at, reason } => LogOpenError::Damaged {
+                    dir: dir.clone(),
+                    what: format!("{} at byte {at} ({reason})", journal.display()),
+                },
+                error => LogOpenError::Engine(error),
+            })?;
+        let persisted = load(&engine, options)?;
         let shared = Shared {
             engine: Some(Arc::new(engine)),
-            kept,
+            persisted,
             generation: 0,
             queue: Vec::new(),
             draining: false,
@@ -199,8 +204,8 @@ impl RaftStore {
     }
 
     /// Looks at what is kept.
-    pub fn read<T>(&self, look: impl FnOnce(&KeptLog) -> T) -> T {
-        look(&self.lock().kept)
+    pub fn read<T>(&self, read: impl FnOnce(&PersistedLog) -> T) -> T {
+        read(&self.lock().persisted)
     }
 
     /// Says why nothing can be written any more, if that is so.
@@ -209,10 +214,10 @@ impl RaftStore {
     }
 
     /// Gives the one handle that may write from now on; earlier ones may no more.
-    pub fn handle(self: &Arc<Self>) -> Handle {
+    pub fn handle(self: &Arc<Self>) -> StoreHandle {
         let mut shared = self.lock();
         shared.generation += 1;
-        Handle { store: Arc::clone(self), generation: shared.generation }
+        StoreHandle { store: Arc::clone(self), generation: shared.generation }
     }
 
     /// Replaces all that is kept, in one step: with what a group starts from, or with nothing. Earlier handles end.
@@ -221,29 +226,36 @@ impl RaftStore {
     /// What the disk says; then there is the old or the new, after the store was opened again.
     pub async fn replace(
         self: &Arc<Self>,
-        bond: Option<&GroupClaim>,
-        deed: Option<GroupDeed>,
+        binding: Option<&GroupIncarnation>,
+        credentials: Option<GroupCredentials>,
         entries: &[RaftEntry],
     ) -> Result<(), String> {
         let handle = self.handle();
         handle
-            .write(|kept, changes| {
-                let old = mem::take(kept);
+            .write(|persisted, changes| {
+                let old = mem::take(persisted);
                 old.log.keys().for_each(|&index| changes.remove_entry(index));
-                for key in [KEY_BOND, KEY_DEED, KEY_VOTE, KEY_COMMITTED, KEY_PURGED, KEY_SNAPSHOT] {
+                for key in [
+                    KEY_BINDING,
+                    KEY_CREDENTIALS,
+                    KEY_VOTE,
+                    KEY_COMMITTED,
+                    KEY_PURGED,
+                    KEY_SNAPSHOT,
+                ] {
                     changes.0.push((key.to_vec(), None));
                 }
-                if let Some(bond) = bond {
-                    changes.put(KEY_BOND, bond)?;
-                    kept.bond = Some(bond.clone());
+                if let Some(binding) = binding {
+                    changes.put(KEY_BINDING, binding)?;
+                    persisted.binding = Some(binding.clone());
                 }
-                if let Some(deed) = deed {
-                    changes.put(KEY_DEED, &deed)?;
-                    kept.deed = Some(Arc::new(deed));
+                if let Some(credentials) = credentials {
+                    changes.put(KEY_CREDENTIALS, &credentials)?;
+                    persisted.credentials = Some(Arc::new(credentials));
                 }
                 for entry in entries {
                     let len = changes.entry(entry)?;
-                    kept.log.insert(entry.log_id.index, (entry.clone(), len));
+                    persisted.log.insert(entry.log_id.index, (entry.clone(), len));
                 }
                 Ok(())
             })
@@ -284,7 +296,7 @@ impl RaftStore {
             if let Err(reason) = &result {
                 self.fail(reason);
             }
-            waiting.into_iter().for_each(|done| done.tell(&result));
+            waiting.into_iter().for_each(|done| done.complete(&result));
         }
     }
 
@@ -309,12 +321,12 @@ impl RaftStore {
                 None => batch.remove(&engine.objects, key),
             }
         }
-        let number = engine.number(&mut batch);
+        let number = engine.assign_number(&mut batch);
         let failed = |error: fjall::Error| error.to_string();
         batch.durability(Some(PersistMode::Buffer)).commit().map_err(failed)?;
         fault(FaultPoint::Fsync)?;
         engine.db.persist(PersistMode::SyncAll).map_err(failed)?;
-        engine.written(number);
+        engine.mark_written(number);
         Ok(())
     }
 
@@ -328,9 +340,9 @@ impl RaftStore {
 }
 
 impl LogWaiter {
-    fn tell(self, result: &Result<(), String>) {
+    fn complete(self, result: &Result<(), String>) {
         match self {
-            Self::Told(told) => drop(told.send(result.clone())),
+            Self::Channel(sender) => drop(sender.send(result.clone())),
             Self::Flushed(flushed) => {
                 flushed.log_io_completed(result.clone().map_err(std::io::Error::other));
             }
@@ -338,10 +350,10 @@ impl LogWaiter {
     }
 }
 
-impl Handle {
+impl StoreHandle {
     /// Looks at what is kept.
-    pub fn read<T>(&self, look: impl FnOnce(&KeptLog) -> T) -> T {
-        self.store.read(look)
+    pub fn read<T>(&self, read: impl FnOnce(&PersistedLog) -> T) -> T {
+        self.store.read(read)
     }
 
     /// Changes what is kept, and returns once that is durable.
@@ -350,11 +362,11 @@ impl Handle {
     /// Says why it is not.
     pub async fn write<T>(
         &self,
-        change: impl FnOnce(&mut KeptLog, &mut Changes) -> Result<T, String>,
+        change: impl FnOnce(&mut PersistedLog, &mut Changes) -> Result<T, String>,
     ) -> Result<(), String> {
-        let (told, told_of) = oneshot::channel();
-        self.submit(change, LogWaiter::Told(told))?;
-        told_of.await.unwrap_or_else(|_| Err("its runtime has stopped".into()))
+        let (sender, receiver) = oneshot::channel();
+        self.submit(change, LogWaiter::Channel(sender))?;
+        receiver.await.unwrap_or_else(|_| Err("its runtime has stopped".into()))
     }
 
     /// Changes what is kept, and returns at once; `done` is told when it is durable.
@@ -363,7 +375,7 @@ impl Handle {
     /// When nothing is changed, and `done` not told.
     pub fn submit<T>(
         &self,
-        change: impl FnOnce(&mut KeptLog, &mut Changes) -> Result<T, String>,
+        change: impl FnOnce(&mut PersistedLog, &mut Changes) -> Result<T, String>,
         done: LogWaiter,
     ) -> Result<(), String> {
         let mut shared = self.store.lock();
@@ -374,7 +386,7 @@ impl Handle {
             return Err(reason.clone());
         }
         let mut changes = Changes::default();
-        change(&mut shared.kept, &mut changes)?;
+        change(&mut shared.persisted, &mut changes)?;
         // Openraft waits for each write before the next one, so that only a few can be here.
         shared.queue.push(Job { changes, done });
         if !mem::replace(&mut shared.draining, true) {
@@ -386,18 +398,18 @@ impl Handle {
 }
 
 /// Reads all that is kept; makes a new database ready.
-fn load(engine: &Engine, options: &RaftOptions) -> Result<KeptLog, LogOpenError> {
+fn load(engine: &Engine, options: &RaftOptions) -> Result<PersistedLog, LogOpenError> {
     let dir = &options.dir;
     let damaged = |what: String| LogOpenError::Damaged { dir: dir.clone(), what };
     let mut records = BTreeMap::new();
     for guard in engine.db.snapshot().range(&engine.objects, Vec::new()..END.to_vec()) {
         let (key, value) = guard.into_inner().map_err(|error| damaged(error.to_string()))?;
-        if !Engine::is_number(&key) {
+        if !Engine::is_sequence_key(&key) {
             records.insert(key.to_vec(), value.to_vec());
         }
     }
     if records.is_empty() {
-        return prepare(engine, options).map(|()| KeptLog::default());
+        return prepare(engine, options).map(|()| PersistedLog::default());
     }
     match records.remove(KEY_FORMAT).as_deref() {
         Some([DISK]) => {}
@@ -406,13 +418,13 @@ fn load(engine: &Engine, options: &RaftOptions) -> Result<KeptLog, LogOpenError>
         }
         _ => return Err(damaged("its format is not written down".into())),
     }
-    let kept = Loader { records }.kept(options).map_err(|wrong| match wrong {
-        Wrong::Damaged(what) => damaged(what),
-        Wrong::Owner(owner) => {
-            LogOpenError::Stranger { dir: dir.clone(), owner, node: options.node }
+    let persisted = Loader { records }.load(options).map_err(|wrong| match wrong {
+        LoadError::Damaged(what) => damaged(what),
+        LoadError::Owner(owner) => {
+            LogOpenError::WrongOwner { dir: dir.clone(), owner, node: options.node }
         }
     })?;
-    Ok(kept)
+    Ok(persisted)
 }
 
 fn prepare(engine: &Engine, options: &RaftOptions) -> Result<(), LogOpenError> {
@@ -429,34 +441,34 @@ struct Loader {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-enum Wrong {
+enum LoadError {
     Damaged(String),
     Owner(NodeId),
 }
 
-impl From<String> for Wrong {
+impl From<String> for LoadError {
     fn from(what: String) -> Self {
         Self::Damaged(what)
     }
 }
 
 impl Loader {
-    fn kept(mut self, options: &RaftOptions) -> Result<KeptLog, Wrong> {
-        match self.fact::<NodeId>(KEY_NODE)? {
+    fn load(mut self, options: &RaftOptions) -> Result<PersistedLog, LoadError> {
+        match self.take_metadata::<NodeId>(KEY_NODE)? {
             Some(node) if node == options.node => {}
-            Some(other) => return Err(Wrong::Owner(other)),
-            None => return Err(Wrong::Damaged("its owner is not written down".into())),
+            Some(other) => return Err(LoadError::Owner(other)),
+            None => return Err(LoadError::Damaged("its owner is not written down".into())),
         }
-        let mut kept = KeptLog {
-            bond: self.fact(KEY_BOND)?,
-            deed: self.fact(KEY_DEED)?.map(Arc::new),
-            vote: self.fact(KEY_VOTE)?,
-            committed: self.fact::<Option<RaftLogId>>(KEY_COMMITTED)?.flatten(),
-            purged: self.fact(KEY_PURGED)?,
+        let mut persisted = PersistedLog {
+            binding: self.take_metadata(KEY_BINDING)?,
+            credentials: self.take_metadata(KEY_CREDENTIALS)?.map(Arc::new),
+            vote: self.take_metadata(KEY_VOTE)?,
+            committed: self.take_metadata::<Option<RaftLogId>>(KEY_COMMITTED)?.flatten(),
+            purged: self.take_metadata(KEY_PURGED)?,
             log: BTreeMap::new(),
-            snapshot: self.fact(KEY_SNAPSHOT)?,
+            snapshot: self.take_metadata(KEY_SNAPSHOT)?,
         };
-        let first = kept.purged.map_or(0, |purged| purged.index.saturating_add(1));
+        let first = persisted.purged.map_or(0, |purged| purged.index.saturating_add(1));
         for (next, (key, value)) in (first..).zip(&self.records) {
             let index = match key.split_first() {
                 Some((&TAG_ENTRY, index)) => index.try_into().ok().map(u64::from_be_bytes),
@@ -464,20 +476,23 @@ impl Loader {
             };
             let index = index.ok_or_else(|| format!("there is a record {key:02x?}"))?;
             if index != next {
-                return Err(Wrong::Damaged(format!("entry {next} of the log is not there")));
+                return Err(LoadError::Damaged(format!("entry {next} of the log is not there")));
             }
-            let entry: RaftEntry = codec::decode_kept(value)
+            let entry: RaftEntry = codec::decode_persisted(value)
                 .map_err(|why| format!("entry {index} of the log does not read back: {why}"))?;
             if entry.log_id.index != index {
                 let found = entry.log_id.index;
-                return Err(Wrong::Damaged(format!("entry {index} of the log says {found}")));
+                return Err(LoadError::Damaged(format!("entry {index} of the log says {found}")));
             }
-            kept.log.insert(index, (entry, value.len()));
+            persisted.log.insert(index, (entry, value.len()));
         }
-        Ok(kept)
+        Ok(persisted)
     }
 
-    fn fact<T: serde::de::DeserializeOwned>(&mut self, key: &[u8]) -> Result<Option<T>, String> {
+    fn take_metadata<T: serde::de::DeserializeOwned>(
+        &mut self,
+        key: &[u8],
+    ) -> Result<Option<T>, String> {
         let Some(value) = self.records.remove(key) else { return Ok(None) };
         let name = key.get(1..).unwrap_or_default();
         codec::decode(DISK, &value).map(Some).map_err(|why| {
@@ -497,8 +512,8 @@ mod golden {
         let keys = [
             KEY_FORMAT,
             KEY_NODE,
-            KEY_BOND,
-            KEY_DEED,
+            KEY_BINDING,
+            KEY_CREDENTIALS,
             KEY_VOTE,
             KEY_COMMITTED,
             KEY_PURGED,

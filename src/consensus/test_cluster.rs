@@ -16,9 +16,9 @@ use super::{RaftConsensus, RaftOptions};
 use nomad_core::{
     group::{
         Member, RetrievalMode, SettingChange, Settings, StorageMode,
-        deed::GroupDeed,
+        deed::GroupCredentials,
         log_state::LogState,
-        table::{Applied, GroupTable, Seat, TableCommand},
+        table::{Applied, GroupTable, MemberEntry, TableCommand},
     },
     model::node_id::NodeId,
     world::Position,
@@ -30,7 +30,7 @@ use nomad_ports::{
 use nomad_storage::FaultPoint;
 
 /// Virtual time: no test waits that long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 pub const GROUP: &str = "group-test";
 
 pub fn id(n: u8) -> NodeId {
@@ -41,7 +41,7 @@ pub fn ids(range: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
     range.into_iter().map(id).collect()
 }
 
-pub fn seat(n: u8, claim: u64) -> Seat {
+pub fn member_entry(n: u8, incarnation: u64) -> MemberEntry {
     let address = |port: u16| format!("node-{n}:{port}");
     let member = Member {
         node: id(n),
@@ -50,7 +50,7 @@ pub fn seat(n: u8, claim: u64) -> Seat {
         storage: address(3),
         position: Position::default(),
     };
-    Seat { member, claim, permanent: false }
+    MemberEntry { member, incarnation, permanent: false }
 }
 
 pub fn table_of(name: &str, founder: u8) -> GroupTable {
@@ -60,16 +60,16 @@ pub fn table_of(name: &str, founder: u8) -> GroupTable {
         migration: false,
         replication_factor: 3,
     };
-    GroupTable::found(name.to_owned(), seat(founder, 1), settings, 100)
+    GroupTable::found(name.to_owned(), member_entry(founder, 1), settings, 100)
 }
 
 /// The table of a group that has eight members, whoever of them runs.
 fn full_table() -> GroupTable {
     let mut table = table_of(GROUP, 1);
-    let add = (2..=8).map(|n| seat(n, 1)).collect();
+    let add = (2..=8).map(|n| member_entry(n, 1)).collect();
     assert_eq!(table.apply(&TableCommand::Change { add, remove: Vec::new() }), Applied::Done);
-    let settled = TableCommand::Acknowledge { node: id(1), epoch: table.epoch() };
-    assert_eq!(table.apply(&settled), Applied::Done);
+    let acknowledge = TableCommand::Acknowledge { node: id(1), epoch: table.epoch() };
+    assert_eq!(table.apply(&acknowledge), Applied::Done);
     table
 }
 
@@ -86,18 +86,18 @@ pub struct Cluster {
     /// Makes the disks of all nodes fail.
     broken: Arc<AtomicBool>,
     /// Who has taken note of the start of the nodes that are started from now on; `None` = nobody has to.
-    noted: watch::Sender<Option<Arc<BTreeSet<NodeId>>>>,
+    acknowledgers: watch::Sender<Option<Arc<BTreeSet<NodeId>>>>,
 }
 
 impl Cluster {
     /// Starts these nodes; none has a group.
-    async fn of(range: std::ops::RangeInclusive<u8>) -> Self {
+    async fn new(range: std::ops::RangeInclusive<u8>) -> Self {
         let mut cluster = Self {
             dir: tempfile::tempdir().unwrap(),
             network: MemoryNetwork::new(),
             nodes: BTreeMap::new(),
             broken: Arc::default(),
-            noted: watch::Sender::default(),
+            acknowledgers: watch::Sender::default(),
         };
         for n in range {
             cluster.start(n).await;
@@ -107,13 +107,13 @@ impl Cluster {
 
     /// Starts `voters` voters, the first of which leads, and `learners` more.
     pub async fn formed(voters: u8, learners: u8) -> Self {
-        let cluster = Self::of(1..=voters + learners).await;
+        let cluster = Self::new(1..=voters + learners).await;
         cluster.log(1).found(full_table()).await.unwrap();
         for n in 2..=voters + learners {
-            cluster.log(n).follow(GROUP.to_owned(), 1, cluster.deed()).await.unwrap();
+            cluster.log(n).follow(GROUP.to_owned(), 1, cluster.credentials()).await.unwrap();
         }
         let (voters, learners) = (ids(1..=voters), ids(voters + 1..=voters + learners));
-        cluster.log(1).arrange(voters.clone(), learners.clone()).await.unwrap();
+        cluster.log(1).change_membership(voters.clone(), learners.clone()).await.unwrap();
         for &n in cluster.nodes.keys() {
             cluster.until(n, |s| s.voters == voters && s.learners == learners).await;
         }
@@ -122,19 +122,24 @@ impl Cluster {
 
     pub async fn start(&mut self, n: u8) {
         let (links, _events) = self.network.join(id(n), &format!("node-{n}:2"));
-        links.keep((1..=20).map(|n| (id(n), format!("node-{n}:2"))).collect());
+        links.maintain((1..=20).map(|n| (id(n), format!("node-{n}:2"))).collect());
         let mut options = RaftOptions::new(self.dir.path().join(n.to_string()), id(n));
         let broken = Arc::clone(&self.broken);
         options.faults = Some(Arc::new(move |point| {
             let fails = point == FaultPoint::Write && broken.load(Ordering::SeqCst);
             if fails { Err(std::io::Error::other("the disk is gone")) } else { Ok(()) }
         }));
-        options.deeds = Some(Arc::new(move |claim| {
-            Ok(GroupDeed { founder: id(n), claim, secret: [n; 32], signature: Vec::new() })
+        options.credentials_factory = Some(Arc::new(move |incarnation| {
+            Ok(GroupCredentials {
+                founder: id(n),
+                incarnation,
+                secret: [n; 32],
+                signature: Vec::new(),
+            })
         }));
         let transport = Arc::clone(&links);
         let log = RaftConsensus::open(options, transport).await.unwrap();
-        log.take_up(self.noted.subscribe()).await.unwrap();
+        log.start(self.acknowledgers.subscribe()).await.unwrap();
         links.serve(Service::Log, log.handler());
         let state = log.watch();
         self.nodes.insert(n, Node { log, state, _links: links });
@@ -148,9 +153,9 @@ impl Cluster {
     }
 
     /// The group's deed, which newcomers get from whoever takes them in.
-    pub fn deed(&self) -> Option<Box<GroupDeed>> {
-        let deed = self.nodes.keys().find_map(|n| self.state(*n).deed);
-        Some(Box::new(GroupDeed::clone(&deed.unwrap())))
+    pub fn credentials(&self) -> Option<Box<GroupCredentials>> {
+        let credentials = self.nodes.keys().find_map(|n| self.state(*n).credentials);
+        Some(Box::new(GroupCredentials::clone(&credentials.unwrap())))
     }
 
     pub fn log(&self, n: u8) -> &RaftConsensus {
@@ -161,9 +166,9 @@ impl Cluster {
         self.nodes[&n].state.borrow().clone()
     }
 
-    pub async fn until(&self, n: u8, is_so: impl FnMut(&LogState) -> bool) -> LogState {
+    pub async fn until(&self, n: u8, condition: impl FnMut(&LogState) -> bool) -> LogState {
         let mut state = self.nodes[&n].state.clone();
-        let seen = tokio::time::timeout(PATIENCE, state.wait_for(is_so)).await;
+        let seen = tokio::time::timeout(TIMEOUT, state.wait_for(condition)).await;
         match seen {
             Ok(seen) => seen.unwrap().clone(),
             Err(_) => panic!("node {n} stays at {:?}", self.state(n)),
@@ -204,12 +209,12 @@ fn now() -> Instant {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_founder_leads_its_group_of_one_and_has_it_again_after_a_restart() {
-    let mut cluster = Cluster::of(1..=1).await;
+async fn founder_leads_single_member_group_across_restart() {
+    let mut cluster = Cluster::new(1..=1).await;
     assert_eq!(cluster.set(1, true).await, Err(ConsensusError::NoGroup));
     cluster.log(1).found(full_table()).await.unwrap();
     assert_eq!(cluster.set(1, true).await, Ok(Applied::Done));
-    assert_eq!(cluster.set(1, true).await, Ok(Applied::Nothing));
+    assert_eq!(cluster.set(1, true).await, Ok(Applied::Unchanged));
     let state = cluster.state(1);
     assert_eq!((state.voters, state.leader), (ids([1]), Some(id(1))));
     assert_eq!(state.quorum_silent_ms, Some(0));
@@ -227,33 +232,33 @@ async fn a_founder_leads_its_group_of_one_and_has_it_again_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn voters_go_from_one_to_three_to_five_and_back() {
-    let cluster = Cluster::of(1..=6).await;
+async fn voter_set_grows_and_shrinks() {
+    let cluster = Cluster::new(1..=6).await;
     cluster.log(1).found(full_table()).await.unwrap();
     for n in 2..=6 {
-        cluster.log(n).follow(GROUP.to_owned(), 1, cluster.deed()).await.unwrap();
+        cluster.log(n).follow(GROUP.to_owned(), 1, cluster.credentials()).await.unwrap();
     }
     for voters in [1, 3, 5, 3] {
         let (voters, learners) = (ids(1..=voters), ids(voters + 1..=6));
-        cluster.log(1).arrange(voters.clone(), learners.clone()).await.unwrap();
+        cluster.log(1).change_membership(voters.clone(), learners.clone()).await.unwrap();
         let before = cluster.state(1).applied;
-        cluster.log(1).arrange(voters.clone(), learners.clone()).await.unwrap();
+        cluster.log(1).change_membership(voters.clone(), learners.clone()).await.unwrap();
         assert_eq!(cluster.state(1).applied, before, "nothing to do");
         for n in 1..=6 {
             cluster.until(n, |s| s.voters == voters && s.learners == learners).await;
         }
         cluster.until(1, |s| s.caught_up == ids(1..=6)).await;
     }
-    let refused = cluster.log(2).arrange(ids([2]), BTreeSet::new()).await;
+    let refused = cluster.log(2).change_membership(ids([2]), BTreeSet::new()).await;
     assert_eq!(refused, Err(ConsensusError::NotLeader { leader: Some(id(1)) }));
     assert_eq!(cluster.set(4, true).await, Err(ConsensusError::NotLeader { leader: Some(id(1)) }));
     // Who is in neither set is dropped.
-    cluster.log(1).arrange(ids(1..=3), ids([4])).await.unwrap();
+    cluster.log(1).change_membership(ids(1..=3), ids([4])).await.unwrap();
     cluster.until(4, |s| s.learners == ids([4])).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_killed_leader_is_replaced_within_three_seconds_and_comes_back_as_a_follower() {
+async fn killed_leader_is_replaced_and_rejoins_as_follower() {
     let mut cluster = Cluster::formed(5, 0).await;
     let (mut leader, mut longest) = (1, Duration::ZERO);
     for round in 0..20 {
@@ -272,7 +277,7 @@ async fn a_killed_leader_is_replaced_within_three_seconds_and_comes_back_as_a_fo
         }
         assert_eq!(
             cluster.set(leader, round % 2 == 0).await,
-            Ok(Applied::Nothing),
+            Ok(Applied::Unchanged),
             "round {round}"
         );
         cluster.agree(leader).await;
@@ -281,11 +286,11 @@ async fn a_killed_leader_is_replaced_within_three_seconds_and_comes_back_as_a_fo
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_may_have_forgotten_something_waits_for_the_notes_of_the_others() {
+async fn restarted_voter_waits_for_boot_acknowledgements() {
     let mut cluster = Cluster::formed(3, 0).await;
     let shown = cluster.state(3);
     cluster.kill(3).await;
-    cluster.noted.send_replace(Some(Arc::new(ids([1]))));
+    cluster.acknowledgers.send_replace(Some(Arc::new(ids([1]))));
     cluster.start(3).await;
     let held = cluster.state(3);
     assert_eq!((held.table, held.voters, held.leader), (shown.table, ids(1..=3), None));
@@ -295,13 +300,13 @@ async fn a_voter_that_may_have_forgotten_something_waits_for_the_notes_of_the_ot
     // Neither its vote nor its log counts.
     cluster.kill(2).await;
     assert_eq!(cluster.set(1, true).await, Err(ConsensusError::Unknown));
-    cluster.noted.send_replace(Some(Arc::new(ids([1, 2]))));
+    cluster.acknowledgers.send_replace(Some(Arc::new(ids([1, 2]))));
     cluster.until(3, |state| state.leader.is_some()).await;
     assert_eq!(cluster.log(3).group(), Some(GROUP.to_owned()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_voter_that_is_cut_off_disturbs_nobody_when_it_comes_back() {
+async fn partitioned_voter_does_not_disrupt_on_return() {
     let cluster = Cluster::formed(5, 0).await;
     let term = cluster.state(1).term;
     cluster.network.partition(&[&[id(5)], &[id(1), id(2), id(3), id(4)]]);
@@ -317,7 +322,7 @@ async fn one_voter_that_is_cut_off_disturbs_nobody_when_it_comes_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_leaves_one_history() {
+async fn partition_leaves_single_history() {
     let cluster = Cluster::formed(5, 0).await;
     let term = cluster.state(1).term;
     cluster.network.partition(&[&[id(1), id(2)], &[id(3), id(4), id(5)]]);
@@ -325,7 +330,7 @@ async fn a_partition_leaves_one_history() {
     assert_eq!(cluster.set(1, true).await, Err(ConsensusError::Unknown));
     cluster.until(1, |s| s.quorum_silent_ms > Some(4_000)).await;
     let leader = cluster.new_leader(3..=5, term).await;
-    let add = TableCommand::Change { add: vec![seat(9, 1)], remove: Vec::new() };
+    let add = TableCommand::Change { add: vec![member_entry(9, 1)], remove: Vec::new() };
     assert_eq!(cluster.log(leader).propose(add).await, Ok(Applied::Done));
     cluster.network.heal_all();
     let applied = cluster.state(leader).applied;
@@ -333,14 +338,14 @@ async fn a_partition_leaves_one_history() {
         cluster.until(n, |s| s.leader == Some(id(leader)) && s.applied >= applied).await;
     }
     let table = cluster.agree(leader).await;
-    assert!(table.seats.contains_key(&id(9)));
+    assert!(table.entries.contains_key(&id(9)));
     assert!(!table.settings.migration, "what the minority wrote never was");
     assert_eq!(cluster.set(leader, true).await, Ok(Applied::Done));
     cluster.agree(leader).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lead_is_handed_over_by_a_pause_and_a_campaign() {
+async fn pause_and_campaign_transfer_leadership() {
     let cluster = Cluster::formed(3, 0).await;
     let (mut leader, start) = (1, now());
     for target in [3, 2, 1] {
@@ -362,7 +367,7 @@ async fn the_lead_is_handed_over_by_a_pause_and_a_campaign() {
 /// Issue 3: another voter's turn came before the one of the member that was to lead, every time: the lead went from one
 /// member that did not want it to the next, and never to the one that it was meant for.
 #[tokio::test(start_paused = true)]
-async fn the_lead_goes_to_the_heir_whoever_has_the_first_turn() {
+async fn transfer_target_wins_regardless_of_election_order() {
     let cluster = Cluster::formed(5, 0).await;
     let mut leader = 1;
     for target in [2, 3, 4, 5, 1] {
@@ -384,7 +389,7 @@ async fn the_lead_goes_to_the_heir_whoever_has_the_first_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_heir_that_is_gone_holds_nobody_up() {
+async fn dead_transfer_target_does_not_block_election() {
     let mut cluster = Cluster::formed(5, 0).await;
     cluster.kill(3).await;
     let (term, start) = (cluster.state(1).term, now());
@@ -397,7 +402,7 @@ async fn an_heir_that_is_gone_holds_nobody_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_that_nobody_uses_ends_by_itself() {
+async fn unused_heartbeat_pause_expires() {
     let mut cluster = Cluster::formed(3, 0).await;
     let term = cluster.state(1).term;
     cluster.kill(2).await;
@@ -412,7 +417,7 @@ async fn a_pause_that_nobody_uses_ends_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_far_behind_gets_a_snapshot() {
+async fn lagging_member_receives_snapshot() {
     let mut cluster = Cluster::formed(3, 1).await;
     cluster.kill(4).await;
     for round in 0..2_400 {
@@ -421,7 +426,7 @@ async fn a_member_far_behind_gets_a_snapshot() {
     // The disk holds virtual time still: now the leader finds out that the member is not there, and keeps its entries no more.
     tokio::time::sleep(Duration::from_secs(5)).await;
     let purged = cluster.nodes[&1].log.0.running().unwrap();
-    let purged = purged.parts.store.read(|kept| (kept.purged, kept.log.len()));
+    let purged = purged.context.store.read(|persisted| (persisted.purged, persisted.log.len()));
     assert!(purged.0.is_some_and(|purged| purged.index > 1_500), "{purged:?}");
     assert!(purged.1 < 1_500, "{purged:?}");
     let start = now();
@@ -432,8 +437,8 @@ async fn a_member_far_behind_gets_a_snapshot() {
     cluster.agree(1).await;
     // And so does one that has never been there.
     cluster.start(5).await;
-    cluster.log(5).follow(GROUP.to_owned(), 1, cluster.deed()).await.unwrap();
-    cluster.log(1).arrange(ids(1..=3), ids(4..=5)).await.unwrap();
+    cluster.log(5).follow(GROUP.to_owned(), 1, cluster.credentials()).await.unwrap();
+    cluster.log(1).change_membership(ids(1..=3), ids(4..=5)).await.unwrap();
     cluster.until(1, |s| s.caught_up.contains(&id(5))).await;
     cluster.agree(1).await;
     // All of it is there again after a restart of the leader.
@@ -443,7 +448,7 @@ async fn a_member_far_behind_gets_a_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_stop_and_all_come_back_whatever_the_order() {
+async fn cluster_recovers_from_full_restart_in_any_order() {
     for order in [[1, 2, 3], [3, 2, 1], [2, 3, 1]] {
         let mut cluster = Cluster::formed(3, 0).await;
         assert_eq!(cluster.set(1, true).await, Ok(Applied::Done));
@@ -456,22 +461,22 @@ async fn all_stop_and_all_come_back_whatever_the_order() {
             started.push(n);
         }
         let leader = cluster.new_leader(started, 0).await;
-        assert_eq!(cluster.set(leader, true).await, Ok(Applied::Nothing));
+        assert_eq!(cluster.set(leader, true).await, Ok(Applied::Unchanged));
         cluster.agree(leader).await;
         assert_eq!(cluster.set(leader, false).await, Ok(Applied::Done));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_disk_is_told_and_the_log_goes_on_after_it_was_resumed() {
+async fn disk_failure_is_reported_and_log_resumes() {
     let cluster = Cluster::formed(3, 0).await;
     assert_eq!(cluster.set(1, true).await, Ok(Applied::Done));
     let before = cluster.state(1);
     cluster.broken.store(true, Ordering::SeqCst);
     let failed = cluster.set(1, false).await.unwrap_err();
     assert!(matches!(failed, ConsensusError::Failed { .. }), "{failed}");
-    let told = cluster.until(1, |s| s.failed.is_some()).await;
-    assert!(told.failed.unwrap().contains("the disk is gone"));
+    let state = cluster.until(1, |s| s.failed.is_some()).await;
+    assert!(state.failed.unwrap().contains("the disk is gone"));
     let failed = cluster.set(1, false).await.unwrap_err();
     assert!(matches!(failed, ConsensusError::Failed { .. }), "{failed}");
     cluster.broken.store(false, Ordering::SeqCst);
@@ -487,7 +492,7 @@ async fn a_failed_disk_is_told_and_the_log_goes_on_after_it_was_resumed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_group_says_little_and_publishes_nothing() {
+async fn idle_group_sends_only_heartbeats() {
     let cluster = Cluster::formed(5, 0).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let mut states: Vec<_> = cluster.nodes.values().map(|node| node.state.clone()).collect();

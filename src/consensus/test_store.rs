@@ -19,46 +19,47 @@ use tokio::sync::watch;
 use super::{
     LogOpenError, RaftOptions,
     log_store::LogStore,
-    machine::{AppliedState, Machine},
-    store::{KeptLog, RaftStore},
+    machine::{AppliedState, TableStateMachine},
+    store::{PersistedLog, RaftStore},
     test_cluster::{id, table_of},
     types::{Participant, RaftEntry, RaftLogId, RaftRecord, StorageError, Types, first_entries},
 };
-use nomad_core::group::table::{GroupClaim, TableCommand};
+use nomad_core::group::table::{GroupIncarnation, TableCommand};
 use nomad_storage::FaultPoint;
 
 struct Stores;
 
-impl StoreBuilder<Types, LogStore, Machine, TempDir> for Stores {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError> {
+impl StoreBuilder<Types, LogStore, TableStateMachine, TempDir> for Stores {
+    async fn build(&self) -> Result<(TempDir, LogStore, TableStateMachine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
         let store = RaftStore::open(&RaftOptions::new(dir.path(), id(1)), false).await.unwrap();
         let handle = store.handle();
-        let machine = Machine::new(handle.clone(), watch::Sender::default()).unwrap();
+        let machine = TableStateMachine::new(handle.clone(), watch::Sender::default()).unwrap();
         Ok((dir, LogStore::new(handle), machine))
     }
 }
 
 #[test]
-fn openrafts_own_storage_suite_passes() {
+fn openraft_storage_suite_passes() {
     Suite::test_all(Stores).unwrap();
 }
 
 fn me() -> Participant {
-    Participant { node: id(1), claim: 1 }
+    Participant { node: id(1), incarnation: 1 }
 }
 
 fn log_id(term: u64, index: u64) -> RaftLogId {
-    RaftLogId { leader_id: openraft::LeaderId::new(term, me().number()), index }
+    RaftLogId { leader_id: openraft::LeaderId::new(term, me().raft_id()), index }
 }
 
 fn entry(term: u64, index: u64) -> RaftEntry {
-    let record = RaftRecord::Do(TableCommand::Dissolve { into: Some(format!("group-{index}")) });
+    let record =
+        RaftRecord::Command(TableCommand::Dissolve { into: Some(format!("group-{index}")) });
     RaftEntry { log_id: log_id(term, index), payload: EntryPayload::Normal(record) }
 }
 
-fn bond(group: &str) -> GroupClaim {
-    GroupClaim { group: group.to_owned(), claim: 1 }
+fn binding(group: &str) -> GroupIncarnation {
+    GroupIncarnation { group: group.to_owned(), incarnation: 1 }
 }
 
 /// Everything that the store is ever asked to do, in an order that makes sense.
@@ -66,24 +67,24 @@ async fn step(store: &Arc<RaftStore>, number: usize) -> Result<(), String> {
     let text = |error: StorageError| error.to_string();
     if number == 0 {
         let first = first_entries(me(), table_of("group-a", 1));
-        return store.replace(Some(&bond("group-a")), None, &first).await;
+        return store.replace(Some(&binding("group-a")), None, &first).await;
     }
     if number == 9 {
-        return store.replace(Some(&bond("group-b")), None, &[]).await;
+        return store.replace(Some(&binding("group-b")), None, &[]).await;
     }
     let handle = store.handle();
     let mut log = LogStore::new(handle.clone());
     match number {
-        1 => log.save_vote(&Vote::new(1, me().number())).await.map_err(text),
+        1 => log.save_vote(&Vote::new(1, me().raft_id())).await.map_err(text),
         2 => log.blocking_append([entry(1, 2), entry(1, 3)]).await.map_err(text),
         3 => log.save_committed(Some(log_id(1, 2))).await.map_err(text),
         4 => log.blocking_append((4..40).map(|index| entry(1, index))).await.map_err(text),
         5 => log.truncate(log_id(1, 30)).await.map_err(text),
-        6 => log.save_vote(&Vote::new_committed(2, me().number())).await.map_err(text),
+        6 => log.save_vote(&Vote::new_committed(2, me().raft_id())).await.map_err(text),
         7 => {
             let (mut machine, _) = machine(&handle);
-            let entries = handle.read(|kept| {
-                kept.log.range(..20).map(|(_, (entry, _))| entry.clone()).collect::<Vec<_>>()
+            let entries = handle.read(|persisted| {
+                persisted.log.range(..20).map(|(_, (entry, _))| entry.clone()).collect::<Vec<_>>()
             });
             machine.apply(entries).await.map_err(text)?;
             let mut builder = machine.get_snapshot_builder().await;
@@ -98,20 +99,22 @@ async fn step(store: &Arc<RaftStore>, number: usize) -> Result<(), String> {
 
 const STEPS: usize = 13;
 
-fn machine(handle: &super::store::Handle) -> (Machine, watch::Receiver<AppliedState>) {
+fn machine(
+    handle: &super::store::StoreHandle,
+) -> (TableStateMachine, watch::Receiver<AppliedState>) {
     let (published, state) = watch::channel(AppliedState::default());
-    (Machine::new(handle.clone(), published).unwrap(), state)
+    (TableStateMachine::new(handle.clone(), published).unwrap(), state)
 }
 
 fn options(dir: &Path) -> RaftOptions {
     RaftOptions::new(dir, id(1))
 }
 
-async fn kept_in(dir: &Path) -> Result<KeptLog, LogOpenError> {
+async fn load_persisted(dir: &Path) -> Result<PersistedLog, LogOpenError> {
     let store = RaftStore::open(&options(dir), false).await?;
-    let kept = store.read(Clone::clone);
+    let persisted = store.read(Clone::clone);
     store.close().await;
-    Ok(kept)
+    Ok(persisted)
 }
 
 /// Returns the length without the zeros at the end, to which the engine extends a journal beforehand.
@@ -145,7 +148,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test]
-async fn a_crash_at_any_write_leaves_the_state_before_it_or_after_it() {
+async fn writes_are_atomic_under_crash() {
     let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let points: Arc<Mutex<Vec<(FaultPoint, PathBuf)>>> = Arc::default();
     let mut options = options(dir.path());
@@ -166,7 +169,7 @@ async fn a_crash_at_any_write_leaves_the_state_before_it_or_after_it() {
         let after = store.read(Clone::clone);
         let crashes = std::mem::take(&mut *points.lock().unwrap());
         for (point, crashed) in crashes {
-            let found = kept_in(&crashed).await.unwrap();
+            let found = load_persisted(&crashed).await.unwrap();
             let is_known = found == before || (found == after && point == FaultPoint::Fsync);
             assert!(is_known, "step {number} at {point:?}: {found:?}");
             fs::remove_dir_all(crashed).unwrap();
@@ -178,20 +181,20 @@ async fn a_crash_at_any_write_leaves_the_state_before_it_or_after_it() {
 }
 
 #[tokio::test]
-async fn what_was_done_is_there_when_the_store_is_opened_again() {
+async fn writes_survive_reopen() {
     let dir = tempfile::tempdir().unwrap();
     for number in 0..STEPS {
         let store = RaftStore::open(&options(dir.path()), false).await.unwrap();
         step(&store, number).await.unwrap();
-        let kept = store.read(Clone::clone);
+        let persisted = store.read(Clone::clone);
         store.close().await;
-        assert_eq!(kept_in(dir.path()).await.unwrap(), kept, "step {number}");
+        assert_eq!(load_persisted(dir.path()).await.unwrap(), persisted, "step {number}");
     }
-    assert_eq!(kept_in(dir.path()).await.unwrap(), KeptLog::default());
+    assert_eq!(load_persisted(dir.path()).await.unwrap(), PersistedLog::default());
 }
 
 #[tokio::test]
-async fn a_failed_fsync_ends_the_store_until_it_is_opened_anew() {
+async fn failed_fsync_blocks_writes_until_reopen() {
     for fails_at in [FaultPoint::Write, FaultPoint::Fsync] {
         let dir = tempfile::tempdir().unwrap();
         let broken = Arc::new(std::sync::atomic::AtomicBool::new(false));
@@ -223,13 +226,13 @@ async fn a_failed_fsync_ends_the_store_until_it_is_opened_anew() {
 }
 
 #[tokio::test]
-async fn a_handle_of_a_group_that_was_left_writes_no_more() {
+async fn stale_handle_cannot_write() {
     let dir = tempfile::tempdir().unwrap();
     let store = RaftStore::open(&options(dir.path()), false).await.unwrap();
     let mut old = LogStore::new(store.handle());
-    store.replace(Some(&bond("group-b")), None, &[]).await.unwrap();
+    store.replace(Some(&binding("group-b")), None, &[]).await.unwrap();
     old.save_vote(&Vote::new(9, 9)).await.unwrap_err();
-    assert_eq!(store.read(|kept| kept.vote), None);
+    assert_eq!(store.read(|persisted| persisted.vote), None);
     store.close().await;
 }
 
@@ -242,7 +245,7 @@ fn plant(dir: &Path, key: &[u8], value: &[u8]) {
 }
 
 #[tokio::test]
-async fn another_format_a_stranger_and_a_hole_are_told_apart() {
+async fn open_distinguishes_format_owner_and_gap_errors() {
     let dir = tempfile::tempdir().unwrap();
     let store = RaftStore::open(&options(dir.path()), false).await.unwrap();
     for number in 0..5 {
@@ -251,21 +254,21 @@ async fn another_format_a_stranger_and_a_hole_are_told_apart() {
     store.close().await;
     let other = RaftOptions::new(dir.path(), id(2));
     let error = RaftStore::open(&other, false).await.unwrap_err();
-    assert!(matches!(error, LogOpenError::Stranger { owner, .. } if owner == id(1)), "{error}");
+    assert!(matches!(error, LogOpenError::WrongOwner { owner, .. } if owner == id(1)), "{error}");
     plant(dir.path(), b"\x01vote", &[1, 0xff]);
-    let error = kept_in(dir.path()).await.unwrap_err().to_string();
+    let error = load_persisted(dir.path()).await.unwrap_err().to_string();
     assert!(error.contains("the record vote does not read back"), "{error}");
     plant(dir.path(), b"\x02\0\0\0\0\0\0\0\xff", &[]);
     plant(dir.path(), b"\x01vote", &[1, 1, 1, 1]);
-    let error = kept_in(dir.path()).await.unwrap_err().to_string();
+    let error = load_persisted(dir.path()).await.unwrap_err().to_string();
     assert!(error.contains("entry 40 of the log is not there"), "{error}");
     plant(dir.path(), b"\x01format", &[7]);
-    let error = kept_in(dir.path()).await.unwrap_err();
+    let error = load_persisted(dir.path()).await.unwrap_err();
     assert!(matches!(error, LogOpenError::Format { found: 7, expected: 1, .. }), "{error}");
 }
 
 #[tokio::test]
-async fn a_flipped_byte_is_an_error_or_costs_no_more_than_the_last_write() {
+async fn flipped_byte_fails_or_loses_only_last_write() {
     let (dir, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let store = RaftStore::open(&options(dir.path()), false).await.unwrap();
     let mut states = Vec::new();
@@ -287,10 +290,10 @@ async fn a_flipped_byte_is_an_error_or_costs_no_more_than_the_last_write() {
         let damaged = to.join(journal.file_name().unwrap());
         let damaged = fs::OpenOptions::new().write(true).open(&damaged).unwrap();
         damaged.write_all_at(&[bytes[at] ^ 0x20], at as u64).unwrap();
-        let outcome = match kept_in(&to).await {
-            Ok(kept) if kept == *last => "whole",
-            Ok(kept) if kept == *last_but_one => "without the last write",
-            Ok(kept) => panic!("byte {at}: {kept:?}"),
+        let outcome = match load_persisted(&to).await {
+            Ok(persisted) if persisted == *last => "whole",
+            Ok(persisted) if persisted == *last_but_one => "without the last write",
+            Ok(persisted) => panic!("byte {at}: {persisted:?}"),
             Err(LogOpenError::Damaged { .. }) => "damaged",
             Err(error) => panic!("byte {at}: {error}"),
         };

@@ -44,38 +44,38 @@ pub enum RaftRecord {
     /// The table that the group starts with: once per group, written by its founder.
     Found(Arc<GroupTable>),
     /// A change of the table.
-    Do(TableCommand),
+    Command(TableCommand),
 }
 
 /// Who a number in the log stands for: a node under one claim. Where it can be reached is the links' business.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Participant {
     pub node: NodeId,
-    pub claim: u64,
+    pub incarnation: u64,
 }
 
 impl Participant {
-    pub fn number(&self) -> u64 {
-        number_of(self.node, self.claim)
+    pub fn raft_id(&self) -> u64 {
+        raft_id(self.node, self.incarnation)
     }
 }
 
 impl Default for Participant {
     /// Openraft asks for one, for memberships that are made of numbers alone.
     fn default() -> Self {
-        Self { node: NodeId::from_key([0; 32]), claim: 0 }
+        Self { node: NodeId::from_key([0; 32]), incarnation: 0 }
     }
 }
 
 /// Returns the number of a node under a claim: XXH3 (64 bits, seed 0) of the key and the claim in little-endian bytes. A
 /// node that comes back under a new claim has deleted its log and its vote, so that it must not pass for who it was.
-pub fn number_of(node: NodeId, claim: u64) -> u64 {
-    xxh3_64(&[&node.key()[..], &claim.to_le_bytes()].concat())
+pub fn raft_id(node: NodeId, incarnation: u64) -> u64 {
+    xxh3_64(&[&node.key()[..], &incarnation.to_le_bytes()].concat())
 }
 
 /// What a group that one node founds has in its log from the start: that node as the only voter, and the table.
 pub fn first_entries(founder: Participant, table: GroupTable) -> [RaftEntry; 2] {
-    let number = founder.number();
+    let number = founder.raft_id();
     let nodes = BTreeMap::from([(number, founder)]);
     let membership = RaftMembership::new(vec![BTreeSet::from([number])], nodes);
     let second = LogId { index: 1, ..LogId::default() };
@@ -93,17 +93,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_the_hash_of_the_key_and_the_claim() {
+    fn raft_id_hashes_key_and_incarnation() {
         let key = std::array::from_fn(|at| at as u8);
         // Made with another implementation of XXH3: python-xxhash.
-        for (key, claim, number) in [
+        for (key, incarnation, number) in [
             ([0; 32], 0, 0x114d_dfda_264d_5aa9),
             ([1; 32], 1, 0x5a71_b5ff_6704_b817),
             ([1; 32], 2, 0x8958_ab52_f21f_59d0),
             ([7; 32], u64::MAX, 0x03c8_763a_ae11_8817),
             (key, 3, 0x84cf_d1d3_4c5d_2893),
         ] {
-            assert_eq!(number_of(NodeId::from_key(key), claim), number, "{key:?} {claim}");
+            assert_eq!(
+                raft_id(NodeId::from_key(key), incarnation),
+                number,
+                "{key:?} {incarnation}"
+            );
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// For how long what has lost is kept, in seconds.
-pub const KEPT_SECS: u64 = 7 * 24 * 60 * 60;
+pub const RETENTION_SECS: u64 = 7 * 24 * 60 * 60;
 
 /// What is told of such an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,16 +26,18 @@ pub struct Conflict {
     /// When it was found out.
     pub found_at: UnixSecs,
     /// What has lost.
-    pub lost: ConflictSide,
+    #[serde(rename = "lost")]
+    pub loser: ConflictSide,
     /// What has stayed.
-    pub stayed: ConflictSide,
+    #[serde(rename = "stayed")]
+    pub winner: ConflictSide,
     /// Why one of the two had to go.
-    pub cause: LossCause,
+    pub cause: ConflictCause,
 }
 
 /// Why a value cannot stay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LossCause {
+pub enum ConflictCause {
     /// Two groups that became one had both changed the object.
     Merged,
     /// It comes from a group that was declared lost, and others have changed the object since.
@@ -46,7 +48,7 @@ pub enum LossCause {
     Forked,
 }
 
-impl LossCause {
+impl ConflictCause {
     /// Says it in one word.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -58,7 +60,7 @@ impl LossCause {
     }
 
     /// Says it for people.
-    pub fn text(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Merged => {
                 "two groups that became one had both changed an object: the newer version stays"
@@ -89,7 +91,7 @@ pub struct ConflictSide {
 
 impl ConflictSide {
     /// Describes what a group had; `None` = nothing.
-    pub fn of(group: Arc<str>, value: &Value) -> Option<Self> {
+    pub fn from_value(group: Arc<str>, value: &Value) -> Option<Self> {
         let size_bytes = match value {
             Value::Live(object) => Some(object.value.len() as u64),
             _ => None,
@@ -104,41 +106,41 @@ pub struct ConflictKey(String);
 
 impl ConflictKey {
     /// What the names of all that is told of conflicts start with.
-    const TOLD: &str = "conflict/";
+    const REPORT: &str = "conflict/";
     /// What the names of the values start with.
     const VALUE: &str = "lost/";
 
     /// Names a conflict.
-    pub fn of(id: &ObjectId, lost: Version) -> Self {
-        Self(format!("{lost}-{:016x}", xxh3_64(id.as_str().as_bytes())))
+    pub fn new(id: &ObjectId, loser: Version) -> Self {
+        Self(format!("{loser}-{:016x}", xxh3_64(id.as_str().as_bytes())))
     }
 
     /// Takes a text as the name of a conflict; `None` = it can be none.
-    pub fn parse(text: &str) -> Option<Self> {
-        let (lost, object) = text.rsplit_once('-')?;
-        let is_one = lost.parse::<Version>().is_ok()
+    pub fn parse(description: &str) -> Option<Self> {
+        let (loser, object) = description.rsplit_once('-')?;
+        let is_one = loser.parse::<Version>().is_ok()
             && object.len() == 16
             && object.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        is_one.then(|| Self(text.to_owned()))
+        is_one.then(|| Self(description.to_owned()))
     }
 
     /// Returns what all ids start with under which something is told of a conflict.
     pub fn prefix() -> String {
-        [ObjectId::HIDDEN, Self::TOLD].concat()
+        [ObjectId::HIDDEN, Self::REPORT].concat()
     }
 
     /// Reads the name back from the id under which something is told of it.
-    pub fn read(id: &ObjectId) -> Option<Self> {
+    pub fn from_report_id(id: &ObjectId) -> Option<Self> {
         id.as_str().strip_prefix(&Self::prefix()).and_then(Self::parse)
     }
 
     /// Returns the id under which the group keeps what is told of it.
-    pub fn told(&self) -> ObjectId {
-        ObjectId::hidden(Self::TOLD, &self.0)
+    pub fn report_id(&self) -> ObjectId {
+        ObjectId::hidden(Self::REPORT, &self.0)
     }
 
     /// Returns the id under which it keeps the value that has lost.
-    pub fn value(&self) -> ObjectId {
+    pub fn value_id(&self) -> ObjectId {
         ObjectId::hidden(Self::VALUE, &self.0)
     }
 

@@ -16,7 +16,7 @@ use crate::{
         time::UnixMs,
     },
     register::{ReplicaSet, Value},
-    spatial::{Density, SpatialAnswer, SpatialQuery},
+    spatial::{Density, SpatialQuery, SpatialResponse},
 };
 
 /// The most objects of one member's page, and of one question about them.
@@ -44,7 +44,7 @@ pub struct ListingPage {
 
 /// What a node knows of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Known {
+pub enum ListingEntry {
     /// It is there.
     Live(ObjectMeta),
     /// It is deleted or expired.
@@ -53,9 +53,9 @@ pub enum Known {
     Nothing,
 }
 
-impl Known {
+impl ListingEntry {
     /// Tells what a value says at `now`.
-    pub fn of(value: &Value, now: UnixMs) -> Self {
+    pub fn from_value(value: &Value, now: UnixMs) -> Self {
         match value {
             Value::Live(object) if !object.is_expired(now) => Self::Live(object.meta()),
             value => value.version().map_or(Self::Nothing, Self::Gone),
@@ -76,7 +76,7 @@ impl Known {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueuedWrites {
     /// What they say of their objects.
-    pub entries: Vec<(ObjectId, Known)>,
+    pub entries: Vec<(ObjectId, ListingEntry)>,
     /// The id up to which they are all; `None` = there are no more.
     pub next: Option<ObjectId>,
 }
@@ -92,17 +92,17 @@ pub enum ListingRequest {
         wanted: ListingQuery,
     },
     /// What it knows of these objects, at most [`LISTED_MAX`].
-    Look {
+    Lookup {
         /// The group.
         group: String,
         /// The objects.
         ids: Vec<ObjectId>,
     },
     /// Which of the objects that it keeps are wanted by their places.
-    Places {
+    Spatial {
         /// The group.
         group: String,
-        /// Which: at most [`PLACED_MAX`](crate::spatial::PLACED_MAX).
+        /// Which: at most [`SPATIAL_PAGE_MAX`](crate::spatial::SPATIAL_PAGE_MAX).
         query: SpatialQuery,
     },
     /// How many of the objects that it keeps stand where.
@@ -117,8 +117,8 @@ impl ListingRequest {
     pub fn group(&self) -> &str {
         match self {
             Self::Page { group, .. }
-            | Self::Look { group, .. }
-            | Self::Places { group, .. }
+            | Self::Lookup { group, .. }
+            | Self::Spatial { group, .. }
             | Self::Density { group } => group,
         }
     }
@@ -126,15 +126,15 @@ impl ListingRequest {
 
 /// What it answers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum ListingAnswer {
+pub enum ListingResponse {
     /// The page.
     Page(ListingPage),
     /// What is known, in the order of the question.
-    Known(Vec<Known>),
+    Entries(Vec<ListingEntry>),
     /// How many stand where.
     Density(Density),
     /// The objects by their places.
-    Places(SpatialAnswer),
+    Spatial(SpatialResponse),
 }
 
 impl ListingQuery {
@@ -145,7 +145,7 @@ impl ListingQuery {
     }
 
     /// Tells whether a page is an answer to this.
-    fn fits(&self, page: &ListingPage) -> bool {
+    fn is_valid_page(&self, page: &ListingPage) -> bool {
         let ids = || page.items.iter().map(|item| &item.id);
         page.items.len() <= self.limit
             && ids().zip(ids().skip(1)).all(|(id, next)| id < next)
@@ -155,14 +155,14 @@ impl ListingQuery {
 }
 
 /// Tells whether every object of a group has a replica among those that answered.
-pub fn covers(configuration: &Configuration, answered: &BTreeSet<NodeId>) -> bool {
+pub fn covers(configuration: &Configuration, responded: &BTreeSet<NodeId>) -> bool {
     let covers = |members: &BTreeSet<NodeId>, replication_factor: u32| {
         let replicas = members.len().min(replication_factor as usize);
-        members.difference(answered).count() < replicas
+        members.difference(responded).count() < replicas
     };
     match &configuration.old {
         // What has lost its majority may be on one member alone (rule 14).
-        Some(_) if configuration.is_forced() => configuration.everybody().is_subset(answered),
+        Some(_) if configuration.is_forced() => configuration.participants().is_subset(responded),
         // The new replicas have everything only once the change is through.
         Some(old) => covers(&old.members, old.replication_factor),
         _ => covers(&configuration.members, configuration.replication_factor),
@@ -171,50 +171,50 @@ pub fn covers(configuration: &Configuration, answered: &BTreeSet<NodeId>) -> boo
 
 /// Several members' pages on their way to one.
 #[derive(Debug)]
-pub struct Merge {
+pub struct ListingMerge {
     wanted: ListingQuery,
     /// The id up to which everything is known; `None` = to the end.
     until: Option<ObjectId>,
-    found: BTreeMap<ObjectId, Found>,
-    answered: BTreeSet<NodeId>,
-    rows: BTreeMap<ObjectId, Known>,
+    found: BTreeMap<ObjectId, Candidates>,
+    responded: BTreeSet<NodeId>,
+    rows: BTreeMap<ObjectId, ListingEntry>,
 }
 
 /// What is found of an object.
 #[derive(Debug, Default)]
-struct Found {
-    queued: Option<Known>,
+struct Candidates {
+    queued: Option<ListingEntry>,
     copies: Vec<(NodeId, ObjectMeta)>,
 }
 
-impl Found {
+impl Candidates {
     /// Returns the newest of all, if that is an object.
     fn newest(self) -> Option<ObjectMeta> {
-        let copies = self.copies.into_iter().map(|(_, meta)| Known::Live(meta));
-        match self.queued.into_iter().chain(copies).max_by_key(Known::version) {
-            Some(Known::Live(meta)) => Some(meta),
+        let copies = self.copies.into_iter().map(|(_, meta)| ListingEntry::Live(meta));
+        match self.queued.into_iter().chain(copies).max_by_key(ListingEntry::version) {
+            Some(ListingEntry::Live(meta)) => Some(meta),
             _ => None,
         }
     }
 }
 
-impl Merge {
+impl ListingMerge {
     /// Begins with the fast writes that wait at this node. They are to be read first: one leaves only after a quorum has it.
     pub fn new(wanted: ListingQuery, queued: QueuedWrites) -> Self {
         let mut found = BTreeMap::new();
         for (id, known) in queued.entries {
-            found.insert(id, Found { queued: Some(known), copies: Vec::new() });
+            found.insert(id, Candidates { queued: Some(known), copies: Vec::new() });
         }
-        let (answered, rows) = Default::default();
-        Self { wanted, until: queued.next, found, answered, rows }
+        let (responded, rows) = Default::default();
+        Self { wanted, until: queued.next, found, responded, rows }
     }
 
     /// Takes a member's page. `false` = the page does not fit the request, and is ignored.
-    pub fn take(&mut self, from: NodeId, page: ListingPage) -> bool {
-        if !self.wanted.fits(&page) {
+    pub fn add_page(&mut self, from: NodeId, page: ListingPage) -> bool {
+        if !self.wanted.is_valid_page(&page) {
             return false;
         }
-        self.answered.insert(from);
+        self.responded.insert(from);
         for item in page.items {
             self.found.entry(item.id.clone()).or_default().copies.push((from, item));
         }
@@ -224,13 +224,16 @@ impl Merge {
     }
 
     /// Returns the members whose pages were taken in.
-    pub fn answered(&self) -> &BTreeSet<NodeId> {
-        &self.answered
+    pub fn responded(&self) -> &BTreeSet<NodeId> {
+        &self.responded
     }
 
     /// Ends the taking in of pages, and returns which members are to be asked about which objects: the replicas that do not
     /// show the newest version that others do. Copies at members that are no replicas do not count.
-    pub fn settle(&mut self, configuration: &Configuration) -> BTreeMap<NodeId, Vec<ObjectId>> {
+    pub fn find_disputed(
+        &mut self,
+        configuration: &Configuration,
+    ) -> BTreeMap<NodeId, Vec<ObjectId>> {
         let mut asks: BTreeMap<NodeId, Vec<ObjectId>> = BTreeMap::new();
         for (id, mut found) in std::mem::take(&mut self.found) {
             if self.until.as_ref().is_some_and(|until| id > *until) {
@@ -241,24 +244,24 @@ impl Merge {
                 break;
             }
             let set = ReplicaSet::of(&id, configuration);
-            found.copies.retain(|(node, _)| set.place_of(*node).is_some());
+            found.copies.retain(|(node, _)| set.index_of(*node).is_some());
             let shown: Vec<_> =
                 found.copies.iter().map(|(node, meta)| (*node, meta.version)).collect();
             let Some(meta) = found.newest() else { continue };
-            for (_, node) in set.nodes().filter(|(_, node)| self.answered.contains(node)) {
+            for (_, node) in set.nodes().filter(|(_, node)| self.responded.contains(node)) {
                 if !shown.contains(&(node, meta.version)) {
                     asks.entry(node).or_default().push(id.clone());
                 }
             }
-            self.rows.insert(id, Known::Live(meta));
+            self.rows.insert(id, ListingEntry::Live(meta));
         }
         asks
     }
 
     /// Takes in what a member knows of the objects that it was asked about.
-    pub fn learn(&mut self, ids: &[ObjectId], known: Vec<Known>) {
+    pub fn resolve(&mut self, ids: &[ObjectId], known: Vec<ListingEntry>) {
         for (id, known) in ids.iter().zip(known) {
-            if matches!(&known, Known::Live(meta) if meta.id != *id) {
+            if matches!(&known, ListingEntry::Live(meta) if meta.id != *id) {
                 continue;
             }
             if let Some(row) = self.rows.get_mut(id)
@@ -271,9 +274,9 @@ impl Merge {
 
     /// Returns the page.
     pub fn page(self, now: UnixMs) -> ListingPage {
-        let is_there = |meta: &ObjectMeta| meta.expires_at.is_none_or(|at| !at.is_over(now));
+        let is_live = |meta: &ObjectMeta| meta.expires_at.is_none_or(|at| !at.is_over(now));
         let items = self.rows.into_values().filter_map(|known| match known {
-            Known::Live(meta) if is_there(&meta) => Some(meta),
+            ListingEntry::Live(meta) if is_live(&meta) => Some(meta),
             _ => None,
         });
         ListingPage { items: items.collect(), next: self.until }
@@ -284,7 +287,7 @@ impl Merge {
 mod tests {
     use super::*;
     use crate::{
-        group::{table::Old, view::Founder},
+        group::{table::OldConfiguration, view::Founder},
         model::time::UnixSecs,
         register::replicas,
     };
@@ -299,7 +302,7 @@ mod tests {
 
     fn group(count: u8) -> Configuration {
         let members = (1..=count).map(node).collect();
-        Configuration { epoch: 1, members, replication_factor: 3, old: None, open: None }
+        Configuration { epoch: 1, members, replication_factor: 3, old: None, federated: None }
     }
 
     fn meta(name: &str, version: u64) -> ObjectMeta {
@@ -319,24 +322,24 @@ mod tests {
     }
 
     /// What a member keeps, as it answers.
-    fn page(kept: &BTreeMap<ObjectId, ObjectMeta>, wanted: &ListingQuery) -> ListingPage {
-        let mut covered = kept.values().filter(|meta| wanted.covers(&meta.id)).cloned();
+    fn page(stored: &BTreeMap<ObjectId, ObjectMeta>, wanted: &ListingQuery) -> ListingPage {
+        let mut covered = stored.values().filter(|meta| wanted.covers(&meta.id)).cloned();
         let items: Vec<_> = covered.by_ref().take(wanted.limit).collect();
         let next = covered.next().and(items.last()).map(|last| last.id.clone());
         ListingPage { items, next }
     }
 
-    type Kept = BTreeMap<NodeId, BTreeMap<ObjectId, ObjectMeta>>;
+    type Stored = BTreeMap<NodeId, BTreeMap<ObjectId, ObjectMeta>>;
 
-    fn replicated(configuration: &Configuration, names: &[String]) -> Kept {
-        let mut kept: Kept =
+    fn replicated(configuration: &Configuration, names: &[String]) -> Stored {
+        let mut stored: Stored =
             configuration.members.iter().map(|node| (*node, BTreeMap::new())).collect();
         for name in names {
             for node in replicas(&id(name), &configuration.members, 3) {
-                kept.entry(node).or_default().insert(id(name), meta(name, 1));
+                stored.entry(node).or_default().insert(id(name), meta(name, 1));
             }
         }
-        kept
+        stored
     }
 
     fn names(page: &ListingPage) -> Vec<&str> {
@@ -344,18 +347,18 @@ mod tests {
     }
 
     #[test]
-    fn every_object_is_listed_once_in_pages_of_any_size() {
+    fn lists_each_object_once_for_any_page_size() {
         let configuration = group(5);
         let names: Vec<_> = (100..140).map(|n| format!("a/{n}")).collect();
-        let kept = replicated(&configuration, &names);
+        let stored = replicated(&configuration, &names);
         for limit in [1, 2, 7, 39, 40, 100] {
             let (mut wanted, mut listed) = (wanted(limit), Vec::new());
             loop {
-                let mut merge = Merge::new(wanted.clone(), QueuedWrites::default());
-                for (node, kept) in &kept {
-                    assert!(merge.take(*node, page(kept, &wanted)));
+                let mut merge = ListingMerge::new(wanted.clone(), QueuedWrites::default());
+                for (node, stored) in &stored {
+                    assert!(merge.add_page(*node, page(stored, &wanted)));
                 }
-                assert_eq!(merge.settle(&configuration), BTreeMap::new(), "replicas agree");
+                assert_eq!(merge.find_disputed(&configuration), BTreeMap::new(), "replicas agree");
                 let page = merge.page(UnixMs(5));
                 assert!(page.items.len() <= limit);
                 listed.extend(page.items.iter().map(|item| item.id.to_string()));
@@ -367,20 +370,20 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_is_shown_and_a_newer_delete_hides_the_object() {
+    fn newest_version_wins_and_newer_delete_hides() {
         let configuration = group(5);
         let all = ["deleted", "same", "updated"].map(str::to_owned);
-        let mut kept = replicated(&configuration, &all);
+        let mut stored = replicated(&configuration, &all);
         let of = |name: &str| replicas(&id(name), &configuration.members, 3);
-        kept.get_mut(&of("updated")[1]).unwrap().insert(id("updated"), meta("updated", 2));
+        stored.get_mut(&of("updated")[1]).unwrap().insert(id("updated"), meta("updated", 2));
         for node in &of("deleted")[..2] {
-            kept.get_mut(node).unwrap().remove(&id("deleted"));
+            stored.get_mut(node).unwrap().remove(&id("deleted"));
         }
-        let mut merge = Merge::new(wanted(10), QueuedWrites::default());
-        for (node, kept) in &kept {
-            merge.take(*node, page(kept, &wanted(10)));
+        let mut merge = ListingMerge::new(wanted(10), QueuedWrites::default());
+        for (node, stored) in &stored {
+            merge.add_page(*node, page(stored, &wanted(10)));
         }
-        let asks = merge.settle(&configuration);
+        let asks = merge.find_disputed(&configuration);
         let mut expected: BTreeMap<NodeId, Vec<ObjectId>> = BTreeMap::new();
         for node in &of("deleted")[..2] {
             expected.entry(*node).or_default().push(id("deleted"));
@@ -391,11 +394,11 @@ mod tests {
         assert_eq!(asks, expected);
         for (node, ids) in asks {
             let known = ids.iter().map(|id| match id.as_str() {
-                "deleted" => Known::Gone(Version { time: 2, node: 1 }),
-                _ => Known::Live(kept[&node][id].clone()),
+                "deleted" => ListingEntry::Gone(Version { time: 2, node: 1 }),
+                _ => ListingEntry::Live(stored[&node][id].clone()),
             });
             let known = known.collect();
-            merge.learn(&ids, known);
+            merge.resolve(&ids, known);
         }
         let page = merge.page(UnixMs(5));
         assert_eq!(names(&page), ["same", "updated"]);
@@ -403,27 +406,27 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_at_this_node_counts_and_what_is_at_no_replica_does_not() {
+    fn outbox_writes_count_and_non_replica_copies_do_not() {
         let configuration = group(5);
-        let mut kept = replicated(&configuration, &["gone".to_owned(), "old".to_owned()]);
-        let stranger = |name: &str| {
+        let mut stored = replicated(&configuration, &["gone".to_owned(), "old".to_owned()]);
+        let non_replica = |name: &str| {
             let of = replicas(&id(name), &configuration.members, 3);
             *configuration.members.iter().find(|node| !of.contains(node)).unwrap()
         };
-        kept.get_mut(&stranger("left")).unwrap().insert(id("left"), meta("left", 9));
-        kept.get_mut(&stranger("old")).unwrap().insert(id("old"), meta("old", 9));
+        stored.get_mut(&non_replica("left")).unwrap().insert(id("left"), meta("left", 9));
+        stored.get_mut(&non_replica("old")).unwrap().insert(id("old"), meta("old", 9));
         let queued = QueuedWrites {
             entries: vec![
-                (id("gone"), Known::Gone(Version { time: 2, node: 1 })),
-                (id("new"), Known::Live(meta("new", 3))),
+                (id("gone"), ListingEntry::Gone(Version { time: 2, node: 1 })),
+                (id("new"), ListingEntry::Live(meta("new", 3))),
             ],
             next: None,
         };
-        let mut merge = Merge::new(wanted(10), queued);
-        for (node, kept) in &kept {
-            merge.take(*node, page(kept, &wanted(10)));
+        let mut merge = ListingMerge::new(wanted(10), queued);
+        for (node, stored) in &stored {
+            merge.add_page(*node, page(stored, &wanted(10)));
         }
-        let asks = merge.settle(&configuration);
+        let asks = merge.find_disputed(&configuration);
         assert_eq!(asks.values().flatten().collect::<Vec<_>>(), [&id("new"); 3]);
         let page = merge.page(UnixMs(5));
         assert_eq!(names(&page), ["new", "old"]);
@@ -431,25 +434,25 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_object_is_absent_whatever_the_replicas_clocks_say() {
+    fn expired_object_is_hidden_by_local_clock() {
         let configuration = group(1);
         let expiring = ObjectMeta { expires_at: Some(UnixSecs(10).into()), ..meta("a", 1) };
         for (now, count) in [(9_999, 1), (10_000, 0)] {
-            let mut merge = Merge::new(wanted(10), QueuedWrites::default());
-            merge.take(node(1), ListingPage { items: vec![expiring.clone()], next: None });
-            merge.settle(&configuration);
+            let mut merge = ListingMerge::new(wanted(10), QueuedWrites::default());
+            merge.add_page(node(1), ListingPage { items: vec![expiring.clone()], next: None });
+            merge.find_disputed(&configuration);
             assert_eq!(merge.page(UnixMs(now)).items.len(), count);
         }
     }
 
     #[test]
-    fn a_page_that_answers_something_else_is_not_taken() {
+    fn page_not_matching_query_is_ignored() {
         let wanted = ListingQuery { prefix: "p/".into(), after: Some("p/b".into()), limit: 2 };
         let of = |names: &[&str], next: Option<&str>| ListingPage {
             items: names.iter().map(|name| meta(name, 1)).collect(),
             next: next.map(id),
         };
-        for (page, fits) in [
+        for (page, is_valid_page) in [
             (of(&["p/c", "p/d"], None), true),
             (of(&["p/c"], Some("p/x")), true),
             (of(&[], Some("p/x")), true),
@@ -462,35 +465,35 @@ mod tests {
             (of(&[], Some("p/b")), false),
             (of(&[], Some("q")), false),
         ] {
-            let mut merge = Merge::new(wanted.clone(), QueuedWrites::default());
-            assert_eq!(merge.take(node(1), page.clone()), fits, "{page:?}");
-            assert_eq!(merge.answered().len(), usize::from(fits));
+            let mut merge = ListingMerge::new(wanted.clone(), QueuedWrites::default());
+            assert_eq!(merge.add_page(node(1), page.clone()), is_valid_page, "{page:?}");
+            assert_eq!(merge.responded().len(), usize::from(is_valid_page));
         }
         // What is told of another object than was asked about is not believed.
         let mut merge =
-            Merge::new(super::ListingQuery { limit: 5, ..wanted }, QueuedWrites::default());
-        merge.take(node(1), of(&["p/c"], None));
-        merge.settle(&group(1));
-        merge.learn(&[id("p/c")], vec![Known::Live(meta("p/z", 9))]);
+            ListingMerge::new(super::ListingQuery { limit: 5, ..wanted }, QueuedWrites::default());
+        merge.add_page(node(1), of(&["p/c"], None));
+        merge.find_disputed(&group(1));
+        merge.resolve(&[id("p/c")], vec![ListingEntry::Live(meta("p/z", 9))]);
         assert_eq!(names(&merge.page(UnixMs(1))), ["p/c"]);
     }
 
     #[test]
-    fn fewer_than_the_replicas_of_an_object_may_be_missing() {
-        let answered = |keys: &[u8]| keys.iter().map(|key| node(*key)).collect::<BTreeSet<_>>();
+    fn coverage_needs_one_replica_of_every_object() {
+        let responded = |keys: &[u8]| keys.iter().map(|key| node(*key)).collect::<BTreeSet<_>>();
         let five = group(5);
-        assert!(covers(&five, &answered(&[1, 2, 5])));
-        assert!(!covers(&five, &answered(&[1, 2])));
-        assert!(covers(&group(2), &answered(&[1])));
-        assert!(!covers(&group(2), &answered(&[])));
+        assert!(covers(&five, &responded(&[1, 2, 5])));
+        assert!(!covers(&five, &responded(&[1, 2])));
+        assert!(covers(&group(2), &responded(&[1])));
+        assert!(!covers(&group(2), &responded(&[])));
         let old = |lost: &[u8]| {
             let members = (1..=3).map(node).collect();
-            Some(Old { members, replication_factor: 3, lost: answered(lost) })
+            Some(OldConfiguration { members, replication_factor: 3, lost: responded(lost) })
         };
         let joint = Configuration { old: old(&[]), ..group(5) };
-        assert!(covers(&joint, &answered(&[3])) && !covers(&joint, &answered(&[4, 5])));
+        assert!(covers(&joint, &responded(&[3])) && !covers(&joint, &responded(&[4, 5])));
         let mut forced = Configuration { old: old(&[1, 2]), ..group(5) };
-        forced.members = answered(&[3, 4, 5]);
-        assert!(covers(&forced, &answered(&[3, 4, 5])) && !covers(&forced, &answered(&[3, 4])));
+        forced.members = responded(&[3, 4, 5]);
+        assert!(covers(&forced, &responded(&[3, 4, 5])) && !covers(&forced, &responded(&[3, 4])));
     }
 }

@@ -1,7 +1,7 @@
 //! What every state machine here looks like to the one driver that makes an actor of it.
 
 use crate::{
-    group::clocks::ClockStanding,
+    group::clocks::ClockStatus,
     model::{
         hlc::Skew,
         time::{MonotonicUs, UnixMs},
@@ -9,29 +9,29 @@ use crate::{
 };
 
 /// A state machine. It learns of the world by events alone, and says by effects what is to be done.
-pub trait Core {
+pub trait StateMachine {
     /// What happens.
     type Event;
     /// What is to be done, in order.
     type Effect;
     /// What a step reads of the world beside its event: what is kept, say, or who can be reached.
-    type Shelf<'a>: ?Sized;
+    type Env<'a>: ?Sized;
 
     /// Advances by one event. What depends on time is done by the first event at or after [`next_due`](Self::next_due).
-    fn step(&mut self, now: Now, event: Self::Event, shelf: &Self::Shelf<'_>) -> Vec<Self::Effect>;
+    fn step(&mut self, now: Now, event: Self::Event, env: &Self::Env<'_>) -> Vec<Self::Effect>;
 
     /// Returns when the next step is wanted at the latest, if nothing happens before; `None` = never.
     fn next_due(&self) -> Option<MonotonicUs>;
 }
 
 /// A core that may not be there, as without a group: then nothing happens.
-impl<C: Core> Core for Option<C> {
+impl<C: StateMachine> StateMachine for Option<C> {
     type Event = C::Event;
     type Effect = C::Effect;
-    type Shelf<'a> = C::Shelf<'a>;
+    type Env<'a> = C::Env<'a>;
 
-    fn step(&mut self, now: Now, event: Self::Event, shelf: &Self::Shelf<'_>) -> Vec<Self::Effect> {
-        self.as_mut().map(|core| core.step(now, event, shelf)).unwrap_or_default()
+    fn step(&mut self, now: Now, event: Self::Event, env: &Self::Env<'_>) -> Vec<Self::Effect> {
+        self.as_mut().map(|machine| machine.step(now, event, env)).unwrap_or_default()
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
@@ -47,7 +47,7 @@ pub struct Now {
     /// The wall clock.
     pub wall: UnixMs,
     /// How it compares with those of the other members (rule 22).
-    pub clock: ClockStanding,
+    pub clock: ClockStatus,
     /// How far it may be off if it is right.
     pub skew: Skew,
     /// Fresh with each event.
@@ -58,7 +58,7 @@ pub struct Now {
 impl Now {
     /// A moment for a test of what reads no wall clock and wants no random number.
     pub(crate) fn at(monotonic: MonotonicUs) -> Self {
-        let (clock, skew) = (ClockStanding::Alone, Skew::default());
+        let (clock, skew) = (ClockStatus::Standalone, Skew::default());
         Self { monotonic, wall: UnixMs(0), clock, skew, entropy: 0 }
     }
 }
@@ -69,7 +69,7 @@ pub struct Ticket(pub u64);
 
 impl Ticket {
     /// Returns the next one, which is the last one from now on.
-    pub fn draw(&mut self) -> Self {
+    pub fn issue(&mut self) -> Self {
         self.0 += 1;
         *self
     }
@@ -77,4 +77,4 @@ impl Ticket {
 
 /// Says that what was asked for did not come. Why, is in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NoAnswer;
+pub struct NoResponse;

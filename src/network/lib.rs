@@ -7,5 +7,5 @@ pub mod overlay;
 pub mod probe;
 
 pub use link::{LinkOptions, Links};
-pub use overlay::{Libp2pOverlay, Surroundings};
+pub use overlay::{Libp2pOverlay, OverlayHooks};
 pub use probe::GrpcProbe;

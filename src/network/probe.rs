@@ -10,7 +10,7 @@ use tonic_health::pb::{
 use nomad_ports::PeerProbe;
 
 /// The longest that one look takes.
-const LIMIT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Looks over `grpc.health.v1.Health`, on a connection of its own.
 #[derive(Debug, Clone, Copy, Default)]
@@ -19,17 +19,17 @@ pub struct GrpcProbe;
 impl PeerProbe for GrpcProbe {
     fn serves(&self, address: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(async move {
-            let answer = tokio::time::timeout(LIMIT, check(address)).await;
+            let response = tokio::time::timeout(TIMEOUT, check(address)).await;
             // Late, unreachable, or no gRPC at all: whatever is there, it does not serve.
-            matches!(answer, Ok(Ok(ServingStatus::Serving)))
+            matches!(response, Ok(Ok(ServingStatus::Serving)))
         })
     }
 }
 
 async fn check(address: SocketAddr) -> Result<ServingStatus, Box<dyn Error + Send + Sync>> {
     let channel = Endpoint::from_shared(format!("http://{address}"))?.connect().await?;
-    let answer = HealthClient::new(channel).check(HealthCheckRequest::default()).await?;
-    Ok(answer.into_inner().status())
+    let response = HealthClient::new(channel).check(HealthCheckRequest::default()).await?;
+    Ok(response.into_inner().status())
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_node_that_says_it_serves_is_seen_to_serve() {
+    async fn probe_succeeds_only_for_serving_status() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let (reporter, service) = health_reporter();
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_listener_that_never_answers_does_not_serve() {
+    async fn probe_times_out_on_silent_listener() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         assert!(!GrpcProbe.serves(socket.local_addr().unwrap()).await);
     }

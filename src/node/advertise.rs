@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 /// Returns `bound`, with an address of this machine in the place of "all addresses": the one that its default route would
 /// send from, else the first of an interface that is not loopback, else loopback.
-pub fn reachable(bound: SocketAddr) -> SocketAddr {
+pub fn advertised_address(bound: SocketAddr) -> SocketAddr {
     if !bound.ip().is_unspecified() {
         return bound;
     }
@@ -17,9 +17,9 @@ pub fn reachable(bound: SocketAddr) -> SocketAddr {
 /// The address that the default route sends from. Nothing is sent: a UDP socket only looks its route up. The targets are
 /// addresses that are kept for documents (RFC 5737, RFC 3849).
 fn by_route(v6: bool) -> Option<IpAddr> {
-    let ask = |own: &str, far: &str| {
+    let ask = |own: &str, remote: &str| {
         let socket = UdpSocket::bind(own).ok()?;
-        socket.connect(far).ok()?;
+        socket.connect(remote).ok()?;
         Some(socket.local_addr().ok()?.ip())
     };
     let v4 = ask("0.0.0.0:0", "192.0.2.1:9");
@@ -43,13 +43,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_named_address_stays_and_all_addresses_become_one() {
-        let named: SocketAddr = "127.0.0.1:7".parse().unwrap();
-        assert_eq!(reachable(named), named);
+    fn only_wildcard_address_is_replaced() {
+        let explicit: SocketAddr = "127.0.0.1:7".parse().unwrap();
+        assert_eq!(advertised_address(explicit), explicit);
         for all in ["0.0.0.0:7", "[::]:7"] {
-            let told = reachable(all.parse().unwrap());
-            assert!(!told.ip().is_unspecified(), "{told}");
-            assert_eq!(told.port(), 7);
+            let advertised = advertised_address(all.parse().unwrap());
+            assert!(!advertised.ip().is_unspecified(), "{advertised}");
+            assert_eq!(advertised.port(), 7);
         }
     }
 }

@@ -19,21 +19,21 @@ const DEFAULT_MAX: usize = 1_000;
 /// The file that a process locks.
 const LOCK: &str = "lock";
 /// How the names of folders begin that [`DataDir::set_aside`] makes.
-const ASIDE: &str = "set-aside-";
+const SET_ASIDE_PREFIX: &str = "set-aside-";
 
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]
 pub enum DataDirError {
     /// Another process has it.
     #[error(
-        "the data directory {} is in use by {holder}; stop that one, or choose another with --data-dir",
+        "the data directory {} is in use by {owner}; stop that one, or choose another with --data-dir",
         dir.display()
     )]
     InUse {
         /// The directory.
         dir: PathBuf,
         /// Who has it.
-        holder: String,
+        owner: String,
     },
     /// All default ones are taken.
     #[error("all of {DEFAULT_ROOT}/node-0 to node-{} are in use; choose a directory with --data-dir", DEFAULT_MAX - 1)]
@@ -81,14 +81,14 @@ impl DataDir {
     ///
     /// # Errors
     /// When it is in use or cannot be made.
-    pub fn lock(named: Option<&Path>) -> Result<Self, DataDirError> {
-        if let Some(named) = named {
-            return Self::lock_one(named);
+    pub fn lock(explicit: Option<&Path>) -> Result<Self, DataDirError> {
+        if let Some(explicit) = explicit {
+            return Self::lock_one(explicit);
         }
         for index in 0..DEFAULT_MAX {
             match Self::lock_one(&Path::new(DEFAULT_ROOT).join(format!("node-{index}"))) {
                 Err(DataDirError::InUse { .. }) => {}
-                claimed => return claimed,
+                locked => return locked,
             }
         }
         Err(DataDirError::NoneFree)
@@ -115,11 +115,11 @@ impl DataDir {
                 let mut pid = String::new();
                 // Without the number the message is still true.
                 let _ = lock.read_to_string(&mut pid);
-                let holder = match pid.trim() {
+                let owner = match pid.trim() {
                     "" => "another process".to_owned(),
                     pid => format!("the process with pid {pid}"),
                 };
-                return Err(DataDirError::InUse { dir: dir.to_owned(), holder });
+                return Err(DataDirError::InUse { dir: dir.to_owned(), owner });
             }
             Err(TryLockError::Error(source)) => return Err(io(&lock_path)(source)),
         }
@@ -146,13 +146,13 @@ impl DataDir {
     /// # Errors
     /// When something cannot be moved.
     pub fn set_aside(&self) -> Result<PathBuf, DataDirError> {
-        let mut aside = (1..).map(|number| self.path.join(format!("{ASIDE}{number}")));
+        let mut aside = (1..).map(|number| self.path.join(format!("{SET_ASIDE_PREFIX}{number}")));
         let aside = aside.find(|path| !path.exists()).unwrap_or_default();
         let io = |source| DataDirError::Io { path: aside.clone(), source };
         DirBuilder::new().mode(0o700).create(&aside).map_err(io)?;
         for entry in fs::read_dir(&self.path).map_err(io)? {
             let (name, from) = entry.map(|entry| (entry.file_name(), entry.path())).map_err(io)?;
-            if name != LOCK && !name.as_encoded_bytes().starts_with(ASIDE.as_bytes()) {
+            if name != LOCK && !name.as_encoded_bytes().starts_with(SET_ASIDE_PREFIX.as_bytes()) {
                 fs::rename(from, aside.join(name)).map_err(io)?;
             }
         }
@@ -192,7 +192,7 @@ impl DataDir {
 ///
 /// # Errors
 /// When the directory cannot be written.
-pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn replace_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let partial = path.with_extension("partial");
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_held_by_one_at_a_time_and_the_error_names_the_holder() {
+    fn second_lock_fails_and_names_owner() {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("a/b");
         let held = DataDir::lock(Some(&dir)).unwrap();
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_aside_is_all_there() {
+    fn set_aside_preserves_all_files() {
         let dir = tempfile::tempdir().unwrap();
         let held = DataDir::lock(Some(dir.path())).unwrap();
         for time in ["first", "second"] {

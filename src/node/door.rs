@@ -16,8 +16,8 @@ use nomad_core::{
     spatial::SpatialQuery,
 };
 use nomad_service::{
-    Assurance, Entrance, ErrorKind, PlacesAnswer, ReadOptions, ServiceCall, ServiceError,
-    WriteOptions,
+    DurabilityGuarantee, ErrorKind, Frontend, ReadOptions, ServiceCall, ServiceError,
+    SpatialResult, WriteOptions,
 };
 
 /// What became of a write that took effect.
@@ -28,7 +28,7 @@ pub struct WriteReceipt {
     /// Whether there was no such object before.
     pub created: bool,
     /// Whose disks have it.
-    pub assurance: Assurance,
+    pub assurance: DurabilityGuarantee,
 }
 
 impl Node {
@@ -37,12 +37,12 @@ impl Node {
         let backend = self.backend.clone();
         async move {
             let mut views = backend.service.view.watch();
-            let mut notes = backend.starts.counted();
-            while backend.unready().is_some() {
+            let mut boot_acks = backend.boots.boot_acks();
+            while backend.unready_reason().is_some() {
                 // Both outlive their watches.
                 tokio::select! {
                     _ = views.changed() => {}
-                    _ = notes.changed() => {}
+                    _ = boot_acks.changed() => {}
                 }
             }
         }
@@ -74,7 +74,7 @@ impl Node {
         value: impl Into<Bytes>,
         options: WriteOptions,
     ) -> Result<WriteReceipt, ServiceError> {
-        self.keep("put", id, value.into(), (Condition::Absent, options)).await
+        self.write_value("put", id, value.into(), (Condition::Absent, options)).await
     }
 
     /// Replaces an object that is there. It keeps its creation time.
@@ -88,7 +88,7 @@ impl Node {
         value: impl Into<Bytes>,
         options: WriteOptions,
     ) -> Result<WriteReceipt, ServiceError> {
-        self.keep("update", id, value.into(), (Condition::Present, options)).await
+        self.write_value("update", id, value.into(), (Condition::Present, options)).await
     }
 
     /// Moves an object; `None` = it stands nowhere from now on. Its value and its version stay. The version of the receipt is that of
@@ -154,32 +154,42 @@ impl Node {
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] when the point to start from is not in the world; else see [`ServiceError`].
-    pub async fn find_places(
+    pub async fn find_spatial(
         &self,
         query: SpatialQuery,
         options: ReadOptions,
-    ) -> Result<PlacesAnswer, ServiceError> {
+    ) -> Result<SpatialResult, ServiceError> {
         let kind = if query.from.is_some() { "nearby" } else { "within" };
         let mut call = self.begin(kind, options.timeout);
         let world = self.backend.service.view.load().world;
         let from = query.from.map(|from| world.position(from.x, from.y)).transpose();
         let found = match from {
-            Ok(_) => call.find_places(query, options.mode, None).await,
+            Ok(_) => call.find_spatial(query, options.mode, None).await,
             Err(error) => Err(error.into()),
         };
         end(call, found)
     }
 
-    fn begin(&self, kind: &'static str, timeout: Option<std::time::Duration>) -> ServiceCall {
-        ServiceCall::begin(&self.backend.service, Entrance::Embedded, kind, None, timeout)
+    /// Former name of [`find_spatial`](Self::find_spatial).
+    #[deprecated(since = "0.2.0", note = "renamed to `find_spatial`")]
+    pub async fn find_places(
+        &self,
+        query: SpatialQuery,
+        options: ReadOptions,
+    ) -> Result<SpatialResult, ServiceError> {
+        self.find_spatial(query, options).await
     }
 
-    async fn keep(
+    fn begin(&self, kind: &'static str, timeout: Option<std::time::Duration>) -> ServiceCall {
+        ServiceCall::begin(&self.backend.service, Frontend::Embedded, kind, None, timeout)
+    }
+
+    async fn write_value(
         &self,
         kind: &'static str,
         id: &str,
         value: Bytes,
-        (usual, options): (Condition, WriteOptions),
+        (default_condition, options): (Condition, WriteOptions),
     ) -> Result<WriteReceipt, ServiceError> {
         let content = Content {
             value,
@@ -188,7 +198,7 @@ impl Node {
             content_type: options.content_type.clone(),
             spot: options.spot.clone(),
         };
-        let condition = options.condition.unwrap_or(usual);
+        let condition = options.condition.unwrap_or(default_condition);
         self.write(kind, id, Change::Write { content, condition }, &options).await
     }
 
@@ -202,9 +212,9 @@ impl Node {
         let id = ObjectId::parse(id)?;
         let mut call = self.begin(kind, options.timeout);
         let written = call.write(Tier::Group, &id, change, options.mode).await;
-        let assurance = call.assurance();
+        let assurance = call.durability();
         let written = match written {
-            Ok(Ok(Written::Kept { version, created })) => {
+            Ok(Ok(Written::Stored { version, created })) => {
                 Ok(WriteReceipt { version: Some(version), created, assurance })
             }
             Ok(Ok(Written::Removed)) => {
@@ -218,8 +228,8 @@ impl Node {
 }
 
 /// Ends a request with what came out of it.
-fn end<T>(mut call: ServiceCall, answer: Result<T, ServiceError>) -> Result<T, ServiceError> {
-    call.end(match &answer {
+fn end<T>(mut call: ServiceCall, result: Result<T, ServiceError>) -> Result<T, ServiceError> {
+    call.end(match &result {
         Ok(_) => Outcome::Done("answered"),
         Err(error) => match error.kind() {
             ErrorKind::Exists => Outcome::Refused("the id is taken"),
@@ -228,5 +238,5 @@ fn end<T>(mut call: ServiceCall, answer: Result<T, ServiceError>) -> Result<T, S
             _ => Outcome::Failed(error.to_string().into()),
         },
     });
-    answer
+    result
 }

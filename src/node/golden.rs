@@ -6,12 +6,12 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     own_start::Refusal,
-    record_file::{FORMAT, RecordFile},
+    record_file::{FORMAT, StateFile},
 };
 use nomad_core::{
     group::{
-        membership::Durable,
-        starts::{EndedStart, Marks, OwnStarts},
+        membership::MembershipHardState,
+        starts::{BootHistory, DurableSeq, EndedBoot},
     },
     home::losses::LostGroups,
     model::node_id::NodeId,
@@ -20,7 +20,7 @@ use nomad_doubles::golden::{all_versions, check_json, samples};
 
 fn check<T: Serialize + DeserializeOwned>(name: &str, records: &[T]) {
     let dir = tempfile::tempdir().unwrap();
-    let file = RecordFile::of(dir.path(), "record.json");
+    let file = StateFile::new(dir.path(), "record.json");
     let texts = records.iter().map(|record| {
         file.save(record).unwrap();
         fs::read_to_string(file.path()).unwrap()
@@ -34,7 +34,7 @@ fn check<T: Serialize + DeserializeOwned>(name: &str, records: &[T]) {
 
 #[test]
 fn membership_file_matches_and_decodes() {
-    check("file-membership", &samples::<Durable>());
+    check("file-membership", &samples::<MembershipHardState>());
 }
 
 #[test]
@@ -50,13 +50,13 @@ fn refused_file_matches_and_decodes() {
 /// Written by hand, since the generator's strings are not node ids.
 #[test]
 fn boots_file_matches_and_decodes() {
-    let boots = OwnStarts {
-        claim: 1,
-        start: 2,
-        began: Marks { kept: 3, logged: 4 },
+    let boots = BootHistory {
+        incarnation: 1,
+        boot: 2,
+        began: DurableSeq { store: 3, log: 4 },
         count: 5,
-        past: vec![EndedStart { start: 6, marks: Marks { kept: 7, logged: 8 } }],
-        noted: [NodeId::from_key([9; 32])].into(),
+        history: vec![EndedBoot { boot: 6, durable_seq: DurableSeq { store: 7, log: 8 } }],
+        acknowledgers: [NodeId::from_key([9; 32])].into(),
     };
     check("file-starts", &[boots]);
 }

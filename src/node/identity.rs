@@ -4,11 +4,11 @@ use std::{fs, io::ErrorKind, path::Path};
 
 use libp2p_identity::{Keypair, ed25519};
 
-use super::{DataDirError, data_dir::replace};
+use super::{DataDirError, data_dir::replace_atomically};
 use nomad_core::{
     group::{
-        deed::{GroupDeed, certificate},
-        membership::name_of,
+        deed::{GroupCredentials, certificate_payload},
+        membership::group_name,
     },
     model::node_id::NodeId,
 };
@@ -27,7 +27,7 @@ impl Identity {
     ///
     /// # Errors
     /// When the file cannot be read or written, or holds no key.
-    pub fn load_or_make(dir: &Path) -> Result<Self, DataDirError> {
+    pub fn load_or_create(dir: &Path) -> Result<Self, DataDirError> {
         let path = dir.join("identity.key");
         let io = |source| DataDirError::Io { path: path.clone(), source };
         let bad = |reason: String| DataDirError::Key { path: path.clone(), reason };
@@ -38,7 +38,7 @@ impl Identity {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let key = Keypair::generate_ed25519();
                 let bytes = key.to_protobuf_encoding().map_err(|error| bad(error.to_string()))?;
-                replace(&path, &bytes).map_err(io)?;
+                replace_atomically(&path, &bytes).map_err(io)?;
                 key
             }
             Err(error) => return Err(io(error)),
@@ -51,13 +51,14 @@ impl Identity {
     ///
     /// # Errors
     /// When the node's key does not sign.
-    pub fn found(&self, claim: u64) -> Result<GroupDeed, String> {
+    pub fn create_group_credentials(&self, incarnation: u64) -> Result<GroupCredentials, String> {
         let group = ed25519::Keypair::generate();
         let mut secret = [0; 32];
         secret.copy_from_slice(group.secret().as_ref());
-        let signed = certificate(&name_of(&self.node, claim), &group.public().to_bytes());
+        let signed =
+            certificate_payload(&group_name(&self.node, incarnation), &group.public().to_bytes());
         let signature = self.key.sign(&signed).map_err(|error| error.to_string())?;
-        Ok(GroupDeed { founder: self.node, claim, secret, signature })
+        Ok(GroupCredentials { founder: self.node, incarnation, secret, signature })
     }
 }
 
@@ -68,10 +69,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_made_once_and_is_its_owners_alone() {
+    fn key_is_created_once_with_owner_only_mode() {
         let dir = tempfile::tempdir().unwrap();
-        let first = Identity::load_or_make(dir.path()).unwrap();
-        let again = Identity::load_or_make(dir.path()).unwrap();
+        let first = Identity::load_or_create(dir.path()).unwrap();
+        let again = Identity::load_or_create(dir.path()).unwrap();
         assert_eq!(first.node, again.node);
         assert!(first.node.to_string().starts_with("12D3KooW"), "{}", first.node);
         let mode = fs::metadata(dir.path().join("identity.key")).unwrap().permissions().mode();
@@ -79,11 +80,11 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_key_is_an_error_and_stays_as_it_is() {
+    fn corrupt_key_is_reported_and_left_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("identity.key");
         fs::write(&path, b"broken").unwrap();
-        let error = Identity::load_or_make(dir.path()).unwrap_err().to_string();
+        let error = Identity::load_or_create(dir.path()).unwrap_err().to_string();
         assert!(error.contains("identity.key"), "{error}");
         assert_eq!(fs::read(&path).unwrap(), b"broken");
     }

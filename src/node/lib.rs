@@ -32,74 +32,74 @@ use tracing::{debug, error, info, warn};
 
 use self::{
     data_dir::DataDir,
-    gates::Gates,
+    gates::NodeLimits,
     identity::Identity,
     membership_file::MembershipFile,
-    own_start::{ClaimKeeper, OwnStart, Sequences},
-    record_file::RecordFile,
-    retirement::Retirement,
+    own_start::{Boot, IncarnationStore, Sequences},
+    record_file::StateFile,
+    retirement::Fencing,
     sockets::NodeSockets,
 };
 pub use self::{data_dir::DataDirError, door::WriteReceipt};
 use nomad_actors::{
-    Address, Context, Kit, TraceRecorder,
+    ActorSystem, Address, RequestContext, TraceRecorder,
     group_table::{self, GroupTableActor},
-    group_view::{GroupView, Published},
-    homes::{HomesActor, HomesArgs, HomesDoor},
-    losses::{self, LossBook, LossDesk, LossesActor, LossesArgs},
-    membership::{self, MembershipActor, MembershipDoor, MembershipMsg},
-    neighbours::{GroupAsker, NeighbourDoor, OwnGroup},
+    group_view::{GroupView, ViewCell},
+    homes::{HomesActor, HomesArgs, HomesRpcHandler},
+    losses::{self, LossesActor, LossesArgs, LostGroupHandle, LostGroupStore},
+    membership::{self, MembershipActor, MembershipMsg, MembershipRpcHandler},
+    neighbours::{GroupClient, GroupRpcHandler, LocalGroup},
     overlay::{self, OverlayActor},
     peer_links::PeerLinks,
-    publisher::{PublisherActor, PublisherArgs, PublisherGauge},
-    settler::{CellsOfGroups, ObjectsStood, SettlerActor, SettlerArgs, SettlerGauge},
+    publisher::{PublisherActor, PublisherArgs, PublisherStatus},
+    settler::{CellsProvider, GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
     shell::worker,
-    starts::{StartBook, StartsActor, StartsArgs},
-    supervisor::{ChildSpec, Root, nested},
+    starts::{BootsActor, BootsArgs, SharedBootRegistry},
+    supervisor::{ChildSpec, RootSupervisor, nested},
 };
 pub use nomad_api::status::NodeStatus;
 use nomad_api::status::SHUTTING_DOWN;
 use nomad_api::{
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
-    group_figures::StartFigures,
+    group_figures::BootCollector,
     grpc,
     home_figures::{HomesCollector, SettlingCollector},
     listener::{Listener, ListenerArgs, ListenerMsg},
-    metrics::{Metrics, NodeInfo, StoreStats},
-    overlay_figures::OverlayFigures,
-    places::PlaceFigures,
+    metrics::{Metrics, NodeInfo, StoreStatsFn},
+    overlay_figures::OverlayCollector,
+    places::ConnectionCollector,
     rest,
-    starting::{Starting, StartingGrpc, StartingRest},
+    starting::{StartupGrpcEdge, StartupResponder, StartupRestEdge},
     storage_figures::StorageCollector,
 };
 use nomad_config::{Config, SpatialConfig};
 use nomad_consensus::{self as consensus, RaftConsensus, RaftOptions, RaftTimes};
 use nomad_core::{
     group::{
-        starts::Starts,
+        starts::BootRegistry,
         view::{Founder, View},
     },
     home::{
-        losses::{LostGroups, TellerStanding},
-        settling::SettlingOptions,
+        losses::{BroadcasterStatus, LostGroups},
+        settling::SettlerOptions,
     },
     model::{hlc::Skew, node_id::NodeId},
-    outbox::Limits,
+    outbox::OutboxLimits,
 };
 use nomad_network::{
-    GrpcProbe, Libp2pOverlay, LinkOptions, Links, Surroundings,
-    link::{KeyError, watch_socket},
+    GrpcProbe, Libp2pOverlay, LinkOptions, Links, OverlayHooks,
+    link::{KeyError, enable_keep_alive},
     overlay::{OverlayError, OverlayOptions},
 };
 use nomad_ports::{
-    Clock, Consensus as _, DurableState as _, Entropy, GroupClock, ObjectStore, OsEntropy, Overlay,
-    PeerTransport, SystemClock,
+    Clock, Consensus as _, Entropy, GroupClock, MembershipStore as _, ObjectStore, OsEntropy,
+    Overlay, PeerTransport, SystemClock,
     object_store::StoreError,
     peer_transport::{LinkEvent, LinkFlow, Service},
 };
 use nomad_service::{
-    Beyond, LocationDoor, NodeService, PlacesDoor, Storage, StorageArgs, WorldMap,
-    durations::Operations,
+    LocationRpcHandler, NodeService, RemoteGroups, SpatialRpcHandler, Storage, StorageArgs,
+    WorldMap, durations::OperationLatencies,
 };
 use nomad_storage::{FaultInjector, FjallStore, StoreOpenError, StoreOptions};
 
@@ -184,13 +184,13 @@ pub enum StartError {
 
 impl StartError {
     /// Tells whether the node cannot go on with what is in its data directory.
-    fn is_of_lost_state(&self) -> bool {
+    fn is_unusable_state(&self) -> bool {
         use {DataDirError as Dir, StoreOpenError as Store, consensus::LogOpenError as Log};
         match self {
             Self::DataDir(Dir::Io { source, .. }) => source.kind() == ErrorKind::InvalidData,
             Self::DataDir(Dir::Mixed { .. } | Dir::Key { .. }) => true,
             Self::Store(error) => matches!(error, Store::Damaged { .. }),
-            Self::Log(error) => matches!(error, Log::Damaged { .. } | Log::Stranger { .. }),
+            Self::Log(error) => matches!(error, Log::Damaged { .. } | Log::WrongOwner { .. }),
             _ => false,
         }
     }
@@ -219,13 +219,13 @@ pub struct Node {
     backend: Arc<Backend>,
     phase: watch::Sender<NodePhase>,
     edges: Vec<Address<ListenerMsg>>,
-    root: Root,
+    root: RootSupervisor,
     store: Arc<FjallStore>,
     links: Arc<Links>,
     log: RaftConsensus,
-    _own_start: OwnStart,
-    _retirement: AbortOnDropHandle<()>,
-    _earlier: AbortOnDropHandle<()>,
+    _boot: Boot,
+    _fencing: AbortOnDropHandle<()>,
+    _legacy_migration: AbortOnDropHandle<()>,
     data_dir: DataDir,
     drain: Duration,
 }
@@ -237,7 +237,7 @@ impl std::fmt::Debug for Node {
 }
 
 /// What the start has claimed before the first actor runs.
-struct Ground {
+struct Resources {
     identity: Identity,
     data_dir: DataDir,
     sockets: NodeSockets,
@@ -250,9 +250,9 @@ struct Ground {
     store: Arc<FjallStore>,
     log: RaftConsensus,
     times: RaftTimes,
-    own_start: OwnStart,
-    starts: Arc<StartBook>,
-    losses: Arc<LossBook>,
+    boot: Boot,
+    boots: Arc<SharedBootRegistry>,
+    losses: Arc<LostGroupStore>,
 }
 
 impl Node {
@@ -262,19 +262,19 @@ impl Node {
     /// Says what cannot be used, with the way out. Nothing keeps running then.
     pub async fn start(options: StartOptions) -> Result<Self, StartError> {
         let dir = options.config.node.data_dir.clone();
-        let anew = options.rejoin_as_new.then(|| options.clone());
-        match (Self::open_here(options).await, anew) {
-            (Err(error), Some(options)) if error.is_of_lost_state() => {
+        let retry_options = options.rejoin_as_new.then(|| options.clone());
+        match (Self::open_boxed(options).await, retry_options) {
+            (Err(error), Some(options)) if error.is_unusable_state() => {
                 let aside = DataDir::lock(dir.as_deref())?.set_aside()?;
                 warn!(reason = %error, aside = %aside.display(), "{SET_ASIDE}");
-                Self::open_here(options).await
+                Self::open_boxed(options).await
             }
             (begun, _) => begun,
         }
     }
 
     /// Boxed, so that the start is compiled in this room, and not again in each program that has a node.
-    fn open_here(options: StartOptions) -> BoxFuture<'static, Result<Self, StartError>> {
+    fn open_boxed(options: StartOptions) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::open(options))
     }
 
@@ -284,22 +284,22 @@ impl Node {
         let skew = Skew { max_ms: config.clock.max_skew.as_millis() as u64 };
         let group_clock = GroupClock::new(clock, skew);
         let clock: Arc<dyn Clock> = group_clock.clone();
-        let gates = Gates::open(&config, &clock);
+        let node_limits = NodeLimits::open(&config, &clock);
         let data_dir = DataDir::lock(config.node.data_dir.as_deref())?;
         if rejoin_as_new && let Some(reason) = own_start::refusal(data_dir.path())? {
             let aside = data_dir.set_aside()?;
             warn!(reason, aside = %aside.display(), "{SET_ASIDE}");
         }
-        let identity = Identity::load_or_make(data_dir.path())?;
+        let identity = Identity::load_or_create(data_dir.path())?;
         let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
         let sockets = NodeSockets::bind(config.node.listen, &config.node.ports, &*entropy)?;
         let recorder =
             TraceRecorder::new(config.trace.records, Arc::clone(&clock), Arc::clone(&entropy));
-        let kit = Kit {
+        let system = ActorSystem {
             clock: Arc::clone(&clock),
             entropy,
             recorder: Arc::new(recorder),
-            census: Arc::default(),
+            registry: Arc::default(),
         };
         let sequences = Sequences::default();
         let store_options = StoreOptions {
@@ -316,13 +316,14 @@ impl Node {
             ..StoreOptions::new(data_dir.path().join("store"))
         };
         let founder = member::founder(&config, permanent, &identity, &sockets);
-        let view = Published::new(View::discovering(&founder));
-        let claimed = (data_dir, identity, sockets);
+        let view = ViewCell::new(View::discovering(&founder));
+        let acquired = (data_dir, identity, sockets);
         let opening = (store_options, sequences, Arc::clone(&view));
-        let shared = (&kit, group_clock);
-        let ground =
-            Ground::prepare(&config, claimed, shared, &gates, opening, accept_restored).await?;
-        let node = Self::build(config, (founder, view), (kit, gates), ground).await?;
+        let shared = (&system, group_clock);
+        let resources =
+            Resources::prepare(&config, acquired, shared, &node_limits, opening, accept_restored)
+                .await?;
+        let node = Self::build(config, (founder, view), (system, node_limits), resources).await?;
         node.data_dir.publish(&node.addresses)?;
         Ok(node)
     }
@@ -330,73 +331,79 @@ impl Node {
     async fn build(
         config: Config,
         (founder, view): (Founder, GroupView),
-        (kit, gates): (Kit, Gates),
-        ground: Ground,
+        (system, node_limits): (ActorSystem, NodeLimits),
+        resources: Resources,
     ) -> Result<Self, StartError> {
-        let Ground { identity, data_dir, sockets, links, link_listener, overlay, .. } = ground;
-        let (peer_links, store, log) = (ground.peer_links, ground.store, ground.log);
-        let (starts, own_start, losses) = (ground.starts, ground.own_start, ground.losses);
-        links.keep_starts(starts.clone());
+        let Resources { identity, data_dir, sockets, links, link_listener, overlay, .. } =
+            resources;
+        let (peer_links, store, log) = (resources.peer_links, resources.store, resources.log);
+        let (boots, boot, losses) = (resources.boots, resources.boot, resources.losses);
+        links.set_boot_registry(boots.clone());
         let listens = overlay.state().listens.into_iter().next().unwrap_or_default();
         let addresses = sockets.addresses(&identity, listens, data_dir.path());
         let (phase, watched) = watch::channel(NodePhase::Serving);
-        let gate = gates.clients;
-        let limits = gate.limits.clone();
+        let client_limits = node_limits.clients;
+        let limits = client_limits.limits.clone();
 
         let behind = Arc::clone(&link_listener);
         let storage = Storage::new(&StorageArgs {
-            kit: kit.clone(),
+            system: system.clone(),
             supervisor: "storage",
             store: store.clone(),
             transport: peer_links.clone(),
             view: Arc::clone(&view),
-            limits: Limits { entries: limits.outbox_entries, bytes: limits.outbox_bytes },
+            limits: OutboxLimits { entries: limits.outbox_entries, bytes: limits.outbox_bytes },
             ledger_cleanup: config.schedule.ledger_cleanup,
             repair: config.schedule.repair,
             cleanup: config.schedule.db_cleanup,
-            starts: Arc::clone(&starts),
-            left_behind: Arc::new(move || {
+            boots: Arc::clone(&boots),
+            on_left_behind: Arc::new(move || {
                 if let Some(membership) = behind.get() {
                     let from: Arc<str> = "replica_writer".into();
-                    membership.tell(&from, Context::default(), MembershipMsg::LeftBehind);
+                    membership.tell(&from, RequestContext::default(), MembershipMsg::LeftBehind);
                 }
             }),
         });
-        for (service, door) in storage.doors {
-            links.serve(service, door);
+        for (service, handler) in storage.handlers {
+            links.serve(service, handler);
         }
         let table_args = group_table::GroupTableArgs { consensus: Arc::new(log.clone()) };
         let (group_table, table_spec) =
-            worker::<GroupTableActor>(&kit, "group_table", "group", table_args);
-        let starts_args = StartsArgs {
-            book: Arc::clone(&starts),
+            worker::<GroupTableActor>(&system, "group_table", "group", table_args);
+        let boots_args = BootsArgs {
+            boots: Arc::clone(&boots),
             transport: peer_links.clone(),
             grace: config.group.quorum_loss_grace,
         };
-        let (_, starts_spec) = worker::<StartsActor>(&kit, "starts", "group", starts_args);
-        let own = OwnGroup { view: Arc::clone(&view), log: log.watch() };
-        let publishing = Arc::<PublisherGauge>::default();
+        let (_, boots_spec) = worker::<BootsActor>(&system, "starts", "group", boots_args);
+        let own = LocalGroup { view: Arc::clone(&view), log: log.watch() };
+        let publisher_status = Arc::<PublisherStatus>::default();
         let publisher_args = PublisherArgs {
             store: store.clone(),
             holders: overlay.clone(),
-            rounds: storage.upkeep,
+            registers: storage.register_client,
             own: own.clone(),
             mode: config.overlay.mode,
             inline_bytes: config.overlay.inline_bytes,
             bandwidth: config.overlay.bandwidth,
-            gauge: Arc::clone(&publishing),
+            status: Arc::clone(&publisher_status),
         };
         let (publisher, publisher_spec) =
-            worker::<PublisherActor>(&kit, "publisher", "network", publisher_args);
-        storage.rounds.publications().lead_to(publisher, Arc::clone(&view));
-        let (stood, settler_gauge) =
-            (Arc::<watch::Sender<ObjectsStood>>::default(), Arc::<SettlerGauge>::default());
+            worker::<PublisherActor>(&system, "publisher", "network", publisher_args);
+        storage.router.publisher().bind(publisher, Arc::clone(&view));
+        let (extent_watch, settler_status_cell) =
+            (Arc::<watch::Sender<GroupExtent>>::default(), Arc::<SettlerStatusCell>::default());
         let membership_args = membership::MembershipArgs {
-            config: member::membership(&config, founder.settings, overlay.sources(), &ground.times),
+            config: member::membership_config(
+                &config,
+                founder.settings,
+                overlay.sources(),
+                &resources.times,
+            ),
             view: Arc::clone(&view),
-            durable: Arc::new(ClaimKeeper {
-                file: MembershipFile::of(data_dir.path()),
-                starts: Arc::clone(&starts),
+            store: Arc::new(IncarnationStore {
+                file: MembershipFile::new(data_dir.path()),
+                boots: Arc::clone(&boots),
                 links: Arc::clone(&links),
             }),
             log: log.watch(),
@@ -404,120 +411,127 @@ impl Node {
             transport: peer_links,
             overlay: overlay.clone(),
             rescans: storage.rescans,
-            endings: storage.endings,
-            published: publishing.complete.subscribe(),
-            stood: stood.subscribe(),
-            losses: Arc::clone(&losses),
+            former_groups: storage.former_groups,
+            published: publisher_status.complete.subscribe(),
+            extent_watch: extent_watch.subscribe(),
+            lost_groups: Arc::clone(&losses),
         };
         let (membership, membership_spec) =
-            worker::<MembershipActor>(&kit, "membership", "group", membership_args);
-        let groups = GroupAsker::new(kit.clone(), own.clone(), links.clone(), overlay.clone());
-        let asker = (own.clone(), groups.clone());
-        losses.look_with(losses::witness(asker, overlay.clone(), Arc::clone(&kit.clock)));
-        let heard = overlay.clone();
+            worker::<MembershipActor>(&system, "membership", "group", membership_args);
+        let groups = GroupClient::new(system.clone(), own.clone(), links.clone(), overlay.clone());
+        let clients = (own.clone(), groups.clone());
+        losses.set_verifier(losses::verifier(clients, overlay.clone(), Arc::clone(&system.clock)));
+        let advert_source = overlay.clone();
         let map = Arc::new(WorldMap::new(
             Arc::clone(&view),
-            Arc::new(move || heard.offers()),
-            Arc::clone(&kit.clock),
+            Arc::new(move || advert_source.adverts()),
+            Arc::clone(&system.clock),
             config.group.remove_after.as_micros() as u64,
         ));
         let of_map = Arc::clone(&map);
-        let cells: CellsOfGroups = Arc::new(move || of_map.cells());
+        let cells: CellsProvider = Arc::new(move || of_map.cells());
         let homes_args = HomesArgs {
             own: own.clone(),
-            writers: storage.rounds,
+            router: storage.router,
             groups: groups.clone(),
             holders: overlay.clone(),
             overlay: overlay.clone(),
             cells: Arc::clone(&cells),
             lost: losses.watch(),
-            keep: storage.keep,
-            gauge: Arc::default(),
+            save_fork_loser: storage.save_fork_loser,
+            status_cell: Arc::default(),
         };
-        let homes_gauge = Arc::clone(&homes_args.gauge);
-        let (homes, homes_spec) = worker::<HomesActor>(&kit, "homes", "network", homes_args);
-        let homes_door = HomesDoor::new(kit.clone(), homes.clone());
-        links.serve(Service::Home, Arc::new(NeighbourDoor::new(own.clone(), homes_door)));
-        let places_door = PlacesDoor::new(storage.reads.clone());
-        links.serve(Service::Places, Arc::new(NeighbourDoor::new(own.clone(), places_door)));
-        let places = groups.at(Service::Places);
-        let location_door = LocationDoor::new(storage.reads.clone());
-        links.serve(Service::Location, Arc::new(NeighbourDoor::new(own.clone(), location_door)));
-        let locations = groups.at(Service::Location);
-        let (telling, standing) = watch::channel(TellerStanding::default());
+        let homes_status_cell = Arc::clone(&homes_args.status_cell);
+        let (homes, homes_spec) = worker::<HomesActor>(&system, "homes", "network", homes_args);
+        let homes_handler = HomesRpcHandler::new(system.clone(), homes.clone());
+        links.serve(Service::Home, Arc::new(GroupRpcHandler::new(own.clone(), homes_handler)));
+        let spatial_handler = SpatialRpcHandler::new(storage.reads.clone());
+        links.serve(Service::Spatial, Arc::new(GroupRpcHandler::new(own.clone(), spatial_handler)));
+        let spatial = groups.with_service(Service::Spatial);
+        let location_handler = LocationRpcHandler::new(storage.reads.clone());
+        links.serve(
+            Service::Location,
+            Arc::new(GroupRpcHandler::new(own.clone(), location_handler)),
+        );
+        let locations = groups.with_service(Service::Location);
+        let (status_sender, broadcast_status) = watch::channel(BroadcasterStatus::default());
         let losses_args = LossesArgs {
-            book: Arc::clone(&losses),
+            store: Arc::clone(&losses),
             holders: overlay.clone(),
-            held: store.clone(),
+            location_store: store.clone(),
             homes: homes.clone(),
             node: identity.node,
-            standing: telling,
+            status: status_sender,
         };
-        let (_, losses_spec) = worker::<LossesActor>(&kit, "losses", "network", losses_args);
+        let (_, losses_spec) = worker::<LossesActor>(&system, "losses", "network", losses_args);
         // Set once: there is one network.
-        let _ = storage.beyond.set(Beyond {
+        let _ = storage.remote.set(RemoteGroups {
             homes,
             holders: overlay.clone(),
             groups,
-            places,
+            spatial,
             locations,
-            losses: LossDesk { book: Arc::clone(&losses), own, standing },
+            lost_groups: LostGroupHandle {
+                store: Arc::clone(&losses),
+                own,
+                status: broadcast_status,
+            },
         });
         let overlay_args = overlay::OverlayArgs { run: overlay.clone() };
-        let (_, overlay_spec) = worker::<OverlayActor>(&kit, "overlay", "network", overlay_args);
+        let (_, overlay_spec) = worker::<OverlayActor>(&system, "overlay", "network", overlay_args);
         // Set once: there is one membership in the life of a node.
         let _ = link_listener.set(membership.clone());
         links.serve(Service::Log, log.handler());
-        let door = MembershipDoor::new(kit.clone(), membership.clone());
-        links.serve(Service::Membership, Arc::new(door));
+        let handler = MembershipRpcHandler::new(system.clone(), membership.clone());
+        links.serve(Service::Membership, Arc::new(handler));
 
         let stats_of = Arc::clone(&store);
-        let store_stats: StoreStats = Arc::new(move || (stats_of.health(), stats_of.counts()));
-        let (members, of_log) = (storage.gate, log.clone());
+        let store_stats: StoreStatsFn = Arc::new(move || (stats_of.health(), stats_of.stats()));
+        let (members, of_log) = (storage.member_filter, log.clone());
         let refused = move || members.refused() + of_log.refused();
-        let network = network_of(&overlay, &links, refused);
-        let operations = Arc::<Operations>::default();
-        let figures = storage.figures;
+        let network = network_status(&overlay, &links, refused);
+        let latencies = Arc::<OperationLatencies>::default();
+        let storage_stats = storage.stats;
         let metrics = Metrics::new(
-            Arc::clone(&kit.census),
+            Arc::clone(&system.registry),
             Arc::clone(&store_stats),
-            Arc::clone(&gate.admission),
+            Arc::clone(&client_limits.admission),
             (Arc::clone(&view), network.clone()),
-            Arc::clone(&operations),
+            Arc::clone(&latencies),
         )
-        .with(Box::new(StorageCollector {
-            kit: kit.clone(),
-            figures: figures.clone(),
+        .with_collector(Box::new(StorageCollector {
+            system: system.clone(),
+            stats: storage_stats.clone(),
             reads: storage.reads.clone(),
         }))
-        .with(Box::new(OverlayFigures {
-            clock: Arc::clone(&kit.clock),
-            publisher: publishing,
+        .with_collector(Box::new(OverlayCollector {
+            clock: Arc::clone(&system.clock),
+            publisher: publisher_status,
             holders: overlay.clone(),
-            book: store.clone(),
+            store: store.clone(),
         }))
-        .with(Box::new(StartFigures(Arc::clone(&starts))))
-        .with(Box::new(HomesCollector(homes_gauge)))
-        .with(Box::new(SettlingCollector(Arc::clone(&settler_gauge))))
-        .with(Box::new(PlaceFigures(Arc::clone(&gate.places))))
-        .with(Box::new(NodeInfo {
+        .with_collector(Box::new(BootCollector(Arc::clone(&boots))))
+        .with_collector(Box::new(HomesCollector(homes_status_cell)))
+        .with_collector(Box::new(SettlingCollector(Arc::clone(&settler_status_cell))))
+        .with_collector(Box::new(ConnectionCollector(Arc::clone(&client_limits.connection_slots))))
+        .with_collector(Box::new(NodeInfo {
             node_id: identity.node.to_string(),
             name: config.node.name.clone().unwrap_or_default(),
         }));
         let SpatialConfig { margin, settle_after, settle_rate } = config.spatial;
         let after_us = settle_after.as_micros() as u64;
         let settler_args = SettlerArgs {
-            options: SettlingOptions::new(margin, after_us, settle_rate as u64),
+            options: SettlerOptions::new(margin, after_us, settle_rate as u64),
             store: store.clone(),
             view: Arc::clone(&view),
             cells,
-            move_home: storage.writes.mover(),
-            stood,
-            gauge: settler_gauge,
+            transfer: storage.writes.transfer_fn(),
+            extent_watch,
+            status_cell: settler_status_cell,
         };
-        let (_, settler_spec) = worker::<SettlerActor>(&kit, "settler", "network", settler_args);
+        let (_, settler_spec) = worker::<SettlerActor>(&system, "settler", "network", settler_args);
         let service = Arc::new(NodeService {
-            kit: kit.clone(),
+            system: system.clone(),
             store: storage.writer,
             reads: storage.reads,
             writes: storage.writes,
@@ -528,55 +542,58 @@ impl Node {
             sweeper: storage.sweeper,
             probe: Arc::new(GrpcProbe),
             limits: service_limits(&config),
-            operations,
+            latencies,
         });
         let backend = Arc::new(Backend {
             service,
-            figures,
+            storage_stats,
             network,
-            starts: Arc::clone(&starts),
+            boots: Arc::clone(&boots),
             phase: watched,
             config,
-            admission: Arc::clone(&gate.admission),
-            places: Arc::clone(&gate.places),
+            admission: Arc::clone(&client_limits.admission),
+            connection_slots: Arc::clone(&client_limits.connection_slots),
             metrics,
             store_stats,
-            started: kit.clock.monotonic(),
+            started: system.clock.monotonic(),
         });
 
         let rest_edge = rest::edge(Arc::clone(&backend));
         let storage_edge = grpc::storage_edge(Arc::clone(&backend));
         let peer_edge = grpc::peer_edge(Arc::clone(&backend), Some(links.clone()));
-        let rest_args = rest_edge.listen(ListenerArgs::default(), sockets.rest, gate.clone());
-        let grpc_args = storage_edge.listen(ListenerArgs::default(), sockets.storage, gate);
-        let grpc_args = peer_edge.listen(grpc_args, sockets.peer, gates.nodes);
-        let (rest, rest_spec) = worker::<Listener>(&kit, "rest", "edge", rest_args);
-        let (grpc, grpc_spec) = worker::<Listener>(&kit, "grpc", "edge", grpc_args);
-        let of_group = vec![table_spec, ground.links_spec, starts_spec, membership_spec];
+        let rest_args =
+            rest_edge.listen(ListenerArgs::default(), sockets.rest, client_limits.clone());
+        let grpc_args =
+            storage_edge.listen(ListenerArgs::default(), sockets.storage, client_limits);
+        let grpc_args = peer_edge.listen(grpc_args, sockets.peer, node_limits.nodes);
+        let (rest, rest_spec) = worker::<Listener>(&system, "rest", "edge", rest_args);
+        let (grpc, grpc_spec) = worker::<Listener>(&system, "grpc", "edge", grpc_args);
+        let of_group = vec![table_spec, resources.links_spec, boots_spec, membership_spec];
         let of_network = vec![overlay_spec, losses_spec, publisher_spec, homes_spec, settler_spec];
         let mut children = vec![
-            nested(&kit, "storage", "node", storage.children),
-            nested(&kit, "network", "node", of_network),
-            nested(&kit, "group", "node", of_group),
+            nested(&system, "storage", "node", storage.children),
+            nested(&system, "network", "node", of_network),
+            nested(&system, "group", "node", of_group),
         ];
-        let superseded = starts.superseded();
+        let superseded = boots.superseded();
         if superseded.borrow().is_some() {
             // It is known before anything has begun.
             children.clear();
         }
-        children.push(nested(&kit, "edge", "node", vec![rest_spec, grpc_spec]));
-        let root = Root::start(&kit, "node", children).await.map_err(StartError::Actors)?;
-        let retirement = Retirement {
+        children.push(nested(&system, "edge", "node", vec![rest_spec, grpc_spec]));
+        let root =
+            RootSupervisor::start(&system, "node", children).await.map_err(StartError::Actors)?;
+        let fencing = Fencing {
             superseded,
             links: Arc::clone(&links),
             log: log.clone(),
             tree: root.stopper(),
             phase: phase.clone(),
             admission: Arc::clone(&backend.admission),
-            mark: own_start.refusal.clone(),
+            refusal_file: boot.refusal.clone(),
         };
-        let earlier = tokio::spawn(Arc::clone(&backend.service).bring_earlier_objects());
-        let _retirement = AbortOnDropHandle::new(tokio::spawn(retirement.wait()));
+        let legacy_migration = tokio::spawn(Arc::clone(&backend.service).migrate_legacy_tier());
+        let _fencing = AbortOnDropHandle::new(tokio::spawn(fencing.wait()));
         let edges = vec![rest, grpc];
         let drain = limits.drain;
         Ok(Self {
@@ -588,9 +605,9 @@ impl Node {
             store,
             links,
             log,
-            _own_start: own_start,
-            _retirement,
-            _earlier: AbortOnDropHandle::new(earlier),
+            _boot: boot,
+            _fencing,
+            _legacy_migration: AbortOnDropHandle::new(legacy_migration),
             data_dir,
             drain,
         })
@@ -617,7 +634,7 @@ impl Node {
     pub async fn retire(&self) {
         let lame_duck = self.backend.config.limits.lame_duck;
         if *self.phase.borrow() == NodePhase::Serving && !lame_duck.is_zero() {
-            self.phase.send_replace(NodePhase::Retiring);
+            self.phase.send_replace(NodePhase::LameDuck);
             tokio::time::sleep(lame_duck).await;
         }
     }
@@ -626,7 +643,7 @@ impl Node {
     pub async fn stop(self) {
         self.phase.send_replace(NodePhase::Draining);
         let from: Arc<str> = "node".into();
-        self.backend.service.membership.tell(&from, Context::default(), MembershipMsg::Stop);
+        self.backend.service.membership.tell(&from, RequestContext::default(), MembershipMsg::Stop);
         let admission = &self.backend.admission;
         admission.close(SHUTTING_DOWN);
         let drained = async {
@@ -635,12 +652,13 @@ impl Node {
             self.links.close().await;
             for edge in &self.edges {
                 // An edge that is down has nothing to finish.
-                let _ =
-                    edge.ask(&from, Context::default(), |reply| ListenerMsg::Drain { reply }).await;
+                let _ = edge
+                    .ask(&from, RequestContext::default(), |reply| ListenerMsg::Drain { reply })
+                    .await;
             }
         };
         if tokio::time::timeout(self.drain, drained).await.is_err() {
-            let left = self.backend.admission.in_hand();
+            let left = self.backend.admission.in_flight();
             warn!(left, "requests were cut off: they took longer than limits.drain");
         }
         self.root.stop().await;
@@ -656,13 +674,13 @@ impl Node {
     }
 }
 
-impl Ground {
+impl Resources {
     /// Claims everything that can be in the way of a start, and opens what is kept. Only then may the first actor run.
     async fn prepare(
         config: &Config,
         (data_dir, identity, sockets): (DataDir, Identity, NodeSockets),
-        (kit, group_clock): (&Kit, Arc<GroupClock>),
-        gates: &Gates,
+        (system, group_clock): (&ActorSystem, Arc<GroupClock>),
+        node_limits: &NodeLimits,
         (store_options, sequences, view): (StoreOptions, Sequences, GroupView),
         accept_restored: bool,
     ) -> Result<Self, StartError> {
@@ -671,7 +689,7 @@ impl Ground {
         let from: Arc<str> = "peer_links".into();
         let tell = move |event: LinkEvent| {
             if let Some(membership) = listener.get() {
-                membership.tell(&from, Context::default(), MembershipMsg::Link(event));
+                membership.tell(&from, RequestContext::default(), MembershipMsg::Link(event));
             }
         };
         let options = LinkOptions {
@@ -681,15 +699,16 @@ impl Ground {
         };
         let key = identity.key.clone();
         let links =
-            Links::new(key, options, group_clock, Arc::clone(&kit.entropy), Arc::new(tell))?;
+            Links::new(key, options, group_clock, Arc::clone(&system.entropy), Arc::new(tell))?;
         // Streams that others open notice a cut cable too.
-        watch_socket(&sockets.peer).map_err(|source| StartError::Bind {
+        enable_keep_alive(&sockets.peer).map_err(|source| StartError::Bind {
             listener: "peer",
             address: sockets.peer_address,
             key: "node.ports.peer",
             source,
         })?;
-        let (peer_links, links_spec) = PeerLinks::new(kit, "group", identity.node, links.clone());
+        let (peer_links, links_spec) =
+            PeerLinks::new(system, "group", identity.node, links.clone());
         let overlay = Libp2pOverlay::bind(OverlayOptions {
             keypair: identity.key.clone(),
             network: config.network.name.clone(),
@@ -699,33 +718,35 @@ impl Ground {
             peers: config.bootstrap.peers.clone(),
             dns: config.bootstrap.dns.clone(),
             mdns: config.bootstrap.mdns,
-            connections_max: gates.overlay_connections,
+            connections_max: node_limits.overlay_connections,
             discovery_window: config.bootstrap.discovery_window,
             dht_bootstrap: config.schedule.dht_bootstrap,
             data_dir: Some(data_dir.path().to_owned()),
-            clock: Arc::clone(&kit.clock),
+            clock: Arc::clone(&system.clock),
         })
         .await?;
         // From here to the end the listeners answer that the node is starting.
-        let _listening = answer_while_starting(&sockets, gates, identity.node, kit)?;
+        let _listening = serve_while_starting(&sockets, node_limits, identity.node, system)?;
         let store = tokio::task::spawn_blocking(|| FjallStore::open(store_options)).await;
         let store = Arc::new(store.map_err(|panic| StartError::Actors(panic.to_string()))??);
-        let losses = losses(data_dir.path(), &kit.clock)?;
-        overlay.keep_losses(losses.clone());
-        overlay.keep_book(store.clone());
+        let losses = losses(data_dir.path(), &system.clock)?;
+        overlay.set_lost_group_store(losses.clone());
+        overlay.set_location_store(store.clone());
         // The log takes the node's group up again at once, so it comes last: a node that replays a long journal is no voter.
         let times = RaftTimes::default();
         let founder = identity.clone();
         let options = RaftOptions {
             times,
             sequence: Arc::clone(&sequences.log),
-            deeds: Some(Arc::new(move |claim| founder.found(claim))),
+            credentials_factory: Some(Arc::new(move |incarnation| {
+                founder.create_group_credentials(incarnation)
+            })),
             ..RaftOptions::new(data_dir.path().join("group"), identity.node)
         };
         let log = RaftConsensus::open(options, peer_links.clone()).await?;
-        let claim = present_claim(data_dir.path(), &log).await?;
-        let named = (identity.node, claim);
-        let own_start = OwnStart::begin(data_dir.path(), named, &sequences, &*kit.entropy)?;
+        let incarnation = current_incarnation(data_dir.path(), &log).await?;
+        let identity_pair = (identity.node, incarnation);
+        let boot = Boot::begin(data_dir.path(), identity_pair, &sequences, &*system.entropy)?;
         let unreadable = |error: StoreError| StoreOpenError::Engine {
             dir: data_dir.path().to_owned(),
             reason: error.to_string(),
@@ -734,20 +755,20 @@ impl Ground {
             error!(
                 "--accept-restored: what this node remembered of the state of other members is forgotten"
             );
-            store.forget_starts().map_err(unreadable)?;
+            store.clear_boot_records().map_err(unreadable)?;
         }
-        let known = store.known_starts().map_err(unreadable)?;
+        let known = store.boot_records().map_err(unreadable)?;
         let port: Arc<dyn ObjectStore> = store.clone();
-        let starts = StartBook::new(
-            Starts::new(identity.node, own_start.own.clone(), known),
-            own_start.writer(),
-            move || sequences.marks(),
+        let boots = SharedBootRegistry::new(
+            BootRegistry::new(identity.node, boot.history.clone(), known),
+            boot.writer(),
+            move || sequences.durable_seq(),
             Arc::downgrade(&port),
             view,
         );
-        store.keep_starts(starts.clone());
-        if own_start.is_copy {
-            starts.supersede(&format!(
+        store.attach_boot_registry(boots.clone());
+        if boot.is_clone {
+            boots.supersede(&format!(
                 "superseded: {} runs on this machine already, with another data directory, and {} is a copy of it. Stop one of \
                  them, or start this one with --rejoin-as-new to make it a new node",
                 identity.node,
@@ -755,19 +776,19 @@ impl Ground {
             ));
         }
         let (met, to_meet) = (Arc::clone(&links), Arc::clone(&links));
-        overlay.surround(Surroundings {
-            start: own_start.own.start,
-            has_met: Box::new(move |node| met.has_met(node)),
-            meet: Box::new(move |address| {
+        overlay.set_hooks(OverlayHooks {
+            boot: boot.history.boot,
+            has_verified_link: Box::new(move |node| met.has_verified_link(node)),
+            identify: Box::new(move |address| {
                 let links = Arc::clone(&to_meet);
                 tokio::spawn(async move {
-                    if let Err(error) = links.meet(&address).await {
+                    if let Err(error) = links.identify(&address).await {
                         debug!(address, %error, "no copy of this node was met");
                     }
                 });
             }),
         });
-        log.take_up(starts.counted()).await?;
+        log.start(boots.boot_acks()).await?;
         Ok(Self {
             identity,
             data_dir,
@@ -780,64 +801,68 @@ impl Ground {
             store,
             log,
             times,
-            own_start,
-            starts,
+            boot,
+            boots,
             losses,
         })
     }
 }
 
 /// Opens what the node knows of groups that are lost: the file `lost-groups.json`.
-fn losses(dir: &Path, clock: &Arc<dyn Clock>) -> Result<Arc<LossBook>, DataDirError> {
-    let file = RecordFile::of(dir, "lost-groups.json");
+fn losses(dir: &Path, clock: &Arc<dyn Clock>) -> Result<Arc<LostGroupStore>, DataDirError> {
+    let file = StateFile::new(dir, "lost-groups.json");
     let io = |source| DataDirError::Io { path: file.path().to_owned(), source };
     let known: LostGroups = file.load().map_err(io)?.unwrap_or_default();
-    Ok(LossBook::new(known, Box::new(move |known| file.save(known)), Arc::clone(clock)))
+    Ok(LostGroupStore::new(known, Box::new(move |known| file.save(known)), Arc::clone(clock)))
 }
 
 /// Answers on all listeners, until what is returned is dropped, that the node is alive and starting.
-fn answer_while_starting(
+fn serve_while_starting(
     sockets: &NodeSockets,
-    gates: &Gates,
+    node_limits: &NodeLimits,
     node: NodeId,
-    kit: &Kit,
+    system: &ActorSystem,
 ) -> Result<Listener, StartError> {
-    let starting = Starting::new(node, Arc::clone(&kit.recorder));
-    let grpc = StartingGrpc(starting.clone());
+    let starting = StartupResponder::new(node, Arc::clone(&system.recorder));
+    let grpc = StartupGrpcEdge(starting.clone());
     let args = ListenerArgs::default()
-        .with(Arc::clone(&sockets.rest), gates.clients.clone(), StartingRest(starting))
-        .with(Arc::clone(&sockets.storage), gates.clients.clone(), grpc.clone())
-        .with(Arc::clone(&sockets.peer), gates.nodes.clone(), grpc);
+        .with(Arc::clone(&sockets.rest), node_limits.clients.clone(), StartupRestEdge(starting))
+        .with(Arc::clone(&sockets.storage), node_limits.clients.clone(), grpc.clone())
+        .with(Arc::clone(&sockets.peer), node_limits.nodes.clone(), grpc);
     Listener::open(&args).map_err(StartError::Actors)
 }
 
 /// Returns the node's claim. It voids the one of a node whose log is not there any more: an empty log under the same claim
 /// would vote a second time.
-async fn present_claim(dir: &Path, log: &RaftConsensus) -> Result<u64, DataDirError> {
-    let file = MembershipFile::of(dir);
+async fn current_incarnation(dir: &Path, log: &RaftConsensus) -> Result<u64, DataDirError> {
+    let file = MembershipFile::new(dir);
     let io = |source| DataDirError::Io { path: dir.join("membership.json"), source };
-    let mut durable = file.load().map_err(io)?.unwrap_or_default();
-    let is_lost = durable.home.is_some() && !log.keeps_group().await;
-    if let Some(group) = durable.home.take_if(|_| is_lost) {
-        let claim = durable.claim;
-        warn!(group, claim, "no log of the node's group is here: it comes back as a new member");
-        durable.claim += 1;
-        file.save(&durable).map_err(io)?;
+    let mut hard_state = file.load().map_err(io)?.unwrap_or_default();
+    let is_lost = hard_state.group.is_some() && !log.has_group().await;
+    if let Some(group) = hard_state.group.take_if(|_| is_lost) {
+        let incarnation = hard_state.incarnation;
+        warn!(
+            group,
+            claim = incarnation,
+            "no log of the node's group is here: it comes back as a new member"
+        );
+        hard_state.incarnation += 1;
+        file.save(&hard_state).map_err(io)?;
     }
-    Ok(durable.claim)
+    Ok(hard_state.incarnation)
 }
 
 /// What the edges look at of the network.
-fn network_of(
+fn network_status(
     overlay: &Arc<Libp2pOverlay>,
     links: &Arc<Links>,
     refused: impl Fn() -> u64 + Send + Sync + 'static,
 ) -> Network {
     let (known, state, links) = (Arc::clone(overlay), Arc::clone(overlay), Arc::clone(links));
     Network {
-        known: Arc::new(move |near| known.known(near)),
+        known_groups: Arc::new(move |near| known.known(near)),
         state: Arc::new(move || {
-            let links = links.readings();
+            let links = links.link_stats();
             let sum = |of: fn(&LinkFlow) -> u64| links.iter().map(|link| of(&link.sent)).sum();
             NetworkState {
                 overlay: state.state(),
@@ -846,8 +871,8 @@ fn network_of(
                     .filter_map(|link| Some((link.node, link.name.clone()?)))
                     .collect(),
                 links: links.iter().filter(|link| link.up_since.is_some()).count() as u64,
-                intrusions: refused(),
-                changed: links.iter().map(|link| link.changed).sum(),
+                non_member_messages: refused(),
+                checksum_failures: links.iter().map(|link| link.checksum_failures).sum(),
                 sent: LinkFlow {
                     messages: sum(|sent| sent.messages),
                     bytes: sum(|sent| sent.bytes),
@@ -871,23 +896,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn until_its_store_is_open_a_node_says_that_it_is_alive_and_starting() {
+    async fn node_reports_starting_until_store_opens() {
         let (clock, entropy) = (Arc::new(SystemClock::new()), Arc::new(OsEntropy));
         let recorder = Arc::new(TraceRecorder::new(128, clock.clone(), entropy.clone()));
-        let kit = Kit { clock, entropy, recorder, census: Arc::default() };
+        let system = ActorSystem { clock, entropy, recorder, registry: Arc::default() };
         let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let sockets = NodeSockets::bind(ip, &PortsConfig::default(), &OsEntropy).unwrap();
-        let gates = Gates::open(&Config::default(), &kit.clock);
+        let node_limits = NodeLimits::open(&Config::default(), &system.clock);
         let node = NodeId::from_key([7; 32]);
-        let listening = answer_while_starting(&sockets, &gates, node, &kit).unwrap();
+        let listening = serve_while_starting(&sockets, &node_limits, node, &system).unwrap();
         let ask = async |path: &str| {
             let mut stream = TcpStream::connect(sockets.rest_address).await.unwrap();
             let request =
                 format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
             stream.write_all(request.as_bytes()).await.unwrap();
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.unwrap();
-            answer
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.unwrap();
+            response
         };
         let alive = ask("/healthz").await;
         assert!(alive.starts_with("HTTP/1.1 200") && alive.contains(&node.to_string()), "{alive}");
@@ -900,7 +925,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_store_that_does_not_open_ends_the_start_and_nothing_keeps_running() {
+    async fn failed_store_open_releases_all_resources() {
         let dir = tempfile::tempdir().unwrap();
         let mut config = Config::default();
         config.node.data_dir = Some(dir.path().to_owned());

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use super::{advertise::reachable, identity::Identity, sockets::NodeSockets};
+use super::{advertise::advertised_address, identity::Identity, sockets::NodeSockets};
 use nomad_config::Config;
 use nomad_consensus::RaftTimes;
 use nomad_core::{
@@ -14,7 +14,7 @@ use nomad_ports::overlay::OverlaySources;
 
 /// How long a super-peer that can find others by multicast alone waits for a first answer. On a local network one comes within
 /// a second.
-const SILENCE: Duration = Duration::from_secs(2);
+const MULTICAST_WAIT: Duration = Duration::from_secs(2);
 
 /// Says what this node is.
 pub fn founder(
@@ -27,11 +27,11 @@ pub fn founder(
     let peer_host = if permanent { &hosts.super_peer_server } else { &hosts.peer_server };
     Founder {
         permanent,
-        claim: 1,
+        incarnation: 1,
         capacity: config.node.max_peers as u32,
         this: Member {
             node: identity.node,
-            rest: reachable(sockets.rest_address).to_string(),
+            rest: advertised_address(sockets.rest_address).to_string(),
             peer: advertise(peer_host.as_deref(), sockets.peer_address),
             storage: advertise(hosts.group_storage_server.as_deref(), sockets.storage_address),
             position: config.node.position,
@@ -47,15 +47,15 @@ pub fn founder(
 }
 
 /// Returns the address that others are told: the one that is named, with the port that is bound where it names none.
-fn advertise(named: Option<&str>, bound: SocketAddr) -> String {
-    match named.and_then(HostPort::read) {
-        Some(place) => place.or_port(bound.port()).to_string(),
-        None => reachable(bound).to_string(),
+fn advertise(configured: Option<&str>, bound: SocketAddr) -> String {
+    match configured.and_then(HostPort::parse) {
+        Some(address) => address.or_port(bound.port()).to_string(),
+        None => advertised_address(bound).to_string(),
     }
 }
 
 /// Says how its membership behaves.
-pub fn membership(
+pub fn membership_config(
     config: &Config,
     settings: Settings,
     sources: OverlaySources,
@@ -69,7 +69,7 @@ pub fn membership(
         discovery_window_us: us(config.bootstrap.discovery_window),
         silence_us: match sources {
             OverlaySources::Addresses => us(config.bootstrap.discovery_window),
-            _ => us(SILENCE),
+            _ => us(MULTICAST_WAIT),
         },
         provisional_poll_us: us(config.bootstrap.provisional_poll_interval),
         election_timeout_us: us(config.bootstrap.election_timeout),
@@ -81,7 +81,7 @@ pub fn membership(
         update_position_us: us(config.schedule.update_position),
         migration_cooldown_us: us(config.group.migration_cooldown),
         margin: config.spatial.margin,
-        ..MembershipConfig::with(config.node.max_peers as u32, settings)
+        ..MembershipConfig::new(config.node.max_peers as u32, settings)
     }
 }
 
@@ -90,9 +90,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_advertised_host_is_told_with_a_port_whatever_it_is() {
+    fn advertised_host_always_gets_a_port() {
         let bound = "0.0.0.0:6731".parse().unwrap();
-        for (named, told) in [
+        for (configured, expected) in [
             ("::1", "[::1]:6731"),
             ("[::1]", "[::1]:6731"),
             ("[fd00::7]:80", "[fd00::7]:80"),
@@ -100,7 +100,7 @@ mod tests {
             ("node-0.example.org", "node-0.example.org:6731"),
             ("node-0.example.org:80", "node-0.example.org:80"),
         ] {
-            assert_eq!(advertise(Some(named), bound), told);
+            assert_eq!(advertise(Some(configured), bound), expected);
         }
         let bound = "127.0.0.1:6731".parse().unwrap();
         assert_eq!(advertise(None, bound), "127.0.0.1:6731");

@@ -2,28 +2,28 @@
 
 use std::{io, path::Path};
 
-use super::record_file::RecordFile;
-use nomad_core::group::membership::Durable;
-use nomad_ports::DurableState;
+use super::record_file::StateFile;
+use nomad_core::group::membership::MembershipHardState;
+use nomad_ports::MembershipStore;
 
 /// The file `membership.json` of a data directory.
 #[derive(Debug, Clone)]
-pub struct MembershipFile(RecordFile);
+pub struct MembershipFile(StateFile);
 
 impl MembershipFile {
     /// Names the file of this data directory.
-    pub fn of(dir: &Path) -> Self {
-        Self(RecordFile::of(dir, "membership.json"))
+    pub fn new(dir: &Path) -> Self {
+        Self(StateFile::new(dir, "membership.json"))
     }
 }
 
-impl DurableState for MembershipFile {
-    fn load(&self) -> io::Result<Option<Durable>> {
+impl MembershipStore for MembershipFile {
+    fn load(&self) -> io::Result<Option<MembershipHardState>> {
         self.0.load()
     }
 
-    fn save(&self, durable: &Durable) -> io::Result<()> {
-        self.0.save(durable)
+    fn save(&self, hard_state: &MembershipHardState) -> io::Result<()> {
+        self.0.save(hard_state)
     }
 }
 
@@ -35,14 +35,18 @@ mod tests {
     use nomad_core::model::time::UnixSecs;
 
     #[test]
-    fn what_was_saved_last_is_loaded_and_a_damaged_file_is_an_error() {
+    fn file_round_trips_and_reports_corruption() {
         let dir = tempfile::tempdir().unwrap();
-        let file = MembershipFile::of(dir.path());
+        let file = MembershipFile::new(dir.path());
         assert_eq!(file.load().unwrap(), None);
-        for claim in [1, 7] {
-            let durable = Durable { claim, home: Some("group-x".into()), since: UnixSecs(claim) };
-            file.save(&durable).unwrap();
-            assert_eq!(file.load().unwrap(), Some(durable));
+        for incarnation in [1, 7] {
+            let hard_state = MembershipHardState {
+                incarnation,
+                group: Some("group-x".into()),
+                since: UnixSecs(incarnation),
+            };
+            file.save(&hard_state).unwrap();
+            assert_eq!(file.load().unwrap(), Some(hard_state));
         }
         for damaged in ["", "{", r#"{"format":2,"claim":1,"home":null}"#] {
             fs::write(dir.path().join("membership.json"), damaged).unwrap();

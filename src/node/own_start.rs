@@ -9,19 +9,19 @@ use super::{
     DataDirError,
     identity::Identity,
     membership_file::MembershipFile,
-    record_file::RecordFile,
-    witness::{self, MarkOf, WitnessFile},
+    record_file::StateFile,
+    witness::{self, BootMarkerFile, SeqField},
 };
-use nomad_actors::starts::{RecordWriter, StartBook};
+use nomad_actors::starts::{BootHistoryWriter, SharedBootRegistry};
 use nomad_core::{
     group::{
-        membership::Durable,
-        starts::{Beginning, Marks, OwnStarts, Witness},
+        membership::MembershipHardState,
+        starts::{BootHistory, BootKind, BootMarker, DurableSeq},
     },
     model::node_id::NodeId,
 };
 use nomad_network::Links;
-use nomad_ports::{DurableState, Entropy};
+use nomad_ports::{Entropy, MembershipStore};
 use nomad_storage::Sequence;
 
 /// What counts the batches of the two databases of a data directory.
@@ -33,34 +33,34 @@ pub struct Sequences {
 
 impl Sequences {
     /// How far this node's state has got.
-    pub fn marks(&self) -> Marks {
-        Marks { kept: self.store.number(), logged: self.log.number() }
+    pub fn durable_seq(&self) -> DurableSeq {
+        DurableSeq { store: self.store.number(), log: self.log.number() }
     }
 
-    fn tell(&self, witness: &WitnessFile) -> std::io::Result<()> {
-        self.store.follow(witness.follower(MarkOf::Store)?);
-        self.log.follow(witness.follower(MarkOf::Log)?);
+    fn mirror_to(&self, boot_marker: &BootMarkerFile) -> std::io::Result<()> {
+        self.store.observe(boot_marker.seq_writer(SeqField::Store)?);
+        self.log.observe(boot_marker.seq_writer(SeqField::Log)?);
         Ok(())
     }
 }
 
 /// The start of a process that runs.
 #[derive(Debug)]
-pub struct OwnStart {
+pub struct Boot {
     /// Its record, as it is on disk.
-    pub own: OwnStarts,
+    pub history: BootHistory,
     /// Set if the same node runs on this machine already.
-    pub is_copy: bool,
+    pub is_clone: bool,
     /// Where it is written down that the others refuse this node.
     pub refusal: RefusalFile,
-    file: RecordFile,
+    file: StateFile,
     /// Held for as long as the node runs.
-    _witness: Option<WitnessFile>,
+    _boot_marker: Option<BootMarkerFile>,
 }
 
 /// Remembers that the others refuse this node, for `--rejoin-as-new`.
 #[derive(Debug, Clone)]
-pub struct RefusalFile(RecordFile);
+pub struct RefusalFile(StateFile);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Refusal {
@@ -69,8 +69,8 @@ pub(crate) struct Refusal {
 
 impl RefusalFile {
     /// Names the file of this data directory.
-    pub fn of(dir: &Path) -> Self {
-        Self(RecordFile::of(dir, "refused.json"))
+    pub fn new(dir: &Path) -> Self {
+        Self(StateFile::new(dir, "refused.json"))
     }
 
     /// Takes what is written there: the reason.
@@ -93,110 +93,122 @@ impl RefusalFile {
 /// # Errors
 /// When its key cannot be read.
 pub fn refusal(dir: &Path) -> Result<Option<String>, DataDirError> {
-    if let Some(reason) = RefusalFile::of(dir).take() {
+    if let Some(reason) = RefusalFile::new(dir).take() {
         return Ok(Some(reason));
     }
-    let node = Identity::load_or_make(dir)?.node;
-    let is_copy = matches!(WitnessFile::take(node), Ok(None));
-    Ok(is_copy.then(|| format!("{node} runs on this machine already, with another directory")))
+    let node = Identity::load_or_create(dir)?.node;
+    let is_clone = matches!(BootMarkerFile::acquire(node), Ok(None));
+    Ok(is_clone.then(|| format!("{node} runs on this machine already, with another directory")))
 }
 
 /// Keeps the membership, and has the node's starts go with its claim.
-pub struct ClaimKeeper {
+pub struct IncarnationStore {
     pub file: MembershipFile,
-    pub starts: Arc<StartBook>,
+    pub boots: Arc<SharedBootRegistry>,
     pub links: Arc<Links>,
 }
 
-impl DurableState for ClaimKeeper {
-    fn load(&self) -> io::Result<Option<Durable>> {
+impl MembershipStore for IncarnationStore {
+    fn load(&self) -> io::Result<Option<MembershipHardState>> {
         self.file.load()
     }
 
-    fn save(&self, durable: &Durable) -> io::Result<()> {
-        self.file.save(durable)?;
-        if self.starts.move_to(durable.claim)? {
-            self.links.renew("this node goes on under another claim");
+    fn save(&self, hard_state: &MembershipHardState) -> io::Result<()> {
+        self.file.save(hard_state)?;
+        if self.boots.switch_incarnation(hard_state.incarnation)? {
+            self.links.reconnect_all("this node goes on under another claim");
         }
         Ok(())
     }
 }
 
-impl OwnStart {
+impl Boot {
     /// Begins, before the first batch of the process and before the first link. Store and log are open.
     ///
     /// # Errors
     /// When the directory is a copy, or its parts are of different times.
     pub fn begin(
         dir: &Path,
-        (node, claim): (NodeId, u64),
+        (node, incarnation): (NodeId, u64),
         sequences: &Sequences,
         entropy: &dyn Entropy,
     ) -> Result<Self, DataDirError> {
-        let file = RecordFile::of(dir, "starts.json");
+        let file = StateFile::new(dir, "starts.json");
         let io = |source| DataDirError::Io { path: file.path().to_owned(), source };
-        let (mut witness, mut said, mut is_copy) = (None, None, false);
-        match WitnessFile::take(node) {
-            Ok(Some((taken, says))) => (witness, said) = (Some(taken), says),
-            Ok(None) => is_copy = true,
+        let (mut boot_marker, mut recorded, mut is_clone) = (None, None, false);
+        match BootMarkerFile::acquire(node) {
+            Ok(Some((taken, contents))) => (boot_marker, recorded) = (Some(taken), contents),
+            Ok(None) => is_clone = true,
             Err(reason) => {
                 info!(%reason, "there is no place for a witness: each restart has to wait for the other members");
             }
         }
-        let on_disk = sequences.marks();
+        let on_disk = sequences.durable_seq();
         let fresh = || entropy.next_u64().max(1);
-        let own = match file.load::<OwnStarts>().map_err(io)? {
+        let history = match file.load::<BootHistory>().map_err(io)? {
             // A new claim begins with nothing that it could have lost.
-            Some(own) if own.claim != claim => OwnStarts::first(claim, fresh(), on_disk),
-            None if on_disk == Marks::default() => OwnStarts::first(claim, fresh(), on_disk),
+            Some(history) if history.incarnation != incarnation => {
+                BootHistory::first(incarnation, fresh(), on_disk)
+            }
+            None if on_disk == DurableSeq::default() => {
+                BootHistory::first(incarnation, fresh(), on_disk)
+            }
             // The record has gone, and its node has not.
-            None => OwnStarts::first(claim, fresh(), on_disk).anew(fresh(), on_disk),
-            Some(own) => {
-                check_parts(&own, sequences, dir)?;
-                match own.begin(on_disk, said) {
-                    Beginning::Same => own,
-                    Beginning::Anew => own.anew(fresh(), on_disk),
-                    Beginning::PutBack => {
+            None => BootHistory::first(incarnation, fresh(), on_disk).next_boot(fresh(), on_disk),
+            Some(history) => {
+                check_parts(&history, sequences, dir)?;
+                match history.classify(on_disk, recorded) {
+                    BootKind::Same => history,
+                    BootKind::New => history.next_boot(fresh(), on_disk),
+                    BootKind::RolledBack => {
                         warn!(
                             dir = %dir.display(),
                             "the data directory was put back from an older copy: what this node has kept since is not in it. \
                              Members that remember more will not let it take part"
                         );
-                        own.anew(fresh(), on_disk)
+                        history.next_boot(fresh(), on_disk)
                     }
                 }
             }
         };
-        file.save(&own).map_err(io)?;
-        sequences.store.begin(own.start);
-        sequences.log.begin(own.start);
-        if let Some(witness) = &witness {
-            let begun = witness.begin(Witness { start: own.start, marks: on_disk }, dir);
-            if let Err(error) = begun.and_then(|()| sequences.tell(witness)) {
+        file.save(&history).map_err(io)?;
+        sequences.store.begin(history.boot);
+        sequences.log.begin(history.boot);
+        if let Some(boot_marker) = &boot_marker {
+            let begun =
+                boot_marker.begin(BootMarker { boot: history.boot, durable_seq: on_disk }, dir);
+            if let Err(error) = begun.and_then(|()| sequences.mirror_to(boot_marker)) {
                 warn!(%error, "the node's witness cannot be written: the next restart has to wait for the other members");
             }
         }
-        witness::clear();
-        let refusal = RefusalFile::of(dir);
-        Ok(Self { own, is_copy, refusal, file, _witness: witness })
+        witness::remove_orphans();
+        let refusal = RefusalFile::new(dir);
+        Ok(Self { history, is_clone, refusal, file, _boot_marker: boot_marker })
     }
 }
 
-impl OwnStart {
+impl Boot {
     /// Returns what writes the record from now on.
-    pub fn writer(&self) -> RecordWriter {
+    pub fn writer(&self) -> BootHistoryWriter {
         let file = self.file.clone();
-        Box::new(move |own| file.save(own))
+        Box::new(move |history| file.save(history))
     }
 }
 
 /// Looks whether the store and the log are of the same time as the record.
-fn check_parts(own: &OwnStarts, sequences: &Sequences, dir: &Path) -> Result<(), DataDirError> {
+fn check_parts(
+    history: &BootHistory,
+    sequences: &Sequences,
+    dir: &Path,
+) -> Result<(), DataDirError> {
     let Sequences { store, log } = sequences;
-    let (start, number) = (store.start(), store.number());
+    let (boot, number) = (store.boot(), store.number());
     let parts = [
-        ("store", own.fits(start, number, |marks| marks.kept)),
-        ("group", own.fits(log.start(), log.number(), |marks| marks.logged)),
+        ("store", history.is_consistent_with(boot, number, |durable_seq| durable_seq.store)),
+        (
+            "group",
+            history.is_consistent_with(log.boot(), log.number(), |durable_seq| durable_seq.log),
+        ),
     ];
     match parts.iter().find(|(_, fits)| !fits) {
         None => Ok(()),

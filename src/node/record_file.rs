@@ -8,13 +8,13 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::data_dir::replace;
+use super::data_dir::replace_atomically;
 
 /// The format that this version writes.
 pub(crate) const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
-struct Formatted<T> {
+struct Versioned<T> {
     format: u32,
     #[serde(flatten)]
     record: T,
@@ -22,13 +22,13 @@ struct Formatted<T> {
 
 /// The file of a record.
 #[derive(Debug, Clone)]
-pub struct RecordFile {
+pub struct StateFile {
     path: PathBuf,
 }
 
-impl RecordFile {
+impl StateFile {
     /// Names a file of this data directory.
-    pub fn of(dir: &Path, name: &str) -> Self {
+    pub fn new(dir: &Path, name: &str) -> Self {
         Self { path: dir.join(name) }
     }
 
@@ -55,7 +55,7 @@ impl RecordFile {
             );
             io::Error::new(ErrorKind::InvalidData, text)
         };
-        let content: Formatted<T> =
+        let content: Versioned<T> =
             serde_json::from_slice(&bytes).map_err(|error| bad(error.to_string()))?;
         if content.format != FORMAT {
             let reason = format!("its format is {}, this version reads {FORMAT}", content.format);
@@ -69,6 +69,6 @@ impl RecordFile {
     /// # Errors
     /// When the disk refuses.
     pub fn save(&self, record: &impl Serialize) -> io::Result<()> {
-        replace(&self.path, &serde_json::to_vec(&Formatted { format: FORMAT, record })?)
+        replace_atomically(&self.path, &serde_json::to_vec(&Versioned { format: FORMAT, record })?)
     }
 }

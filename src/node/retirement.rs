@@ -13,17 +13,17 @@ use nomad_consensus::RaftConsensus;
 use nomad_network::Links;
 
 /// What takes part in the group.
-pub struct Retirement {
+pub struct Fencing {
     pub superseded: watch::Receiver<Option<Arc<str>>>,
     pub links: Arc<Links>,
     pub log: RaftConsensus,
     pub tree: ChildStopper,
     pub phase: watch::Sender<NodePhase>,
     pub admission: Arc<Admission>,
-    pub mark: RefusalFile,
+    pub refusal_file: RefusalFile,
 }
 
-impl Retirement {
+impl Fencing {
     /// Waits until the node is superseded, and ends its part then.
     pub async fn wait(mut self) {
         let reason = match self.superseded.wait_for(Option::is_some).await {
@@ -33,8 +33,8 @@ impl Retirement {
         // First what others could count on.
         self.links.stop();
         self.admission.close(&reason);
-        let (mark, text) = (self.mark, Arc::clone(&reason));
-        let _ = tokio::task::spawn_blocking(move || mark.write(&text)).await;
+        let (refusal_file, text) = (self.refusal_file, Arc::clone(&reason));
+        let _ = tokio::task::spawn_blocking(move || refusal_file.write(&text)).await;
         self.phase.send_replace(NodePhase::Superseded);
         error!(%reason, "this node takes no part any more");
         for part in ["group", "network", "storage"] {

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use nomad_core::{
-    group::clocks::{ClockComparison, ClockSighting, ClockStanding, ClockTrouble, Clocks},
+    group::clocks::{ClockComparison, ClockFault, ClockSample, ClockStatus, PeerClocks},
     model::{
         hlc::Skew,
         node_id::NodeId,
@@ -26,7 +26,7 @@ pub struct ClockReading {
     /// The wall clock's.
     pub wall: UnixMs,
     /// How that compares with those of the other members.
-    pub standing: ClockStanding,
+    pub status: ClockStatus,
 }
 
 /// A wall clock, which may jump, and a monotonic one, which does not.
@@ -37,14 +37,14 @@ pub trait Clock: Send + Sync + 'static {
     fn monotonic(&self) -> MonotonicUs;
 
     /// Says how the wall clock compares with those of the other members.
-    fn standing(&self) -> ClockStanding {
-        ClockStanding::Alone
+    fn status(&self) -> ClockStatus {
+        ClockStatus::Standalone
     }
 
     /// Returns all three at once.
     fn reading(&self) -> ClockReading {
-        let (monotonic, wall, standing) = (self.monotonic(), self.wall(), self.standing());
-        ClockReading { monotonic, wall, standing }
+        let (monotonic, wall, status) = (self.monotonic(), self.wall(), self.status());
+        ClockReading { monotonic, wall, status }
     }
 
     /// Returns how far it may be off if it is right.
@@ -53,7 +53,7 @@ pub trait Clock: Send + Sync + 'static {
     }
 
     /// Says why it is not confirmed, if it is not.
-    fn trouble(&self) -> Option<ClockTrouble> {
+    fn fault(&self) -> Option<ClockFault> {
         None
     }
 }
@@ -63,14 +63,14 @@ pub trait Clock: Send + Sync + 'static {
 pub struct GroupClock {
     own: Arc<dyn Clock>,
     skew: Skew,
-    clocks: Mutex<Clocks>,
+    clocks: Mutex<PeerClocks>,
     comparison: ArcSwap<ClockComparison>,
 }
 
 impl GroupClock {
     /// Makes it of this node's clock.
     pub fn new(own: Arc<dyn Clock>, skew: Skew) -> Arc<Self> {
-        let clocks = Clocks::new(own.monotonic(), skew.max_ms);
+        let clocks = PeerClocks::new(own.monotonic(), skew.max_ms);
         let comparison = ArcSwap::from_pointee(clocks.compare(own.monotonic()));
         Arc::new(Self { own, skew, clocks: Mutex::new(clocks), comparison })
     }
@@ -81,16 +81,16 @@ impl GroupClock {
     }
 
     /// Sets who the others are.
-    pub fn keep(&self, others: BTreeSet<NodeId>) {
-        self.change(|clocks| clocks.keep(others));
+    pub fn set_peers(&self, others: BTreeSet<NodeId>) {
+        self.change(|clocks| clocks.set_peers(others));
     }
 
     /// Takes note of what another node's clock showed.
-    pub fn see(&self, node: NodeId, seen: ClockSighting) {
-        self.change(|clocks| clocks.see(node, seen));
+    pub fn observe(&self, node: NodeId, sample: ClockSample) {
+        self.change(|clocks| clocks.observe(node, sample));
     }
 
-    fn change(&self, change: impl FnOnce(&mut Clocks)) {
+    fn change(&self, change: impl FnOnce(&mut PeerClocks)) {
         let mut clocks = self.clocks.lock();
         change(&mut clocks);
         self.comparison.store(Arc::new(clocks.compare(self.own.monotonic())));
@@ -106,24 +106,24 @@ impl Clock for GroupClock {
         self.own.monotonic()
     }
 
-    fn standing(&self) -> ClockStanding {
-        self.comparison.load().judge(self.own.monotonic(), self.own.wall())
+    fn status(&self) -> ClockStatus {
+        self.comparison.load().status_at(self.own.monotonic(), self.own.wall())
     }
 
     fn reading(&self) -> ClockReading {
         let (monotonic, own) = (self.own.monotonic(), self.own.wall());
         let comparison = self.comparison.load();
-        let (wall, standing) =
-            (comparison.corrected(monotonic, own), comparison.judge(monotonic, own));
-        ClockReading { monotonic, wall, standing }
+        let (wall, status) =
+            (comparison.corrected(monotonic, own), comparison.status_at(monotonic, own));
+        ClockReading { monotonic, wall, status }
     }
 
     fn skew(&self) -> Skew {
         self.skew
     }
 
-    fn trouble(&self) -> Option<ClockTrouble> {
-        self.comparison.load().trouble(self.own.monotonic(), self.own.wall())
+    fn fault(&self) -> Option<ClockFault> {
+        self.comparison.load().fault(self.own.monotonic(), self.own.wall())
     }
 }
 

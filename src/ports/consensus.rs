@@ -9,7 +9,7 @@ use tokio::sync::watch;
 pub use nomad_core::group::log_state::LogState;
 use nomad_core::{
     group::{
-        deed::GroupDeed,
+        deed::GroupCredentials,
         table::{Applied, GroupTable, TableCommand},
     },
     model::node_id::NodeId,
@@ -26,7 +26,7 @@ pub enum ConsensusError {
     },
     /// A node that is to take part in the log has no seat in the group's table. Nothing was written.
     #[error("{node} has no seat in the group's table; it can vote once it is a member")]
-    NoSeat {
+    NotAMember {
         /// The node.
         node: NodeId,
     },
@@ -58,8 +58,8 @@ pub trait Consensus: Send + Sync + 'static {
     fn follow(
         &self,
         group: String,
-        claim: u64,
-        deed: Option<Box<GroupDeed>>,
+        incarnation: u64,
+        credentials: Option<Box<GroupCredentials>>,
     ) -> BoxFuture<'static, Result<(), ConsensusError>>;
 
     /// Writes an entry, on the leader; returns what its application did, once this node has applied it.
@@ -68,7 +68,7 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// Sets who votes and who follows, on the leader. Both are members or about to become members. Nothing happens when it
     /// is so already; after an error it may be half done, and is finished by asking again.
-    fn arrange(
+    fn change_membership(
         &self,
         voters: BTreeSet<NodeId>,
         learners: BTreeSet<NodeId>,
@@ -78,9 +78,9 @@ pub trait Consensus: Send + Sync + 'static {
     /// it goes before all other voters. A leader that lives and is heard by a majority is not disturbed.
     fn campaign(&self);
 
-    /// Stops the leader's heartbeats in favour of `heir`, for whom the other voters then make way, or starts them again. A
+    /// Stops the leader's heartbeats in favour of `transfer_target`, for whom the other voters then make way, or starts them again. A
     /// pause also ends by itself: with the leadership, or when nobody has won for a few leases.
-    fn pause_heartbeats(&self, heir: Option<NodeId>);
+    fn pause_heartbeats(&self, transfer_target: Option<NodeId>);
 
     /// Leaves the group: stops, and deletes the log.
     fn leave(&self) -> BoxFuture<'static, Result<(), ConsensusError>>;

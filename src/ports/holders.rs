@@ -11,10 +11,13 @@ use super::{
 };
 use nomad_core::{
     home::{
-        holder::HolderPage,
-        losses::LossWord,
-        message::{Entry, HolderAnswer, HolderRequest, Record, RecordCopy, Signed, WordFault},
-        roster::{Keepers, Roster},
+        holder::LocationRecord,
+        losses::LossDeclaration,
+        message::{
+            HolderRequest, HolderResponse, HomeClaim, PublishedObject, PublishedValue, Signed,
+            StatementError,
+        },
+        roster::{HolderReadSet, KnownPeers},
     },
     model::{node_id::NodeId, object::ObjectId},
 };
@@ -29,10 +32,10 @@ pub trait Holders: Send + Sync + 'static {
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>>;
 
     /// Tells whether so many holders of an object were replaced a moment ago that their answers decide nothing yet.
-    fn are_new(&self, id: &ObjectId) -> bool;
+    fn recently_changed(&self, id: &ObjectId) -> bool;
 
     /// Returns who may have a copy of an object now.
-    fn keepers(&self, id: &ObjectId) -> BoxFuture<'static, Keepers>;
+    fn copy_holders(&self, id: &ObjectId) -> BoxFuture<'static, HolderReadSet>;
 
     /// Asks a holder, which may be this node. Whatever it does is durable before it answers.
     ///
@@ -42,13 +45,13 @@ pub trait Holders: Send + Sync + 'static {
         node: NodeId,
         request: HolderRequest,
         limit: Duration,
-    ) -> BoxFuture<'static, Result<HolderAnswer, String>>;
+    ) -> BoxFuture<'static, Result<HolderResponse, String>>;
 
     /// Takes note that what a holder has answered does not count. Whoever asks looks, for it takes long.
-    fn doubt(&self, node: NodeId, fault: WordFault);
+    fn report_invalid(&self, node: NodeId, fault: StatementError);
 
     /// Watches which nodes there are, as far as this one knows.
-    fn roster(&self) -> watch::Receiver<Arc<Roster>>;
+    fn known_peers(&self) -> watch::Receiver<Arc<KnownPeers>>;
 
     /// Returns what has gone to and fro since the node started.
     fn traffic(&self) -> HolderTraffic;
@@ -58,15 +61,15 @@ pub trait Holders: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HolderTraffic {
     /// Requests that this node has made.
-    pub asked: u64,
+    pub requests_sent: u64,
     /// Requests of others that it has answered.
     pub served: u64,
     /// Those of them that it has refused, with or without a fault.
     pub refused: u64,
-    /// What was wrong with those, in the order of [`WordFault::ALL`].
-    pub false_requests: [u64; WordFault::ALL.len()],
+    /// What was wrong with those, in the order of [`StatementError::ALL`].
+    pub invalid_requests: [u64; StatementError::ALL.len()],
     /// The same of answers to this node.
-    pub false_answers: [u64; WordFault::ALL.len()],
+    pub invalid_responses: [u64; StatementError::ALL.len()],
     /// Bytes received.
     pub bytes_in: u64,
     /// Bytes sent.
@@ -78,50 +81,50 @@ pub struct HolderJob {
     /// The request.
     pub request: HolderRequest,
     /// Entries that count as if they were there: those of groups that have not published all that they have.
-    pub implied: Vec<Entry>,
+    pub implied: Vec<HomeClaim>,
     /// Takes the answer once what it says is durable.
     pub done: HolderDone,
 }
 
 /// Takes the answer of a holder.
-pub type HolderDone = Box<dyn FnOnce(Result<HolderAnswer, StoreError>) + Send>;
+pub type HolderDone = Box<dyn FnOnce(Result<HolderResponse, StoreError>) + Send>;
 
 /// Returns how long a request is, roughly.
-pub fn bytes_of(request: &HolderRequest) -> usize {
-    let (entries, record) = match request {
+pub fn estimated_size_bytes(request: &HolderRequest) -> usize {
+    let (claims, record) = match request {
         HolderRequest::Publish { record, .. } => (2, Some(record)),
-        HolderRequest::HandOver { entries, record } => (entries.len() + 1, record.as_ref()),
+        HolderRequest::Handoff { claims, record } => (claims.len() + 1, record.as_ref()),
         _ => (1, None),
     };
-    let value = match record.map(|record| &record.word) {
-        Some(Record { copy: RecordCopy::Whole(object), .. }) => object.value.len(),
+    let value = match record.map(|record| &record.payload) {
+        Some(PublishedObject { copy: PublishedValue::Whole(object), .. }) => object.value.len(),
         _ => 0,
     };
-    entries * SIGNED_BYTES + value
+    claims * SIGNED_BYTES + value
 }
 
 /// Pages that have something in them that need not be kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tidy {
+pub struct LocationCleanup {
     /// Their objects.
     pub ids: Vec<ObjectId>,
     /// Whether the records go that are not too old: there is no room, and other nodes hold these objects.
-    pub is_short: bool,
+    pub is_low_on_space: bool,
 }
 
 /// The same as a job.
-pub struct TidyJob {
+pub struct CleanupJob {
     /// What to look at.
-    pub tidy: Tidy,
+    pub cleanup: LocationCleanup,
     /// Hears when it is done.
     pub done: JobDone,
 }
 
 /// What a node keeps for others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct HeldSum {
+pub struct LocationUsage {
     /// Of how many objects.
-    pub pages: u64,
+    pub records: u64,
     /// In how many bytes.
     pub bytes: u64,
 }
@@ -133,33 +136,33 @@ impl fmt::Debug for HolderJob {
 }
 
 /// Keeps which groups are lost for good.
-pub trait LossKeeper: Send + Sync + 'static {
+pub trait LostGroupSink: Send + Sync + 'static {
     /// Takes in what another node says of them. It is on disk when this returns. May block.
     ///
     /// # Errors
     /// Says, for people, why it is not believed, or not kept.
-    fn hear(&self, words: Vec<Signed<LossWord>>) -> Result<(), String>;
+    fn receive(&self, declarations: Vec<Signed<LossDeclaration>>) -> Result<(), String>;
 }
 
 /// What a node keeps as a holder: a page for each object. It is changed by [`StoreJob`](super::object_store::StoreJob)s.
-pub trait HolderBook: ObjectStore {
+pub trait LocationStore: ObjectStore {
     /// Returns the page of an object. May block.
     ///
     /// # Errors
     /// When the store cannot read it, or it does not read back.
-    fn page(&self, id: &ObjectId) -> Result<Option<HolderPage>, StoreError>;
+    fn location_record(&self, id: &ObjectId) -> Result<Option<LocationRecord>, StoreError>;
 
     /// Returns the pages behind `after`, sorted by id, at most `limit`, and fewer when they are large; none = there are no more. What
     /// does not read back is left out. May block.
     ///
     /// # Errors
     /// When the store cannot read them.
-    fn pages(
+    fn location_records(
         &self,
         after: Option<&ObjectId>,
         limit: usize,
-    ) -> Result<Vec<(ObjectId, HolderPage)>, StoreError>;
+    ) -> Result<Vec<(ObjectId, LocationRecord)>, StoreError>;
 
     /// Returns what the pages add up to, and the most bytes that they may have.
-    fn held(&self) -> (HeldSum, u64);
+    fn location_usage(&self) -> (LocationUsage, u64);
 }

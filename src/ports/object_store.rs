@@ -7,9 +7,9 @@ use std::fmt;
 
 use thiserror::Error;
 
-use super::holders::{HolderJob, TidyJob};
+use super::holders::{CleanupJob, HolderJob};
 use nomad_core::{
-    group::starts::StartChanges,
+    group::starts::BootChanges,
     home::HomeEpoch,
     model::{
         change::{Change, WriteRefusal, Written},
@@ -18,8 +18,8 @@ use nomad_core::{
         position::ObjectPosition,
         time::{UnixMs, UnixSecs},
     },
-    register::{Ancestry, Ballot, Register, ShardState, Value},
-    spatial::{Density, SpatialAnswer, SpatialQuery},
+    register::{Ballot, GroupVersionVector, Register, ShardState, Value},
+    spatial::{Density, SpatialQuery, SpatialResponse},
     world::{Extent, World},
 };
 pub use nomad_core::{
@@ -45,7 +45,7 @@ pub struct Receipt {
 
 /// What one sweep did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Swept {
+pub struct SweepResult {
     /// How many expired objects were removed.
     pub removed: usize,
     /// Whether more are waiting.
@@ -81,17 +81,17 @@ pub enum StoreJob {
         /// The most to remove in this batch.
         limit: usize,
         /// Takes the answer.
-        done: Box<dyn FnOnce(Result<Swept, StoreError>) + Send>,
+        done: Box<dyn FnOnce(Result<SweepResult, StoreError>) + Send>,
     },
     /// Registers to be kept as they are given, by the worker of their shard, which is the only one to write them.
     Registers(RegisterJob),
     /// Fast writes that are not replicated yet.
     Outbox(OutboxJob),
     /// A request to this node as a holder of an object.
-    Hold(HolderJob),
+    Holder(HolderJob),
     /// Drop what this node need not keep as a holder.
-    Tidy(TidyJob),
-    /// Write a batch even if nothing else is in it, so that what rides along is durable: see [`StartsRider`].
+    Cleanup(CleanupJob),
+    /// Write a batch even if nothing else is in it, so that what rides along is durable: see [`BootChangeSource`].
     Flush(JobDone),
 }
 
@@ -121,7 +121,7 @@ pub struct OutboxChange {
     /// no version, changes nothing.
     pub put: Vec<(ObjectId, Value)>,
     /// What the lines of entries have in them of earlier groups, after `put`. It stays with the entry until that is removed.
-    pub carried: Vec<(ObjectId, Ancestry)>,
+    pub version_vectors: Vec<(ObjectId, GroupVersionVector)>,
     /// Entries that are done, if they still have this version after `put`.
     pub remove: Vec<(ObjectId, Version)>,
     /// The store's clock is kept at this version at least.
@@ -156,7 +156,7 @@ pub struct RegisterHead {
     /// Whether its record does not read back: then there may be an object, and nothing else here is known.
     pub is_damaged: bool,
     /// The least floor of the group at which it may be forgotten when it holds no object; `None` = at none
-    /// ([`Tenure::forgotten_from`](nomad_core::home::Tenure::forgotten_from)).
+    /// ([`Ownership::gc_floor`](nomad_core::home::Ownership::gc_floor)).
     pub forgotten_from: Option<HomeEpoch>,
 }
 
@@ -171,8 +171,8 @@ impl fmt::Debug for StoreJob {
             Self::Outbox(job) => {
                 write!(f, "Outbox({} in, {} out)", job.change.put.len(), job.change.remove.len())
             }
-            Self::Hold(job) => job.fmt(f),
-            Self::Tidy(job) => write!(f, "Tidy({})", job.tidy.ids.len()),
+            Self::Holder(job) => job.fmt(f),
+            Self::Cleanup(job) => write!(f, "Tidy({})", job.cleanup.ids.len()),
             Self::Flush(_) => f.write_str("Flush"),
         }
     }
@@ -189,19 +189,19 @@ impl StoreJob {
                 batch_len: 0,
             }),
             Self::Sweep { done, .. } => done(Err(error)),
-            Self::Hold(job) => (job.done)(Err(error)),
+            Self::Holder(job) => (job.done)(Err(error)),
             Self::Registers(RegisterJob { done, .. })
             | Self::Outbox(OutboxJob { done, .. })
-            | Self::Tidy(TidyJob { done, .. })
+            | Self::Cleanup(CleanupJob { done, .. })
             | Self::Flush(done) => done(Err(error)),
         }
     }
 }
 
 /// What a node remembers of the starts of others. It is kept with batches that are written anyway.
-pub trait StartsRider: fmt::Debug + Send + Sync + 'static {
+pub trait BootChangeSource: fmt::Debug + Send + Sync + 'static {
     /// Returns what has changed and is not on disk.
-    fn changes(&self) -> StartChanges;
+    fn changes(&self) -> BootChanges;
     /// Hears that all changes up to a revision are on disk. Called before the jobs of the batch are answered.
     fn on_written(&self, revision: u64);
 }
@@ -250,7 +250,7 @@ impl StoreHealth {
 
 /// What the store counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct StoreCounts {
+pub struct StoreStats {
     /// Changes of the objects that are kept here, whoever took them. Several that were decided together count as one.
     pub writes: u64,
     /// Batches written.
@@ -430,7 +430,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the engine cannot read it, or it does not read back.
-    fn outbox_ancestry(&self, id: &ObjectId) -> Result<Ancestry, StoreError>;
+    fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError>;
 
     /// Returns the outbox's entries behind `after`, sorted by id, at most `limit`, and fewer when they are large; none =
     /// there are no more. What does not read back is left out and logged.
@@ -445,7 +445,7 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// Returns the next objects of the group that a question about places wants, of those that are kept here; `None` = it is not known yet
     /// where they stand, for the store was opened a moment ago.
-    fn places(&self, query: &SpatialQuery, now: UnixMs) -> SpatialAnswer;
+    fn spatial_query(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse;
 
     /// Returns in which squares of the world the objects stand that are kept here; `None` = that is not known yet.
     fn extent(&self, world: World) -> Option<Extent>;
@@ -461,5 +461,5 @@ pub trait ObjectStore: Send + Sync + 'static {
     fn health(&self) -> StoreHealth;
 
     /// Returns the counters.
-    fn counts(&self) -> StoreCounts;
+    fn stats(&self) -> StoreStats;
 }

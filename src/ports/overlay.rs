@@ -8,11 +8,11 @@ use tokio::sync::watch;
 pub use nomad_core::group::offer::FoundGroups;
 use nomad_core::{
     group::{
-        deed::GroupDeed,
-        directory::HeardOffer,
-        offer::{Offer, Seeker, Whereabouts},
+        deed::GroupCredentials,
+        directory::ReceivedAdvert,
+        offer::{GroupAdvert, Seeker, Whereabouts},
     },
-    home::message::Entry,
+    home::message::HomeClaim,
     model::{node_id::NodeId, time::MonotonicUs},
     world::Position,
 };
@@ -27,16 +27,16 @@ pub struct OverlayState {
     /// How many nodes were refused: of another network, or of another protocol version.
     pub refused: u64,
     /// How many offers were dropped because those who may make them have not signed them.
-    pub refused_offers: u64,
+    pub refused_adverts: u64,
     /// The configured places that did not answer for the whole of the discovery window, or longer.
-    pub silent: Vec<SilentPlace>,
+    pub unreachable_bootstrap: Vec<UnreachableBootstrap>,
 }
 
 /// A configured place at which no node answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SilentPlace {
+pub struct UnreachableBootstrap {
     /// As it is configured.
-    pub place: String,
+    pub address: String,
     /// Since when it is tried in vain.
     pub since: MonotonicUs,
     /// What came of the last try.
@@ -48,13 +48,13 @@ pub trait Overlay: Send + Sync + 'static {
     /// Announces this node's group, at once and then again and again, until it is called with `None`, which tells the
     /// network that the group is not to be had here any more. For super-peers. The overlay sets the offer's `seq`, and signs it
     /// with the node's key and the one in the group's deed.
-    fn announce(&self, offer: Option<Offer>, deed: Option<&GroupDeed>);
+    fn announce(&self, advert: Option<GroupAdvert>, credentials: Option<&GroupCredentials>);
 
     /// Says whether this node looks for a group, which its answers tell others.
     fn seek(&self, seeker: Option<Seeker>);
 
     /// Says where this node can be reached and to which group it belongs, which its answers tell others.
-    fn tell_whereabouts(&self, whereabouts: Option<Whereabouts>);
+    fn announce_whereabouts(&self, whereabouts: Option<Whereabouts>);
 
     /// Asks the nodes it knows (or finds within `window`) for the groups near a position, and gathers what they answer.
     /// Returns as soon as `enough` says so, else at the end of the window. Offers come merged: the newest of each group,
@@ -67,16 +67,16 @@ pub trait Overlay: Send + Sync + 'static {
     ) -> BoxFuture<'static, FoundGroups>;
 
     /// Returns all groups that this node has heard of lately.
-    fn offers(&self) -> Vec<HeardOffer>;
+    fn adverts(&self) -> Vec<ReceivedAdvert>;
 
     /// Returns the groups that this node has heard of lately, nearest first, as many as one answer names.
-    fn known(&self, near: Position) -> Vec<Offer>;
+    fn known(&self, near: Position) -> Vec<GroupAdvert>;
 
     /// Returns the entries that stand for every object: those of the groups, this node's own too, that have not published all that they have.
-    fn unpublished(&self) -> Vec<Entry>;
+    fn unpublished(&self) -> Vec<HomeClaim>;
 
     /// Counts how often these groups have changed.
-    fn heard(&self) -> watch::Receiver<u64>;
+    fn advert_changes(&self) -> watch::Receiver<u64>;
 
     /// Returns how the network looks from here.
     fn state(&self) -> OverlayState;

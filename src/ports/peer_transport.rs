@@ -7,7 +7,7 @@ use futures::{future::BoxFuture, stream::BoxStream};
 use thiserror::Error;
 
 use nomad_core::{
-    group::clocks::ClockSighting,
+    group::clocks::ClockSample,
     model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
 };
 
@@ -29,14 +29,14 @@ pub enum Service {
     /// Objects whose home is another group. For all nodes of the network.
     Home = 7,
     /// Which objects of other groups are near a point or in an area. For all nodes of the network.
-    Places = 8,
+    Spatial = 8,
     /// Which members keep an object of their group. For all nodes of the network.
     Location = 9,
 }
 
 impl Service {
     /// Returns the service with this number.
-    pub fn of(number: u32) -> Option<Self> {
+    pub fn from_number(number: u32) -> Option<Self> {
         let all = [
             Self::Log,
             Self::Membership,
@@ -45,7 +45,7 @@ impl Service {
             Self::Repair,
             Self::Listing,
             Self::Home,
-            Self::Places,
+            Self::Spatial,
             Self::Location,
         ];
         all.into_iter().find(|service| *service as u32 == number)
@@ -95,7 +95,7 @@ pub enum LinkError {
     },
     /// The other node belongs to another network, speaks another protocol version or is not who it should be.
     #[error("{to} is not one of ours: {reason}")]
-    Stranger {
+    ForeignPeer {
         /// The node or its address.
         to: String,
         /// What does not fit.
@@ -107,7 +107,7 @@ pub enum LinkError {
 pub trait PeerTransport: Send + Sync + 'static {
     /// Says to which nodes links are to be kept, and where their peer listeners are. Links to others are closed once
     /// they are idle.
-    fn keep(&self, peers: BTreeMap<NodeId, String>);
+    fn maintain(&self, peers: BTreeMap<NodeId, String>);
 
     /// Asks a node that a link is kept to.
     fn ask(
@@ -132,7 +132,7 @@ pub trait PeerTransport: Send + Sync + 'static {
     ) -> Result<(), LinkError>;
 
     /// Tells whether a link to this node stands now.
-    fn reaches(&self, node: NodeId) -> bool;
+    fn is_connected(&self, node: NodeId) -> bool;
 
     /// Asks whoever serves at `address` (`host:port` of a peer listener), over a link that is closed again when idle, and
     /// says who answered.
@@ -146,15 +146,15 @@ pub trait PeerTransport: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<(NodeId, Bytes), LinkError>>;
 
     /// Reads the figures of all links, and of those that are to be kept but do not stand; sorted by node.
-    fn readings(&self) -> Vec<LinkReading> {
+    fn link_stats(&self) -> Vec<LinkStats> {
         Vec::new()
     }
 }
 
 /// Makes the links that a [`PeerTransport`] sends over. For the actors that own the links' lives.
-pub trait LinkMaker: PeerTransport {
+pub trait LinkConnector: PeerTransport {
     /// Waits for as long as a link to a kept node stands, whichever side has opened it, and says why it is down. If there
-    /// is none, one is opened first, once, at the address that `keep` has named last. Dropping the future closes the link,
+    /// is none, one is opened first, once, at the address that `maintain` has named last. Dropping the future closes the link,
     /// unless it is not to be kept any more: then it may stay until it is idle.
     fn hold(&self, node: NodeId) -> BoxFuture<'static, LinkEnd>;
 }
@@ -163,7 +163,7 @@ pub trait LinkMaker: PeerTransport {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkEnd {
     /// For how long it stood; `None` = it could not be made.
-    pub stood: Option<Duration>,
+    pub uptime: Option<Duration>,
     /// Why it does not any more.
     pub error: LinkError,
 }
@@ -196,7 +196,7 @@ pub struct LinkFlow {
 
 /// The figures of one link.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LinkReading {
+pub struct LinkStats {
     /// The other node.
     pub node: NodeId,
     /// What people call it, as it says itself.
@@ -204,11 +204,11 @@ pub struct LinkReading {
     /// Where its peer listener is, if this node has been told or has opened the link.
     pub address: Option<String>,
     /// Whether the link is to be kept.
-    pub is_kept: bool,
+    pub is_maintained: bool,
     /// Since when it stands; `None` = it does not.
     pub up_since: Option<MonotonicUs>,
     /// Whether this node has opened it.
-    pub is_ours: bool,
+    pub is_outbound: bool,
     /// Why it is down, or was last.
     pub reason: Option<String>,
     /// What was sent.
@@ -220,20 +220,20 @@ pub struct LinkReading {
     /// Messages that were not taken because too many waited.
     pub refused: u64,
     /// The other node's requests that were refused because too many were in hand.
-    pub turned_away: u64,
+    pub shed: u64,
     /// The other node's messages that were dropped because they had changed on their way.
-    pub changed: u64,
+    pub checksum_failures: u64,
     /// Messages waiting to be sent.
     pub waiting: usize,
     /// Requests without an answer yet.
-    pub asked: usize,
+    pub outbound_in_flight: usize,
     /// The other node's requests in hand.
-    pub in_hand: usize,
+    pub inbound_in_flight: usize,
     /// From sending a request to its answer, smoothed as TCP does (RFC 6298, gain 1/8), with the time that the other node
     /// took for it. In microseconds.
     pub round_trip_us: Option<u64>,
     /// What the other node's wall clock was seen to show, while the link stands.
-    pub clock: Option<ClockSighting>,
+    pub clock: Option<ClockSample>,
 }
 
 /// What answers another node's messages: one per [`Service`].
@@ -241,7 +241,7 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Answers a request. `from` has proved that it holds that node's key.
     ///
     /// An `Err` is the reason of a refusal.
-    fn answer(
+    fn handle_request(
         &self,
         from: NodeId,
         trace: TraceContext,
@@ -249,7 +249,7 @@ pub trait PeerHandler: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Bytes, String>>;
 
     /// Takes a notice.
-    fn heard(&self, from: NodeId, trace: TraceContext, body: Bytes);
+    fn handle_notification(&self, from: NodeId, trace: TraceContext, body: Bytes);
 }
 
 /// What becomes of links.

@@ -3,23 +3,23 @@
 use futures::future::BoxFuture;
 
 use nomad_core::{
-    home::{GroupName, message::Entry},
+    home::{GroupName, message::HomeClaim},
     model::{
         object::{ObjectId, Version},
         time::MonotonicUs,
         trace::TraceContext,
     },
-    register::{RegisterOrder, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome},
 };
 
 /// Runs rounds.
-pub trait Rounds: Send + Sync + 'static {
+pub trait RegisterClient: Send + Sync + 'static {
     /// Carries an order out at this node, and says how it ended. Given up at `deadline`: the end of what had begun by then is
     /// [`RegisterOutcome::Unknown`].
     fn run(
         &self,
         id: ObjectId,
-        order: RegisterOrder,
+        operation: RegisterOp,
         trace: TraceContext,
         deadline: MonotonicUs,
     ) -> BoxFuture<'static, RegisterOutcome>;
@@ -30,7 +30,7 @@ pub trait Rounds: Send + Sync + 'static {
 
     /// Has an object that lives in this group, or is on its way from here, live in another one from now on. False: it does not yet, or that
     /// is not known.
-    fn give_away(
+    fn transfer(
         &self,
         id: ObjectId,
         to: GroupName,
@@ -39,8 +39,8 @@ pub trait Rounds: Send + Sync + 'static {
     ) -> BoxFuture<'static, bool>;
 
     /// Has somebody see to objects of which other groups have still to hear. Those that it does not come to are found again.
-    fn settle(&self, ids: Vec<ObjectId>);
+    fn release_receipts(&self, ids: Vec<ObjectId>);
 
     /// Has somebody find out whether an object of this group has another home too (home rule 18).
-    fn compare(&self, id: ObjectId, with: Entry);
+    fn check_fork(&self, id: ObjectId, with: HomeClaim);
 }

@@ -23,7 +23,7 @@ use futures::{
 use parking_lot::Mutex;
 
 /// How many futures are begun before the main one has its turn again.
-const BEGUN_MAX: usize = 16;
+const START_BATCH_MAX: usize = 16;
 /// The most that are left waiting then; those beyond are begun too. A client of HTTP/2 that takes its requests back may send any number.
 const WAITING_MAX: usize = 1_024;
 /// How many turns they take before other tasks may run.
@@ -48,35 +48,35 @@ pub struct TaskSpawner(Weak<TaskState>);
 struct TaskState {
     /// What was not begun yet.
     new: Mutex<VecDeque<BoxFuture<'static, ()>>>,
-    signs: Arc<TaskSigns>,
+    flags: Arc<WakeFlags>,
 }
 
 #[derive(Default)]
-struct TaskSigns {
+struct WakeFlags {
     raised: AtomicU8,
     task: AtomicWaker,
 }
 
-impl TaskSigns {
-    fn raise(&self, sign: u8) {
-        if self.raised.fetch_or(sign, AcqRel) == 0 {
+impl WakeFlags {
+    fn raise(&self, flag: u8) {
+        if self.raised.fetch_or(flag, AcqRel) == 0 {
             self.task.wake();
         }
     }
 
     /// Tells whether a sign was raised.
-    fn lower(&self, sign: u8) -> bool {
-        self.raised.fetch_and(!sign, AcqRel) & sign != 0
+    fn lower(&self, flag: u8) -> bool {
+        self.raised.fetch_and(!flag, AcqRel) & flag != 0
     }
 
-    fn waker(self: &Arc<Self>, sign: u8) -> Waker {
-        Waker::from(Arc::new(SignWaker(Arc::clone(self), sign)))
+    fn waker(self: &Arc<Self>, flag: u8) -> Waker {
+        Waker::from(Arc::new(FlagWaker(Arc::clone(self), flag)))
     }
 }
 
-struct SignWaker(Arc<TaskSigns>, u8);
+struct FlagWaker(Arc<WakeFlags>, u8);
 
-impl Wake for SignWaker {
+impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -91,7 +91,7 @@ impl TaskSpawner {
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         if let Some(state) = self.0.upgrade() {
             state.new.lock().push_back(future.boxed());
-            state.signs.raise(OTHERS);
+            state.flags.raise(OTHERS);
         }
     }
 
@@ -109,32 +109,33 @@ impl SharedTask {
 
     /// Runs all of them until `main` ends. The others go first, so that `main` finds all that they have to say.
     pub async fn run<F: Future>(self, main: F) -> F::Output {
-        let TaskState { new, signs } = &*self.0;
-        let (of_main, of_others) = (signs.waker(MAIN), signs.waker(OTHERS));
+        let TaskState { new, flags } = &*self.0;
+        let (of_main, of_others) = (flags.waker(MAIN), flags.waker(OTHERS));
         let mut others = FuturesUnordered::new();
         let mut main = pin!(main);
-        signs.raise(MAIN);
+        flags.raise(MAIN);
         poll_fn(|cx| {
-            signs.task.register(cx.waker());
-            signs.raised.fetch_or(RUNNING, AcqRel);
+            flags.task.register(cx.waker());
+            flags.raised.fetch_or(RUNNING, AcqRel);
             for _ in 0..TURNS_MAX {
-                if signs.lower(OTHERS) {
+                if flags.lower(OTHERS) {
                     let mut new = new.lock();
-                    let begun = new.len().min(BEGUN_MAX).max(new.len().saturating_sub(WAITING_MAX));
+                    let begun =
+                        new.len().min(START_BATCH_MAX).max(new.len().saturating_sub(WAITING_MAX));
                     others.extend(new.drain(..begun).map(|it| AssertUnwindSafe(it).catch_unwind()));
                     if !new.is_empty() {
-                        signs.raise(OTHERS);
+                        flags.raise(OTHERS);
                     }
                     drop(new);
                     let cx = &mut Context::from_waker(&of_others);
                     while let Poll::Ready(Some(_)) = others.poll_next_unpin(cx) {}
                 }
-                if signs.lower(MAIN)
+                if flags.lower(MAIN)
                     && let Poll::Ready(end) = main.as_mut().poll(&mut Context::from_waker(&of_main))
                 {
                     return Poll::Ready(end);
                 }
-                if signs.raised.compare_exchange(RUNNING, 0, AcqRel, Acquire).is_ok() {
+                if flags.raised.compare_exchange(RUNNING, 0, AcqRel, Acquire).is_ok() {
                     return Poll::Pending;
                 }
             }
@@ -153,28 +154,30 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_run_in_their_order_on_one_task_and_the_main_one_has_turns_between() {
-        let (task, (say, mut said)) = (SharedTask::default(), mpsc::channel(BEGUN_MAX + 2));
-        for place in 0..BEGUN_MAX + 2 {
-            let say = say.clone();
-            task.spawner().spawn(async move { say.try_send((place, tokio::task::id())).unwrap() });
+    async fn futures_run_in_order_on_one_task() {
+        let (task, (sender, mut receiver)) =
+            (SharedTask::default(), mpsc::channel(START_BATCH_MAX + 2));
+        for index in 0..START_BATCH_MAX + 2 {
+            let sender = sender.clone();
+            task.spawner()
+                .spawn(async move { sender.try_send((index, tokio::task::id())).unwrap() });
         }
-        drop(say);
+        drop(sender);
         let main = async move {
-            assert_eq!(said.len(), BEGUN_MAX);
-            let mut places = Vec::new();
-            while let Some((place, id)) = said.recv().await {
+            assert_eq!(receiver.len(), START_BATCH_MAX);
+            let mut indices = Vec::new();
+            while let Some((index, id)) = receiver.recv().await {
                 assert_eq!(id, tokio::task::id());
-                places.push(place);
+                indices.push(index);
             }
-            places
+            indices
         };
-        let places = tokio::spawn(task.run(main)).await.unwrap();
-        assert!(places.into_iter().eq(0..BEGUN_MAX + 2));
+        let indices = tokio::spawn(task.run(main)).await.unwrap();
+        assert!(indices.into_iter().eq(0..START_BATCH_MAX + 2));
     }
 
     #[tokio::test]
-    async fn a_main_future_that_spawns_ever_more_does_not_pile_them_up() {
+    async fn spawn_backlog_is_bounded() {
         let task = SharedTask::default();
         let (spawner, held) = (task.spawner(), Arc::new(()));
         let main = async {
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_ends_its_own_future_and_the_rest_ends_with_the_main_one() {
+    async fn panic_ends_only_its_own_future() {
         let task = SharedTask::default();
         let spawner = task.spawner();
         let ((done, is_done), (held, is_dropped)) = (oneshot::channel(), oneshot::channel::<()>());
@@ -210,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_future_that_never_rests_holds_up_neither_the_main_one_nor_other_tasks() {
+    async fn busy_future_does_not_starve_others() {
         let task = SharedTask::default();
         task.spawner().spawn(poll_fn(|cx| {
             cx.waker().wake_by_ref();
@@ -220,19 +223,19 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn no_wake_from_another_thread_is_lost() {
-        let (task, (say, mut said)) = (SharedTask::default(), mpsc::channel(1));
+    async fn cross_thread_wakeups_are_not_lost() {
+        let (task, (sender, mut receiver)) = (SharedTask::default(), mpsc::channel(1));
         let spawner = task.spawner();
-        let main = async move { while said.recv().await.is_some() {} };
+        let main = async move { while receiver.recv().await.is_some() {} };
         let running = tokio::spawn(task.run(main));
         for _ in 0..10_000 {
             let ((go, may_go), (done, is_done)) = (oneshot::channel(), oneshot::channel());
             spawner.spawn(async move { done.send(may_go.await).unwrap() });
-            say.send(()).await.unwrap();
+            sender.send(()).await.unwrap();
             go.send(()).unwrap();
             is_done.await.unwrap().unwrap();
         }
-        drop(say);
+        drop(sender);
         running.await.unwrap();
     }
 }

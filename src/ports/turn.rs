@@ -15,43 +15,43 @@ use futures::task::AtomicWaker;
 ///
 /// It costs a look at the sockets, and perhaps a thread woken for nothing: worth it only where others are likely to have something.
 #[derive(Debug)]
-pub struct TaskTurn {
-    sign: Arc<TurnSign>,
+pub struct TaskYield {
+    signal: Arc<YieldSignal>,
     waker: Waker,
     is_waited_for: bool,
 }
 
 #[derive(Debug, Default)]
-struct TurnSign {
-    has_come: AtomicBool,
+struct YieldSignal {
+    is_ready: AtomicBool,
     task: AtomicWaker,
 }
 
-impl Wake for TurnSign {
+impl Wake for YieldSignal {
     fn wake(self: Arc<Self>) {
-        self.has_come.store(true, Release);
+        self.is_ready.store(true, Release);
         self.task.wake();
     }
 }
 
-impl Default for TaskTurn {
+impl Default for TaskYield {
     fn default() -> Self {
-        let sign = Arc::<TurnSign>::default();
-        Self { waker: Waker::from(Arc::clone(&sign)), sign, is_waited_for: false }
+        let signal = Arc::<YieldSignal>::default();
+        Self { waker: Waker::from(Arc::clone(&signal)), signal, is_waited_for: false }
     }
 }
 
-impl TaskTurn {
+impl TaskYield {
     /// Is ready once the others have run. It may be polled in between: whatever else wakes the task does not bring its turn.
     pub fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
-        self.sign.task.register(cx.waker());
+        self.signal.task.register(cx.waker());
         if !self.is_waited_for {
             self.is_waited_for = true;
             // Its first poll says whom to wake, and that is all that is wanted of it.
             let after_others = pin!(tokio::task::yield_now());
             let _ = after_others.poll(&mut Context::from_waker(&self.waker));
         }
-        if !self.sign.has_come.swap(false, AcqRel) {
+        if !self.signal.is_ready.swap(false, AcqRel) {
             return Poll::Pending;
         }
         self.is_waited_for = false;
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     /// Tasks that are woken together, each of which wakes the one that waits for its turn.
-    async fn tasks_before_the_turn(tasks: u32) -> u32 {
+    async fn tasks_run_before_yield(tasks: u32) -> u32 {
         let (ran, sender) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicWaker::new()));
         for _ in 0..tasks {
             let (ran, sender) = (Arc::clone(&ran), Arc::clone(&sender));
@@ -78,26 +78,26 @@ mod tests {
                 sender.wake();
             });
         }
-        let mut turn = TaskTurn::default();
+        let mut task_yield = TaskYield::default();
         poll_fn(|cx| {
             sender.register(cx.waker());
-            turn.poll(cx)
+            task_yield.poll(cx)
         })
         .await;
         ran.load(Relaxed)
     }
 
     #[tokio::test]
-    async fn a_turn_comes_after_all_that_are_ready_whoever_wakes_the_task() {
-        assert_eq!(tasks_before_the_turn(5).await, 5);
+    async fn task_yield_waits_for_all_ready_tasks() {
+        assert_eq!(tasks_run_before_yield(5).await, 5);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_turn_comes_again_and_again() {
+    async fn task_yield_is_reusable() {
         let turns = tokio::spawn(async {
-            let mut turn = TaskTurn::default();
+            let mut task_yield = TaskYield::default();
             for _ in 0..1_000 {
-                poll_fn(|cx| turn.poll(cx)).await;
+                poll_fn(|cx| task_yield.poll(cx)).await;
             }
         });
         turns.await.unwrap();

@@ -6,7 +6,7 @@ use nomad_core::model::durability::Durability;
 
 /// Whose disks have what an answer tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
+pub enum DurabilityScope {
     /// This node's.
     Local,
     /// Those of a quorum of the object's replicas. In a group of one that is this node's.
@@ -15,19 +15,19 @@ pub enum Reach {
 
 /// How durable what an answer tells is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Assurance {
+pub struct DurabilityGuarantee {
     /// Whose disks have it.
-    pub reach: Reach,
+    pub reach: DurabilityScope,
     /// When it reaches them.
     pub fsync: Durability,
 }
 
-impl Assurance {
+impl DurabilityGuarantee {
     /// Says it in the words of the wire contract (`Nomad-Durability`).
     pub fn text(self) -> Cow<'static, str> {
         let reach = match self.reach {
-            Reach::Local => "local",
-            Reach::Quorum => "quorum",
+            DurabilityScope::Local => "local",
+            DurabilityScope::Quorum => "quorum",
         };
         match self.fsync {
             Durability::Always => reach.into(),
@@ -38,7 +38,7 @@ impl Assurance {
     }
 }
 
-impl fmt::Display for Assurance {
+impl fmt::Display for DurabilityGuarantee {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text())
     }

@@ -8,7 +8,7 @@ use std::{
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
-use super::{Assurance, Reach, ServiceCall, ServiceError};
+use super::{DurabilityGuarantee, DurabilityScope, ServiceCall, ServiceError};
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
     model::{
@@ -21,7 +21,7 @@ use nomad_core::{
 pub const BATCH_MAX: usize = 1_000;
 
 /// How many objects of a batch are worked on at once, so that one client does not take the node.
-const AT_ONCE: usize = 128;
+const CONCURRENCY: usize = 128;
 
 /// One operation of a batch, on an object of the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum BatchOperation {
 
 /// What an operation has brought.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum BatchDone {
+pub enum BatchOutput {
     /// The object; `None` = there is none.
     Read(Option<Object>),
     /// What the write did.
@@ -42,15 +42,15 @@ pub enum BatchDone {
 }
 
 /// How an operation has ended, and how durable what that tells is.
-pub type BatchResult = (Result<BatchDone, ServiceError>, Assurance);
+pub type BatchResult = (Result<BatchOutput, ServiceError>, DurabilityGuarantee);
 
 /// The bytes of value that the answer may still carry; below 0 once something had no room.
-struct AnswerRoom {
+struct ResponseBudget {
     left: AtomicI64,
     max_bytes: u64,
 }
 
-impl AnswerRoom {
+impl ResponseBudget {
     fn check(&self) -> Result<(), ServiceError> {
         let full = ServiceError::BatchFull { max_bytes: self.max_bytes };
         if self.left.load(Relaxed) < 0 { Err(full) } else { Ok(()) }
@@ -76,60 +76,62 @@ impl ServiceCall {
     ) -> Result<Vec<BatchResult>, ServiceError> {
         // A read may have any name.
         if operations.iter().any(|(_, operation)| *operation != BatchOperation::Get) {
-            self.note(self.cx)?;
+            self.register_idempotency_key(self.cx)?;
         }
         let max_bytes = self.service.limits.object_bytes_max;
-        let room = AnswerRoom { left: AtomicI64::new(max_bytes as i64), max_bytes };
-        let mut lines = BTreeMap::<ObjectId, Vec<(usize, BatchOperation)>>::new();
-        for (place, (id, operation)) in operations.into_iter().enumerate() {
-            lines.entry(id).or_default().push((place, operation));
+        let budget = ResponseBudget { left: AtomicI64::new(max_bytes as i64), max_bytes };
+        let mut queues = BTreeMap::<ObjectId, Vec<(usize, BatchOperation)>>::new();
+        for (index, (id, operation)) in operations.into_iter().enumerate() {
+            queues.entry(id).or_default().push((index, operation));
         }
         let mut done = Vec::new();
         {
             let (call, mut running) = (&*self, FuturesUnordered::new());
-            let mut waiting = lines.into_iter();
+            let mut waiting = queues.into_iter();
             loop {
-                let free = AT_ONCE - running.len();
-                running
-                    .extend(waiting.by_ref().take(free).map(|line| call.line(line, mode, &room)));
+                let free = CONCURRENCY - running.len();
+                running.extend(
+                    waiting.by_ref().take(free).map(|queue| call.run_queue(queue, mode, &budget)),
+                );
                 let Some(results) = running.next().await else { break };
                 done.extend(results);
             }
         }
-        done.sort_unstable_by_key(|(place, ..)| *place);
-        let is_agreed =
-            !done.is_empty() && done.iter().all(|(_, _, reach)| *reach == Reach::Quorum);
-        self.reach = if is_agreed { Reach::Quorum } else { Reach::Local };
-        let assured = |(_, result, reach)| (result, self.service.assurance(reach));
-        Ok(done.into_iter().map(assured).collect())
+        done.sort_unstable_by_key(|(index, ..)| *index);
+        let is_quorum =
+            !done.is_empty() && done.iter().all(|(_, _, scope)| *scope == DurabilityScope::Quorum);
+        self.scope = if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local };
+        let with_guarantee = |(_, result, scope)| (result, self.service.durability(scope));
+        Ok(done.into_iter().map(with_guarantee).collect())
     }
 
     /// Does the operations on one object.
-    async fn line(
+    async fn run_queue(
         &self,
         (id, operations): (ObjectId, Vec<(usize, BatchOperation)>),
         mode: Option<StorageMode>,
-        room: &AnswerRoom,
-    ) -> Vec<(usize, Result<BatchDone, ServiceError>, Reach)> {
+        budget: &ResponseBudget,
+    ) -> Vec<(usize, Result<BatchOutput, ServiceError>, DurabilityScope)> {
         let mut done = Vec::with_capacity(operations.len());
-        for (place, operation) in operations {
-            let (result, reach) = match operation {
-                BatchOperation::Get => match self.get_one(&id, mode, room).await {
-                    Ok((object, reach)) => (Ok(BatchDone::Read(object)), reach),
-                    Err(error) => (Err(error), Reach::Local),
+        for (index, operation) in operations {
+            let (result, scope) = match operation {
+                BatchOperation::Get => match self.get_one(&id, mode, budget).await {
+                    Ok((object, scope)) => (Ok(BatchOutput::Read(object)), scope),
+                    Err(error) => (Err(error), DurabilityScope::Local),
                 },
                 BatchOperation::Change(change) => {
                     // Each has a name of its own, which is the same when the batch is tried again.
                     let mut cx = self.cx;
-                    cx.trace.name = cx.trace.name.map(|name| name.part(place));
+                    cx.trace.idempotency_key =
+                        cx.trace.idempotency_key.map(|name| name.part(index));
                     match self.change(cx, Tier::Group, &id, change, mode).await {
-                        Ok(((Ok(written), _), reach)) => (Ok(BatchDone::Written(written)), reach),
-                        Ok(((Err(refusal), _), reach)) => (Err(refusal.into()), reach),
-                        Err(error) => (Err(error), Reach::Local),
+                        Ok(((Ok(written), _), scope)) => (Ok(BatchOutput::Written(written)), scope),
+                        Ok(((Err(refusal), _), scope)) => (Err(refusal.into()), scope),
+                        Err(error) => (Err(error), DurabilityScope::Local),
                     }
                 }
             };
-            done.push((place, result, reach));
+            done.push((index, result, scope));
         }
         done
     }
@@ -138,15 +140,15 @@ impl ServiceCall {
         &self,
         id: &ObjectId,
         mode: Option<StorageMode>,
-        room: &AnswerRoom,
-    ) -> Result<(Option<Object>, Reach), ServiceError> {
+        budget: &ResponseBudget,
+    ) -> Result<(Option<Object>, DurabilityScope), ServiceError> {
         let mode = mode.map(|mode| match mode {
             StorageMode::Fast => RetrievalMode::Fast,
             StorageMode::Safe => RetrievalMode::Safe,
         });
-        room.check()?;
-        let ((object, _), reach) = self.fetch(Tier::Group, id, mode).await?;
-        room.take(object.as_ref())?;
-        Ok((object, reach))
+        budget.check()?;
+        let ((object, _), scope) = self.fetch(Tier::Group, id, mode).await?;
+        budget.take(object.as_ref())?;
+        Ok((object, scope))
     }
 }

@@ -6,9 +6,12 @@ use std::{
     time::Duration,
 };
 
-use super::{Assurance, NodeService, Reach, ServiceError, Source, Whence, writes::WriteEnd};
+use super::{
+    DurabilityGuarantee, DurabilityScope, NodeService, Provenance, ServiceError, Source,
+    writes::WriteOutcome,
+};
 use nomad_actors::{
-    Context,
+    RequestContext,
     ledger::LedgerMsg,
     membership::MembershipMsg,
     recorder::{Outcome, TraceRecord},
@@ -20,13 +23,13 @@ use nomad_core::{
         control::{ControlError, ControlRequest},
         replication,
     },
-    ledger::{LIMIT_ENTRIES, LedgerPage},
+    ledger::{ENTRIES_MAX, LedgerPage},
     listing::{ListingPage, ListingQuery},
     model::{
         change::{Change, WriteRefusal, Written},
         object::{Object, ObjectId, Tier},
         time::MonotonicUs,
-        trace::{RequestName, SpanId, TraceContext, TraceId},
+        trace::{IdempotencyKey, SpanId, TraceContext, TraceId},
     },
 };
 
@@ -34,11 +37,11 @@ use nomad_core::{
 const HIDDEN_END: &str = "\u{1f}";
 
 /// How long the home of an object is asked where that stands, if a published copy is at hand.
-const HOME_LIMIT: Duration = Duration::from_secs(1);
+const HOME_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where a request comes in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Entrance {
+pub enum Frontend {
     /// The REST listener.
     Rest,
     /// A gRPC listener.
@@ -51,7 +54,7 @@ pub enum Entrance {
 static NAMES: LazyLock<[Arc<str>; 4]> =
     LazyLock::new(|| ["client".into(), "rest".into(), "grpc".into(), "embedded".into()]);
 
-impl Entrance {
+impl Frontend {
     /// Returns its name, as traces and figures show it.
     pub fn as_str(self) -> &'static str {
         self.name()
@@ -72,14 +75,14 @@ pub struct ServiceCall {
     pub(super) service: Arc<NodeService>,
     pub(super) from: &'static Arc<str>,
     kind: &'static str,
-    pub(super) cx: Context,
+    pub(super) cx: RequestContext,
     parent: SpanId,
     start: MonotonicUs,
     object: Option<ObjectId>,
     /// Whose disks have what its answer tells, as far as that is known.
-    pub(super) reach: Reach,
+    pub(super) scope: DurabilityScope,
     /// Where its answer comes from, if there are several groups.
-    pub(super) whence: Option<Whence>,
+    pub(super) provenance: Option<Provenance>,
     is_ended: bool,
     /// What is exported of the request at its entrance; ends with it.
     _span: tracing::Span,
@@ -90,46 +93,46 @@ impl ServiceCall {
     /// at most `limits.requestTimeout`.
     pub fn begin(
         service: &Arc<NodeService>,
-        entrance: Entrance,
+        frontend: Frontend,
         kind: &'static str,
-        brought: Option<TraceContext>,
+        incoming_trace: Option<TraceContext>,
         timeout: Option<Duration>,
     ) -> Self {
-        let kit = &service.kit;
-        let trace = brought.unwrap_or_else(|| kit.recorder.new_trace());
-        let trace = TraceContext { asked: true, ..trace };
-        let start = kit.clock.monotonic();
+        let system = &service.system;
+        let trace = incoming_trace.unwrap_or_else(|| system.recorder.new_trace());
+        let trace = TraceContext { is_client_request: true, ..trace };
+        let start = system.clock.monotonic();
         let longest = service.limits.request_timeout;
         let timeout = timeout.map_or(longest, |timeout| timeout.min(longest));
-        let own = kit.recorder.new_span();
+        let own = system.recorder.new_span();
         let span = tracing::info_span!(
             target: "nomad::message",
             "request",
-            actor = entrance.as_str(),
+            actor = frontend.as_str(),
             kind,
             request = %trace.trace,
         );
         Self {
             service: Arc::clone(service),
-            from: entrance.name(),
+            from: frontend.name(),
             kind,
-            cx: Context {
+            cx: RequestContext {
                 trace: trace.child(own),
                 deadline: Some(start.plus_us(timeout.as_micros() as u64)),
             },
             parent: trace.span,
             start,
             object: None,
-            reach: Reach::Local,
-            whence: None,
+            scope: DurabilityScope::Local,
+            provenance: None,
             is_ended: false,
-            _span: nomad_telemetry::adopt_step(span, trace, own),
+            _span: nomad_telemetry::attach_to_trace(span, trace, own),
         }
     }
 
     /// Says that all of the request is in: the time for the work starts here.
-    pub fn is_in(&mut self) {
-        let now = self.service.kit.clock.monotonic();
+    pub fn restart_deadline(&mut self) {
+        let now = self.service.system.clock.monotonic();
         self.cx.deadline =
             Some(now.plus_us(self.service.limits.request_timeout.as_micros() as u64));
     }
@@ -146,30 +149,30 @@ impl ServiceCall {
 
     /// Says how durable what the request has brought is: on a quorum's disks what a quorum has agreed on, be it a write, a value
     /// that was read, or why nothing was written; else on this node's.
-    pub fn assurance(&self) -> Assurance {
-        self.service.assurance(self.reach)
+    pub fn durability(&self) -> DurabilityGuarantee {
+        self.service.durability(self.scope)
     }
 
     /// Says where what the request has brought comes from. `None` = there is one group alone, or nothing was found out.
-    pub fn whence(&self) -> Option<&Whence> {
-        self.whence.as_ref()
+    pub fn provenance(&self) -> Option<&Provenance> {
+        self.provenance.as_ref()
     }
 
     /// Tells whether the client has given the request a name.
-    pub fn is_named(&self) -> bool {
-        self.cx.trace.name.is_some()
+    pub fn has_idempotency_key(&self) -> bool {
+        self.cx.trace.idempotency_key.is_some()
     }
 
     /// Says what the request asks for, beside its kind: so another one under its name is found out.
-    pub fn asks(&mut self, parts: &[&[u8]]) {
-        if let Some(name) = &mut self.cx.trace.name {
+    pub fn set_fingerprint(&mut self, parts: &[&[u8]]) {
+        if let Some(name) = &mut self.cx.trace.idempotency_key {
             let parts = [&[self.kind.as_bytes()], parts].concat();
-            *name = RequestName::new(self.cx.trace.trace, &parts);
+            *name = IdempotencyKey::new(self.cx.trace.trace, &parts);
         }
     }
 
     /// Says which object the request is about, for its record.
-    pub fn about(&mut self, id: &ObjectId) {
+    pub fn set_object(&mut self, id: &ObjectId) {
         self.object = Some(id.clone());
     }
 
@@ -183,10 +186,10 @@ impl ServiceCall {
         id: &ObjectId,
         mode: Option<RetrievalMode>,
     ) -> Result<Option<Object>, ServiceError> {
-        self.about(id);
-        (self.reach, self.whence) = (Reach::Local, None);
-        let ((object, whence), reach) = self.fetch(tier, id, mode).await?;
-        (self.reach, self.whence) = (reach, whence);
+        self.set_object(id);
+        (self.scope, self.provenance) = (DurabilityScope::Local, None);
+        let ((object, provenance), scope) = self.fetch(tier, id, mode).await?;
+        (self.scope, self.provenance) = (scope, provenance);
         Ok(object)
     }
 
@@ -195,21 +198,22 @@ impl ServiceCall {
     ///
     /// # Errors
     /// As [`get`](Self::get).
-    pub async fn get_placed(
+    pub async fn get_with_position(
         &mut self,
         id: &ObjectId,
         mode: Option<RetrievalMode>,
     ) -> Result<Option<Object>, ServiceError> {
         let found = self.get(Tier::Group, id, mode).await?;
-        if self.whence.as_ref().is_none_or(|whence| whence.source != Source::Overlay) {
+        if self.provenance.as_ref().is_none_or(|provenance| provenance.source != Source::Overlay) {
             return Ok(found);
         }
         let asked = self.read(id, RetrievalMode::Safe);
-        let Ok(Ok((Some(object), whence))) = tokio::time::timeout(HOME_LIMIT, asked).await else {
+        let Ok(Ok((Some(object), provenance))) = tokio::time::timeout(HOME_TIMEOUT, asked).await
+        else {
             return Ok(found);
         };
-        self.whence = whence;
-        Ok(Some(self.service.reads.with_own_move(object)?))
+        self.provenance = provenance;
+        Ok(Some(self.service.reads.with_local_position(object)?))
     }
 
     /// Reads an object, and says where it comes from and whose disks have what that tells.
@@ -218,28 +222,28 @@ impl ServiceCall {
         tier: Tier,
         id: &ObjectId,
         mode: Option<RetrievalMode>,
-    ) -> Result<((Option<Object>, Option<Whence>), Reach), ServiceError> {
+    ) -> Result<((Option<Object>, Option<Provenance>), DurabilityScope), ServiceError> {
         let service = &self.service;
         let mode = {
             let view = service.view.load();
-            replication::serves(&view)?;
+            replication::ensure_serving(&view)?;
             match tier {
                 Tier::Group => mode.unwrap_or(view.settings.retrieval_mode),
                 Tier::Overlay => RetrievalMode::Fast,
             }
         };
-        let start = service.kit.clock.monotonic();
+        let start = service.system.clock.monotonic();
         let read = self.read(id, mode).await;
-        service.operations.on_read(mode, service.kit.clock.monotonic().since(start));
-        let is_agreed = mode == RetrievalMode::Safe;
-        Ok((read?, if is_agreed { Reach::Quorum } else { Reach::Local }))
+        service.latencies.on_read(mode, service.system.clock.monotonic().since(start));
+        let is_quorum = mode == RetrievalMode::Safe;
+        Ok((read?, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
     }
 
     pub(super) async fn read(
         &self,
         id: &ObjectId,
         mode: RetrievalMode,
-    ) -> Result<(Option<Object>, Option<Whence>), ServiceError> {
+    ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
         self.service.reads.get(self.from, self.cx, Tier::Group, id, mode).await
     }
 
@@ -255,26 +259,26 @@ impl ServiceCall {
         change: Change,
         mode: Option<StorageMode>,
     ) -> Result<Result<Written, WriteRefusal>, ServiceError> {
-        self.about(id);
-        (self.reach, self.whence) = (Reach::Local, None);
-        let ((written, whence), reach) = self.change(self.cx, tier, id, change, mode).await?;
-        (self.reach, self.whence) = (reach, whence);
+        self.set_object(id);
+        (self.scope, self.provenance) = (DurabilityScope::Local, None);
+        let ((written, provenance), scope) = self.change(self.cx, tier, id, change, mode).await?;
+        (self.scope, self.provenance) = (scope, provenance);
         Ok(written)
     }
 
     /// Writes, and says where and whose disks have what that tells.
     pub(super) async fn change(
         &self,
-        cx: Context,
+        cx: RequestContext,
         tier: Tier,
         id: &ObjectId,
         change: Change,
         mode: Option<StorageMode>,
-    ) -> Result<(WriteEnd, Reach), ServiceError> {
+    ) -> Result<(WriteOutcome, DurabilityScope), ServiceError> {
         let service = &self.service;
         let mode = {
             let view = service.view.load();
-            replication::serves(&view)?;
+            replication::ensure_serving(&view)?;
             if let Some(spot) = change.spot() {
                 spot.check()?;
                 view.world.position(spot.at.x, spot.at.y)?;
@@ -284,28 +288,28 @@ impl ServiceCall {
                 Tier::Overlay => StorageMode::Fast,
             }
         };
-        let kit = &service.kit;
+        let system = &service.system;
         if let Change::Write { content, .. } = &change {
             id.check_new()?;
-            content.check(kit.clock.wall(), service.limits.object_bytes_max)?;
-            if let (Some(_), Some(trouble)) = (content.expires_at, kit.clock.trouble()) {
+            content.check(system.clock.wall(), service.limits.object_bytes_max)?;
+            if let (Some(_), Some(trouble)) = (content.expires_at, system.clock.fault()) {
                 return Err(ServiceError::Clock(trouble));
             }
         }
-        if let Err(refusal) = self.note(cx) {
-            return Ok(((Err(refusal), None), Reach::Local));
+        if let Err(refusal) = self.register_idempotency_key(cx) {
+            return Ok(((Err(refusal), None), DurabilityScope::Local));
         }
-        let start = kit.clock.monotonic();
+        let start = system.clock.monotonic();
         let written = service.writes.write(self.from, cx, id, change, mode).await;
-        service.operations.on_write(mode, kit.clock.monotonic().since(start));
-        let is_agreed = mode == StorageMode::Safe;
-        Ok((written?, if is_agreed { Reach::Quorum } else { Reach::Local }))
+        service.latencies.on_write(mode, system.clock.monotonic().since(start));
+        let is_quorum = mode == StorageMode::Safe;
+        Ok((written?, if is_quorum { DurabilityScope::Quorum } else { DurabilityScope::Local }))
     }
 
     /// Notes that a write has come under the name that its client gave it.
-    pub(super) fn note(&self, cx: Context) -> Result<(), WriteRefusal> {
-        let Some(name) = cx.trace.name else { return Ok(()) };
-        self.service.writes.named.note(name, self.service.kit.clock.wall())
+    pub(super) fn register_idempotency_key(&self, cx: RequestContext) -> Result<(), WriteRefusal> {
+        let Some(name) = cx.trace.idempotency_key else { return Ok(()) };
+        self.service.writes.idempotency.register(name, self.service.system.clock.wall())
     }
 
     /// Lists objects, at most `limit`, which the node caps at `limits.pageSize`.
@@ -333,10 +337,10 @@ impl ServiceCall {
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
         let limit = limit.min(self.service.limits.page_size);
-        replication::serves(&self.service.view.load())?;
+        replication::ensure_serving(&self.service.view.load())?;
         let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
-        let wanted = ListingQuery { prefix, after, limit };
-        self.service.reads.list(self.from, self.cx, tier, wanted).await
+        let query = ListingQuery { prefix, after, limit };
+        self.service.reads.list(self.from, self.cx, tier, query).await
     }
 
     /// Changes a setting and returns the settings with that change, which may take a moment to come back from the group.
@@ -376,15 +380,15 @@ impl ServiceCall {
         let (mut whole, mut left) = (LedgerPage::default(), limit);
         whole.next = after.map(str::to_owned);
         loop {
-            let (after, limit) = (whole.next.take(), left.min(LIMIT_ENTRIES));
-            let make = |reply| LedgerMsg::Page { after, limit, reply };
+            let (after, limit) = (whole.next.take(), left.min(ENTRIES_MAX));
+            let make = |reply| LedgerMsg::List { after, limit, reply };
             let page = self.service.ledger.ask(self.from, self.cx, make).await??;
-            let holders: usize = page.items.iter().map(|listed| listed.holders.len()).sum();
-            left = left.saturating_sub(holders);
+            let replicas: usize = page.items.iter().map(|listed| listed.replicas.len()).sum();
+            left = left.saturating_sub(replicas);
             whole.items.extend(page.items);
             whole.next = page.next;
             // A part that is short, and not empty, was cut because the next object has too many holders for it.
-            let is_cut = limit < LIMIT_ENTRIES && holders > 0;
+            let is_cut = limit < ENTRIES_MAX && replicas > 0;
             if whole.next.is_none() || left == 0 || is_cut {
                 return Ok(whole);
             }
@@ -395,10 +399,10 @@ impl ServiceCall {
     ///
     /// # Errors
     /// When it is not so, or whoever knows does not answer in time.
-    pub async fn refer(&mut self, id: &ObjectId, peer: &str) -> Result<bool, ServiceError> {
-        self.about(id);
+    pub async fn add_reference(&mut self, id: &ObjectId, peer: &str) -> Result<bool, ServiceError> {
+        self.set_object(id);
         let (id, peer) = (id.clone(), peer.to_owned());
-        let make = |reply| LedgerMsg::Refer { id, peer, reply };
+        let make = |reply| LedgerMsg::AddReference { id, peer, reply };
         Ok(self.service.ledger.ask(self.from, self.cx, make).await??)
     }
 
@@ -417,7 +421,7 @@ impl ServiceCall {
     /// # Errors
     /// When one of them cannot be repaired in time.
     pub async fn repair(&mut self, ids: Vec<ObjectId>) -> Result<bool, ServiceError> {
-        replication::serves(&self.service.view.load())?;
+        replication::ensure_serving(&self.service.view.load())?;
         let make = |reply| RepairSweeperMsg::Repair { ids, reply };
         Ok(self.service.sweeper.ask(self.from, self.cx, make).await??)
     }
@@ -427,7 +431,7 @@ impl ServiceCall {
     /// # Errors
     /// When there is no group, or the sweeper does not answer in time.
     pub async fn sweep(&self) -> Result<u64, ServiceError> {
-        replication::serves(&self.service.view.load())?;
+        replication::ensure_serving(&self.service.view.load())?;
         let make = |reply| RepairSweeperMsg::Sweep { reply };
         Ok(self.service.sweeper.ask(self.from, self.cx, make).await?)
     }
@@ -438,7 +442,7 @@ impl ServiceCall {
     /// When the deadline passes first.
     pub async fn probe(&self, address: SocketAddr) -> Result<bool, ServiceError> {
         let late = ServiceError::Silent(address);
-        let now = self.service.kit.clock.monotonic();
+        let now = self.service.system.clock.monotonic();
         let left_us = self.cx.deadline.map_or(u64::MAX, |deadline| deadline.since(now));
         if left_us == 0 {
             return Err(late);
@@ -453,13 +457,13 @@ impl ServiceCall {
             return None;
         }
         let object = self.object.take();
-        let kit = &self.service.kit;
+        let system = &self.service.system;
         let [client, ..] = &*NAMES;
-        let run_us = kit.clock.monotonic().since(self.start);
-        kit.recorder.add(TraceRecord {
+        let run_us = system.clock.monotonic().since(self.start);
+        system.recorder.add(TraceRecord {
             seq: 0,
             trace: self.cx.trace.trace,
-            asked: true,
+            from_client: true,
             span: self.cx.trace.span,
             parent: self.parent,
             from: Arc::clone(client),

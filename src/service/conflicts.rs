@@ -17,24 +17,24 @@ use tracing::warn;
 
 use super::{HomePath, ServiceCall, ServiceError};
 use nomad_actors::{
-    Address, Context, Kit, codec,
+    ActorSystem, Address, RequestContext, codec,
     group_view::GroupView,
-    homes::{ForkedObject, KeepForked},
+    homes::{ForkedObject, SaveForkLoser},
     local_read::{self, Fetched},
-    outbox::{Drain, OutboxMsg, PendingMerge},
+    outbox::{MergeSink, OutboxMsg, PendingMerge},
 };
 use nomad_core::{
-    conflict::{Conflict, ConflictKey, ConflictSide, KEPT_SECS, LossCause},
+    conflict::{Conflict, ConflictCause, ConflictKey, ConflictSide, RETENTION_SECS},
     group::RetrievalMode,
-    home::request::{HomeOrder, HomeRefusal},
+    home::request::{HomeError, ObjectOp},
     listing::ListingQuery,
     model::{
         change::{Change, Condition},
         object::{Object, ObjectId, Tier, Version},
         time::{Expiry, MonotonicUs, UnixMs},
     },
-    outbox::MergeEnd,
-    register::{Ancestry, Carried, RegisterOutcome, Tombstone, Value},
+    outbox::MergeOutcome,
+    register::{GroupVersionVector, RegisterOutcome, SalvagedValue, Tombstone, Value},
 };
 use nomad_ports::ObjectStore;
 
@@ -43,14 +43,14 @@ const VERSION: u8 = 2;
 /// How often an object that goes on changing here is tried before it waits for its next turn.
 const TRIES_MAX: usize = 4;
 /// The most that is kept at a node, with what is told of it; what comes then is counted and logged alone.
-const KEPT_MAX: usize = 20_000;
-const KEPT_BYTES_MAX: u64 = 256 << 20;
+const RETAINED_MAX: usize = 20_000;
+const RETAINED_BYTES_MAX: u64 = 256 << 20;
 /// How often it is looked how much that is.
-const LOOK: Duration = Duration::from_secs(60);
+const USAGE_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// The most conflicts that are logged one by one in that time.
 const LOGGED_MAX: u64 = 100;
 /// How many are read at a time.
-const AT_A_TIME: usize = 16;
+const READ_CONCURRENCY: usize = 16;
 
 /// How many conflicts this node has found since it started.
 #[derive(Debug, Default)]
@@ -73,8 +73,8 @@ impl ConflictCounts {
 
 /// What is kept at this node, as it was looked up last, with what came since.
 #[derive(Debug, Default)]
-struct Kept {
-    looked_at: Option<MonotonicUs>,
+struct Usage {
+    measured_at: Option<MonotonicUs>,
     objects: usize,
     bytes: u64,
     logged: u64,
@@ -85,108 +85,131 @@ type Side<'a> = (Arc<str>, &'a Value);
 
 /// The way of the outbox to the homes. What comes from an earlier group is looked at on the way. Cheap to clone.
 #[derive(Clone)]
-pub struct CarryingDrain {
-    kit: Kit,
+pub struct ConflictResolver {
+    system: ActorSystem,
     store: Arc<dyn ObjectStore>,
     view: GroupView,
     homes: HomePath,
     outbox: Arc<OnceLock<Address<OutboxMsg>>>,
     counts: Arc<ConflictCounts>,
-    kept: Arc<Mutex<Kept>>,
+    usage: Arc<Mutex<Usage>>,
     from: Arc<str>,
 }
 
-impl Drain for CarryingDrain {
-    fn merge(&self, cx: Context, id: ObjectId, value: Value, ended: PendingMerge) {
-        let drain = self.clone();
+impl MergeSink for ConflictResolver {
+    fn merge(&self, cx: RequestContext, id: ObjectId, value: Value, ended: PendingMerge) {
+        let resolver = self.clone();
         // The rare ways are boxed: each of their futures is some kilobytes.
         let merged = async move {
-            match drain.store.outbox_ancestry(&id) {
-                Ok(ancestry) if ancestry.is_empty() || id.is_hidden() => {
-                    match drain.homes.merge(cx, &id, value).await {
+            match resolver.store.outbox_version_vector(&id) {
+                Ok(version_vector) if version_vector.is_empty() || id.is_hidden() => {
+                    match resolver.homes.merge(cx, &id, value).await {
                         Ok(end) => end,
-                        Err(value) => Box::pin(drain.outdated(cx, &id, &value)).await,
+                        Err(value) => Box::pin(resolver.record_outdated(cx, &id, &value)).await,
                     }
                 }
-                Ok(ancestry) => {
-                    let returns = ancestry.last().is_some_and(|group| drain.homes.is_lost(group));
-                    let carried = Carried { value, ancestry, noted: None, returns };
-                    Box::pin(drain.carry(cx, &id, carried)).await
+                Ok(version_vector) => {
+                    let from_lost_group =
+                        version_vector.last().is_some_and(|group| resolver.homes.is_lost(group));
+                    let salvaged = SalvagedValue {
+                        value,
+                        version_vector,
+                        recorded_conflict: None,
+                        from_lost_group,
+                    };
+                    Box::pin(resolver.salvage(cx, &id, salvaged)).await
                 }
-                Err(_) => MergeEnd::NoQuorum,
+                Err(_) => MergeOutcome::NoQuorum,
             }
         };
         tokio::spawn(merged.map(|end| ended.end(end)));
     }
 }
 
-impl CarryingDrain {
+impl ConflictResolver {
     /// Makes the way. The outbox may be set later: it is made with this.
     pub fn new(
-        kit: Kit,
+        system: ActorSystem,
         store: Arc<dyn ObjectStore>,
         view: GroupView,
         homes: HomePath,
         (outbox, counts): (Arc<OnceLock<Address<OutboxMsg>>>, Arc<ConflictCounts>),
     ) -> Self {
-        let (kept, from) = (Arc::default(), "outbox".into());
-        Self { kit, store, view, homes, outbox, counts, kept, from }
+        let (usage, from) = (Arc::default(), "outbox".into());
+        Self { system, store, view, homes, outbox, counts, usage, from }
     }
 
     /// Lets the object's home take the value in. Where something is lost by that, it is kept first.
-    async fn carry(&self, cx: Context, id: &ObjectId, mut carried: Carried) -> MergeEnd {
+    async fn salvage(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        mut salvaged: SalvagedValue,
+    ) -> MergeOutcome {
         for _ in 0..TRIES_MAX {
-            let order = HomeOrder::Carry(Box::new(carried.clone()));
-            let (found, whence) = match self.homes.run(&self.from, cx, id, order).await {
-                Ok((RegisterOutcome::Parted(found), whence)) => (found, whence),
+            let operation = ObjectOp::Salvage(Box::new(salvaged.clone()));
+            let (found, provenance) = match self.homes.run(&self.from, cx, id, operation).await {
+                Ok((RegisterOutcome::Concurrent(found), provenance)) => (found, provenance),
                 Ok((ended, _)) => return ended.into(),
-                Err(ServiceError::Home(HomeRefusal::Outdated)) => {
-                    return self.outdated(cx, id, &carried.value).await;
+                Err(ServiceError::Home(HomeError::Outdated)) => {
+                    return self.record_outdated(cx, id, &salvaged.value).await;
                 }
                 Err(error) => {
                     tracing::debug!(%id, %error, "what an earlier group had waits for the object's home");
-                    return MergeEnd::NoQuorum;
+                    return MergeOutcome::NoQuorum;
                 }
             };
-            let there = carried.ancestry.last().cloned().unwrap_or_default();
-            let home = whence.and_then(|whence| whence.home).unwrap_or_else(|| self.group());
-            let (ours, theirs) = ((there, &carried.value), (home, &found));
+            let source_group = salvaged.version_vector.last().cloned().unwrap_or_default();
+            let home =
+                provenance.and_then(|provenance| provenance.home).unwrap_or_else(|| self.group());
+            let (ours, theirs) = ((source_group, &salvaged.value), (home, &found));
             // What others have made of it since their group was lost stays.
-            let is_newer = ours.1.version() > theirs.1.version() && !carried.returns;
-            let (lost, stayed) = if is_newer { (theirs, ours) } else { (ours, theirs) };
-            let cause = if carried.returns { LossCause::Returned } else { LossCause::Merged };
-            if let Err(reason) = self.note(cx, id, (lost, stayed), cause).await {
+            let is_newer = ours.1.version() > theirs.1.version() && !salvaged.from_lost_group;
+            let (loser, winner) = if is_newer { (theirs, ours) } else { (ours, theirs) };
+            let cause = if salvaged.from_lost_group {
+                ConflictCause::Returned
+            } else {
+                ConflictCause::Merged
+            };
+            if let Err(reason) = self.record_conflict(cx, id, (loser, winner), cause).await {
                 tracing::debug!(%id, reason, "what two groups have both changed waits");
-                return MergeEnd::NoQuorum;
+                return MergeOutcome::NoQuorum;
             }
-            carried.noted = found.version();
+            salvaged.recorded_conflict = found.version();
         }
-        MergeEnd::NoQuorum
+        MergeOutcome::NoQuorum
     }
 
     /// Keeps a write beside its object that nobody can place any more: it may have been deleted since (home rule 17).
-    async fn outdated(&self, cx: Context, id: &ObjectId, value: &Value) -> MergeEnd {
+    async fn record_outdated(
+        &self,
+        cx: RequestContext,
+        id: &ObjectId,
+        value: &Value,
+    ) -> MergeOutcome {
         let here = self.group();
         let nothing = Value::Tombstone(Tombstone { version: Version::default() });
         let sides = ((Arc::clone(&here), value), (here, &nothing));
-        match self.note(cx, id, sides, LossCause::Outdated).await {
-            Ok(()) => MergeEnd::Done,
+        match self.record_conflict(cx, id, sides, ConflictCause::Outdated).await {
+            Ok(()) => MergeOutcome::Done,
             Err(reason) => {
                 tracing::debug!(%id, reason, "a write that is too old waits");
-                MergeEnd::NoQuorum
+                MergeOutcome::NoQuorum
             }
         }
     }
 
     /// Returns how what has to go of an object with two homes is kept (home rule 18).
-    pub(super) fn keeper(&self) -> KeepForked {
-        let drain = self.clone();
-        Arc::new(move |ForkedObject { id, value, stays, home }| {
-            let drain = drain.clone();
+    pub(super) fn fork_loser_sink(&self) -> SaveForkLoser {
+        let resolver = self.clone();
+        Arc::new(move |ForkedObject { id, value, winner, home }| {
+            let resolver = resolver.clone();
             Box::pin(async move {
-                let sides = ((drain.group(), &value), (home, &stays));
-                let noted = drain.note(Context::default(), &id, sides, LossCause::Forked).await;
-                noted
+                let sides = ((resolver.group(), &value), (home, &winner));
+                let recorded = resolver
+                    .record_conflict(RequestContext::default(), &id, sides, ConflictCause::Forked)
+                    .await;
+                recorded
                     .inspect_err(
                         |reason| tracing::debug!(%id, reason, "a home that has to end waits"),
                     )
@@ -200,33 +223,34 @@ impl CarryingDrain {
     }
 
     /// Keeps what loses of the two, and tells of it. Done twice it does what it does once.
-    async fn note(
+    async fn record_conflict(
         &self,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-        (lost, stayed): (Side<'_>, Side<'_>),
-        cause: LossCause,
+        (loser, winner): (Side<'_>, Side<'_>),
+        cause: ConflictCause,
     ) -> Result<(), String> {
-        let value = lost.1;
-        let sides = ConflictSide::of(lost.0, value).zip(ConflictSide::of(stayed.0, stayed.1));
-        let Some((lost, stayed)) = sides else { return Ok(()) };
-        let key = ConflictKey::of(id, lost.version);
-        let told = key.told();
-        let now = self.kit.clock.wall();
-        let known = local_read::find(&*self.store, &told, now);
+        let value = loser.1;
+        let sides = ConflictSide::from_value(loser.0, value)
+            .zip(ConflictSide::from_value(winner.0, winner.1));
+        let Some((loser, winner)) = sides else { return Ok(()) };
+        let key = ConflictKey::new(id, loser.version);
+        let metadata = key.report_id();
+        let now = self.system.clock.wall();
+        let known = local_read::find(&*self.store, &metadata, now);
         if known.map_err(|error| error.to_string())? != Fetched::Nothing {
             return Ok(());
         }
-        let version = lost.version;
-        let conflict = Conflict { id: id.clone(), found_at: now.secs(), lost, stayed, cause };
-        let is_kept = self.has_room(value.len_bytes()).await;
-        if is_kept {
+        let version = loser.version;
+        let conflict = Conflict { id: id.clone(), found_at: now.secs(), loser, winner, cause };
+        let is_retained = self.try_reserve(value.len_bytes()).await;
+        if is_retained {
             if let Value::Live(object) = value {
-                self.keep(cx, object.clone().renamed(key.value()), now).await?;
+                self.retain(cx, object.clone().renamed(key.value_id()), now).await?;
             }
             let text = codec::encode(VERSION, &conflict)?;
-            let told = Object {
-                id: told,
+            let metadata = Object {
+                id: metadata,
                 value: text,
                 creation_time: now.secs(),
                 expires_at: None,
@@ -236,19 +260,24 @@ impl CarryingDrain {
                 checksum: None,
                 position: None,
             };
-            self.keep(cx, told, now).await?;
+            self.retain(cx, metadata, now).await?;
         }
-        self.tell(&conflict, &key, is_kept);
+        self.report(&conflict, &key, is_retained);
         Ok(())
     }
 
     /// Keeps an object for a week: on this disk now, at its replicas soon.
-    async fn keep(&self, cx: Context, object: Object, now: UnixMs) -> Result<(), String> {
+    async fn retain(&self, cx: RequestContext, object: Object, now: UnixMs) -> Result<(), String> {
         let Some(outbox) = self.outbox.get() else { return Err("there is no outbox yet".into()) };
-        let expires_at = Some(Expiry::after(now, KEPT_SECS));
+        let expires_at = Some(Expiry::after(now, RETENTION_SECS));
         let (id, value) =
-            (object.id.clone(), Value::Live(Object { expires_at, ..object }.sealed()));
-        let make = |reply| OutboxMsg::Carry { id, value, ancestry: Ancestry::default(), reply };
+            (object.id.clone(), Value::Live(Object { expires_at, ..object }.with_checksum()));
+        let make = |reply| OutboxMsg::Salvage {
+            id,
+            value,
+            version_vector: GroupVersionVector::default(),
+            reply,
+        };
         match outbox.ask(&self.from, cx, make).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(error.to_string()),
@@ -257,51 +286,53 @@ impl CarryingDrain {
     }
 
     /// Tells whether more may be kept, and counts it.
-    async fn has_room(&self, bytes: usize) -> bool {
-        let now = self.kit.clock.monotonic();
-        let is_known = |at: MonotonicUs| Duration::from_micros(now.since(at)) < LOOK;
-        if !self.kept.lock().looked_at.is_some_and(is_known) {
-            let (store, wall) = (Arc::clone(&self.store), self.kit.clock.wall());
+    async fn try_reserve(&self, bytes: usize) -> bool {
+        let now = self.system.clock.monotonic();
+        let is_known =
+            |at: MonotonicUs| Duration::from_micros(now.since(at)) < USAGE_REFRESH_INTERVAL;
+        if !self.usage.lock().measured_at.is_some_and(is_known) {
+            let (store, wall) = (Arc::clone(&self.store), self.system.clock.wall());
             let prefix = ObjectId::HIDDEN.to_owned();
-            let wanted = ListingQuery { prefix, after: None, limit: KEPT_MAX };
-            let look = move || store.list(Tier::Group, &wanted, wall);
-            let page = tokio::task::spawn_blocking(look).await;
+            let query = ListingQuery { prefix, after: None, limit: RETAINED_MAX };
+            let list = move || store.list(Tier::Group, &query, wall);
+            let page = tokio::task::spawn_blocking(list).await;
             let items = page.ok().and_then(Result::ok).unwrap_or_default().items;
             let bytes = items.iter().map(|item| item.size_bytes).sum();
-            *self.kept.lock() =
-                Kept { looked_at: Some(now), objects: items.len(), bytes, logged: 0 };
+            *self.usage.lock() =
+                Usage { measured_at: Some(now), objects: items.len(), bytes, logged: 0 };
         }
-        let mut kept = self.kept.lock();
-        let has_room = kept.objects + 2 <= KEPT_MAX && kept.bytes + bytes as u64 <= KEPT_BYTES_MAX;
-        if has_room {
-            kept.objects += 2;
-            kept.bytes += bytes as u64;
+        let mut usage = self.usage.lock();
+        let has_capacity =
+            usage.objects + 2 <= RETAINED_MAX && usage.bytes + bytes as u64 <= RETAINED_BYTES_MAX;
+        if has_capacity {
+            usage.objects += 2;
+            usage.bytes += bytes as u64;
         }
-        has_room
+        has_capacity
     }
 
-    fn tell(&self, conflict: &Conflict, key: &ConflictKey, is_kept: bool) {
+    fn report(&self, conflict: &Conflict, key: &ConflictKey, is_retained: bool) {
         self.counts.found.fetch_add(1, Relaxed);
-        self.counts.dropped.fetch_add(u64::from(!is_kept), Relaxed);
-        let mut kept = self.kept.lock();
-        kept.logged += 1;
-        if kept.logged > LOGGED_MAX {
-            if kept.logged == LOGGED_MAX + 1 {
+        self.counts.dropped.fetch_add(u64::from(!is_retained), Relaxed);
+        let mut usage = self.usage.lock();
+        usage.logged += 1;
+        if usage.logged > LOGGED_MAX {
+            if usage.logged == LOGGED_MAX + 1 {
                 warn!("more has come into the lost-and-found; GET /nomad/v1/lost lists all");
             }
             return;
         }
-        drop(kept);
-        let Conflict { id, lost, stayed, cause, .. } = conflict;
+        drop(usage);
+        let Conflict { id, loser, winner, cause, .. } = conflict;
         let deleted =
             |side: &ConflictSide| if side.size_bytes.is_none() { " (deleted)" } else { "" };
         warn!(
             object = %id,
-            stayed = format!("{}{} of {}", stayed.version, deleted(stayed), stayed.group),
-            lost = format!("{}{} of {}", lost.version, deleted(lost), lost.group),
+            stayed = format!("{}{} of {}", winner.version, deleted(winner), winner.group),
+            lost = format!("{}{} of {}", loser.version, deleted(loser), loser.group),
             conflict = key.as_str(),
-            is_kept,
-            "{}", cause.text()
+            is_kept = is_retained,
+            "{}", cause.description()
         );
     }
 }
@@ -325,18 +356,20 @@ impl ServiceCall {
         after: Option<&ConflictKey>,
         limit: usize,
     ) -> Result<ConflictPage, ServiceError> {
-        let after = after.map(ConflictKey::told);
+        let after = after.map(ConflictKey::report_id);
         let prefix = ConflictKey::prefix();
         let page = self
             .list_all(Tier::Group, &prefix, after.as_ref().map(ObjectId::as_str), limit)
             .await?;
         let this = &*self;
-        let told = stream::iter(page.items).map(|item| async move {
-            let Some(key) = ConflictKey::read(&item.id) else { return Ok(None) };
-            Ok::<_, ServiceError>(this.told(&item.id).await?.map(|conflict| (key, conflict)))
+        let metadata = stream::iter(page.items).map(|item| async move {
+            let Some(key) = ConflictKey::from_report_id(&item.id) else { return Ok(None) };
+            Ok::<_, ServiceError>(
+                this.read_conflict(&item.id).await?.map(|conflict| (key, conflict)),
+            )
         });
-        let items: Vec<_> = told.buffered(AT_A_TIME).try_collect().await?;
-        let next = page.next.as_ref().and_then(ConflictKey::read);
+        let items: Vec<_> = metadata.buffered(READ_CONCURRENCY).try_collect().await?;
+        let next = page.next.as_ref().and_then(ConflictKey::from_report_id);
         Ok(ConflictPage { items: items.into_iter().flatten().collect(), next })
     }
 
@@ -348,8 +381,8 @@ impl ServiceCall {
         &mut self,
         key: &ConflictKey,
     ) -> Result<Option<(Conflict, Option<Object>)>, ServiceError> {
-        let Some(conflict) = self.told(&key.told()).await? else { return Ok(None) };
-        Ok(Some((conflict, self.peek(&key.value()).await?)))
+        let Some(conflict) = self.read_conflict(&key.report_id()).await? else { return Ok(None) };
+        Ok(Some((conflict, self.peek(&key.value_id()).await?)))
     }
 
     /// Removes a conflict, and the value that has lost. `false` = there is none.
@@ -359,14 +392,14 @@ impl ServiceCall {
     pub async fn forget_conflict(&mut self, key: &ConflictKey) -> Result<bool, ServiceError> {
         let delete = || Change::Delete { condition: Condition::Any };
         // What is told of it goes last: until then it can be tried again.
-        let _ = self.write(Tier::Group, &key.value(), delete(), None).await?;
-        Ok(self.write(Tier::Group, &key.told(), delete(), None).await?.is_ok())
+        let _ = self.write(Tier::Group, &key.value_id(), delete(), None).await?;
+        Ok(self.write(Tier::Group, &key.report_id(), delete(), None).await?.is_ok())
     }
 
-    async fn told(&self, id: &ObjectId) -> Result<Option<Conflict>, ServiceError> {
-        let told = self.peek(id).await?;
+    async fn read_conflict(&self, id: &ObjectId) -> Result<Option<Conflict>, ServiceError> {
+        let metadata = self.peek(id).await?;
         // One that a later version of this program has written is passed over.
-        Ok(told.and_then(|object| codec::decode(VERSION, &object.value).ok()))
+        Ok(metadata.and_then(|object| codec::decode(VERSION, &object.value).ok()))
     }
 
     async fn peek(&self, id: &ObjectId) -> Result<Option<Object>, ServiceError> {
@@ -392,7 +425,7 @@ mod golden {
     #[test]
     fn conflict_ids_match() {
         let id = ObjectId::parse("object").unwrap();
-        let key = ConflictKey::of(&id, Version { time: 1, node: 2 });
-        check_bytes("conflict-ids", VERSION, [key.told().as_str(), key.value().as_str()]);
+        let key = ConflictKey::new(&id, Version { time: 1, node: 2 });
+        check_bytes("conflict-ids", VERSION, [key.report_id().as_str(), key.value_id().as_str()]);
     }
 }

@@ -12,13 +12,13 @@ use nomad_core::group::{RetrievalMode, StorageMode};
 
 /// How long something took: a histogram of counters. The library's own takes a lock each time.
 #[derive(Debug, Default)]
-pub struct Durations {
+pub struct LatencyHistogram {
     sum_us: AtomicU64,
-    /// The first is for up to [`Durations::FIRST_US`], each next one for twice as much, the last for everything longer.
+    /// The first is for up to [`LatencyHistogram::FIRST_US`], each next one for twice as much, the last for everything longer.
     buckets: [AtomicU64; Self::BUCKETS + 1],
 }
 
-impl Durations {
+impl LatencyHistogram {
     const FIRST_US: u64 = 50;
     const BUCKETS: usize = 18;
 
@@ -65,19 +65,19 @@ impl Durations {
 
 /// What was done with an object of the group, and in which mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, EncodeLabelSet)]
-struct Way {
+struct OperationLabels {
     operation: &'static str,
     mode: &'static str,
 }
 
 /// How long the operations on objects of the group took, however they ended.
 #[derive(Debug, Default)]
-pub struct Operations {
-    reads: [Durations; 3],
-    writes: [Durations; 2],
+pub struct OperationLatencies {
+    reads: [LatencyHistogram; 3],
+    writes: [LatencyHistogram; 2],
 }
 
-impl Operations {
+impl OperationLatencies {
     const READS: [RetrievalMode; 3] =
         [RetrievalMode::Fast, RetrievalMode::Safe, RetrievalMode::Parallel];
     const WRITES: [StorageMode; 2] = [StorageMode::Fast, StorageMode::Safe];
@@ -85,16 +85,16 @@ impl Operations {
     /// Takes in a read, in microseconds.
     pub fn on_read(&self, mode: RetrievalMode, us: u64) {
         let of_mode = Self::READS.iter().zip(&self.reads).find(|(of, _)| **of == mode);
-        if let Some((_, durations)) = of_mode {
-            durations.observe(us);
+        if let Some((_, histogram)) = of_mode {
+            histogram.observe(us);
         }
     }
 
     /// Takes in a write, in microseconds.
     pub fn on_write(&self, mode: StorageMode, us: u64) {
         let of_mode = Self::WRITES.iter().zip(&self.writes).find(|(of, _)| **of == mode);
-        if let Some((_, durations)) = of_mode {
-            durations.observe(us);
+        if let Some((_, histogram)) = of_mode {
+            histogram.observe(us);
         }
     }
 
@@ -111,8 +111,8 @@ impl Operations {
         let mut histograms = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
         let reads = Self::READS.iter().map(|mode| ("read", mode.as_str())).zip(&self.reads);
         let writes = Self::WRITES.iter().map(|mode| ("write", mode.as_str())).zip(&self.writes);
-        for ((operation, mode), durations) in reads.chain(writes) {
-            durations.encode(histograms.encode_family(&Way { operation, mode })?)?;
+        for ((operation, mode), histogram) in reads.chain(writes) {
+            histogram.encode(histograms.encode_family(&OperationLabels { operation, mode })?)?;
         }
         Ok(())
     }

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use tracing::warn;
 
-use super::{Entrance, NodeService, ServiceCall, ServiceError};
-use nomad_actors::{Context, local_store::LocalStoreMsg, recorder::Outcome};
+use super::{Frontend, NodeService, ServiceCall, ServiceError};
+use nomad_actors::{RequestContext, local_store::LocalStoreMsg, recorder::Outcome};
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
     listing::ListingQuery,
@@ -18,31 +18,32 @@ use nomad_core::{
 };
 
 /// How many objects are listed at a time.
-const PAGE: usize = 256;
+const PAGE_SIZE: usize = 256;
 /// The shortest and the longest pause before those are tried again that could not be written, in seconds.
-const AGAIN_S: u64 = 1;
-const AGAIN_S_MAX: u64 = 600;
+const BACKOFF_S: u64 = 1;
+const BACKOFF_S_MAX: u64 = 600;
 
 impl NodeService {
     /// Brings them over. Ends once each of them is with the others, or cannot be.
-    pub async fn bring_earlier_objects(self: Arc<Self>) {
+    pub async fn migrate_legacy_tier(self: Arc<Self>) {
         for tries in 0.. {
-            if let Ok(0) = self.bring_all().await {
+            if let Ok(0) = self.migrate_all().await {
                 return;
             }
-            let pause = pause::doubled(AGAIN_S, tries, AGAIN_S_MAX);
-            tokio::time::sleep(Duration::from_secs(pause)).await;
+            let backoff_s = pause::exponential(BACKOFF_S, tries, BACKOFF_S_MAX);
+            tokio::time::sleep(Duration::from_secs(backoff_s)).await;
         }
     }
 
     /// Tries it with each. Returns how many are left that may go later.
-    async fn bring_all(self: &Arc<Self>) -> Result<usize, ServiceError> {
+    async fn migrate_all(self: &Arc<Self>) -> Result<usize, ServiceError> {
         let (from, mut after, mut left) = ("embedded".into(), None, 0);
         loop {
-            let wanted = ListingQuery { prefix: String::new(), after, limit: PAGE };
-            let page = self.reads.list(&from, Context::default(), Tier::Overlay, wanted).await?;
+            let query = ListingQuery { prefix: String::new(), after, limit: PAGE_SIZE };
+            let page =
+                self.reads.list(&from, RequestContext::default(), Tier::Overlay, query).await?;
             for id in page.items.into_iter().map(|item| item.id) {
-                if let Err(error) = self.bring(&id).await {
+                if let Err(error) = self.migrate_object(&id).await {
                     tracing::debug!(%id, %error, "an object of the earlier overlay tier waits");
                     left += 1;
                 }
@@ -52,9 +53,9 @@ impl NodeService {
         }
     }
 
-    async fn bring(self: &Arc<Self>, id: &ObjectId) -> Result<(), ServiceError> {
+    async fn migrate_object(self: &Arc<Self>, id: &ObjectId) -> Result<(), ServiceError> {
         let kind = "BringEarlierObject";
-        let mut call = ServiceCall::begin(self, Entrance::Embedded, kind, None, None);
+        let mut call = ServiceCall::begin(self, Frontend::Embedded, kind, None, None);
         let (from, cx, tier) = (call.from, call.cx, Tier::Overlay);
         let found = self.reads.get(from, cx, tier, id, RetrievalMode::Fast).await?.0;
         let Some(object) = found else { return Ok(()) };
@@ -65,9 +66,9 @@ impl NodeService {
         let change = Change::Write { content, condition: Condition::Absent };
         let written = call.write(Tier::Group, id, change, Some(StorageMode::Fast)).await?;
         if let Err(refusal) = written {
-            let there = call.get(Tier::Group, id, Some(RetrievalMode::Fast)).await?;
+            let existing = call.get(Tier::Group, id, Some(RetrievalMode::Fast)).await?;
             // One that is the same was brought before this node was stopped.
-            if there.is_none_or(|there| there.value != value) {
+            if existing.is_none_or(|existing| existing.value != value) {
                 warn!(%id, %refusal, "an object of the earlier overlay tier stays there, where nobody reads it: another one has its id");
                 return Ok(());
             }

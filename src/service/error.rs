@@ -8,16 +8,17 @@ use super::LossRefusal;
 use nomad_actors::{AskError, outbox::OutboxError};
 use nomad_core::{
     group::{
-        ReplicationFactorError, clocks::ClockTrouble, control::ControlError, replication::NotDone,
+        ReplicationFactorError, clocks::ClockFault, control::ControlError,
+        replication::ReplicationError,
     },
-    home::request::HomeRefusal,
+    home::request::HomeError,
     model::{
         change::{ContentError, WriteRefusal},
         object::ObjectIdError,
         position::SpotError,
     },
     outbox::OutboxRefusal,
-    spatial::ASKED_GROUPS_MAX,
+    spatial::FAN_OUT_MAX,
     world::PositionError,
 };
 use nomad_ports::object_store::StoreError;
@@ -42,16 +43,16 @@ pub enum ServiceError {
     Spot(#[from] SpotError),
     /// A write has a ttl, and this node does not know what time it is.
     #[error("{0}. Until then this node takes no writes with a ttl; another member does")]
-    Clock(ClockTrouble),
+    Clock(ClockFault),
     /// The condition of the write does not hold.
     #[error(transparent)]
     Refused(#[from] WriteRefusal),
     /// The members that keep the object did not do it, or there are none.
     #[error(transparent)]
-    NotDone(#[from] NotDone),
+    NotDone(#[from] ReplicationError),
     /// The object may live in another group, and that could not be told or done.
     #[error(transparent)]
-    Home(#[from] HomeRefusal),
+    Home(#[from] HomeError),
     /// These groups may have objects that were asked for by their places.
     #[error(
         "not everything can be found, since these groups do not answer: {0}; try again in a moment, or ask for what can be found \
@@ -60,7 +61,7 @@ pub enum ServiceError {
     SilentGroups(String),
     /// More groups may have such objects than are asked.
     #[error(
-        "more than {ASKED_GROUPS_MAX} groups may have such objects, and so many are asked; ask for a smaller area in the mode fast, or for what \
+        "more than {FAN_OUT_MAX} groups may have such objects, and so many are asked; ask for a smaller area in the mode fast, or for what \
          can be found (partial=allow)"
     )]
     ManyGroups,
@@ -136,47 +137,47 @@ impl ServiceError {
                 WriteRefusal::Exists { .. } => Kind::Exists,
                 WriteRefusal::Missing => Kind::Missing,
                 WriteRefusal::VersionMismatch { .. } => Kind::Unmet,
-                WriteRefusal::NameTaken { .. } => Kind::NameTaken,
+                WriteRefusal::IdempotencyKeyReused { .. } => Kind::NameTaken,
             },
             Self::NotDone(error) => match error {
-                NotDone::NoGroup { .. }
-                | NotDone::NoQuorum { .. }
-                | NotDone::NoAgreement
-                | NotDone::NoMajority { .. }
-                | NotDone::Declined { .. }
-                | NotDone::NoReplica { .. }
-                | NotDone::TooFewMembers { .. }
-                | NotDone::Elsewhere { .. }
-                | NotDone::NotReady
-                | NotDone::Running => Kind::Unavailable,
-                NotDone::Unknown => Kind::OutcomeUnknown,
-                NotDone::Lost => Kind::Defect,
-                NotDone::Busy => Kind::Busy,
+                ReplicationError::NoGroup { .. }
+                | ReplicationError::NoQuorum { .. }
+                | ReplicationError::NoAgreement
+                | ReplicationError::NoMajority { .. }
+                | ReplicationError::Declined { .. }
+                | ReplicationError::NoReplica { .. }
+                | ReplicationError::TooFewMembers { .. }
+                | ReplicationError::NotHome { .. }
+                | ReplicationError::NotReady
+                | ReplicationError::Running => Kind::Unavailable,
+                ReplicationError::Unknown => Kind::OutcomeUnknown,
+                ReplicationError::Unrecoverable => Kind::Defect,
+                ReplicationError::Busy => Kind::Busy,
             },
             Self::Home(refusal) => match refusal {
-                HomeRefusal::Busy => Kind::Busy,
-                HomeRefusal::Malformed { .. } => Kind::Defect,
-                HomeRefusal::NoSuchGroup { .. } => Kind::Missing,
-                HomeRefusal::Silent { .. }
-                | HomeRefusal::FewHolders { .. }
-                | HomeRefusal::NewHolders
-                | HomeRefusal::Late
-                | HomeRefusal::Crowded
-                | HomeRefusal::Unwanted { .. }
-                | HomeRefusal::Outdated
-                | HomeRefusal::NotReady => Kind::Unavailable,
+                HomeError::Busy => Kind::Busy,
+                HomeError::Malformed { .. } => Kind::Defect,
+                HomeError::NoSuchGroup { .. } => Kind::Missing,
+                HomeError::GroupUnreachable { .. }
+                | HomeError::NoHolderQuorum { .. }
+                | HomeError::NewHolders
+                | HomeError::TimedOut
+                | HomeError::TooManyClaims
+                | HomeError::TransferRefused { .. }
+                | HomeError::Outdated
+                | HomeError::NotReady => Kind::Unavailable,
             },
             Self::Loss(refusal) => match refusal {
                 LossRefusal::Unknown { .. } => Kind::Missing,
-                LossRefusal::Own { .. } | LossRefusal::Answers { .. } => Kind::Unmet,
-                LossRefusal::Alone | LossRefusal::NotDeclared { .. } => Kind::Unavailable,
+                LossRefusal::OwnGroup { .. } | LossRefusal::Reachable { .. } => Kind::Unmet,
+                LossRefusal::Standalone | LossRefusal::NotDeclared { .. } => Kind::Unavailable,
             },
             Self::Outbox(refused) => match refused {
                 OutboxRefusal::Condition(refusal) => Self::Refused(refusal.clone()).kind(),
                 OutboxRefusal::Full { .. } => Kind::Busy,
                 OutboxRefusal::NotLoaded | OutboxRefusal::Clock => Kind::Unavailable,
                 OutboxRefusal::Unreadable(_) => Kind::Defect,
-                OutboxRefusal::NotKept => Kind::OutcomeUnknown,
+                OutboxRefusal::NotPersisted => Kind::OutcomeUnknown,
             },
             Self::Store(error) => match error {
                 StoreError::ReadOnly { .. }
@@ -194,7 +195,7 @@ impl ServiceError {
             | Self::SilentGroups(_)
             | Self::ManyGroups => Kind::Unavailable,
             Self::Ask(AskError::DeadlinePassed { .. }) | Self::Silent(_) => Kind::OutcomeUnknown,
-            Self::Control(error) => of_control(error),
+            Self::Control(error) => control_error_kind(error),
         }
     }
 
@@ -216,7 +217,7 @@ impl ServiceError {
             Self::Id(_) => Some("id"),
             Self::Content(ContentError::TooLarge { .. }) => Some("value"),
             Self::Content(ContentError::ExpiryPassed { .. }) | Self::Clock(_) => Some("ttl"),
-            Self::Refused(WriteRefusal::NameTaken { .. }) => Some("nomad-request-id"),
+            Self::Refused(WriteRefusal::IdempotencyKeyReused { .. }) => Some("nomad-request-id"),
             Self::ReplicationFactor(_) | Self::Control(ControlError::ReplicationFactor(_)) => {
                 Some("replicationFactor")
             }
@@ -228,13 +229,13 @@ impl ServiceError {
     }
 }
 
-fn of_control(error: &ControlError) -> ErrorKind {
+fn control_error_kind(error: &ControlError) -> ErrorKind {
     use ControlError as E;
     match error {
         E::ReplicationFactor(_) | E::Position(_) => ErrorKind::Invalid,
         E::NoGroup { .. }
         | E::Election { .. }
-        | E::SilentSuperPeer { .. }
+        | E::SuperPeerUnreachable { .. }
         | E::Busy { .. }
         | E::Unreachable { .. } => ErrorKind::Unavailable,
         E::Peer(_)
@@ -242,7 +243,7 @@ fn of_control(error: &ControlError) -> ErrorKind {
         | E::Full { .. }
         | E::OnlyMember { .. }
         | E::UnknownSuperPeer { .. }
-        | E::NoPlace { .. }
+        | E::NoFreeSlot { .. }
         | E::Declined { .. }
         | E::Refused { .. } => ErrorKind::Unmet,
         E::Unknown { .. } => ErrorKind::OutcomeUnknown,
@@ -263,11 +264,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_says_whether_its_outcome_is_known_and_when_to_try_again() {
-        let no_quorum = ServiceError::from(NotDone::NoQuorum { answered: 1, needed: 2 });
+    fn error_reports_known_outcome_and_retry_delay() {
+        let no_quorum = ServiceError::from(ReplicationError::NoQuorum { responded: 1, needed: 2 });
         assert!(no_quorum.is_outcome_known());
         assert_eq!(no_quorum.retry_after(), Some(RETRY_AFTER));
-        let declined = NotDone::Declined { reason: "the disk is full".into() };
+        let declined = ReplicationError::Declined { reason: "the disk is full".into() };
         for known in [
             ServiceError::from(declined),
             ServiceError::from(StoreError::Abandoned),
@@ -276,7 +277,7 @@ mod tests {
             assert!(known.is_outcome_known(), "{known}");
             assert_eq!(known.kind(), ErrorKind::Unavailable, "{known}");
         }
-        let unknown = ServiceError::from(NotDone::Unknown);
+        let unknown = ServiceError::from(ReplicationError::Unknown);
         assert!(!unknown.is_outcome_known());
         assert_eq!(unknown.retry_after(), None);
         let missing = ServiceError::from(WriteRefusal::Missing);

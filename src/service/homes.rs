@@ -15,86 +15,86 @@ use futures::FutureExt as _;
 
 pub use self::{
     adopt::{GroupLoss, LossRefusal},
-    location::{HolderPlace, HolderWord, Location, LocationDoor},
+    location::{HolderReport, HolderStatus, Location, LocationRpcHandler},
 };
 
-use self::far_objects::FarObjects;
-use super::{ServiceError, Source, Whence};
+use self::far_objects::LocationCache;
+use super::{Provenance, ServiceError, Source};
 use nomad_actors::{
-    Address, Context, group_view::GroupView, homes::HomesMsg, losses::LossDesk,
-    neighbours::GroupAsker, replica_writer::Writers, settler::MoveHome,
+    Address, RequestContext, group_view::GroupView, homes::HomesMsg, losses::LostGroupHandle,
+    neighbours::GroupClient, replica_writer::ShardRouter, settler::TransferFn,
 };
 use nomad_core::{
-    group::replication::NotDone,
+    group::replication::ReplicationError,
     home::{
-        GroupName, Tenure,
-        request::{HomeOrder, HomeRefusal},
+        GroupName, Ownership,
+        request::{HomeError, ObjectOp},
     },
     model::{
         change::{Change, WriteRefusal},
         object::{Object, ObjectId},
         position::ObjectPosition,
     },
-    outbox::{self, MergeEnd},
+    outbox::{self, MergeOutcome},
     register::{RegisterOutcome, Value},
 };
 use nomad_ports::Holders;
 
 /// What is beyond the node's own group.
-pub struct Beyond {
+pub struct RemoteGroups {
     /// Who finds the homes of objects.
     pub homes: Address<HomesMsg>,
     /// The nodes that know where objects live.
     pub holders: Arc<dyn Holders>,
     /// The way to other groups, for whoever only looks.
-    pub groups: GroupAsker,
+    pub groups: GroupClient,
     /// The same for questions about places.
-    pub places: GroupAsker,
+    pub spatial: GroupClient,
     /// The same for questions about who keeps an object.
-    pub locations: GroupAsker,
+    pub locations: GroupClient,
     /// The way to declare one of them lost.
-    pub losses: LossDesk,
+    pub lost_groups: LostGroupHandle,
 }
 
 /// The way to the homes of objects. Cheap to clone.
 #[derive(Clone)]
 pub struct HomePath {
-    writers: Writers,
+    router: ShardRouter,
     view: GroupView,
     /// Set once, when the node has its network.
-    beyond: Arc<OnceLock<Beyond>>,
+    remote: Arc<OnceLock<RemoteGroups>>,
     /// What is known of objects that are not kept here.
-    pub(super) far: FarObjects,
+    pub(super) location_cache: LocationCache,
 }
 
 /// What has come of an order, and where.
-pub type HomeEnded = (RegisterOutcome, Option<Whence>);
+pub type HomeOutcome = (RegisterOutcome, Option<Provenance>);
 
 impl HomePath {
     /// Makes the way. What is beyond the group may be set later.
-    pub fn new(writers: Writers, view: GroupView, beyond: Arc<OnceLock<Beyond>>) -> Self {
-        let far = FarObjects::new(writers.clock());
-        Self { writers, view, beyond, far }
+    pub fn new(router: ShardRouter, view: GroupView, remote: Arc<OnceLock<RemoteGroups>>) -> Self {
+        let location_cache = LocationCache::new(router.clock());
+        Self { router, view, remote, location_cache }
     }
 
     /// Returns the way to other groups, once the node has its network.
-    pub(crate) fn other_groups(&self) -> Option<&GroupAsker> {
-        self.beyond.get().map(|beyond| &beyond.groups)
+    pub(crate) fn group_client(&self) -> Option<&GroupClient> {
+        self.remote.get().map(|remote| &remote.groups)
     }
 
     /// Returns the way to what other groups say of places, once the node has its network.
-    pub(crate) fn other_places(&self) -> Option<&GroupAsker> {
-        self.beyond.get().map(|beyond| &beyond.places)
+    pub(crate) fn spatial_client(&self) -> Option<&GroupClient> {
+        self.remote.get().map(|remote| &remote.spatial)
     }
 
     /// Returns how an object is taken to another group, for the settler.
-    pub(super) fn mover(&self) -> MoveHome {
+    pub(super) fn transfer_fn(&self) -> TransferFn {
         let path = self.clone();
         Arc::new(move |id: ObjectId, to: GroupName| {
             let path = path.clone();
             let moved = async move {
-                let order = HomeOrder::Move { to };
-                match path.run(&"settler".into(), Context::default(), &id, order).await {
+                let operation = ObjectOp::Transfer { to };
+                match path.run(&"settler".into(), RequestContext::default(), &id, operation).await {
                     Ok((RegisterOutcome::Refused(_), _)) => false,
                     Ok((ended, _)) => ended.done().is_ok(),
                     Err(error) => {
@@ -108,9 +108,9 @@ impl HomePath {
     }
 
     /// Returns the name of the node's group, if there are others and the object may live in one of them.
-    fn open_group(&self, id: &ObjectId) -> Option<GroupName> {
+    fn federated_group(&self, id: &ObjectId) -> Option<GroupName> {
         let view = self.view.load();
-        let table = view.group().filter(|table| table.configuration().is_open())?;
+        let table = view.group().filter(|table| table.configuration().is_federated())?;
         (!id.is_hidden()).then(|| table.name.as_str().into())
     }
 
@@ -121,60 +121,61 @@ impl HomePath {
     pub async fn run(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-        order: HomeOrder,
-    ) -> Result<HomeEnded, ServiceError> {
-        let open = self.open_group(id).map(|group| (group, order.clone()));
-        let is_beyond = open.as_ref().is_some_and(|(group, _)| self.far.is_beyond(id, group));
-        let Some(here) = order.for_register().filter(|_| !is_beyond) else {
-            return Box::pin(self.run_beyond(from, cx, id, order, None)).await;
+        operation: ObjectOp,
+    ) -> Result<HomeOutcome, ServiceError> {
+        let federated = self.federated_group(id).map(|group| (group, operation.clone()));
+        let is_remote =
+            federated.as_ref().is_some_and(|(group, _)| self.location_cache.is_remote(id, group));
+        let Some(here) = operation.to_register_op().filter(|_| !is_remote) else {
+            return Box::pin(self.run_remote(from, cx, id, operation, None)).await;
         };
-        let ended = self.writers.run(from, cx, id, here).await?;
-        match (ended, open) {
-            (RegisterOutcome::Elsewhere(tenure), Some((_, order))) => {
-                Box::pin(self.run_beyond(from, cx, id, order, Some(tenure))).await
+        let ended = self.router.run(from, cx, id, here).await?;
+        match (ended, federated) {
+            (RegisterOutcome::NotHome(ownership), Some((_, operation))) => {
+                Box::pin(self.run_remote(from, cx, id, operation, Some(ownership))).await
             }
             (RegisterOutcome::NoQuorum { .. }, Some((group, _)))
                 if !self.view.load().has_majority =>
             {
-                Err(NotDone::NoMajority { group }.into())
+                Err(ReplicationError::NoMajority { group }.into())
             }
             (ended, Some((group, _))) => {
-                let whence = Whence::of(Some(group), Source::Group);
-                Ok((ended, Some(whence)))
+                let provenance = Provenance::new(Some(group), Source::Group);
+                Ok((ended, Some(provenance)))
             }
             (ended, None) => Ok((ended, None)),
         }
     }
 
-    /// Has the home carry an order out which is not this group, or not yet. `tenure`: what the register here has said, if it was asked.
-    async fn run_beyond(
+    /// Has the home carry an order out which is not this group, or not yet. `ownership`: what the register here has said, if it was asked.
+    async fn run_remote(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-        order: HomeOrder,
-        tenure: Option<Box<Tenure>>,
-    ) -> Result<HomeEnded, ServiceError> {
-        let Some(beyond) = self.beyond.get() else { return Err(HomeRefusal::NotReady.into()) };
-        let leaves_it = match &order {
-            HomeOrder::Change(change) => !change.is_delete(),
-            HomeOrder::Merge(value) => value.object().is_some(),
-            HomeOrder::Carry(_) | HomeOrder::Read | HomeOrder::Move { .. } => true,
+        operation: ObjectOp,
+        ownership: Option<Box<Ownership>>,
+    ) -> Result<HomeOutcome, ServiceError> {
+        let Some(remote) = self.remote.get() else { return Err(HomeError::NotReady.into()) };
+        let object_remains = match &operation {
+            ObjectOp::Change(change) => !change.is_delete(),
+            ObjectOp::Merge(value) => value.object().is_some(),
+            ObjectOp::Salvage(_) | ObjectOp::Read | ObjectOp::Transfer { .. } => true,
         };
-        let make = |reply| HomesMsg::Begin { id: id.clone(), order, tenure, reply };
-        let end = beyond.homes.ask(from, cx, make).await?;
-        let here = self.open_group(id);
-        match (&end.home, &end.ended) {
-            (Some(home), Ok(ended)) if leaves_it && !is_missing(ended) => {
-                self.far.lives_in(id, Arc::clone(home));
+        let make = |reply| HomesMsg::Begin { id: id.clone(), operation, ownership, reply };
+        let end = remote.homes.ask(from, cx, make).await?;
+        let here = self.federated_group(id);
+        match (&end.home, &end.result) {
+            (Some(home), Ok(ended)) if object_remains && !is_missing(ended) => {
+                self.location_cache.set_home(id, Arc::clone(home));
             }
-            _ => self.far.forget(id),
+            _ => self.location_cache.forget(id),
         }
         let source = if end.home == here { Source::Group } else { Source::Home };
-        let whence = Whence { home: end.home, source, adopted: end.adopted };
-        Ok((end.ended?, Some(whence)))
+        let provenance = Provenance { home: end.home, source, adopted: end.adopted };
+        Ok((end.result?, Some(provenance)))
     }
 }
 
@@ -188,54 +189,55 @@ impl HomePath {
     /// tell any more whether the object was deleted since.
     pub(super) async fn merge(
         &self,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         value: Value,
-    ) -> Result<MergeEnd, Value> {
-        let (moved, kept) =
-            (outbox::as_move(id, &value), self.open_group(id).map(|_| value.clone()));
-        let (id, order) = match &moved {
-            Some((object, change)) => (object, HomeOrder::Change(change.clone())),
-            None => (id, HomeOrder::Merge(value)),
+    ) -> Result<MergeOutcome, Value> {
+        let (moved, retained) =
+            (outbox::as_move(id, &value), self.federated_group(id).map(|_| value.clone()));
+        let (id, operation) = match &moved {
+            Some((object, change)) => (object, ObjectOp::Change(change.clone())),
+            None => (id, ObjectOp::Merge(value)),
         };
-        match (self.run(&"outbox".into(), cx, id, order).await, kept) {
-            (Ok((ended, whence)), kept) => {
-                let end = MergeEnd::from(ended);
-                if !matches!(end, MergeEnd::Done) {
+        match (self.run(&"outbox".into(), cx, id, operation).await, retained) {
+            (Ok((ended, provenance)), retained) => {
+                let end = MergeOutcome::from(ended);
+                if !matches!(end, MergeOutcome::Done) {
                     return Ok(end);
                 }
-                let beyond = whence.filter(|whence| whence.source == Source::Home);
-                let home = beyond.and_then(|whence| whence.home);
+                let remote = provenance.filter(|provenance| provenance.source == Source::Home);
+                let home = remote.and_then(|provenance| provenance.home);
                 if let Some((id, Change::Move { spot, version: Some(version) })) = moved {
-                    self.far.moved(&id, ObjectPosition::new(&id, spot, version));
-                } else if let (Some(Value::Live(object)), Some(home)) = (kept, home) {
-                    self.far.see(&object, home);
+                    self.location_cache
+                        .update_position(&id, ObjectPosition::new(&id, spot, version));
+                } else if let (Some(Value::Live(object)), Some(home)) = (retained, home) {
+                    self.location_cache.insert(&object, home);
                 }
                 Ok(end)
             }
-            (Err(ServiceError::Home(HomeRefusal::Outdated)), Some(value)) => Err(value),
+            (Err(ServiceError::Home(HomeError::Outdated)), Some(value)) => Err(value),
             (Err(error), _) => {
                 tracing::debug!(%id, %error, "a fast write waits for the object's home");
-                Ok(MergeEnd::NoQuorum)
+                Ok(MergeOutcome::NoQuorum)
             }
         }
     }
 
     /// Returns an object of another group, without its value, if it was there a moment ago.
-    pub(super) fn there_beyond(&self, id: &ObjectId) -> Option<Object> {
-        let own = self.open_group(id)?;
-        self.far.there(id).filter(|_| self.far.is_beyond(id, &own))
+    pub(super) fn cached_remote_object(&self, id: &ObjectId) -> Option<Object> {
+        let own = self.federated_group(id)?;
+        self.location_cache.recent(id).filter(|_| self.location_cache.is_remote(id, &own))
     }
 
     /// Tells whether a group has ended (home rule 19).
     pub(super) fn has_ended(&self, group: &str) -> bool {
-        let Some(beyond) = self.beyond.get() else { return false };
-        beyond.losses.book.watch().borrow().has_ended(group)
+        let Some(remote) = self.remote.get() else { return false };
+        remote.lost_groups.store.watch().borrow().has_ended(group)
     }
 
     /// Tells whether a group was declared lost.
     pub(super) fn is_lost(&self, group: &str) -> bool {
-        let Some(beyond) = self.beyond.get() else { return false };
-        beyond.losses.book.watch().borrow().since(group).is_some()
+        let Some(remote) = self.remote.get() else { return false };
+        remote.lost_groups.store.watch().borrow().lost_at(group).is_some()
     }
 }

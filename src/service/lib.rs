@@ -30,25 +30,26 @@ mod writes;
 use std::{sync::Arc, time::Duration};
 
 pub use self::{
-    assurance::{Assurance, Reach},
-    batch::{BATCH_MAX, BatchDone, BatchOperation, BatchResult},
-    call::{Entrance, ServiceCall},
+    assurance::{DurabilityGuarantee, DurabilityScope},
+    batch::{BATCH_MAX, BatchOperation, BatchOutput, BatchResult},
+    call::{Frontend, ServiceCall},
     conflicts::{ConflictCounts, ConflictPage},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
     homes::{
-        Beyond, GroupLoss, HolderPlace, HolderWord, HomePath, Location, LocationDoor, LossRefusal,
+        GroupLoss, HolderReport, HolderStatus, HomePath, Location, LocationRpcHandler, LossRefusal,
+        RemoteGroups,
     },
     options::{ReadOptions, WriteOptions},
-    places::{Densities, PlacesAnswer, PlacesDoor},
+    places::{Densities, SpatialResult, SpatialRpcHandler},
     reads::ReadPath,
-    whence::{Source, Whence},
-    wiring::{Storage, StorageArgs, StorageFigures},
-    world::{HeardOffers, KnownGroup, KnownWorld, WorldMap},
+    whence::{Provenance, Source},
+    wiring::{Storage, StorageArgs, StorageStats},
+    world::{AdvertSource, KnownGroup, KnownWorld, WorldMap},
     writes::WritePath,
 };
-use durations::Operations;
+use durations::OperationLatencies;
 use nomad_actors::{
-    Address, Kit, group_view::GroupView, ledger::LedgerMsg, local_store::LocalStoreMsg,
+    ActorSystem, Address, group_view::GroupView, ledger::LedgerMsg, local_store::LocalStoreMsg,
     membership::MembershipMsg, repair_sweeper::RepairSweeperMsg,
 };
 use nomad_core::model::durability::Durability;
@@ -71,7 +72,7 @@ pub struct ServiceLimits {
 /// A node's inside, as far as requests need it.
 pub struct NodeService {
     /// What all actors share.
-    pub kit: Kit,
+    pub system: ActorSystem,
     /// The store's writer.
     pub store: Address<LocalStoreMsg>,
     /// The way to read.
@@ -93,12 +94,12 @@ pub struct NodeService {
     /// What requests are held to.
     pub limits: ServiceLimits,
     /// How long reads and writes took.
-    pub operations: Arc<Operations>,
+    pub latencies: Arc<OperationLatencies>,
 }
 
 impl NodeService {
     /// Says how durable is what these disks have.
-    pub fn assurance(&self, reach: Reach) -> Assurance {
-        Assurance { reach, fsync: self.limits.durability }
+    pub fn durability(&self, scope: DurabilityScope) -> DurabilityGuarantee {
+        DurabilityGuarantee { reach: scope, fsync: self.limits.durability }
     }
 }

@@ -8,22 +8,22 @@ use hashlink::LruCache;
 use nomad_core::model::{
     change::{WriteRefusal, Written},
     time::UnixMs,
-    trace::RequestName,
+    trace::IdempotencyKey,
 };
 use parking_lot::Mutex;
 
 /// The most names that are remembered.
-const REMEMBERED_MAX: usize = 4_096;
+const CAPACITY: usize = 4_096;
 
 /// What is known of them, by the stems of their names. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct NamedWrites(Arc<Mutex<LruCache<u64, NamedWrite>>>);
+pub struct IdempotencyCache(Arc<Mutex<LruCache<u64, IdempotentWrite>>>);
 
 #[derive(Debug)]
-struct NamedWrite {
-    name: RequestName,
+struct IdempotentWrite {
+    key: IdempotencyKey,
     /// When it came first.
-    first: UnixMs,
+    first_seen: UnixMs,
     progress: WriteProgress,
 }
 
@@ -38,9 +38,9 @@ enum WriteProgress {
 
 /// What a fast write with a name is.
 #[derive(Debug)]
-pub enum NamedWriteState {
+pub enum IdempotencyState {
     /// It is to be done.
-    First(Turn),
+    First(WriteGuard),
     /// It runs.
     Running,
     /// It is done, and did this.
@@ -49,59 +49,59 @@ pub enum NamedWriteState {
 
 /// The right to do a fast write. Dropped without a word, the write was not done, and may be tried again.
 #[derive(Debug)]
-pub struct Turn {
-    book: NamedWrites,
-    name: RequestName,
+pub struct WriteGuard {
+    cache: IdempotencyCache,
+    key: IdempotencyKey,
 }
 
-impl Default for NamedWrites {
+impl Default for IdempotencyCache {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(LruCache::new(REMEMBERED_MAX))))
+        Self(Arc::new(Mutex::new(LruCache::new(CAPACITY))))
     }
 }
 
-impl NamedWrites {
+impl IdempotencyCache {
     /// Notes that a write has come under its name.
     ///
     /// # Errors
-    /// [`WriteRefusal::NameTaken`] if another one has that name.
-    pub fn note(&self, name: RequestName, now: UnixMs) -> Result<(), WriteRefusal> {
+    /// [`WriteRefusal::IdempotencyKeyReused`] if another one has that name.
+    pub fn register(&self, key: IdempotencyKey, now: UnixMs) -> Result<(), WriteRefusal> {
         let mut writes = self.0.lock();
-        match writes.get(&name.stem()) {
-            Some(known) if known.name != name => {
-                return Err(WriteRefusal::NameTaken { first: known.first });
+        match writes.get(&key.id_hash()) {
+            Some(known) if known.key != key => {
+                return Err(WriteRefusal::IdempotencyKeyReused { first: known.first_seen });
             }
             Some(_) => {}
             None => {
-                let write = NamedWrite { name, first: now, progress: WriteProgress::Idle };
-                writes.insert(name.stem(), write);
+                let write = IdempotentWrite { key, first_seen: now, progress: WriteProgress::Idle };
+                writes.insert(key.id_hash(), write);
             }
         }
         Ok(())
     }
 
     /// Begins a fast write that is noted.
-    pub fn begin(&self, name: RequestName) -> NamedWriteState {
-        if let Some(write) = self.0.lock().peek_mut(&name.stem()) {
+    pub fn begin(&self, key: IdempotencyKey) -> IdempotencyState {
+        if let Some(write) = self.0.lock().peek_mut(&key.id_hash()) {
             match write.progress {
-                WriteProgress::Done(written) => return NamedWriteState::Done(written),
-                WriteProgress::Running => return NamedWriteState::Running,
+                WriteProgress::Done(written) => return IdempotencyState::Done(written),
+                WriteProgress::Running => return IdempotencyState::Running,
                 WriteProgress::Idle => write.progress = WriteProgress::Running,
             }
         }
-        NamedWriteState::First(Turn { book: self.clone(), name })
+        IdempotencyState::First(WriteGuard { cache: self.clone(), key })
     }
 }
 
-impl Turn {
+impl WriteGuard {
     /// Says what the write did.
-    pub fn done(self, written: Written) {
-        self.leave(WriteProgress::Done(written));
+    pub fn complete(self, written: Written) {
+        self.set_progress(WriteProgress::Done(written));
     }
 
     /// Leaves the write as it is now, unless that was said before.
-    fn leave(&self, progress: WriteProgress) {
-        if let Some(write) = self.book.0.lock().peek_mut(&self.name.stem())
+    fn set_progress(&self, progress: WriteProgress) {
+        if let Some(write) = self.cache.0.lock().peek_mut(&self.key.id_hash())
             && write.progress == WriteProgress::Running
         {
             write.progress = progress;
@@ -109,9 +109,9 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for WriteGuard {
     fn drop(&mut self) {
-        self.leave(WriteProgress::Idle);
+        self.set_progress(WriteProgress::Idle);
     }
 }
 
@@ -122,39 +122,39 @@ mod tests {
 
     const NOW: UnixMs = UnixMs(5);
 
-    fn name(number: u64, asks: &str) -> RequestName {
-        RequestName::new(TraceId(number.into()), &[asks.as_bytes()])
+    fn key(number: u64, fingerprint: &str) -> IdempotencyKey {
+        IdempotencyKey::new(TraceId(number.into()), &[fingerprint.as_bytes()])
     }
 
     #[test]
-    fn a_fast_write_is_done_once_and_forgotten_late() {
-        let writes = NamedWrites::default();
+    fn fast_write_runs_once_until_evicted() {
+        let writes = IdempotencyCache::default();
         let first = |number| {
-            writes.note(name(number, "a"), NOW).unwrap();
-            match writes.begin(name(number, "a")) {
-                NamedWriteState::First(turn) => turn,
+            writes.register(key(number, "a"), NOW).unwrap();
+            match writes.begin(key(number, "a")) {
+                IdempotencyState::First(guard) => guard,
                 other => panic!("{other:?}"),
             }
         };
-        let turn = first(1);
-        assert!(matches!(writes.begin(name(1, "a")), NamedWriteState::Running));
-        drop(turn);
-        first(1).done(Written::Removed);
-        assert!(matches!(writes.begin(name(1, "a")), NamedWriteState::Done(Written::Removed)));
-        for number in 2..=REMEMBERED_MAX as u64 + 1 {
-            first(number).done(Written::Removed);
+        let guard = first(1);
+        assert!(matches!(writes.begin(key(1, "a")), IdempotencyState::Running));
+        drop(guard);
+        first(1).complete(Written::Removed);
+        assert!(matches!(writes.begin(key(1, "a")), IdempotencyState::Done(Written::Removed)));
+        for number in 2..=CAPACITY as u64 + 1 {
+            first(number).complete(Written::Removed);
         }
         drop(first(1));
-        assert!(matches!(writes.begin(name(3, "a")), NamedWriteState::Done(_)));
+        assert!(matches!(writes.begin(key(3, "a")), IdempotencyState::Done(_)));
     }
 
     #[test]
-    fn another_request_under_a_name_is_told_when_it_was_first_used() {
-        let writes = NamedWrites::default();
-        writes.note(name(1, "a"), NOW).unwrap();
-        assert_eq!(writes.note(name(1, "a"), UnixMs(6)), Ok(()));
-        let taken = Err(WriteRefusal::NameTaken { first: NOW });
-        assert_eq!(writes.note(name(1, "b"), UnixMs(7)), taken);
-        assert_eq!(writes.note(name(2, "b"), UnixMs(8)), Ok(()));
+    fn reused_key_is_refused_with_first_use_time() {
+        let writes = IdempotencyCache::default();
+        writes.register(key(1, "a"), NOW).unwrap();
+        assert_eq!(writes.register(key(1, "a"), UnixMs(6)), Ok(()));
+        let taken = Err(WriteRefusal::IdempotencyKeyReused { first: NOW });
+        assert_eq!(writes.register(key(1, "b"), UnixMs(7)), taken);
+        assert_eq!(writes.register(key(2, "b"), UnixMs(8)), Ok(()));
     }
 }

@@ -7,31 +7,31 @@ use futures::{
     future::{BoxFuture, join_all},
 };
 
-use super::{Reach, ReadPath, ServiceCall, ServiceError};
+use super::{DurabilityScope, ReadPath, ServiceCall, ServiceError};
 use nomad_actors::{
-    Context,
-    neighbours::{NeighbourService, NoReply},
+    RequestContext,
+    neighbours::{GroupCallError, GroupService},
 };
 use nomad_core::{
     group::{RetrievalMode, replication},
     home::GroupName,
     model::{time::MonotonicUs, trace::TraceContext},
     spatial::{
-        Density, FoundInGroups, GroupSearch, GroupState, PLACED_MAX, PlacedObject, PlacesQuestion,
-        PlacesReply, PlacesWord, Rank, SpatialQuery,
+        Density, FanOutResult, GroupSpatialRequest, GroupSpatialResponse, GroupState,
+        PartialSpatialPage, PlacedObject, Rank, SPATIAL_PAGE_MAX, SpatialFanOut, SpatialQuery,
     },
 };
 
 /// The longest that another group is waited for.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same in the mode fast for a group that was silent a moment ago, or offers itself no more.
-const GONE_LIMIT: Duration = Duration::from_millis(250);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(250);
 /// The most other groups whose objects are counted.
 const COUNTED_GROUPS_MAX: usize = 64;
 
 /// Objects found by their places.
 #[derive(Debug, Clone, PartialEq)]
-pub struct PlacesAnswer {
+pub struct SpatialResult {
     /// The objects in their order, each with the group in which it lives.
     pub items: Vec<(Arc<str>, PlacedObject)>,
     /// Behind which one the next page begins; `None` on the last one.
@@ -49,45 +49,47 @@ pub struct PlacesAnswer {
 pub type Densities = BTreeMap<GroupName, Density>;
 
 /// Where other groups' questions about places come in.
-pub struct PlacesDoor {
+pub struct SpatialRpcHandler {
     reads: ReadPath,
     from: Arc<str>,
 }
 
-impl PlacesDoor {
+impl SpatialRpcHandler {
     /// Opens the door to what this group has.
     pub fn new(reads: ReadPath) -> Self {
         Self { reads, from: "link".into() }
     }
 }
 
-impl NeighbourService for PlacesDoor {
-    type Question = PlacesQuestion;
-    type Answer = PlacesReply;
+impl GroupService for SpatialRpcHandler {
+    type Request = GroupSpatialRequest;
+    type Response = GroupSpatialResponse;
 
     fn serve(
         &self,
         _: GroupName,
         trace: TraceContext,
-        question: PlacesQuestion,
-    ) -> BoxFuture<'static, Result<PlacesReply, String>> {
+        request: GroupSpatialRequest,
+    ) -> BoxFuture<'static, Result<GroupSpatialResponse, String>> {
         let (reads, from) = (self.reads.clone(), Arc::clone(&self.from));
         async move {
-            let deadline = Some(reads.until_us(ANSWER_LIMIT.as_micros() as u64));
-            let cx = Context { trace, deadline };
-            let (query, is_safe) = match question {
-                PlacesQuestion::Find { query, is_safe } => (query, is_safe),
-                PlacesQuestion::Count => {
+            let deadline = Some(reads.deadline_after_us(RESPONSE_TIMEOUT.as_micros() as u64));
+            let cx = RequestContext { trace, deadline };
+            let (query, is_safe) = match request {
+                GroupSpatialRequest::Find { query, is_safe } => (query, is_safe),
+                GroupSpatialRequest::Count => {
                     let counted = reads.density(&from, cx).await;
-                    return counted.map(PlacesReply::Counted).map_err(|error| error.to_string());
+                    return counted
+                        .map(GroupSpatialResponse::Counted)
+                        .map_err(|error| error.to_string());
                 }
             };
-            let query = SpatialQuery { limit: query.limit.min(PLACED_MAX), ..query };
+            let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
             let mode = if is_safe { RetrievalMode::Safe } else { RetrievalMode::Fast };
-            let found = reads.places(&from, cx, query, mode).await;
+            let found = reads.query_spatial(&from, cx, query, mode).await;
             let found = found.map_err(|error| error.to_string())?;
             let is_complete = found.missing.is_none();
-            Ok(PlacesReply::Found(PlacesWord { page: found.page, is_complete }))
+            Ok(GroupSpatialResponse::Found(PartialSpatialPage { page: found.page, is_complete }))
         }
         .boxed()
     }
@@ -99,78 +101,80 @@ impl ServiceCall {
     ///
     /// # Errors
     /// When somebody does not answer, and a part is not wanted.
-    pub async fn find_places(
+    pub async fn find_spatial(
         &mut self,
         mut query: SpatialQuery,
         mode: Option<RetrievalMode>,
         partial: Option<bool>,
-    ) -> Result<PlacesAnswer, ServiceError> {
+    ) -> Result<SpatialResult, ServiceError> {
         let service = Arc::clone(&self.service);
-        query.limit = query.limit.min(service.limits.page_size).min(PLACED_MAX);
-        let (mode, home, is_open, world): (_, GroupName, _, _) = {
+        query.limit = query.limit.min(service.limits.page_size).min(SPATIAL_PAGE_MAX);
+        let (mode, home, is_federated, world): (_, GroupName, _, _) = {
             let view = service.view.load();
-            replication::serves(&view)?;
+            replication::ensure_serving(&view)?;
             let home = view.group().map_or("", |table| &*table.name).into();
             let mode = mode.unwrap_or(view.settings.retrieval_mode);
-            (mode, home, view.is_open(), view.world)
+            (mode, home, view.is_federated(), view.world)
         };
         let is_safe = mode == RetrievalMode::Safe;
-        let known = if is_open { service.map.known() } else { Arc::default() };
+        let known = if is_federated { service.map.known() } else { Arc::default() };
         let others: Vec<_> =
             known.groups.iter().filter(|(group, _)| !self.has_ended(group)).collect();
-        let reaches = others.iter().map(|(group, known)| (Arc::clone(group), known.reach));
-        let mut search = GroupSearch::new(query.clone(), world, reaches, is_safe);
-        let question = PlacesQuestion::Find { query: query.clone(), is_safe };
-        let now = service.kit.clock.monotonic();
-        let until = now.plus_us(ANSWER_LIMIT.as_micros() as u64);
+        let extents = others.iter().map(|(group, known)| (Arc::clone(group), known.extent));
+        let mut search = SpatialFanOut::new(query.clone(), world, extents, is_safe);
+        let request = GroupSpatialRequest::Find { query: query.clone(), is_safe };
+        let now = service.system.clock.monotonic();
+        let until = now.plus_us(RESPONSE_TIMEOUT.as_micros() as u64);
         let until = self.cx.deadline.map_or(until, |deadline| deadline.min(until));
         let ask = async |groups: Vec<GroupName>| {
             let asked = groups.into_iter().map(async |group| {
-                let is_lost = known.groups.get(&group).is_some_and(|known| !known.is_offered);
+                let is_lost = known.groups.get(&group).is_some_and(|known| !known.is_advertised);
                 let is_gone = !is_safe && (is_lost || service.map.was_silent(&group));
-                let soon = service.reads.until_us(GONE_LIMIT.as_micros() as u64);
+                let soon = service.reads.deadline_after_us(UNREACHABLE_TIMEOUT.as_micros() as u64);
                 let until = if is_gone { until.min(soon) } else { until };
-                let said = match self.ask_group(&group, &question, until).await {
-                    Ok(PlacesReply::Found(word)) => Ok(word),
-                    Ok(PlacesReply::Counted(_)) => Err(GroupState::Unreachable),
+                let results = match self.ask_group(&group, &request, until).await {
+                    Ok(GroupSpatialResponse::Found(page)) => Ok(page),
+                    Ok(GroupSpatialResponse::Counted(_)) => Err(GroupState::Unreachable),
                     Err(_) if is_lost => Err(GroupState::Lost),
                     Err(state) => Err(state),
                 };
-                service.map.note_silence(&group, said.is_err());
-                (group, said)
+                service.map.record_silence(&group, results.is_err());
+                (group, results)
             });
             join_all(asked).await
         };
         let first = search.next_groups();
-        let near = service.reads.places(self.from, self.cx, query, mode);
-        let (near, mut said) = futures::join!(near, ask(first));
-        let near = near?;
-        let mut missing = near.missing;
-        let word = PlacesWord { page: near.page, is_complete: missing.is_none() };
-        search.take(home, Ok(word));
+        let local = service.reads.query_spatial(self.from, self.cx, query, mode);
+        let (local, mut results) = futures::join!(local, ask(first));
+        let local = local?;
+        let mut missing = local.missing;
+        let page = PartialSpatialPage { page: local.page, is_complete: missing.is_none() };
+        search.on_response(home, Ok(page));
         loop {
-            said.into_iter().for_each(|(group, word)| search.take(group, word));
+            results.into_iter().for_each(|(group, page)| search.on_response(group, page));
             let next = search.next_groups();
             if next.is_empty() {
                 break;
             }
-            said = ask(next).await;
+            results = ask(next).await;
         }
-        let silent = search.silent().map(|group| &**group).collect::<Vec<_>>().join(", ");
+        let silent =
+            search.incomplete_groups().map(|group| &**group).collect::<Vec<_>>().join(", ");
         if !silent.is_empty() {
             missing.get_or_insert(ServiceError::SilentGroups(silent));
-        } else if search.is_crowded() {
+        } else if search.exceeds_fan_out() {
             missing.get_or_insert(ServiceError::ManyGroups);
         }
         if let Some(missing) = missing.filter(|_| !partial.unwrap_or(!is_safe)) {
             return Err(missing);
         }
-        let FoundInGroups { items, next, is_complete, groups } = search.end();
-        self.reach = if is_safe && is_complete { Reach::Quorum } else { Reach::Local };
+        let FanOutResult { items, next, is_complete, groups } = search.finish();
+        self.scope =
+            if is_safe && is_complete { DurabilityScope::Quorum } else { DurabilityScope::Local };
         let groups = groups.into_iter().map(|(group, state)| (group, state.as_str())).collect();
-        let ages = others.iter().map(|(_, known)| now.since(known.heard_at));
+        let ages = others.iter().map(|(_, known)| now.since(known.received_at));
         let directory_age_ms = ages.max().unwrap_or(0) / 1_000;
-        Ok(PlacesAnswer { items, next, is_complete, groups, directory_age_ms })
+        Ok(SpatialResult { items, next, is_complete, groups, directory_age_ms })
     }
 
     /// Counts the objects of each group by where they stand: about, as long as they move. Groups that do not answer are left out.
@@ -179,27 +183,27 @@ impl ServiceCall {
     /// When not even this node can answer.
     pub async fn densities(&mut self) -> Result<Arc<Densities>, ServiceError> {
         let service = Arc::clone(&self.service);
-        let (home, is_open): (GroupName, _) = {
+        let (home, is_federated): (GroupName, _) = {
             let view = service.view.load();
-            replication::serves(&view)?;
-            (view.group().map_or("", |table| &*table.name).into(), view.is_open())
+            replication::ensure_serving(&view)?;
+            (view.group().map_or("", |table| &*table.name).into(), view.is_federated())
         };
-        if let Some(counted) = service.map.counted() {
+        if let Some(counted) = service.map.cached_densities() {
             return Ok(counted);
         }
-        let known = if is_open { service.map.known() } else { Arc::default() };
-        let until = service.reads.until_us(ANSWER_LIMIT.as_micros() as u64);
+        let known = if is_federated { service.map.known() } else { Arc::default() };
+        let until = service.reads.deadline_after_us(RESPONSE_TIMEOUT.as_micros() as u64);
         let asked = known.groups.keys().take(COUNTED_GROUPS_MAX).map(async |group| {
-            match self.ask_group(group, &PlacesQuestion::Count, until).await {
-                Ok(PlacesReply::Counted(density)) => Some((Arc::clone(group), density)),
+            match self.ask_group(group, &GroupSpatialRequest::Count, until).await {
+                Ok(GroupSpatialResponse::Counted(density)) => Some((Arc::clone(group), density)),
                 _ => None,
             }
         });
-        let near = service.reads.density(self.from, self.cx);
-        let (near, far) = futures::join!(near, join_all(asked));
-        let own = (home, near?);
-        let all = Arc::new(far.into_iter().flatten().chain([own]).collect());
-        service.map.note_counted(&all);
+        let local = service.reads.density(self.from, self.cx);
+        let (local, remote) = futures::join!(local, join_all(asked));
+        let own = (home, local?);
+        let all = Arc::new(remote.into_iter().flatten().chain([own]).collect());
+        service.map.cache_densities(&all);
         Ok(all)
     }
 
@@ -212,14 +216,14 @@ impl ServiceCall {
     async fn ask_group(
         &self,
         group: &GroupName,
-        question: &PlacesQuestion,
+        request: &GroupSpatialRequest,
         until: MonotonicUs,
-    ) -> Result<PlacesReply, GroupState> {
-        let asker = self.service.writes.homes.other_places().ok_or(GroupState::Unreachable)?;
-        let cx = Context { deadline: Some(until), ..self.cx };
-        asker.ask(cx, group, question).await.map_err(|silence| match silence {
-            NoReply::Unheard(_) => GroupState::Unreachable,
-            NoReply::Unanswered(_) => GroupState::Timeout,
+    ) -> Result<GroupSpatialResponse, GroupState> {
+        let client = self.service.writes.homes.spatial_client().ok_or(GroupState::Unreachable)?;
+        let cx = RequestContext { deadline: Some(until), ..self.cx };
+        client.ask(cx, group, request).await.map_err(|silence| match silence {
+            GroupCallError::Unreachable(_) => GroupState::Unreachable,
+            GroupCallError::NoResponse(_) => GroupState::Timeout,
         })
     }
 }

@@ -13,20 +13,20 @@ use nomad_core::model::{
 use parking_lot::Mutex;
 
 /// The most objects that are remembered.
-const REMEMBERED_MAX: usize = 4_096;
+const CAPACITY: usize = 4_096;
 
 /// What a reader has to be shown at least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadBound {
     /// This version, or a newer one.
-    From(Version),
+    AtLeast(Version),
     /// Something newer than this version: it was deleted.
     Above(Version),
 }
 
 impl ReadBound {
     fn version(self) -> Version {
-        let (Self::From(version) | Self::Above(version)) = self;
+        let (Self::AtLeast(version) | Self::Above(version)) = self;
         version
     }
 
@@ -34,7 +34,7 @@ impl ReadBound {
     pub fn is_met_by(self, fetched: &Fetched) -> bool {
         let found = fetched.version();
         match self {
-            Self::From(version) => found >= Some(version),
+            Self::AtLeast(version) => found >= Some(version),
             Self::Above(version) => found > Some(version),
         }
     }
@@ -42,32 +42,32 @@ impl ReadBound {
 
 /// What is remembered: the objects that were noted last. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ReadBounds(Arc<Mutex<LruCache<ObjectId, ReadBound>>>);
+pub struct SessionGuarantees(Arc<Mutex<LruCache<ObjectId, ReadBound>>>);
 
-impl Default for ReadBounds {
+impl Default for SessionGuarantees {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(LruCache::new(REMEMBERED_MAX))))
+        Self(Arc::new(Mutex::new(LruCache::new(CAPACITY))))
     }
 }
 
-impl ReadBounds {
+impl SessionGuarantees {
     /// Notes a write. `seen` is the version that was there before; a deletion has none of its own to be told by. Writes that
     /// end at the same time may be noted in either order: a bound never falls.
-    pub fn note(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
+    pub fn record_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
         let mut remembered = self.0.lock();
         let before = remembered.peek(id).copied();
         let newest = before.map(ReadBound::version);
         let bound = match (written, before) {
             (Written::Removed, _) => ReadBound::Above(seen.max(newest).unwrap_or_default()),
-            (Written::Kept { version, .. }, Some(before)) if Some(version) <= newest => before,
-            (Written::Kept { version, .. }, _) => ReadBound::From(version),
+            (Written::Stored { version, .. }, Some(before)) if Some(version) <= newest => before,
+            (Written::Stored { version, .. }, _) => ReadBound::AtLeast(version),
         };
         remembered.insert(id.clone(), bound);
     }
 
     /// Notes that a reader was shown this version.
-    pub fn note_shown(&self, id: &ObjectId, version: Version) {
-        self.note(id, Written::Kept { version, created: false }, None);
+    pub fn record_read(&self, id: &ObjectId, version: Version) {
+        self.record_write(id, Written::Stored { version, created: false }, None);
     }
 
     /// Returns what a reader of the object has to be shown at least.
@@ -84,51 +84,52 @@ mod tests {
     const NEW: Version = Version { time: 2, node: 1 };
 
     #[test]
-    fn a_write_asks_for_itself_and_a_deletion_for_anything_newer_than_what_it_met() {
-        let (writes, id) = (ReadBounds::default(), ObjectId::parse("a").unwrap());
+    fn bound_requires_own_write_or_newer_than_delete() {
+        let (writes, id) = (SessionGuarantees::default(), ObjectId::parse("a").unwrap());
         assert_eq!(writes.bound(&id), None);
-        writes.note(&id, Written::Kept { version: NEW, created: false }, Some(OLD));
+        writes.record_write(&id, Written::Stored { version: NEW, created: false }, Some(OLD));
         let bound = writes.bound(&id).unwrap();
         assert!(bound.is_met_by(&Fetched::Gone(NEW)) && !bound.is_met_by(&Fetched::Gone(OLD)));
         assert!(!bound.is_met_by(&Fetched::Nothing));
-        writes.note(&id, Written::Removed, Some(NEW));
+        writes.record_write(&id, Written::Removed, Some(NEW));
         assert!(!writes.bound(&id).unwrap().is_met_by(&Fetched::Gone(NEW)));
     }
 
     #[test]
-    fn a_bound_never_falls() {
-        let (writes, id) = (ReadBounds::default(), ObjectId::parse("a").unwrap());
-        let kept = |version| Written::Kept { version, created: false };
-        writes.note(&id, kept(NEW), None);
-        writes.note(&id, kept(OLD), None);
-        assert_eq!(writes.bound(&id), Some(ReadBound::From(NEW)));
+    fn bound_never_decreases() {
+        let (writes, id) = (SessionGuarantees::default(), ObjectId::parse("a").unwrap());
+        let stored = |version| Written::Stored { version, created: false };
+        writes.record_write(&id, stored(NEW), None);
+        writes.record_write(&id, stored(OLD), None);
+        assert_eq!(writes.bound(&id), Some(ReadBound::AtLeast(NEW)));
         // The deletion had seen something older than what this node wrote last.
-        writes.note(&id, Written::Removed, Some(OLD));
+        writes.record_write(&id, Written::Removed, Some(OLD));
         assert_eq!(writes.bound(&id), Some(ReadBound::Above(NEW)));
-        writes.note(&id, kept(NEW), None);
+        writes.record_write(&id, stored(NEW), None);
         assert_eq!(writes.bound(&id), Some(ReadBound::Above(NEW)));
     }
 
     #[test]
-    fn an_object_that_is_written_again_is_remembered_longer() {
-        let writes = ReadBounds::default();
+    fn rewrite_refreshes_lru_position() {
+        let writes = SessionGuarantees::default();
         let id = |n: usize| ObjectId::parse(&n.to_string()).unwrap();
-        let note = |n| writes.note(&id(n), Written::Kept { version: NEW, created: true }, None);
-        (0..REMEMBERED_MAX).for_each(note);
-        note(0);
-        note(REMEMBERED_MAX);
-        assert_eq!(writes.bound(&id(0)), Some(ReadBound::From(NEW)));
+        let record_write =
+            |n| writes.record_write(&id(n), Written::Stored { version: NEW, created: true }, None);
+        (0..CAPACITY).for_each(record_write);
+        record_write(0);
+        record_write(CAPACITY);
+        assert_eq!(writes.bound(&id(0)), Some(ReadBound::AtLeast(NEW)));
         assert_eq!(writes.bound(&id(1)), None);
     }
 
     #[test]
-    fn the_oldest_is_forgotten_when_there_are_too_many() {
-        let writes = ReadBounds::default();
+    fn oldest_bound_is_evicted_at_capacity() {
+        let writes = SessionGuarantees::default();
         let id = |n: usize| ObjectId::parse(&n.to_string()).unwrap();
-        for n in 0..=REMEMBERED_MAX {
-            writes.note(&id(n), Written::Kept { version: NEW, created: true }, None);
+        for n in 0..=CAPACITY {
+            writes.record_write(&id(n), Written::Stored { version: NEW, created: true }, None);
         }
         assert_eq!(writes.bound(&id(0)), None);
-        assert_eq!(writes.bound(&id(1)), Some(ReadBound::From(NEW)));
+        assert_eq!(writes.bound(&id(1)), Some(ReadBound::AtLeast(NEW)));
     }
 }

@@ -17,9 +17,9 @@ use std::{
 };
 
 use self::group_read::{AbsenceQuorum, Hedge};
-use super::{HomePath, ServiceError, Source, Whence, read_bounds::ReadBounds};
+use super::{HomePath, Provenance, ServiceError, Source, read_bounds::SessionGuarantees};
 use nomad_actors::{
-    Address, AskError, Context, Kit,
+    ActorSystem, Address, AskError, RequestContext,
     group_view::GroupView,
     local_read::{self, Fetched},
     replica_reader::{LocalRead, ReplicaReaderMsg},
@@ -36,40 +36,40 @@ use nomad_core::{
 use nomad_ports::{ObjectStore, PeerTransport, object_store::StoreError};
 
 /// How long a replica that has nothing of an object waits for others that may have, before it takes it to be absent.
-const CONFIRM_LIMIT: Duration = Duration::from_millis(200);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The way to read. Cheap to clone.
 #[derive(Clone)]
 pub struct ReadPath {
     actor: Address<ReplicaReaderMsg>,
     store: Arc<dyn ObjectStore>,
-    kit: Kit,
+    system: ActorSystem,
     view: GroupView,
     transport: Arc<dyn PeerTransport>,
     homes: HomePath,
     hedge: Arc<Hedge>,
     hedges: Arc<AtomicU64>,
-    bounds: ReadBounds,
+    session: SessionGuarantees,
 }
 
 impl ReadPath {
     /// Reads through this actor, at once from the store that it reads, and from the other members of the group.
     pub fn new(
-        kit: Kit,
+        system: ActorSystem,
         actor: Address<ReplicaReaderMsg>,
         store: Arc<dyn ObjectStore>,
         (view, transport, homes): (GroupView, Arc<dyn PeerTransport>, HomePath),
     ) -> Self {
-        let (hedge, hedges, bounds) = Default::default();
-        Self { actor, store, kit, view, transport, homes, hedge, hedges, bounds }
+        let (hedge, hedges, session) = Default::default();
+        Self { actor, store, system, view, transport, homes, hedge, hedges, session }
     }
 
     /// Notes a fast write of this node, which its later reads are to show. `seen` is the version that was there before.
-    pub(super) fn note_own(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
+    pub(super) fn record_own_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
         let view = self.view.load();
         // What lives elsewhere is on no disk here once it has got there.
-        if view.is_open() || !self.keeps(id, &view) {
-            self.bounds.note(id, written, seen);
+        if view.is_federated() || !self.is_replica(id, &view) {
+            self.session.record_write(id, written, seen);
         }
     }
 
@@ -85,46 +85,46 @@ impl ReadPath {
     pub async fn get(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         tier: Tier,
         id: &ObjectId,
         mode: RetrievalMode,
-    ) -> Result<(Option<Object>, Option<Whence>), ServiceError> {
+    ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
         // A request whose time is over already is not begun, as the shell does with messages.
-        let now = self.kit.clock.monotonic();
+        let now = self.system.clock.monotonic();
         if cx.deadline.is_some_and(|deadline| now >= deadline) {
             let actor = Arc::clone(self.actor.name());
             return Err(AskError::DeadlinePassed { actor }.into());
         }
-        let (is_alone, home) = {
+        let (is_single_member, home) = {
             let view = self.view.load();
-            let is_beyond = tier == Tier::Group && view.is_open() && !id.is_hidden();
+            let may_be_remote = tier == Tier::Group && view.is_federated() && !id.is_hidden();
             let name = || view.group().map(|table| table.name.as_str().into());
-            (view.is_alone(), is_beyond.then(name).flatten())
+            (view.is_single_member(), may_be_remote.then(name).flatten())
         };
-        let is_local = tier == Tier::Overlay || (is_alone && home.is_none());
+        let is_local = tier == Tier::Overlay || (is_single_member && home.is_none());
         if mode == RetrievalMode::Safe && !is_local {
             return Box::pin(self.read_safe(from, cx, id)).await;
         }
         let read = LocalRead { tier, id, mode };
-        let fetched = match read.at_once(&self.kit, &self.actor, &*self.store, (from, cx)) {
+        let fetched = match read.read_inline(&self.system, &self.actor, &*self.store, (from, cx)) {
             Err(StoreError::Reopening) => {
                 let id = id.clone();
                 let make = |reply| ReplicaReaderMsg::Get { tier, id, mode, reply };
                 self.actor.ask(from, cx, make).await??
             }
             Err(StoreError::Damaged { .. }) if tier == Tier::Group => {
-                return Box::pin(self.read_elsewhere(from, cx, id)).await;
+                return Box::pin(self.read_around_corruption(from, cx, id)).await;
             }
-            answer => answer?,
+            response => response?,
         };
-        let mut whence = home.map(|home| Whence::of(Some(home), Source::Local));
+        let mut provenance = home.map(|home| Provenance::new(Some(home), Source::Local));
         let fetched = match fetched {
-            Fetched::Nothing | Fetched::Away(_) if whence.is_some() => {
-                let found = Box::pin(self.find_beyond(from, cx, id, mode)).await?;
-                whence = found.1;
+            Fetched::Nothing | Fetched::Away(_) if provenance.is_some() => {
+                let found = Box::pin(self.read_remote(from, cx, id, mode)).await?;
+                provenance = found.1;
                 match found.0 {
-                    Fetched::Live(object) => Fetched::Live(self.with_own_move(object)?),
+                    Fetched::Live(object) => Fetched::Live(self.with_local_position(object)?),
                     found => found,
                 }
             }
@@ -133,76 +133,76 @@ impl ReadPath {
                 let found = if mode == RetrievalMode::Parallel {
                     Box::pin(self.read_parallel(cx, id, &view)).await?
                 } else {
-                    Box::pin(self.read_near(cx, id, &view, AbsenceQuorum::All)).await?
+                    Box::pin(self.read_hedged(cx, id, &view, AbsenceQuorum::All)).await?
                 };
-                if let Some(version) = found.version().filter(|_| self.keeps(id, &view)) {
-                    self.bounds.note_shown(id, version);
+                if let Some(version) = found.version().filter(|_| self.is_replica(id, &view)) {
+                    self.session.record_read(id, version);
                 }
                 found
             }
             fetched => fetched,
         };
         match fetched {
-            Fetched::Live(object) => Ok((Some(object), whence)),
-            Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => Ok((None, whence)),
+            Fetched::Live(object) => Ok((Some(object), provenance)),
+            Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => Ok((None, provenance)),
         }
     }
 
     /// Returns the newest value of an object that this node can see without a quorum: its own, or where it has none of it,
-    /// that of a replica that does. `is_certain`: it matters whether the object is there. A replica that has nothing of it may
+    /// that of a replica that does. `must_confirm`: it matters whether the object is there. A replica that has nothing of it may
     /// lag behind; then it asks as many others as it takes to meet one that does not.
     ///
     /// # Errors
     /// When nobody who may keep it answers.
-    pub async fn seen_from_here(
+    pub async fn read_for_write(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-        is_certain: bool,
+        must_confirm: bool,
     ) -> Result<Value, ServiceError> {
-        let fetched = local_read::find(&*self.store, id, self.kit.clock.wall())?;
+        let fetched = local_read::find(&*self.store, id, self.system.clock.wall())?;
         let view = self.view.load_full();
-        if view.is_open() && !id.is_hidden() {
+        if view.is_federated() && !id.is_hidden() {
             if matches!(fetched, Fetched::Live(_) | Fetched::Gone(_)) {
                 return Ok(fetched.into_value());
             }
             // Whoever writes an object of another group again and again need not look for it each time.
-            if !is_certain && let Some(object) = self.homes.there_beyond(id) {
-                return Ok(Value::Live(self.with_own_move(object)?));
+            if !must_confirm && let Some(object) = self.homes.cached_remote_object(id) {
+                return Ok(Value::Live(self.with_local_position(object)?));
             }
-            let found = Box::pin(self.find_beyond(from, cx, id, RetrievalMode::Fast)).await?;
-            let (found, whence) = found;
+            let found = Box::pin(self.read_remote(from, cx, id, RetrievalMode::Fast)).await?;
+            let (found, provenance) = found;
             let Fetched::Live(object) = found else { return Ok(found.into_value()) };
-            let object = self.with_own_move(object)?;
-            if let Some(home) = whence.and_then(|whence| whence.home) {
-                self.homes.far.see(&object, home);
+            let object = self.with_local_position(object)?;
+            if let Some(home) = provenance.and_then(|provenance| provenance.home) {
+                self.homes.location_cache.insert(&object, home);
             }
             return Ok(Value::Live(object));
         }
         if fetched != Fetched::Nothing {
             return Ok(fetched.into_value());
         }
-        let is_replica = self.keeps(id, &view);
+        let is_replica = self.is_replica(id, &view);
         // It has shown a reader what it does not have.
-        let lags = is_replica && self.bounds.bound(id).is_some();
-        if is_replica && !lags && !is_certain {
+        let lags = is_replica && self.session.bound(id).is_some();
+        if is_replica && !lags && !must_confirm {
             return Ok(Value::Absent);
         }
         let enough = if lags { AbsenceQuorum::All } else { AbsenceQuorum::Majority };
-        let read = Box::pin(self.read_near(cx, id, &view, enough));
+        let read = Box::pin(self.read_hedged(cx, id, &view, enough));
         if !is_replica || lags {
             return Ok(read.await?.into_value());
         }
         // It may decide by itself when the others are slow.
-        let read = tokio::time::timeout(CONFIRM_LIMIT, read).await;
+        let read = tokio::time::timeout(CONFIRM_TIMEOUT, read).await;
         Ok(read.unwrap_or(Ok(Fetched::Nothing))?.into_value())
     }
 
     /// Puts an object that is not kept here to where this node has moved it: what others have may be older.
-    pub(super) fn with_own_move(&self, object: Object) -> Result<Object, StoreError> {
+    pub(super) fn with_local_position(&self, object: Object) -> Result<Object, StoreError> {
         let waiting = self.store.outbox_move(&object.id)?.map(Box::new);
-        let moved = ObjectPosition::newer(waiting, self.homes.far.position(&object.id));
+        let moved = ObjectPosition::newer(waiting, self.homes.location_cache.position(&object.id));
         Ok(Object { position: ObjectPosition::newer(object.position, moved), ..object })
     }
 }

@@ -3,10 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{HomePath, ReadPath, ServiceError};
-use nomad_actors::replica_writer::ReplicaDoor;
+use nomad_actors::replica_writer::ReplicaRpcHandler;
 use nomad_core::{
-    group::{RetrievalMode, replication::NotDone, view::Liveness},
-    home::request::HomeRefusal,
+    group::{RetrievalMode, replication::ReplicationError, view::Liveness},
+    home::request::HomeError,
     listing::ListingQuery,
     model::{
         change::Written,
@@ -20,12 +20,12 @@ use nomad_ports::{
     object_store::{OutboxChange, OutboxJob, StoreError, StoreJob},
     peer_transport::Service,
 };
-use test_group::{Group, Member, keep, node, pass};
+use test_group::{TestGroup, TestMember, advance, node, persist};
 use test_kit::object;
 
 // What these two files take from the room that they stand in.
 use nomad_actors::{
-    Address, AskError, Context, Kit, TraceRecorder, group_view, ledger, local_store,
+    ActorSystem, Address, AskError, RequestContext, TraceRecorder, group_view, ledger, local_store,
     repair_sweeper, replica_reader, shell, supervisor, vitals,
 };
 
@@ -37,33 +37,35 @@ mod test_group;
 mod test_kit;
 
 /// The way of a member to the homes of objects. There are no workers, and no other groups.
-fn homes(member: &Member) -> HomePath {
-    let writers =
-        nomad_actors::replica_writer::Writers::new(Vec::new(), Arc::clone(&member.kit.clock));
-    HomePath::new(writers, Arc::clone(&member.view), Arc::default())
+fn homes(member: &TestMember) -> HomePath {
+    let router = nomad_actors::replica_writer::ShardRouter::new(
+        Vec::new(),
+        Arc::clone(&member.system.clock),
+    );
+    HomePath::new(router, Arc::clone(&member.view), Arc::default())
 }
 
 /// The way of a member to read.
-fn reads(member: &Member) -> ReadPath {
+fn reads(member: &TestMember) -> ReadPath {
     let of_group = (Arc::clone(&member.view), member.links.clone() as _, homes(member));
-    ReadPath::new(member.kit.clone(), member.reader.clone(), member.store.clone(), of_group)
+    ReadPath::new(member.system.clone(), member.reader.clone(), member.store.clone(), of_group)
 }
 
 /// A node can leave its group while it looks for an object in others. It must not say then that there is none.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_has_left_its_group_does_not_take_an_object_to_be_absent() {
-    let group = Group::start(3, 3).await;
+async fn remote_read_without_group_fails_as_not_ready() {
+    let group = TestGroup::start(3, 3).await;
     let member = group.member(1);
-    let (cx, now) = (member.context(1_000), member.kit.clock.wall());
+    let (cx, now) = (member.context(1_000), member.system.clock.wall());
     // No member of a group that knows of others, as after its end.
-    let looked = homes(member).look(&group.from, cx, &object("a"), now, |_| true).await;
-    assert!(matches!(looked, Err(ServiceError::Home(HomeRefusal::NotReady))));
+    let result = homes(member).read_published(&group.from, cx, &object("a"), now, |_| true).await;
+    assert!(matches!(result, Err(ServiceError::Home(HomeError::NotReady))));
     group.stop().await;
 }
 
 /// All that a member lists, page by page.
 async fn listed(
-    group: &Group,
+    group: &TestGroup,
     key: u8,
     prefix: &str,
     limit: usize,
@@ -71,9 +73,9 @@ async fn listed(
     let member = group.member(key);
     let (mut after, mut ids) = (None, Vec::new());
     loop {
-        let wanted = ListingQuery { prefix: prefix.into(), after, limit };
+        let query = ListingQuery { prefix: prefix.into(), after, limit };
         let cx = member.context(10_000);
-        let page = reads(member).list(&group.from, cx, Tier::Group, wanted).await?;
+        let page = reads(member).list(&group.from, cx, Tier::Group, query).await?;
         assert!(page.items.len() <= limit, "{} on a page of {limit}", page.items.len());
         ids.extend(page.items.iter().map(|item| item.id.to_string()));
         match page.next {
@@ -89,15 +91,15 @@ fn tombstone(version: Version) -> Register {
     Register { promised: accepted, accepted, value, ..Register::default() }
 }
 
-fn queue(group: &Group, key: u8, id: &str, value: Value) {
+fn queue(group: &TestGroup, key: u8, id: &str, value: Value) {
     let change = OutboxChange { put: vec![(object(id), value)], ..OutboxChange::default() };
-    let done = Box::new(|kept: Result<(), StoreError>| kept.unwrap());
+    let done = Box::new(|result: Result<(), StoreError>| result.unwrap());
     group.member(key).store.submit(StoreJob::Outbox(OutboxJob { change, done }));
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_member_lists_every_object_once_in_pages_of_any_size() {
-    let group = Group::start(5, 3).await;
+async fn listing_returns_each_object_once_for_any_page_size() {
+    let group = TestGroup::start(5, 3).await;
     let names: Vec<_> = (1_000..1_100).map(|n| format!("a/{n}")).collect();
     for name in &names {
         group.write(name, None);
@@ -117,30 +119,30 @@ async fn every_member_lists_every_object_once_in_pages_of_any_size() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_longer_than_a_member_gives_at_once_is_made_of_several() {
-    let group = Group::start(3, 3).await;
+async fn large_page_is_assembled_from_parts() {
+    let group = TestGroup::start(3, 3).await;
     for n in 0..2_300 {
         group.write(&format!("{n:05}"), None);
     }
-    let wanted = ListingQuery { prefix: String::new(), after: None, limit: 2_100 };
+    let query = ListingQuery { prefix: String::new(), after: None, limit: 2_100 };
     let member = group.member(2);
     let cx = member.context(10_000);
-    let page = reads(member).list(&group.from, cx, Tier::Group, wanted).await.unwrap();
+    let page = reads(member).list(&group.from, cx, Tier::Group, query).await.unwrap();
     assert_eq!((page.items.len(), page.next), (2_100, Some(object("02099"))));
     assert_eq!(listed(&group, 3, "", 2_100).await.unwrap().len(), 2_300);
     group.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_has_missed_a_delete_does_not_bring_the_object_back() {
-    let group = Group::start(5, 3).await;
+async fn stale_replica_does_not_resurrect_deleted_object() {
+    let group = TestGroup::start(5, 3).await;
     for name in ["a", "b", "c"] {
         group.write(name, None);
     }
     let later = Version { time: 1_000, node: 1 };
     for node in &group.replicas("b")[..2] {
         let member = group.members.iter().find(|member| member.node == *node).unwrap();
-        keep(&member.store, &object("b"), Some(tombstone(later)));
+        persist(&member.store, &object("b"), Some(tombstone(later)));
     }
     for key in 1..=5 {
         assert_eq!(listed(&group, key, "", 2).await.unwrap(), ["a", "c"], "member {key}");
@@ -149,14 +151,14 @@ async fn a_replica_that_has_missed_a_delete_does_not_bring_the_object_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_members_own_fast_writes_are_in_its_listing() {
-    let group = Group::start(5, 3).await;
+async fn listing_includes_own_fast_writes() {
+    let group = TestGroup::start(5, 3).await;
     for name in ["p/a", "p/b", "p/c", "q"] {
         group.write(name, None);
     }
     let later = Version { time: 1_000, node: 1 };
     let at = group.write_at(&[], "p/x", None);
-    let object_of = |id: &str, version| {
+    let live_value = |id: &str, version| {
         Value::Live(Object {
             id: object(id),
             value: "waits".into(),
@@ -171,7 +173,7 @@ async fn a_members_own_fast_writes_are_in_its_listing() {
     };
     queue(&group, 2, "p/b", Value::Tombstone(Tombstone { version: later }));
     for id in ["p/", "p/bb", "r"] {
-        queue(&group, 2, id, object_of(id, at));
+        queue(&group, 2, id, live_value(id, at));
     }
     for limit in [1, 2, 3, 10] {
         let own = listed(&group, 2, "p/", limit).await.unwrap();
@@ -184,15 +186,15 @@ async fn a_members_own_fast_writes_are_in_its_listing() {
     // A newer delete at the replicas outlives what waits.
     for node in group.replicas("p/bb") {
         let member = group.members.iter().find(|member| member.node == node).unwrap();
-        keep(&member.store, &object("p/bb"), Some(tombstone(later)));
+        persist(&member.store, &object("p/bb"), Some(tombstone(later)));
     }
     assert_eq!(listed(&group, 2, "p/b", 5).await.unwrap(), [""; 0]);
     group.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_listing_is_whole_or_refused_when_members_do_not_answer() {
-    let group = Group::start(5, 3).await;
+async fn listing_is_complete_or_refused_under_partition() {
+    let group = TestGroup::start(5, 3).await;
     let names: Vec<_> = (100..130).map(|n| n.to_string()).collect();
     for name in &names {
         group.write(name, None);
@@ -201,58 +203,59 @@ async fn a_listing_is_whole_or_refused_when_members_do_not_answer() {
     group.network.cut(node(1), node(3));
     assert_eq!(listed(&group, 1, "", 7).await.unwrap(), names);
     // A member that is slow to answer is waited for no longer than it is worth.
-    group.show(4, Liveness::Suspect);
+    group.set_liveness(4, Liveness::Suspect);
     group.network.delay(node(1), node(4), Duration::from_secs(20));
-    let start = group.member(1).kit.clock.monotonic();
+    let start = group.member(1).system.clock.monotonic();
     let refused = listed(&group, 1, "", 7).await.unwrap_err();
-    assert_eq!(refused, NotDone::TooFewMembers { answered: 2, members: 5 }.into());
+    assert_eq!(refused, ReplicationError::TooFewMembers { responded: 2, members: 5 }.into());
     assert!(refused.to_string().contains("2 of the group's 5 members"), "{refused}");
-    let took_us = group.member(1).kit.clock.monotonic().since(start);
+    let took_us = group.member(1).system.clock.monotonic().since(start);
     assert!(took_us < 500_000, "{took_us}");
     group.network.heal_all();
     group.network.delay(node(1), node(4), Duration::ZERO);
-    pass(Duration::from_secs(1)).await;
+    advance(Duration::from_secs(1)).await;
     assert_eq!(listed(&group, 1, "", 7).await.unwrap(), names);
     group.change_views(|view| view.table = None);
-    assert_eq!(listed(&group, 1, "", 7).await.unwrap_err(), NotDone::NotReady.into());
+    assert_eq!(listed(&group, 1, "", 7).await.unwrap_err(), ReplicationError::NotReady.into());
     group.stop().await;
 }
 
 /// Two seconds are promised until it is said that too few answer, however many are asked one after the other.
 #[tokio::test(start_paused = true)]
-async fn when_no_replica_answers_that_is_said_within_two_seconds() {
-    let group = Group::start(7, 3).await;
+async fn read_fails_within_two_seconds_without_replicas() {
+    let group = TestGroup::start(7, 3).await;
     group.write("a", None);
-    let keepers = group.replicas("a");
-    let outsider = group.members.iter().find(|member| !keepers.contains(&member.node)).unwrap();
-    for keeper in &keepers {
-        group.network.delay(outsider.node, *keeper, Duration::from_secs(20));
+    let replicas = group.replicas("a");
+    let outsider = group.members.iter().find(|member| !replicas.contains(&member.node)).unwrap();
+    for replica in &replicas {
+        group.network.delay(outsider.node, *replica, Duration::from_secs(20));
     }
     for mode in [RetrievalMode::Fast, RetrievalMode::Parallel] {
-        let (cx, start) = (outsider.context(10_000), outsider.kit.clock.monotonic());
+        let (cx, start) = (outsider.context(10_000), outsider.system.clock.monotonic());
         let read = reads(outsider).get(&group.from, cx, Tier::Group, &object("a"), mode).await;
-        assert_eq!(read.unwrap_err(), NotDone::NoReplica { asked: 3 }.into(), "{mode:?}");
-        let took_us = outsider.kit.clock.monotonic().since(start);
+        assert_eq!(read.unwrap_err(), ReplicationError::NoReplica { asked: 3 }.into(), "{mode:?}");
+        let took_us = outsider.system.clock.monotonic().since(start);
         assert!(took_us <= 2_000_000, "{mode:?}: {took_us}");
     }
     group.stop().await;
 }
 
 /// Has each member answer the others' reads.
-fn serve_reads(group: &Group) {
+fn serve_reads(group: &TestGroup) {
     for member in &group.members {
-        let door = ReplicaDoor::new(member.kit.clone(), Vec::new(), member.store.clone());
-        member.links.serve(Service::Replica, Arc::new(door));
+        let handler =
+            ReplicaRpcHandler::new(member.system.clone(), Vec::new(), member.store.clone());
+        member.links.serve(Service::Replica, Arc::new(handler));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_does_not_read_back_is_read_from_another_replica() {
-    let group = Group::start(3, 3).await;
+async fn corrupt_copy_is_read_from_another_replica() {
+    let group = TestGroup::start(3, 3).await;
     serve_reads(&group);
     let version = group.write("a", None);
     let member = group.member(1);
-    member.store.damage(&object("a"));
+    member.store.corrupt(&object("a"));
     for mode in [RetrievalMode::Fast, RetrievalMode::Parallel] {
         let (cx, id) = (member.context(5_000), object("a"));
         let read = reads(member).get(&group.from, cx, Tier::Group, &id, mode).await.unwrap();
@@ -263,17 +266,21 @@ async fn a_copy_that_does_not_read_back_is_read_from_another_replica() {
 
 /// A quorum has a fast write of this node, and one replica lacks it for a moment: it may be the one that answers first.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_keeps_nothing_of_an_object_reads_no_older_than_its_own_write() {
-    let group = Group::start(5, 3).await;
+async fn non_replica_reads_its_own_writes() {
+    let group = TestGroup::start(5, 3).await;
     serve_reads(&group);
-    let keepers = group.replicas("a");
-    let outsider = group.members.iter().find(|member| !keepers.contains(&member.node)).unwrap();
+    let replicas = group.replicas("a");
+    let outsider = group.members.iter().find(|member| !replicas.contains(&member.node)).unwrap();
     let reads = reads(outsider);
-    for late in &keepers {
+    for late in &replicas {
         let before = group.write("a", None);
-        let up: Vec<_> = keepers.iter().copied().filter(|node| node != late).collect();
+        let up: Vec<_> = replicas.iter().copied().filter(|node| node != late).collect();
         let version = group.write_at(&up, "a", None);
-        reads.note_own(&object("a"), Written::Kept { version, created: false }, Some(before));
+        reads.record_own_write(
+            &object("a"),
+            Written::Stored { version, created: false },
+            Some(before),
+        );
         for mode in [RetrievalMode::Fast, RetrievalMode::Parallel] {
             let cx = outsider.context(5_000);
             let read = reads.get(&group.from, cx, Tier::Group, &object("a"), mode).await.unwrap();
@@ -283,7 +290,7 @@ async fn a_node_that_keeps_nothing_of_an_object_reads_no_older_than_its_own_writ
     // When nobody has it any more, what there is is better than nothing.
     let other = group.write("a", None);
     let lost = Version { time: u64::MAX, node: 1 };
-    reads.note_own(&object("a"), Written::Kept { version: lost, created: false }, None);
+    reads.record_own_write(&object("a"), Written::Stored { version: lost, created: false }, None);
     let cx = outsider.context(5_000);
     let fast = RetrievalMode::Fast;
     let read = reads.get(&group.from, cx, Tier::Group, &object("a"), fast).await.unwrap();
@@ -293,14 +300,14 @@ async fn a_node_that_keeps_nothing_of_an_object_reads_no_older_than_its_own_writ
 
 /// A client read an object at a replica that lagged, and could then create it there.
 #[tokio::test(start_paused = true)]
-async fn a_replica_decides_fast_writes_by_what_it_has_shown() {
-    let group = Group::start(3, 3).await;
+async fn fast_write_sees_version_previously_read() {
+    let group = TestGroup::start(3, 3).await;
     serve_reads(&group);
     let member = group.member(1);
     for (name, at, mode) in [("a", 2, RetrievalMode::Fast), ("b", 3, RetrievalMode::Parallel)] {
         let version = group.write_at(&[node(at)], name, None);
         let (reads, cx, id) = (reads(member), member.context(5_000), object(name));
-        let seen = async || reads.seen_from_here(&group.from, cx, &id, false).await.unwrap();
+        let seen = async || reads.read_for_write(&group.from, cx, &id, false).await.unwrap();
         assert_eq!(seen().await, Value::Absent, "it asks nobody");
         reads.get(&group.from, cx, Tier::Group, &id, mode).await.unwrap();
         assert_eq!(seen().await.version(), Some(version), "{mode:?}");

@@ -29,7 +29,7 @@ impl Source {
 
 /// Where an answer comes from. Not said where there is one group alone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Whence {
+pub struct Provenance {
     /// The object's home; `None` = there is no such object, as far as is known.
     pub home: Option<GroupName>,
     /// Whose copy it is.
@@ -38,9 +38,9 @@ pub struct Whence {
     pub adopted: Option<Adopted>,
 }
 
-impl Whence {
+impl Provenance {
     /// An answer from there.
-    pub fn of(home: Option<GroupName>, source: Source) -> Self {
+    pub fn new(home: Option<GroupName>, source: Source) -> Self {
         Self { home, source, adopted: None }
     }
 }

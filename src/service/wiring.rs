@@ -9,56 +9,57 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Beyond, HomePath, ReadPath, WritePath,
-    conflicts::{CarryingDrain, ConflictCounts},
-    named_writes::NamedWrites,
+    HomePath, ReadPath, RemoteGroups, WritePath,
+    conflicts::{ConflictCounts, ConflictResolver},
+    named_writes::IdempotencyCache,
 };
 use nomad_actors::{
-    Address, Context, Kit,
+    ActorSystem, Address, RequestContext,
     expiry::{ExpiryActor, ExpiryArgs},
-    gate::MemberGate,
+    gate::MemberFilter,
     group_view::GroupView,
-    homes::{HomesMsg, KeepForked},
-    ledger::{self, LedgerActor, LedgerArgs, LedgerDoor, LedgerGauge, LedgerMsg},
+    homes::{HomesMsg, SaveForkLoser},
+    ledger::{self, LedgerActor, LedgerArgs, LedgerMsg, LedgerRpcHandler, LedgerStatusCell},
     local_store::{LocalStore, LocalStoreArgs, LocalStoreMsg},
-    outbox::{ActiveMerges, OutboxActor, OutboxArgs, OutboxGauge, OutboxMsg},
+    outbox::{ActiveMerges, OutboxActor, OutboxArgs, OutboxMsg, OutboxStatusCell},
     repair_sweeper::{
-        self, RepairDoor, RepairGauge, RepairSweeper, RepairSweeperArgs, RepairSweeperMsg,
+        self, RepairRpcHandler, RepairStatusCell, RepairSweeper, RepairSweeperArgs,
+        RepairSweeperMsg,
     },
-    replica_reader::{ListingDoor, ReplicaReader, ReplicaReaderArgs},
+    replica_reader::{ListingRpcHandler, ReplicaReader, ReplicaReaderArgs},
     replica_writer::{
-        Endings, ReplicaDoor, ReplicaWriter, ReplicaWriterArgs, ReplicaWriterMsg, Rescans,
-        RoundsGauge, Writers,
+        FormerGroups, ReplicaRpcHandler, ReplicaWriter, ReplicaWriterArgs, ReplicaWriterMsg,
+        RescanProgress, RoundStats, ShardRouter,
     },
     shell::worker,
-    starts::StartBook,
+    starts::SharedBootRegistry,
     supervisor::ChildSpec,
 };
 use nomad_core::{
     home::{
         GroupName,
-        message::Entry,
-        request::{GroupAnswer, GroupRequest, HomeOrder},
+        message::HomeClaim,
+        request::{GroupRequest, GroupResponse, ObjectOp},
     },
     model::{
         object::{ObjectId, Version},
         time::MonotonicUs,
         trace::TraceContext,
     },
-    outbox::Limits,
-    register::{RegisterOrder, RegisterOutcome, SHARDS},
+    outbox::OutboxLimits,
+    register::{RegisterOp, RegisterOutcome, SHARDS},
 };
 use nomad_ports::{
-    Clock, ObjectStore, PeerHandler, PeerTransport, Rounds, peer_transport::Service,
+    Clock, ObjectStore, PeerHandler, PeerTransport, RegisterClient, peer_transport::Service,
 };
 
 /// How long the outbox may take to make its promise durable.
-const WATERMARK_LIMIT_US: u64 = 5_000_000;
+const WATERMARK_TIMEOUT_US: u64 = 5_000_000;
 
 /// What the storage is made with.
 pub struct StorageArgs {
     /// What all actors share.
-    pub kit: Kit,
+    pub system: ActorSystem,
     /// The name of their supervisor.
     pub supervisor: &'static str,
     /// The store.
@@ -68,7 +69,7 @@ pub struct StorageArgs {
     /// The node and its group.
     pub view: GroupView,
     /// What the outbox may hold.
-    pub limits: Limits,
+    pub limits: OutboxLimits,
     /// How often the ledger compares digests and removes what has expired (`schedule.ledgerCleanup`).
     pub ledger_cleanup: Duration,
     /// How often replicas are compared with those of the other members (`schedule.repair`).
@@ -76,9 +77,9 @@ pub struct StorageArgs {
     /// How often expired objects are looked for (`schedule.dbCleanup`).
     pub cleanup: Duration,
     /// What the node knows of starts.
-    pub starts: Arc<StartBook>,
+    pub boots: Arc<SharedBootRegistry>,
     /// Is told that the node has to come back under a new claim.
-    pub left_behind: Arc<dyn Fn() + Send + Sync>,
+    pub on_left_behind: Arc<dyn Fn() + Send + Sync>,
 }
 
 /// The actors of the storage, not running yet, and the ways to them.
@@ -96,36 +97,36 @@ pub struct Storage {
     /// Who repairs replicas.
     pub sweeper: Address<RepairSweeperMsg>,
     /// Which rescans are done.
-    pub rescans: Arc<Rescans>,
+    pub rescans: Arc<RescanProgress>,
     /// What is known of earlier groups.
-    pub endings: Arc<Endings>,
+    pub former_groups: Arc<FormerGroups>,
     /// What they show of themselves.
-    pub figures: StorageFigures,
+    pub stats: StorageStats,
     /// Where the other members' messages come in.
-    pub doors: [(Service, Arc<dyn PeerHandler>); 4],
+    pub handlers: [(Service, Arc<dyn PeerHandler>); 4],
     /// The same for those who look after objects.
-    pub upkeep: Arc<dyn Rounds>,
+    pub register_client: Arc<dyn RegisterClient>,
     /// What lets members alone through to these doors.
-    pub gate: MemberGate,
+    pub member_filter: MemberFilter,
     /// The way to the registers of the group.
-    pub rounds: Writers,
+    pub router: ShardRouter,
     /// The way to the lost-and-found for what had two homes.
-    pub keep: KeepForked,
+    pub save_fork_loser: SaveForkLoser,
     /// What is beyond the group. To be set once, where there is anything.
-    pub beyond: Arc<OnceLock<Beyond>>,
+    pub remote: Arc<OnceLock<RemoteGroups>>,
 }
 
 /// What the actors of the storage show of themselves.
 #[derive(Clone)]
-pub struct StorageFigures {
+pub struct StorageStats {
     /// What waits to be replicated.
-    pub outbox: Arc<OutboxGauge>,
+    pub outbox: Arc<OutboxStatusCell>,
     /// What has become of the rounds.
-    pub rounds: Arc<RoundsGauge>,
+    pub rounds: Arc<RoundStats>,
     /// How the group's objects stand.
-    pub ledger: Arc<LedgerGauge>,
+    pub ledger: Arc<LedgerStatusCell>,
     /// What repair has done.
-    pub repair: Arc<RepairGauge>,
+    pub repair: Arc<RepairStatusCell>,
     /// What two groups had both changed.
     pub conflicts: Arc<ConflictCounts>,
 }
@@ -133,31 +134,33 @@ pub struct StorageFigures {
 impl Storage {
     /// Makes the actors and the ways to them.
     pub fn new(args: &StorageArgs) -> Self {
-        let StorageArgs { kit, supervisor, store, transport, view, .. } = args;
-        let figures = StorageFigures {
+        let StorageArgs { system, supervisor, store, transport, view, .. } = args;
+        let stats = StorageStats {
             outbox: Arc::default(),
             rounds: Arc::default(),
             ledger: Arc::default(),
             repair: Arc::default(),
             conflicts: Arc::default(),
         };
-        let (rescans, endings) = (Arc::<Rescans>::default(), Arc::<Endings>::default());
+        let (rescans, former_groups) =
+            (Arc::<RescanProgress>::default(), Arc::<FormerGroups>::default());
 
         let writer_args = LocalStoreArgs { store: Arc::clone(store) };
         let (writer, writer_spec) =
-            worker::<LocalStore>(kit, "local_store", supervisor, writer_args);
+            worker::<LocalStore>(system, "local_store", supervisor, writer_args);
         let expiry_args = ExpiryArgs { store: writer.clone(), interval: args.cleanup };
-        let (_, expiry_spec) = worker::<ExpiryActor>(kit, "expiry", supervisor, expiry_args);
+        let (_, expiry_spec) = worker::<ExpiryActor>(system, "expiry", supervisor, expiry_args);
         let ledger_args = LedgerArgs {
             store: Arc::clone(store),
             transport: Arc::clone(transport),
             view: Arc::clone(view),
             cleanup: args.ledger_cleanup,
-            gauge: Arc::clone(&figures.ledger),
+            status_cell: Arc::clone(&stats.ledger),
         };
-        let (ledger, ledger_spec) = worker::<LedgerActor>(kit, "ledger", supervisor, ledger_args);
+        let (ledger, ledger_spec) =
+            worker::<LedgerActor>(system, "ledger", supervisor, ledger_args);
 
-        let holds = ledger::holds_listener(ledger.clone());
+        let inventory_listener = ledger::inventory_listener(ledger.clone());
         let outbox_set_later = Arc::<OnceLock<Address<OutboxMsg>>>::default();
         let shards = (0..SHARDS).map(|shard| {
             let args = ReplicaWriterArgs {
@@ -165,94 +168,100 @@ impl Storage {
                 store: Arc::clone(store),
                 transport: Arc::clone(transport),
                 view: Arc::clone(view),
-                counted: args.starts.counted(),
+                boot_acks: args.boots.boot_acks(),
                 rescans: Arc::clone(&rescans),
-                endings: Arc::clone(&endings),
+                former_groups: Arc::clone(&former_groups),
                 outbox: Arc::clone(&outbox_set_later),
-                left_behind: Arc::clone(&args.left_behind),
-                holds: Arc::clone(&holds),
-                given: Arc::default(),
-                gauge: Arc::clone(&figures.rounds),
+                on_left_behind: Arc::clone(&args.on_left_behind),
+                inventory_listener: Arc::clone(&inventory_listener),
+                last_version_time: Arc::default(),
+                stats: Arc::clone(&stats.rounds),
             };
-            worker::<ReplicaWriter>(kit, &format!("replica_writer-{shard}"), supervisor, args)
+            worker::<ReplicaWriter>(system, &format!("replica_writer-{shard}"), supervisor, args)
         });
         let (workers, shard_specs): (Vec<_>, Vec<_>) = shards.unzip();
-        let (told, from) = (workers.clone(), Arc::<str>::from("link"));
-        args.starts.tell(Box::new(move |fact| {
-            for worker in &told {
-                worker.tell(&from, Context::default(), ReplicaWriterMsg::Starts(fact.clone()));
+        let (recipients, from) = (workers.clone(), Arc::<str>::from("link"));
+        args.boots.set_listener(Box::new(move |event| {
+            for worker in &recipients {
+                worker.tell(
+                    &from,
+                    RequestContext::default(),
+                    ReplicaWriterMsg::Boot(event.clone()),
+                );
             }
         }));
-        let writers = Writers::new(workers.clone(), Arc::clone(&kit.clock));
-        let beyond = Arc::<OnceLock<Beyond>>::default();
-        let homes = HomePath::new(writers.clone(), Arc::clone(view), Arc::clone(&beyond));
-        let drain = CarryingDrain::new(
-            kit.clone(),
+        let router = ShardRouter::new(workers.clone(), Arc::clone(&system.clock));
+        let remote = Arc::<OnceLock<RemoteGroups>>::default();
+        let homes = HomePath::new(router.clone(), Arc::clone(view), Arc::clone(&remote));
+        let resolver = ConflictResolver::new(
+            system.clone(),
             Arc::clone(store),
             Arc::clone(view),
             homes.clone(),
-            (Arc::clone(&outbox_set_later), Arc::clone(&figures.conflicts)),
+            (Arc::clone(&outbox_set_later), Arc::clone(&stats.conflicts)),
         );
-        let keep = drain.keeper();
+        let save_fork_loser = resolver.fork_loser_sink();
         let outbox_args = OutboxArgs {
             store: Arc::clone(store),
-            drain: Arc::new(drain),
+            drain: Arc::new(resolver),
             limits: args.limits,
             node_tag: view.load().this.node.tag(),
-            gauge: Arc::clone(&figures.outbox),
-            running: ActiveMerges::default(),
+            status_cell: Arc::clone(&stats.outbox),
+            active_merges: ActiveMerges::default(),
         };
-        let (outbox, outbox_spec) = worker::<OutboxActor>(kit, "outbox", supervisor, outbox_args);
+        let (outbox, outbox_spec) =
+            worker::<OutboxActor>(system, "outbox", supervisor, outbox_args);
         // Set once: there is one outbox.
         let _ = outbox_set_later.set(outbox.clone());
         let reader_args = ReplicaReaderArgs { store: Arc::clone(store) };
         let (reader, reader_spec) =
-            worker::<ReplicaReader>(kit, "replica_reader", supervisor, reader_args);
-        let upkeep: Arc<dyn Rounds> = Arc::new(GroupRounds {
-            writers: writers.clone(),
+            worker::<ReplicaReader>(system, "replica_reader", supervisor, reader_args);
+        let register_client: Arc<dyn RegisterClient> = Arc::new(ShardRegisterClient {
+            router: router.clone(),
             outbox: outbox.clone(),
-            beyond: Arc::clone(&beyond),
+            remote: Arc::clone(&remote),
             view: Arc::clone(view),
-            clock: Arc::clone(&kit.clock),
+            clock: Arc::clone(&system.clock),
             from: "repair_sweeper".into(),
         });
         let sweeper_args = RepairSweeperArgs {
             store: Arc::clone(store),
             transport: Arc::clone(transport),
             view: Arc::clone(view),
-            rounds: Arc::clone(&upkeep),
+            registers: Arc::clone(&register_client),
             options: repair_sweeper::options(args.repair, args.cleanup),
-            gauge: Arc::clone(&figures.repair),
+            status_cell: Arc::clone(&stats.repair),
         };
         let (sweeper, sweeper_spec) =
-            worker::<RepairSweeper>(kit, "repair_sweeper", supervisor, sweeper_args);
+            worker::<RepairSweeper>(system, "repair_sweeper", supervisor, sweeper_args);
 
-        let gate = MemberGate::new(kit.clone(), Arc::clone(view));
-        let replicas = ReplicaDoor::new(kit.clone(), workers, Arc::clone(store));
-        let listing = ListingDoor::new(kit.clone(), reader.clone(), Arc::clone(view));
-        let repair = RepairDoor::new(kit.clone(), sweeper.clone());
-        let doors = [
-            (Service::Replica, gate.before(Service::Replica, replicas)),
+        let member_filter = MemberFilter::new(system.clone(), Arc::clone(view));
+        let replicas = ReplicaRpcHandler::new(system.clone(), workers, Arc::clone(store));
+        let listing = ListingRpcHandler::new(system.clone(), reader.clone(), Arc::clone(view));
+        let repair = RepairRpcHandler::new(system.clone(), sweeper.clone());
+        let handlers = [
+            (Service::Replica, member_filter.wrap(Service::Replica, replicas)),
             (
                 Service::Ledger,
-                gate.before(Service::Ledger, LedgerDoor::new(kit.clone(), ledger.clone())),
+                member_filter
+                    .wrap(Service::Ledger, LedgerRpcHandler::new(system.clone(), ledger.clone())),
             ),
-            (Service::Repair, gate.before(Service::Repair, repair)),
-            (Service::Listing, gate.before(Service::Listing, listing)),
+            (Service::Repair, member_filter.wrap(Service::Repair, repair)),
+            (Service::Listing, member_filter.wrap(Service::Listing, listing)),
         ];
         let mut children = vec![writer_spec, expiry_spec];
         children.extend(shard_specs);
         children.extend([outbox_spec, reader_spec, ledger_spec, sweeper_spec]);
         let of_group = (Arc::clone(view), Arc::clone(transport), homes.clone());
-        let reads = ReadPath::new(kit.clone(), reader, Arc::clone(store), of_group);
+        let reads = ReadPath::new(system.clone(), reader, Arc::clone(store), of_group);
         let writes = WritePath {
             store: Arc::clone(store),
             view: Arc::clone(view),
             homes,
             outbox,
             reads: reads.clone(),
-            repair: Arc::clone(&figures.repair),
-            named: NamedWrites::default(),
+            repair: Arc::clone(&stats.repair),
+            idempotency: IdempotencyCache::default(),
         };
         Self {
             children,
@@ -262,60 +271,59 @@ impl Storage {
             ledger,
             sweeper,
             rescans,
-            endings,
-            figures,
-            doors,
-            gate,
-            rounds: writers,
-            upkeep,
-            keep,
-            beyond,
+            former_groups,
+            stats,
+            handlers,
+            member_filter,
+            router,
+            register_client,
+            save_fork_loser,
+            remote,
         }
     }
 }
 
 /// The rounds of this node, by its workers.
-struct GroupRounds {
-    writers: Writers,
+struct ShardRegisterClient {
+    router: ShardRouter,
     outbox: Address<OutboxMsg>,
-    beyond: Arc<OnceLock<Beyond>>,
+    remote: Arc<OnceLock<RemoteGroups>>,
     view: GroupView,
     clock: Arc<dyn Clock>,
     from: Arc<str>,
 }
 
-impl Rounds for GroupRounds {
+impl RegisterClient for ShardRegisterClient {
     fn run(
         &self,
         id: ObjectId,
-        order: RegisterOrder,
+        operation: RegisterOp,
         trace: TraceContext,
         deadline: MonotonicUs,
     ) -> BoxFuture<'static, RegisterOutcome> {
-        let (writers, from) = (self.writers.clone(), Arc::clone(&self.from));
+        let (router, from) = (self.router.clone(), Arc::clone(&self.from));
         Box::pin(async move {
-            let cx = Context { trace, deadline: Some(deadline) };
+            let cx = RequestContext { trace, deadline: Some(deadline) };
             // What other groups have not heard of would come back with an older write of theirs (home rule 9).
-            let clears =
-                matches!(order, RegisterOrder::Clear(version) if version != Version::default());
-            if clears && !writers.publications().confirm(&from, cx, &id).await {
+            let is_purge = matches!(operation, RegisterOp::PurgeTombstone(version) if version != Version::default());
+            if is_purge && !router.publisher().confirm(&from, cx, &id).await {
                 return RegisterOutcome::Busy;
             }
-            writers.outcome(&from, cx, &id, order).await
+            router.run_to_outcome(&from, cx, &id, operation).await
         })
     }
 
     fn watermark(&self) -> BoxFuture<'static, Option<Version>> {
         let (outbox, from) = (self.outbox.clone(), Arc::clone(&self.from));
-        let deadline = Some(self.clock.monotonic().plus_us(WATERMARK_LIMIT_US));
+        let deadline = Some(self.clock.monotonic().plus_us(WATERMARK_TIMEOUT_US));
         Box::pin(async move {
-            let cx = Context { deadline, ..Context::default() };
+            let cx = RequestContext { deadline, ..RequestContext::default() };
             let asked = outbox.ask(&from, cx, |reply| OutboxMsg::Watermark { reply }).await;
             asked.ok().and_then(Result::ok)
         })
     }
 
-    fn give_away(
+    fn transfer(
         &self,
         id: ObjectId,
         to: GroupName,
@@ -323,31 +331,39 @@ impl Rounds for GroupRounds {
         deadline: MonotonicUs,
     ) -> BoxFuture<'static, bool> {
         let own = self.view.load().group().map(|table| GroupName::from(table.name.as_str()));
-        let Some((beyond, from)) = self.beyond.get().zip(own) else {
+        let Some((remote, from)) = self.remote.get().zip(own) else {
             return std::future::ready(false).boxed();
         };
-        let (homes, sender) = (beyond.homes.clone(), Arc::clone(&self.from));
+        let (homes, sender) = (remote.homes.clone(), Arc::clone(&self.from));
         Box::pin(async move {
-            let cx = Context { trace, deadline: Some(deadline) };
-            let request =
-                Box::new(GroupRequest::Run { id, order: HomeOrder::Move { to }, name: None });
-            let asked = homes.ask(&sender, cx, |reply| HomesMsg::Asked { from, request, reply });
-            let Ok(GroupAnswer::Ran(ended)) = asked.await else { return false };
+            let cx = RequestContext { trace, deadline: Some(deadline) };
+            let request = Box::new(GroupRequest::Execute {
+                id,
+                operation: ObjectOp::Transfer { to },
+                idempotency_key: None,
+            });
+            let asked =
+                homes.ask(&sender, cx, |reply| HomesMsg::GroupRequest { from, request, reply });
+            let Ok(GroupResponse::Executed(ended)) = asked.await else { return false };
             // It has gone by itself.
-            matches!(*ended, RegisterOutcome::Done | RegisterOutcome::Elsewhere(_))
+            matches!(*ended, RegisterOutcome::Done | RegisterOutcome::NotHome(_))
         })
     }
 
-    fn settle(&self, ids: Vec<ObjectId>) {
-        if let Some(beyond) = self.beyond.get() {
-            beyond.homes.tell(&self.from, Context::default(), HomesMsg::Unsettled { ids });
+    fn release_receipts(&self, ids: Vec<ObjectId>) {
+        if let Some(remote) = self.remote.get() {
+            remote.homes.tell(
+                &self.from,
+                RequestContext::default(),
+                HomesMsg::ResumeTransfers { ids },
+            );
         }
     }
 
-    fn compare(&self, id: ObjectId, with: Entry) {
-        if let Some(beyond) = self.beyond.get() {
-            let rival = HomesMsg::Rival { id, home: with };
-            beyond.homes.tell(&self.from, Context::default(), rival);
+    fn check_fork(&self, id: ObjectId, with: HomeClaim) {
+        if let Some(remote) = self.remote.get() {
+            let rival = HomesMsg::ForkSuspected { id, home: with };
+            remote.homes.tell(&self.from, RequestContext::default(), rival);
         }
     }
 }

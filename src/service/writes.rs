@@ -4,19 +4,19 @@
 use std::sync::Arc;
 
 use super::{
-    HomePath, ReadPath, ServiceError, Source, Whence,
-    named_writes::{NamedWriteState, NamedWrites},
+    HomePath, Provenance, ReadPath, ServiceError, Source,
+    named_writes::{IdempotencyCache, IdempotencyState},
 };
 use nomad_actors::{
-    Address, Context, group_view::GroupView, outbox::OutboxMsg, repair_sweeper::RepairGauge,
-    settler::MoveHome,
+    Address, RequestContext, group_view::GroupView, outbox::OutboxMsg,
+    repair_sweeper::RepairStatusCell, settler::TransferFn,
 };
 use nomad_core::{
     group::{
         StorageMode,
-        replication::{self, NotDone},
+        replication::{self, ReplicationError},
     },
-    home::request::HomeOrder,
+    home::request::ObjectOp,
     model::{
         change::{Change, Condition, WriteRefusal, Written},
         object::ObjectId,
@@ -26,7 +26,7 @@ use nomad_core::{
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
 /// What a write did, or why it did nothing; and where, if there are several groups.
-pub type WriteEnd = (Result<Written, WriteRefusal>, Option<Whence>);
+pub type WriteOutcome = (Result<Written, WriteRefusal>, Option<Provenance>);
 
 /// The way to write objects of the group. Cheap to clone.
 #[derive(Clone)]
@@ -42,15 +42,15 @@ pub struct WritePath {
     /// How to see what is there.
     pub(super) reads: ReadPath,
     /// Whether this node's replicas have what the others have.
-    pub(super) repair: Arc<RepairGauge>,
+    pub(super) repair: Arc<RepairStatusCell>,
     /// The writes that clients gave a name.
-    pub(super) named: NamedWrites,
+    pub(super) idempotency: IdempotencyCache,
 }
 
 impl WritePath {
     /// Returns how objects are taken to other groups.
-    pub fn mover(&self) -> MoveHome {
-        self.homes.mover()
+    pub fn transfer_fn(&self) -> TransferFn {
+        self.homes.transfer_fn()
     }
 
     /// Writes an object. The inner error is a refusal that left everything as it was.
@@ -60,11 +60,11 @@ impl WritePath {
     pub async fn write(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         change: Change,
         mode: StorageMode,
-    ) -> Result<WriteEnd, ServiceError> {
+    ) -> Result<WriteOutcome, ServiceError> {
         let health = self.store.health();
         let refusal =
             if change.is_delete() { health.refusal_of_deletions() } else { health.refusal() };
@@ -72,11 +72,11 @@ impl WritePath {
             return Err(StoreError::ReadOnly { reason: reason.to_owned() }.into());
         }
         // Alone, this node is every quorum there is: one fsync either way.
-        let is_alone = {
+        let is_standalone = {
             let view = self.view.load();
-            view.is_alone() && !view.is_open()
+            view.is_single_member() && !view.is_federated()
         };
-        if mode == StorageMode::Safe || is_alone {
+        if mode == StorageMode::Safe || is_standalone {
             return self.write_safe(from, cx, id, change).await;
         }
         // Boxed: it is some kilobytes, which every future around it would copy.
@@ -86,59 +86,59 @@ impl WritePath {
     async fn write_safe(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         change: Change,
-    ) -> Result<WriteEnd, ServiceError> {
-        let (ended, whence) = self.homes.run(from, cx, id, HomeOrder::Change(change)).await?;
-        Ok((ended.written()?, whence))
+    ) -> Result<WriteOutcome, ServiceError> {
+        let (ended, provenance) = self.homes.run(from, cx, id, ObjectOp::Change(change)).await?;
+        Ok((ended.written()?, provenance))
     }
 
     async fn write_fast(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         change: Change,
-    ) -> Result<WriteEnd, ServiceError> {
-        let turn = match cx.trace.name.map(|name| self.named.begin(name)) {
-            Some(NamedWriteState::Done(written)) => return Ok((Ok(written), None)),
-            Some(NamedWriteState::Running) => return Err(NotDone::Running.into()),
-            Some(NamedWriteState::First(turn)) => Some(turn),
+    ) -> Result<WriteOutcome, ServiceError> {
+        let guard = match cx.trace.idempotency_key.map(|name| self.idempotency.begin(name)) {
+            Some(IdempotencyState::Done(written)) => return Ok((Ok(written), None)),
+            Some(IdempotencyState::Running) => return Err(ReplicationError::Running.into()),
+            Some(IdempotencyState::First(guard)) => Some(guard),
             None => None,
         };
-        let seen = match self.see(from, cx, id, &change).await {
+        let current = match self.current_value(from, cx, id, &change).await {
             // This node's copy does not read back: a round knows what the others have, and mends it.
             Err(ServiceError::Store(StoreError::Damaged { .. })) => {
                 return Box::pin(self.write_safe(from, cx, id, change)).await;
             }
-            seen => seen?,
+            current => current?,
         };
-        let (seen_version, is_move) = (seen.version(), change.is_move());
-        let make = |reply| OutboxMsg::Put { id: id.clone(), change, seen, reply };
+        let (current_version, is_move) = (current.version(), change.is_move());
+        let make = |reply| OutboxMsg::Put { id: id.clone(), change, current, reply };
         let ended = self.outbox.ask(from, cx, make).await??;
         if let Ok(written) = &ended
             && !is_move
         {
-            self.reads.note_own(id, *written, seen_version);
+            self.reads.record_own_write(id, *written, current_version);
         }
-        if let (Some(turn), Ok(written)) = (turn, &ended) {
-            turn.done(*written);
+        if let (Some(guard), Ok(written)) = (guard, &ended) {
+            guard.complete(*written);
         }
         // It is on this disk; where it goes from here is found out later.
-        let is_open = self.view.load().is_open();
-        Ok((ended, is_open.then_some(Whence::of(None, Source::Local))))
+        let is_federated = self.view.load().is_federated();
+        Ok((ended, is_federated.then_some(Provenance::new(None, Source::Local))))
     }
 
     /// Looks up what a fast write is decided by.
-    async fn see(
+    async fn current_value(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         change: &Change,
     ) -> Result<Value, ServiceError> {
-        let is_certain = match change {
+        let must_confirm = match change {
             Change::Write { condition: Condition::Any, .. } => false,
             // A replica that is known to lack nothing knows by itself whether an object is there.
             Change::Write { condition: Condition::Absent, .. } => !self.repair.read().is_current,
@@ -146,48 +146,46 @@ impl WritePath {
         };
         // Whoever moves an object again and again need not look for it each time.
         if change.is_move()
-            && let Some(object) = self.homes.far.there(id)
+            && let Some(object) = self.homes.location_cache.recent(id)
         {
             return Ok(Value::Live(object));
         }
-        let seen = self.reads.seen_from_here(from, cx, id, is_certain).await;
-        let needs_one = change.check(None).is_err();
-        match seen {
+        let current = self.reads.read_for_write(from, cx, id, must_confirm).await;
+        let requires_existing = change.check(None).is_err();
+        match current {
             // Fast writes go on when none of the replicas can be seen: what would create the object here is kept as the
             // newest of it. What needs one to be there cannot be decided.
-            Err(ServiceError::NotDone(NotDone::NoReplica { .. }) | ServiceError::Home(_))
-                if !needs_one =>
-            {
-                Ok(Value::Absent)
+            Err(
+                ServiceError::NotDone(ReplicationError::NoReplica { .. }) | ServiceError::Home(_),
+            ) if !requires_existing => Ok(Value::Absent),
+            Ok(current) if requires_existing && current.object().is_none() => {
+                Box::pin(self.confirm_absent(from, cx, id, current)).await
             }
-            Ok(seen) if needs_one && seen.object().is_none() => {
-                Box::pin(self.make_sure(from, cx, id, seen)).await
-            }
-            seen => seen,
+            current => current,
         }
     }
 
     /// Asks the home of an object of which nothing was found but that it has gone, if at all: in a network of several groups that can be wrong
     /// while it changes its home, or nodes their groups.
-    async fn make_sure(
+    async fn confirm_absent(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-        seen: Value,
+        current: Value,
     ) -> Result<Value, ServiceError> {
-        let is_open = {
+        let is_federated = {
             let view = self.view.load();
-            replication::serves(&view)?;
-            view.is_open()
+            replication::ensure_serving(&view)?;
+            view.is_federated()
         };
-        if !is_open || id.is_hidden() {
-            return Ok(seen);
+        if !is_federated || id.is_hidden() {
+            return Ok(current);
         }
-        match self.homes.run(from, cx, id, HomeOrder::Read).await {
-            Ok((ended, _)) => Ok(ended.read()?.map_or(seen, Value::Live)),
+        match self.homes.run(from, cx, id, ObjectOp::Read).await {
+            Ok((ended, _)) => Ok(ended.read()?.map_or(current, Value::Live)),
             // Somebody knows that it was deleted.
-            Err(_) if seen != Value::Absent => Ok(seen),
+            Err(_) if current != Value::Absent => Ok(current),
             Err(error) => Err(error),
         }
     }

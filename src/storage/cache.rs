@@ -44,20 +44,20 @@ pub struct RecordCache {
 struct CachedRecord {
     bytes: Bytes,
     key_len: usize,
-    is_there: bool,
+    is_present: bool,
 }
 
 impl CachedRecord {
     fn new(key: &[u8], record: Option<&Bytes>) -> Option<Self> {
-        let (is_there, record) = (record.is_some(), record.map_or(&[][..], |record| record));
+        let (is_present, record) = (record.is_some(), record.map_or(&[][..], |record| record));
         // A copy: what the engine gives may be a part of a whole block.
         let bytes = (record.len() <= RECORD_BYTES_MAX).then(|| [key, record].concat())?;
-        Some(Self { bytes: bytes.into(), key_len: key.len(), is_there })
+        Some(Self { bytes: bytes.into(), key_len: key.len(), is_present })
     }
 
     /// Returns what a key holds, if it is of that key.
-    fn of(mut self, key: &[u8]) -> Option<Option<Bytes>> {
-        (self.bytes.split_to(self.key_len) == key).then(|| self.is_there.then_some(self.bytes))
+    fn into_record(mut self, key: &[u8]) -> Option<Option<Bytes>> {
+        (self.bytes.split_to(self.key_len) == key).then(|| self.is_present.then_some(self.bytes))
     }
 }
 
@@ -85,7 +85,7 @@ impl RecordCache {
     }
 
     /// Returns the records of a database, read through this cache.
-    pub fn of<'a>(&'a self, engine: &'a Engine) -> CachedTable<'a, Engine> {
+    pub fn table<'a>(&'a self, engine: &'a Engine) -> CachedTable<'a, Engine> {
         CachedTable { cache: self, table: engine }
     }
 
@@ -95,7 +95,7 @@ impl RecordCache {
     }
 
     /// Returns the hash of a key and its stripe; `None` = such keys are not remembered.
-    fn place(&self, key: &[u8]) -> Option<(u64, &Mutex<u64>)> {
+    fn slot(&self, key: &[u8]) -> Option<(u64, &Mutex<u64>)> {
         let tag = *key.first()?;
         let hash = (tag == TAG_REGISTER || tag == tier_tag(Tier::Group))
             .then(|| self.hasher.hash_one(key))?;
@@ -106,7 +106,7 @@ impl RecordCache {
     pub fn begin(&self, batch: &BTreeMap<Vec<u8>, Option<Bytes>>) -> CacheWrite<'_> {
         let mut write = CacheWrite { cache: self, changed: Vec::new(), is_written: false };
         for (key, record) in batch {
-            let Some((hash, stripe)) = self.place(key) else { continue };
+            let Some((hash, stripe)) = self.slot(key) else { continue };
             *stripe.lock() |= 1;
             write.changed.push((hash, stripe));
             if self.entries.contains_key(&hash) {
@@ -154,13 +154,13 @@ pub struct CachedTable<'a, T> {
 
 impl<T: RecordTable> RecordTable for CachedTable<'_, T> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let Some((hash, stripe)) = self.cache.place(key) else { return self.table.get(key) };
+        let Some((hash, stripe)) = self.cache.slot(key) else { return self.table.get(key) };
         let (before, cached) = {
             let count = stripe.lock();
             let before = Some(*count).filter(|count| count & 1 == 0);
             (before, before.and_then(|_| self.cache.entries.get(&hash)))
         };
-        if let Some(record) = cached.and_then(|cached| cached.of(key)) {
+        if let Some(record) = cached.and_then(|cached| cached.into_record(key)) {
             return Ok(record);
         }
         let record = self.table.get(key)?;
@@ -189,13 +189,13 @@ mod tests {
 
     /// Counts its reads, and lets something happen right after one.
     #[derive(Default)]
-    struct Watched<'a> {
+    struct CountingTable<'a> {
         records: RefCell<Map>,
         reads: Cell<u32>,
         then: Cell<Option<&'a dyn Fn()>>,
     }
 
-    impl RecordTable for Watched<'_> {
+    impl RecordTable for CountingTable<'_> {
         fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
             self.reads.set(self.reads.get() + 1);
             let record = self.records.borrow().get(key).cloned();
@@ -208,8 +208,8 @@ mod tests {
         }
     }
 
-    impl Watched<'_> {
-        fn show(&self, record: Option<Bytes>) {
+    impl CountingTable<'_> {
+        fn set(&self, record: Option<Bytes>) {
             *self.records.borrow_mut() = record.map(|it| (KEY.to_vec(), it)).into_iter().collect();
         }
     }
@@ -219,15 +219,15 @@ mod tests {
     }
 
     #[test]
-    fn the_engine_is_read_once_and_a_batch_shows_when_the_engine_shows_it() {
-        let (cache, table) = (RecordCache::new(1 << 20), Watched::default());
+    fn cache_hit_skips_engine_and_follows_commits() {
+        let (cache, table) = (RecordCache::new(1 << 20), CountingTable::default());
         let read = || CachedTable { cache: &cache, table: &table }.get(KEY).unwrap();
         let mut before = None;
         assert_eq!((read(), read(), table.reads.get()), (None, None, 1));
         for record in [Some(Bytes::from("one")), Some(Bytes::new()), None] {
             let write = cache.begin(&batch(record.clone()));
             assert_eq!(read(), before, "it is not durable yet");
-            table.show(record.clone());
+            table.set(record.clone());
             assert_eq!(read(), record);
             write.written();
             let reads = table.reads.get();
@@ -237,33 +237,33 @@ mod tests {
     }
 
     #[test]
-    fn of_a_batch_that_failed_and_of_a_large_record_the_engine_is_asked() {
-        let (cache, table) = (RecordCache::new(1 << 20), Watched::default());
+    fn failed_batch_and_large_record_bypass_cache() {
+        let (cache, table) = (RecordCache::new(1 << 20), CountingTable::default());
         let read = || CachedTable { cache: &cache, table: &table }.get(KEY).unwrap();
         assert_eq!(read(), None);
         drop(cache.begin(&batch(Some("never".into()))));
         assert_eq!(read(), None);
         let large = Some(Bytes::from(vec![1; RECORD_BYTES_MAX + 1]));
         let write = cache.begin(&batch(large.clone()));
-        table.show(large.clone());
+        table.set(large.clone());
         write.written();
         assert_eq!((read(), cache.entries.len()), (large, 0));
     }
 
     #[test]
-    fn what_a_batch_has_overtaken_is_not_remembered() {
+    fn read_racing_with_batch_is_not_cached() {
         let cache = RecordCache::new(1 << 20);
         let overtake = || cache.begin(&batch(Some("new".into()))).written();
-        let table = Watched::default();
+        let table = CountingTable::default();
         table.then.set(Some(&overtake));
         let read = || CachedTable { cache: &cache, table: &table }.get(KEY).unwrap();
         assert_eq!(read(), None);
-        table.show(Some("new".into()));
+        table.set(Some("new".into()));
         assert_eq!(read(), Some("new".into()));
     }
 
     #[test]
-    fn it_keeps_to_its_size() {
+    fn cache_stays_within_size_limit() {
         let (cache, table) = (RecordCache::new(1 << 19), Map::new());
         for number in 0..20_000_u32 {
             let key = [KEY, &number.to_be_bytes()].concat();

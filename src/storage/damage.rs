@@ -14,19 +14,19 @@ use nomad_core::{
 use nomad_ports::object_store::StoreError;
 
 /// The most objects that are remembered. Others are, once they are read after these.
-const REMEMBERED_MAX: usize = 1_024;
+const TRACKED_MAX: usize = 1_024;
 
 /// What did not read back.
 #[derive(Debug, Default)]
-pub struct Damage(Mutex<Found>);
+pub struct CorruptionTracker(Mutex<CorruptObjects>);
 
 #[derive(Debug, Default)]
-struct Found {
+struct CorruptObjects {
     ids: BTreeSet<ObjectId>,
     count: u64,
 }
 
-impl Damage {
+impl CorruptionTracker {
     /// Reads an object, expired or not.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl Damage {
         if let Err(StoreError::Damaged { reason, .. }) = &object
             && tier == Tier::Group
         {
-            self.note(id, reason);
+            self.record(id, reason);
         }
         object
     }
@@ -58,35 +58,35 @@ impl Damage {
     ) -> Result<Option<Register>, StoreError> {
         match reading::register(table, id, is_loose) {
             Err(StoreError::Damaged { reason, .. }) => {
-                self.note(id, &reason);
-                reading::remains(table, id).map(Some)
+                self.record(id, &reason);
+                reading::damaged_register(table, id).map(Some)
             }
             Ok(Some(register)) if register.value.is_damaged() => {
-                self.note(id, "it was found damaged before");
+                self.record(id, "it was found damaged before");
                 Ok(Some(register))
             }
             register => register,
         }
     }
 
-    fn note(&self, id: &ObjectId, reason: &str) {
+    fn record(&self, id: &ObjectId, reason: &str) {
         let mut found = self.0.lock();
-        if found.ids.len() < REMEMBERED_MAX && found.ids.insert(id.clone()) {
+        if found.ids.len() < TRACKED_MAX && found.ids.insert(id.clone()) {
             found.count += 1;
             warn!(object = %id, reason, "an object does not read back from this disk; it is repaired from the other replicas");
         }
     }
 
     /// Returns the objects that still do not read back.
-    pub fn left(&self, table: &impl RecordTable, is_loose: bool) -> Vec<ObjectId> {
+    pub fn remaining(&self, table: &impl RecordTable, is_loose: bool) -> Vec<ObjectId> {
         let ids: Vec<_> = self.0.lock().ids.iter().cloned().collect();
-        let is_whole = |id: &ObjectId| match reading::register(table, id, is_loose) {
+        let is_intact = |id: &ObjectId| match reading::register(table, id, is_loose) {
             Ok(register) => register.is_none_or(|register| !register.value.is_damaged()),
             Err(_) => false,
         };
-        let (whole, left): (Vec<_>, Vec<_>) = ids.into_iter().partition(is_whole);
+        let (intact, left): (Vec<_>, Vec<_>) = ids.into_iter().partition(is_intact);
         let mut found = self.0.lock();
-        for id in &whole {
+        for id in &intact {
             found.ids.remove(id);
         }
         left

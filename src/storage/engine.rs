@@ -13,7 +13,7 @@ use super::{
     FaultInjector, FaultPoint, Sequence,
     format::{self, encode_clock},
     journal_check::journals,
-    stage::Staged,
+    stage::StagedBatch,
 };
 use nomad_core::model::{hlc::HybridClock, time::UnixMs};
 
@@ -21,8 +21,8 @@ use nomad_core::model::{hlc::HybridClock, time::UnixMs};
 /// and go on waiting after the flush has failed.
 const SEALED_MAX: usize = 2;
 /// How often, and how many times, to look whether a flush is done: a minute in all.
-const FLUSH_PAUSE: Duration = Duration::from_millis(10);
-const FLUSH_PAUSES_MAX: u32 = 6_000;
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const FLUSH_POLLS_MAX: u32 = 6_000;
 /// What the system counts the room of a file in.
 const BLOCK_BYTES: u64 = 512;
 
@@ -64,22 +64,22 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// Waits until at most `most` memtables wait to be written to a table.
+    /// Waits until at most `sealed_max` memtables wait to be written to a table.
     ///
     /// The engine's own ways to wait never look whether the flush has failed meanwhile, and would wait for ever.
     ///
     /// # Errors
     /// Says that the flush failed, or that it takes too long.
-    pub fn wait_flushed(&self, most: usize) -> Result<(), String> {
-        let mut pauses = 0;
-        while self.objects.sealed_memtable_count() > most {
+    pub fn wait_flushed(&self, sealed_max: usize) -> Result<(), String> {
+        let mut polls = 0;
+        while self.objects.sealed_memtable_count() > sealed_max {
             // Fails once a worker of the engine has failed.
             self.db.persist(PersistMode::Buffer).map_err(|error| error.to_string())?;
-            if pauses == FLUSH_PAUSES_MAX {
+            if polls == FLUSH_POLLS_MAX {
                 return Err("the disk does not take the tables of the last minute".into());
             }
-            pauses += 1;
-            thread::park_timeout(FLUSH_PAUSE);
+            polls += 1;
+            thread::park_timeout(FLUSH_POLL_INTERVAL);
         }
         Ok(())
     }
@@ -125,7 +125,7 @@ impl Engine {
     /// What the engine says, and whether the batch may be on disk then.
     pub fn commit(
         &self,
-        staged: &mut Staged,
+        staged: &mut StagedBatch,
         (clock, now): (&HybridClock, UnixMs),
         sync: bool,
         faults: Option<&FaultInjector>,
@@ -137,8 +137,8 @@ impl Engine {
         let mut batch = self.db.batch();
         self.put_all(&mut batch, std::mem::take(&mut staged.ops));
         batch.insert(&self.objects, format::KEY_CLOCK, encode_clock(clock.last(), now));
-        batch.insert(&self.objects, format::KEY_LIVE, staged.facts.live_bytes.to_be_bytes());
-        let number = self.number(&mut batch);
+        batch.insert(&self.objects, format::KEY_LIVE, staged.metadata.live_bytes.to_be_bytes());
+        let number = self.assign_number(&mut batch);
         if let Some(faults) = faults {
             let failed = |error: std::io::Error| CommitError::Failed(error.to_string());
             faults(FaultPoint::Write).map_err(failed)?;
@@ -150,7 +150,7 @@ impl Engine {
         }
         let mode = if sync { PersistMode::SyncData } else { PersistMode::Buffer };
         batch.durability(Some(mode)).commit()?;
-        self.written(number);
+        self.mark_written(number);
         Ok(true)
     }
 }

@@ -17,12 +17,12 @@ use tracing::error;
 use super::{
     StoreOpenError, StoreOptions,
     cache::RecordCache,
-    damage::Damage,
+    damage::CorruptionTracker,
     engine::Engine,
     holders,
-    opened_dir::OpenedDir,
-    places::StorePlaces,
-    reading::{self, Facts},
+    opened_dir::DirIdentity,
+    places::SpatialIndex,
+    reading::{self, StoreMetadata},
     recovery,
     stage::QueuedJob,
     starts,
@@ -30,24 +30,24 @@ use super::{
     writer::{Writer, value_bytes},
 };
 use nomad_core::{
-    group::starts::KnownStart,
-    home::holder::HolderPage,
+    group::starts::BootRecord,
+    home::holder::LocationRecord,
     model::{
         hlc::HybridClock,
         object::{Object, ObjectId, Tier, Version},
         position::ObjectPosition,
         time::{UnixMs, UnixSecs},
     },
-    register::{Ancestry, Register, ShardState, Value},
-    spatial::{Density, SpatialAnswer, SpatialQuery},
+    register::{GroupVersionVector, Register, ShardState, Value},
+    spatial::{Density, SpatialQuery, SpatialResponse},
     world::{Extent, World},
 };
 use nomad_ports::{
-    HolderBook, ObjectStore,
-    holders::HeldSum,
+    LocationStore, ObjectStore,
+    holders::LocationUsage,
     object_store::{
-        Expired, ListingPage, ListingQuery, RegisterHead, StartsRider, StoreCounts, StoreError,
-        StoreHealth, StoreJob,
+        BootChangeSource, Expired, ListingPage, ListingQuery, RegisterHead, StoreError,
+        StoreHealth, StoreJob, StoreStats,
     },
 };
 
@@ -78,29 +78,29 @@ pub(super) struct StoreShared {
     /// What the store does not do while its disk is too full for more. Nothing has failed then.
     pub shortage: RwLock<StoreHealth>,
     /// The directory that the database was opened in.
-    pub opened: OpenedDir,
+    pub opened: DirIdentity,
     /// When somebody last looked how much room there is, in microseconds.
-    pub room_seen: AtomicU64,
+    pub space_checked_at_us: AtomicU64,
     pub writer_failed: AtomicBool,
     /// The latest time seen, in milliseconds. A wall clock that is set back does not bring back what has expired.
     latest_ms: AtomicU64,
     /// The time of the greatest version that the writer has given or seen.
     pub latest_version: AtomicU64,
     /// What is known of the records; the writer sets it.
-    pub facts: Mutex<Facts>,
+    pub metadata: Mutex<StoreMetadata>,
     /// What the writer has done.
-    pub counts: Mutex<StoreCounts>,
-    damage: Damage,
+    pub counts: Mutex<StoreStats>,
+    corruption: CorruptionTracker,
     /// Where the objects stand.
-    pub places: StorePlaces,
-    pub waiting: Waiting,
+    pub spatial_index: SpatialIndex,
+    pub queue_depth: QueueDepth,
     /// What is remembered of other nodes; set once somebody does.
-    pub starts: OnceLock<Arc<dyn StartsRider>>,
+    pub boots: OnceLock<Arc<dyn BootChangeSource>>,
 }
 
 /// What waits for the writer.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct QueueDepth {
     pub jobs: AtomicU64,
     pub bytes: AtomicU64,
 }
@@ -112,7 +112,7 @@ impl FjallStore {
     /// Says why it does not open, with the way out.
     pub fn open(options: StoreOptions) -> Result<Self, StoreOpenError> {
         let (engine, found) = recovery::open(&options)?;
-        let opened = OpenedDir::of(&options.dir)
+        let opened = DirIdentity::capture(&options.dir)
             .map_err(|source| StoreOpenError::Dir { dir: options.dir.clone(), source })?;
         let clock = HybridClock::new(options.node_tag, found.clock);
         let shared = Arc::new(StoreShared {
@@ -122,21 +122,21 @@ impl FjallStore {
             health: RwLock::new(StoreHealth::Up),
             shortage: RwLock::new(StoreHealth::Up),
             opened,
-            room_seen: AtomicU64::new(0),
+            space_checked_at_us: AtomicU64::new(0),
             writer_failed: AtomicBool::new(false),
             latest_ms: AtomicU64::new(found.latest.0),
             latest_version: AtomicU64::new(clock.last().time),
-            facts: Mutex::new(found.facts),
+            metadata: Mutex::new(found.metadata),
             counts: Mutex::default(),
-            damage: Damage::default(),
-            places: StorePlaces::default(),
-            waiting: Waiting::default(),
-            starts: OnceLock::new(),
+            corruption: CorruptionTracker::default(),
+            spatial_index: SpatialIndex::default(),
+            queue_depth: QueueDepth::default(),
+            boots: OnceLock::new(),
         });
         let (queue, jobs) = sync_channel(QUEUE_MAX);
         let mut writer = Writer::new(Arc::clone(&shared), clock);
         writer.measure();
-        writer.load_places();
+        writer.load_spatial_index();
         let writer = thread::Builder::new()
             .name("nomad-writer".into())
             .spawn(move || writer.run(&jobs))
@@ -153,15 +153,15 @@ impl FjallStore {
     ///
     /// # Errors
     /// When that does not read back.
-    pub fn known_starts(&self) -> Result<Vec<KnownStart>, StoreError> {
+    pub fn boot_records(&self) -> Result<Vec<BootRecord>, StoreError> {
         self.shared.with_engine(starts::read)
     }
 
-    /// Forgets that, durably. To be called before [`keep_starts`](Self::keep_starts).
+    /// Forgets that, durably. To be called before [`attach_boot_registry`](Self::keep_starts).
     ///
     /// # Errors
     /// When the engine does not write.
-    pub fn forget_starts(&self) -> Result<(), StoreError> {
+    pub fn clear_boot_records(&self) -> Result<(), StoreError> {
         self.shared.with_engine(|engine| {
             let known = starts::read(engine)?;
             let forgotten = known.into_iter().map(|known| (starts::key(known.node), None));
@@ -170,8 +170,8 @@ impl FjallStore {
     }
 
     /// Has what this remembers kept with the batches from now on.
-    pub fn keep_starts(&self, of: Arc<dyn StartsRider>) {
-        let _ = self.shared.starts.set(of);
+    pub fn attach_boot_registry(&self, boots: Arc<dyn BootChangeSource>) {
+        let _ = self.shared.boots.set(boots);
     }
 
     /// Finishes what waits, makes it durable, and closes the database. Later writes get [`StoreError::Closed`].
@@ -201,7 +201,7 @@ impl ObjectStore for FjallStore {
         let Some(queue) = queue.as_ref() else {
             return job.refuse(StoreError::Closed);
         };
-        let Waiting { jobs, bytes: all_bytes } = &self.shared.waiting;
+        let QueueDepth { jobs, bytes: all_bytes } = &self.shared.queue_depth;
         let bytes = value_bytes(&job) as u64;
         let waiting = jobs.fetch_add(1, Relaxed);
         let waiting_bytes = all_bytes.fetch_add(bytes, Relaxed);
@@ -221,44 +221,44 @@ impl ObjectStore for FjallStore {
 
     fn get(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError> {
         let now = self.shared.latest_ms(now);
-        let StoreShared { damage, cache, .. } = &*self.shared;
+        let StoreShared { corruption, cache, .. } = &*self.shared;
         let object =
-            self.shared.with_engine(|engine| damage.object(&cache.of(engine), tier, id))?;
+            self.shared.with_engine(|engine| corruption.object(&cache.table(engine), tier, id))?;
         Ok(object.filter(|object| !object.is_expired(now)))
     }
 
     fn list(
         &self,
         tier: Tier,
-        wanted: &ListingQuery,
+        query: &ListingQuery,
         now: UnixMs,
     ) -> Result<ListingPage, StoreError> {
         let now = self.shared.latest_ms(now);
-        self.shared.with_engine(|engine| reading::list(engine, tier, wanted, now))
+        self.shared.with_engine(|engine| reading::list(engine, tier, query, now))
     }
 
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, StoreError> {
-        let is_loose = self.shared.facts.lock().is_loose;
-        let StoreShared { damage, cache, .. } = &*self.shared;
+        let is_loose = self.shared.metadata.lock().is_loose;
+        let StoreShared { corruption, cache, .. } = &*self.shared;
         self.shared.with_engine(|engine| {
             // A register names its object: if a batch has come between the two, they do not fit, as if one was damaged.
             if !is_loose
-                && let Ok(register) = reading::register(&cache.of(engine), id, false)
+                && let Ok(register) = reading::register(&cache.table(engine), id, false)
                 && register.as_ref().is_none_or(|register| !register.value.is_damaged())
             {
                 return Ok(register);
             }
-            damage.register(&RecordSnapshot::of(engine), id, is_loose)
+            corruption.register(&RecordSnapshot::of(engine), id, is_loose)
         })
     }
 
     fn damaged(&self) -> Result<Vec<ObjectId>, StoreError> {
-        if self.shared.damage.counts().1 == 0 {
+        if self.shared.corruption.counts().1 == 0 {
             return Ok(Vec::new());
         }
-        let is_loose = self.shared.facts.lock().is_loose;
+        let is_loose = self.shared.metadata.lock().is_loose;
         self.shared.with_engine(|engine| {
-            Ok(self.shared.damage.left(&RecordSnapshot::of(engine), is_loose))
+            Ok(self.shared.corruption.remaining(&RecordSnapshot::of(engine), is_loose))
         })
     }
 
@@ -268,7 +268,7 @@ impl ObjectStore for FjallStore {
         after: Option<&ObjectId>,
         limit: usize,
     ) -> Result<Vec<RegisterHead>, StoreError> {
-        let is_loose = self.shared.facts.lock().is_loose;
+        let is_loose = self.shared.metadata.lock().is_loose;
         self.shared.with_engine(|engine| {
             reading::registers(&RecordSnapshot::of(engine), shard, after, limit, is_loose)
         })
@@ -289,24 +289,24 @@ impl ObjectStore for FjallStore {
     }
 
     fn outbox_entry(&self, id: &ObjectId) -> Result<Option<Value>, StoreError> {
-        if self.shared.facts.lock().outbox_entries == 0 {
+        if self.shared.metadata.lock().outbox_entries == 0 {
             return Ok(None);
         }
         self.shared.with_engine(|engine| reading::outbox_entry(engine, id))
     }
 
     fn outbox_move(&self, id: &ObjectId) -> Result<Option<ObjectPosition>, StoreError> {
-        if self.shared.facts.lock().outbox_entries == 0 {
+        if self.shared.metadata.lock().outbox_entries == 0 {
             return Ok(None);
         }
         self.shared.with_engine(|engine| reading::outbox_move(engine, id))
     }
 
-    fn outbox_ancestry(&self, id: &ObjectId) -> Result<Ancestry, StoreError> {
-        if !self.shared.facts.lock().is_carrying {
-            return Ok(Ancestry::default());
+    fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError> {
+        if !self.shared.metadata.lock().has_salvaged {
+            return Ok(GroupVersionVector::default());
         }
-        self.shared.with_engine(|engine| reading::outbox_ancestry(engine, id))
+        self.shared.with_engine(|engine| reading::outbox_version_vector(engine, id))
     }
 
     fn outbox(
@@ -317,16 +317,16 @@ impl ObjectStore for FjallStore {
         self.shared.with_engine(|engine| reading::outbox(engine, after, limit))
     }
 
-    fn places(&self, query: &SpatialQuery, now: UnixMs) -> SpatialAnswer {
-        self.shared.places.page(query, self.shared.latest_ms(now))
+    fn spatial_query(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse {
+        self.shared.spatial_index.page(query, self.shared.latest_ms(now))
     }
 
     fn extent(&self, world: World) -> Option<Extent> {
-        self.shared.places.extent(world)
+        self.shared.spatial_index.extent(world)
     }
 
     fn density(&self, world: World) -> Density {
-        self.shared.places.density(world)
+        self.shared.spatial_index.density(world)
     }
 
     fn latest_version(&self) -> Version {
@@ -345,12 +345,13 @@ impl ObjectStore for FjallStore {
         }
     }
 
-    fn counts(&self) -> StoreCounts {
-        let Facts { outbox_entries, outbox_bytes, live_bytes, .. } = *self.shared.facts.lock();
-        let waiting = self.shared.waiting.jobs.load(Relaxed);
-        let (damaged, damaged_left) = self.shared.damage.counts();
+    fn stats(&self) -> StoreStats {
+        let StoreMetadata { outbox_entries, outbox_bytes, live_bytes, .. } =
+            *self.shared.metadata.lock();
+        let waiting = self.shared.queue_depth.jobs.load(Relaxed);
+        let (damaged, damaged_left) = self.shared.corruption.counts();
         let counts = *self.shared.counts.lock();
-        StoreCounts {
+        StoreStats {
             waiting,
             live_bytes,
             outbox_entries,
@@ -362,21 +363,21 @@ impl ObjectStore for FjallStore {
     }
 }
 
-impl HolderBook for FjallStore {
-    fn page(&self, id: &ObjectId) -> Result<Option<HolderPage>, StoreError> {
+impl LocationStore for FjallStore {
+    fn location_record(&self, id: &ObjectId) -> Result<Option<LocationRecord>, StoreError> {
         self.shared.with_engine(|engine| holders::page(engine, id))
     }
 
-    fn pages(
+    fn location_records(
         &self,
         after: Option<&ObjectId>,
         limit: usize,
-    ) -> Result<Vec<(ObjectId, HolderPage)>, StoreError> {
+    ) -> Result<Vec<(ObjectId, LocationRecord)>, StoreError> {
         self.shared.with_engine(|engine| holders::pages(engine, after, limit))
     }
 
-    fn held(&self) -> (HeldSum, u64) {
-        (self.shared.facts.lock().held, self.shared.options.held_bytes_max)
+    fn location_usage(&self) -> (LocationUsage, u64) {
+        (self.shared.metadata.lock().held, self.shared.options.held_bytes_max)
     }
 }
 
@@ -400,7 +401,7 @@ impl StoreShared {
         // Read first: a write on each read of an object would make all of them wait for one another.
         let latest = self.latest_ms.load(Relaxed);
         let clock = &self.options.clock;
-        if latest > clock.skew().after(now, 1).0 && clock.standing().knows_time() {
+        if latest > clock.skew().after(now, 1).0 && clock.status().knows_time() {
             self.latest_ms.store(now.0, Relaxed);
             now
         } else if now.0 <= latest {

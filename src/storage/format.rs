@@ -37,7 +37,7 @@ const OBJECT_FORMAT_BARE: u8 = 1;
 /// With a checksum, and the milliseconds of an expiry that is not at a whole second.
 const OBJECT_FORMAT_MS: u8 = 3;
 /// The same, and behind the content type a position. The object's register may have a newer one.
-const OBJECT_FORMAT_PLACED: u8 = 4;
+const OBJECT_FORMAT_POSITIONED: u8 = 4;
 
 pub const KEY_FORMAT: &[u8] = b"\x01format";
 /// The greatest version known, and the latest time seen.
@@ -46,7 +46,7 @@ pub const KEY_CLOCK: &[u8] = b"\x01clock";
 pub const KEY_LOOSE: &[u8] = b"\x01loose";
 /// How many bytes the records have that are not facts about the store.
 pub const KEY_LIVE: &[u8] = b"\x01live";
-pub const TAG_FACT: u8 = 1;
+pub const TAG_METADATA: u8 = 1;
 pub const TAG_EXPIRY: u8 = 4;
 
 const HEADER_BYTES: usize = 1 + 5 * 8 + 2;
@@ -117,7 +117,7 @@ pub fn encode_object(object: &Object) -> Vec<u8> {
     let mut out = Vec::with_capacity(header_bytes + content_type.len() + object.value.len());
     let expiry = object.expires_at.unwrap_or_default();
     let format = match object.checksum {
-        _ if object.position.is_some() => OBJECT_FORMAT_PLACED,
+        _ if object.position.is_some() => OBJECT_FORMAT_POSITIONED,
         _ if expiry.ms > 0 => OBJECT_FORMAT_MS,
         Some(_) => OBJECT_FORMAT,
         None => OBJECT_FORMAT_BARE,
@@ -132,7 +132,7 @@ pub fn encode_object(object: &Object) -> Vec<u8> {
         let checksum = object.checksum.map_or(0, Checksum::number);
         out.extend_from_slice(&checksum.to_be_bytes());
     }
-    if matches!(format, OBJECT_FORMAT_MS | OBJECT_FORMAT_PLACED) {
+    if matches!(format, OBJECT_FORMAT_MS | OBJECT_FORMAT_POSITIONED) {
         out.extend_from_slice(&expiry.ms.to_be_bytes());
     }
     out.extend_from_slice(content_type);
@@ -179,7 +179,7 @@ pub fn decode_unchecked(id: &ObjectId, record: Bytes) -> Result<Object, StoreErr
     let (checksum_bytes, ms_bytes) = match record.first() {
         Some(&OBJECT_FORMAT) => (CHECKSUM_BYTES, 0),
         Some(&OBJECT_FORMAT_BARE) => (0, 0),
-        Some(&(OBJECT_FORMAT_MS | OBJECT_FORMAT_PLACED)) => (CHECKSUM_BYTES, MS_BYTES),
+        Some(&(OBJECT_FORMAT_MS | OBJECT_FORMAT_POSITIONED)) => (CHECKSUM_BYTES, MS_BYTES),
         Some(other) => return Err(damaged(&format!("unknown record format {other}"))),
         None => return Err(damaged("empty record")),
     };
@@ -211,7 +211,7 @@ pub fn decode_unchecked(id: &ObjectId, record: Bytes) -> Result<Object, StoreErr
     let content_type: Option<Arc<str>> =
         (!content_type.is_empty()).then(|| Arc::from(content_type));
     let (position, value_at) = match record.first() {
-        Some(&OBJECT_FORMAT_PLACED) => {
+        Some(&OBJECT_FORMAT_POSITIONED) => {
             let (position, value) = take_position(record.get(rest_at..).unwrap_or_default())
                 .ok_or_else(|| damaged("its position does not read back"))?;
             (Some(position), record.len() - value.len())
@@ -240,7 +240,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_object_reads_back(
+        fn object_round_trips(
             id in "[a-z/ü]{1,20}", value: Vec<u8>, times: (u64, u64, u64), ms in 0..3u16, version: (u64, u64),
             content_type in proptest::option::of("[a-z]{1,10}/[a-z]{1,10}"), x in proptest::option::of(0.0..9.0),
         ) {
@@ -260,7 +260,7 @@ mod tests {
             };
             let record = Bytes::from(encode_object(&object));
             prop_assert_eq!(decode_object(&object.id, record), Ok(object.clone()));
-            let object = object.sealed();
+            let object = object.with_checksum();
             let record = encode_object(&object);
             prop_assert_eq!(decode_object(&object.id, record.clone().into()), Ok(object.clone()));
             // Whatever changes in it, no other object comes out.
@@ -272,13 +272,13 @@ mod tests {
         }
 
         #[test]
-        fn no_record_panics(record: Vec<u8>) {
+        fn decode_never_panics(record: Vec<u8>) {
             let id = ObjectId::parse("x").unwrap();
             let _ = decode_object(&id, record.into());
         }
 
         #[test]
-        fn expiry_keys_sort_by_time_and_read_back(a: u64, b: u64, id in "[a-z]{1,8}") {
+        fn expiry_keys_sort_by_time_and_round_trip(a: u64, b: u64, id in "[a-z]{1,8}") {
             let id = ObjectId::parse(&id).unwrap();
             let key = |at| expiry_key(UnixSecs(at), Tier::Overlay, id.as_str());
             prop_assert_eq!(a.cmp(&b), key(a).cmp(&key(b)));
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_reads_back_also_that_of_format_1() {
+    fn clock_round_trips_including_format_1() {
         let version = Version { time: 7 << 16, node: 5 };
         assert_eq!(decode_clock(&encode_clock(version, UnixMs(9))), Some((version, UnixMs(9))));
         assert_eq!(decode_clock(&encode_version(version)), Some((version, UnixMs(7))));
@@ -298,7 +298,7 @@ mod tests {
 
     /// The layout is fixed for ever: this vector may be added to, not changed.
     #[test]
-    fn the_layouts_of_objects_are_fixed() {
+    fn object_layout_matches_golden_bytes() {
         let mut object = Object {
             id: ObjectId::parse("a").unwrap(),
             value: Bytes::from_static(b"v"),

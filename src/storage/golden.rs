@@ -10,17 +10,17 @@ use crate::{
     table::Map,
 };
 use nomad_core::{
-    group::starts::{KnownStart, StartChanges},
-    home::holder::HolderPage,
+    group::starts::{BootChanges, BootRecord},
+    home::holder::LocationRecord,
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Tier, Version},
         time::{UnixMs, UnixSecs},
     },
-    register::{Ancestry, Ballot, Past, Register, ShardState, Value},
+    register::{Ballot, GroupVersionVector, History, Register, ShardState, Value},
 };
 use nomad_doubles::golden::{all_versions, check_bytes, check_type, samples};
-use nomad_ports::{holders::HeldSum, object_store::StartsRider};
+use nomad_ports::{holders::LocationUsage, object_store::BootChangeSource};
 
 fn id() -> ObjectId {
     ObjectId::parse("object").unwrap()
@@ -30,7 +30,7 @@ fn id() -> ObjectId {
 fn intact(sample: Object) -> Object {
     let has_checksum = sample.checksum.is_some();
     let object = sample.renamed(id());
-    if has_checksum { object.sealed() } else { object }
+    if has_checksum { object.with_checksum() } else { object }
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn keys_match() {
         records::outbox_key(&id.of_move()),
         records::expiring_key(at, &id),
         starts::key(NodeId::from_key([7; 32])),
-        holders::holder_key(&id),
+        holders::location_key(&id),
     ];
     check_bytes("store-keys", FORMAT, keys);
 }
@@ -78,7 +78,7 @@ fn registers_match_and_decode() {
     let without_history = samples::<Value>().into_iter().map(|value| {
         let promised = Ballot { epoch: 1, counter: 2, node: 3 };
         let accepted = Ballot { epoch: 4, counter: 5, node: 6 };
-        encode(Register { promised, accepted, value, past: Past::default() })
+        encode(Register { promised, accepted, value, history: History::default() })
     });
     check_bytes("store-register-no-history", FORMAT, without_history);
     for record in ["store-register", "store-register-no-history"].into_iter().flat_map(all_versions)
@@ -108,7 +108,7 @@ fn shard_states_match_and_decode() {
 #[test]
 fn outbox_entries_match_and_decode() {
     let mut entries = Vec::new();
-    for vector in [Ancestry::default(), samples::<Ancestry>().remove(0)] {
+    for vector in [GroupVersionVector::default(), samples::<GroupVersionVector>().remove(0)] {
         for value in samples::<Value>() {
             let value = match value {
                 Value::Live(object) => Value::Live(intact(object)),
@@ -125,17 +125,17 @@ fn outbox_entries_match_and_decode() {
 
 #[test]
 fn holder_pages_match_and_decode() {
-    check_type("store-holder-page", FORMAT, |page: HolderPage| {
-        holders::encode_page(&page).unwrap()
+    check_type("store-holder-page", FORMAT, |page: LocationRecord| {
+        holders::encode_location_record(&page).unwrap()
     });
     for record in all_versions("store-holder-page") {
-        holders::decode_page(&id(), &record).unwrap();
+        holders::decode_location_record(&id(), &record).unwrap();
     }
 }
 
 #[test]
 fn holder_totals_match_and_decode() {
-    let totals = HeldSum { pages: 1, bytes: 2 };
+    let totals = LocationUsage { records: 1, bytes: 2 };
     check_bytes("store-holder-totals", FORMAT, [holders::encode_sum(totals)]);
     for record in all_versions("store-holder-totals") {
         let table = Map::from([(holders::KEY_HELD.to_vec(), record.into())]);
@@ -155,25 +155,26 @@ fn clock_matches_and_decodes() {
 #[test]
 fn peer_boots_match_and_decode() {
     #[derive(Debug)]
-    struct Fixed(StartChanges);
+    struct Fixed(BootChanges);
 
-    impl StartsRider for Fixed {
-        fn changes(&self) -> StartChanges {
+    impl BootChangeSource for Fixed {
+        fn changes(&self) -> BootChanges {
             self.0.clone()
         }
 
         fn on_written(&self, _: u64) {}
     }
 
-    let encode = |boot: KnownStart| {
-        let changes = StartChanges { known: vec![boot], ..StartChanges::default() };
+    let encode = |boot: BootRecord| {
+        let changes = BootChanges { known: vec![boot], ..BootChanges::default() };
         let mut batch = BTreeMap::new();
         starts::add(&mut batch, &Fixed(changes));
         batch.into_values().flatten().next().unwrap()
     };
     check_type("store-peer-boot", FORMAT, encode);
     // Set by name, so that a swap of these fields fails even together with a rename.
-    let by_name = KnownStart { claim: 1, start: 2, count: 3, ..samples::<KnownStart>().remove(0) };
+    let by_name =
+        BootRecord { incarnation: 1, boot: 2, count: 3, ..samples::<BootRecord>().remove(0) };
     check_bytes("store-peer-boot-numbers", FORMAT, [encode(by_name)]);
     for record in all_versions("store-peer-boot") {
         let table = Map::from([(starts::key(NodeId::from_key([7; 32])), record.into())]);

@@ -36,7 +36,7 @@ const VERSION_MARKER: &str = "version";
 const VERSION_BYTES: usize = 4;
 
 /// What of a journal does not read back.
-struct Flaw {
+struct JournalFault {
     at: usize,
     reason: String,
     /// Whether nothing whole follows it.
@@ -48,7 +48,7 @@ struct Flaw {
 ///
 /// # Errors
 /// What the operating system says.
-pub fn clear_first_start(dir: &Path) -> io::Result<()> {
+pub fn clear_incomplete_init(dir: &Path) -> io::Result<()> {
     let marker = dir.join(VERSION_MARKER);
     let marked = match fs::read(&marker) {
         Ok(bytes) => bytes.len() >= VERSION_BYTES && bytes.iter().any(|&byte| byte != 0),
@@ -82,37 +82,37 @@ pub fn clear_first_start(dir: &Path) -> io::Result<()> {
 pub fn check(dir: &Path, durable: bool) -> Result<(), StoreOpenError> {
     let unreadable = |source| StoreOpenError::Dir { dir: dir.to_owned(), source };
     let mut last_seqno = None;
-    let mut tail: Option<(PathBuf, Flaw)> = None;
+    let mut tail: Option<(PathBuf, JournalFault)> = None;
     for (_, path) in journals(dir).map_err(unreadable)? {
         let bytes = read_without_tail(&path).map_err(unreadable)?;
         let checked = match &tail {
             Some(_) if bytes.is_empty() => continue,
-            Some((journal, flaw)) if durable => {
-                let reason = format!("{}, and another journal follows it", flaw.reason);
-                let (journal, at) = (journal.clone(), flaw.at as u64);
+            Some((journal, fault)) if durable => {
+                let reason = format!("{}, and another journal follows it", fault.reason);
+                let (journal, at) = (journal.clone(), fault.at as u64);
                 return Err(StoreOpenError::Damaged { journal, at, reason });
             }
             Some(_) => {
-                cut(&path, 0).map_err(unreadable)?;
+                truncate(&path, 0).map_err(unreadable)?;
                 continue;
             }
             None => check_journal(&bytes, &mut last_seqno),
         };
         match checked {
             Ok(()) => {}
-            Err(flaw) if durable && !flaw.torn => {
-                let Flaw { at, reason, .. } = flaw;
+            Err(fault) if durable && !fault.torn => {
+                let JournalFault { at, reason, .. } = fault;
                 return Err(StoreOpenError::Damaged { journal: path, at: at as u64, reason });
             }
-            Err(flaw) => tail = Some((path, flaw)),
+            Err(fault) => tail = Some((path, fault)),
         }
     }
-    let Some((path, Flaw { at, reason, torn })) = tail else { return Ok(()) };
+    let Some((path, JournalFault { at, reason, torn })) = tail else { return Ok(()) };
     warn!(journal = %path.display(), at, %reason, torn, "the end of the journal is cut off");
-    cut(&path, at).map_err(unreadable)
+    truncate(&path, at).map_err(unreadable)
 }
 
-fn cut(journal: &Path, at: usize) -> io::Result<()> {
+fn truncate(journal: &Path, at: usize) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(journal)?;
     file.set_len(at as u64)?;
     file.sync_all()
@@ -140,26 +140,26 @@ pub fn journals(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 /// Walks the batches of one journal. `last` is the last sequence number seen so far.
-fn check_journal(bytes: &[u8], last: &mut Option<u64>) -> Result<(), Flaw> {
+fn check_journal(bytes: &[u8], last: &mut Option<u64>) -> Result<(), JournalFault> {
     let mut at = 0;
     while let Some(rest) = bytes.get(at..).filter(|rest| !rest.is_empty()) {
-        match batch(rest) {
+        match parse_batch(rest) {
             Ok((seqno, _)) if last.is_some_and(|last| seqno <= last) => {
                 let reason = format!("batch number {seqno} follows {}", last.unwrap_or_default());
-                return Err(Flaw { at, reason, torn: false });
+                return Err(JournalFault { at, reason, torn: false });
             }
             Ok((seqno, len)) => {
                 *last = Some(seqno);
                 at += len;
             }
-            Err(stopped) if has_whole_batch_behind(rest, stopped, *last) => {
+            Err(stopped) if has_valid_batch_after(rest, stopped, *last) => {
                 let reason = "a batch does not read back, and whole ones follow it".into();
-                return Err(Flaw { at, reason, torn: false });
+                return Err(JournalFault { at, reason, torn: false });
             }
             // A batch that was not written to its end, so that nobody was told of it.
             Err(_) => {
                 let reason = "the last batch was not written to its end".into();
-                return Err(Flaw { at, reason, torn: true });
+                return Err(JournalFault { at, reason, torn: true });
             }
         }
     }
@@ -168,9 +168,9 @@ fn check_journal(bytes: &[u8], last: &mut Option<u64>) -> Result<(), Flaw> {
 
 /// Reads one batch: its sequence number and its length in bytes. If the batch is not whole, returns the point up to which
 /// everything certainly belongs to it.
-fn batch(bytes: &[u8]) -> Result<(u64, usize), usize> {
+fn parse_batch(bytes: &[u8]) -> Result<(u64, usize), usize> {
     let mut reader = Cursor { bytes, at: 0 };
-    let parsed = framing(&mut reader);
+    let parsed = parse_framing(&mut reader);
     let stopped = reader.at;
     let (seqno, items, checksum) = parsed.ok_or(stopped)?;
     if items.is_some_and(|items| xxh3_64(items) == checksum) {
@@ -181,7 +181,7 @@ fn batch(bytes: &[u8]) -> Result<(u64, usize), usize> {
 }
 
 /// Reads the framing of a batch: its sequence number, its items and their checksum.
-fn framing<'a>(reader: &mut Cursor<'a>) -> Option<(u64, Option<&'a [u8]>, u64)> {
+fn parse_framing<'a>(reader: &mut Cursor<'a>) -> Option<(u64, Option<&'a [u8]>, u64)> {
     if reader.u8()? != TAG_START {
         return None;
     }
@@ -219,9 +219,9 @@ fn framing<'a>(reader: &mut Cursor<'a>) -> Option<(u64, Option<&'a [u8]>, u64)> 
 }
 
 /// Tells whether a whole batch starts at `from` or behind any trailer that follows.
-fn has_whole_batch_behind(rest: &[u8], from: usize, last: Option<u64>) -> bool {
+fn has_valid_batch_after(rest: &[u8], from: usize, last: Option<u64>) -> bool {
     let is_next = |start: usize| {
-        let found = rest.get(start..).and_then(|bytes| batch(bytes).ok());
+        let found = rest.get(start..).and_then(|bytes| parse_batch(bytes).ok());
         found.is_some_and(|(seqno, _)| {
             last.is_none_or(|last| seqno > last && seqno - last <= SEQNO_STEP_MAX)
         })

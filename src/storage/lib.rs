@@ -41,7 +41,7 @@ pub use recovery::{EngineOptions, open_engine, open_tables_max, renew};
 pub use sequence::{BatchNumber, Sequence};
 pub use store::{Store, StoreWriteError};
 use thiserror::Error;
-pub use waste::SPACE_APART;
+pub use waste::SPACE_OVERHEAD_BYTES;
 
 use nomad_core::model::durability::Durability;
 use nomad_ports::{Clock, SystemClock};

@@ -5,32 +5,32 @@ use std::{fmt, sync::Arc};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
-    damage::Damage,
+    damage::CorruptionTracker,
     format::object_key,
     holders,
-    places::StorePlaces,
-    reading::{self, Facts},
-    stage::{BatchStage, QueuedJob, Staged},
+    places::SpatialIndex,
+    reading::{self, StoreMetadata},
+    stage::{BatchBuilder, QueuedJob, StagedBatch},
     table::Map,
 };
 use nomad_core::{
-    home::holder::HolderPage,
+    home::holder::LocationRecord,
     model::{
         hlc::HybridClock,
         object::{Object, ObjectId, Tier, Version},
         position::ObjectPosition,
         time::{UnixMs, UnixSecs},
     },
-    register::{Ancestry, Register, ShardState, Value},
-    spatial::{Density, SpatialAnswer, SpatialQuery},
+    register::{GroupVersionVector, Register, ShardState, Value},
+    spatial::{Density, SpatialQuery, SpatialResponse},
     world::{Extent, World},
 };
 use nomad_ports::{
-    Clock, HolderBook, ObjectStore,
-    holders::HeldSum,
+    Clock, LocationStore, ObjectStore,
+    holders::LocationUsage,
     object_store::{
-        Expired, ListingPage, ListingQuery, RegisterHead, StoreCounts, StoreError, StoreHealth,
-        StoreJob,
+        Expired, ListingPage, ListingQuery, RegisterHead, StoreError, StoreHealth, StoreJob,
+        StoreStats,
     },
 };
 
@@ -41,16 +41,16 @@ const HELD_BYTES_MAX: u64 = 64 << 20;
 pub struct MemoryStore {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
-    damage: Damage,
+    corrupt: CorruptionTracker,
 }
 
 struct State {
     records: Map,
     versions: HybridClock,
-    facts: Facts,
-    places: StorePlaces,
+    metadata: StoreMetadata,
+    spatial_index: SpatialIndex,
     sweep_from: Vec<u8>,
-    counts: StoreCounts,
+    counts: StoreStats,
     health: StoreHealth,
     /// The latest time seen: a wall clock that is set back does not bring back what has expired.
     latest: UnixMs,
@@ -62,16 +62,16 @@ impl MemoryStore {
         let state = State {
             records: Map::new(),
             versions: HybridClock::new(1, None),
-            facts: Facts::default(),
-            places: StorePlaces::default(),
+            metadata: StoreMetadata::default(),
+            spatial_index: SpatialIndex::default(),
             sweep_from: Vec::new(),
-            counts: StoreCounts::default(),
+            counts: StoreStats::default(),
             health: StoreHealth::Up,
             latest: UnixMs(0),
         };
         // Nothing is there that could fail to be read.
-        let _ = state.places.load(&state.records);
-        Self { clock, state: Mutex::new(state), damage: Damage::default() }
+        let _ = state.spatial_index.load(&state.records);
+        Self { clock, state: Mutex::new(state), corrupt: CorruptionTracker::default() }
     }
 
     /// Makes the store refuse writes, or accept them again.
@@ -80,7 +80,7 @@ impl MemoryStore {
     }
 
     /// Changes a bit of the last byte of an object of the group tier, as a disk might.
-    pub fn damage(&self, id: &ObjectId) {
+    pub fn corrupt(&self, id: &ObjectId) {
         let mut state = self.state();
         if let Some(record) = state.records.get_mut(&object_key(Tier::Group, id.as_str())) {
             let mut bytes = record.to_vec();
@@ -113,28 +113,28 @@ impl State {
     }
 
     /// Does a job as a batch of its own, and returns its answer.
-    fn run(&mut self, job: StoreJob, clock: &dyn Clock) -> Staged {
+    fn run(&mut self, job: StoreJob, clock: &dyn Clock) -> StagedBatch {
         let (now, start) = (self.latest(clock.wall()), clock.monotonic());
-        let short = self.health.refusal().map(str::to_owned);
-        let stage = BatchStage {
+        let no_space_reason = self.health.refusal().map(str::to_owned);
+        let stage = BatchBuilder {
             table: &self.records,
             clock: &mut self.versions,
             now,
             sweep_from: &mut self.sweep_from,
-            short: short.as_deref(),
+            no_space_reason: no_space_reason.as_deref(),
             held_max: HELD_BYTES_MAX,
-            staged: Staged { facts: self.facts, ..Staged::default() },
+            staged: StagedBatch { metadata: self.metadata, ..StagedBatch::default() },
         };
         let mut staged = stage.run(vec![QueuedJob { job, at: start }], start);
-        self.counts.batches += u64::from(!staged.ops.is_empty() || staged.keeps_clock);
+        self.counts.batches += u64::from(!staged.ops.is_empty() || staged.persists_clock);
         for (key, record) in std::mem::take(&mut staged.ops) {
             match record {
                 Some(record) => self.records.insert(key, record),
                 None => self.records.remove(&key),
             };
         }
-        self.facts = staged.facts;
-        self.places.apply(std::mem::take(&mut staged.places));
+        self.metadata = staged.metadata;
+        self.spatial_index.apply(std::mem::take(&mut staged.position_changes));
         self.counts.writes += staged.writes;
         self.counts.register_writes += staged.register_writes;
         self.counts.swept += staged.swept;
@@ -153,37 +153,37 @@ impl ObjectStore for MemoryStore {
         let staged = state.run(job, &*self.clock);
         // Whoever is answered may submit again at once.
         drop(state);
-        for answer in staged.answers {
-            answer.send(None, 0, 1);
+        for response in staged.responses {
+            response.send(None, 0, 1);
         }
     }
 
     fn get(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError> {
         let mut state = self.state();
         let now = state.latest(now);
-        let object = self.damage.object(&state.records, tier, id)?;
+        let object = self.corrupt.object(&state.records, tier, id)?;
         Ok(object.filter(|object| !object.is_expired(now)))
     }
 
     fn list(
         &self,
         tier: Tier,
-        wanted: &ListingQuery,
+        query: &ListingQuery,
         now: UnixMs,
     ) -> Result<ListingPage, StoreError> {
         let mut state = self.state();
         let now = state.latest(now);
-        reading::list(&state.records, tier, wanted, now)
+        reading::list(&state.records, tier, query, now)
     }
 
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, StoreError> {
         let state = self.state();
-        self.damage.register(&state.records, id, state.facts.is_loose)
+        self.corrupt.register(&state.records, id, state.metadata.is_loose)
     }
 
     fn damaged(&self) -> Result<Vec<ObjectId>, StoreError> {
         let state = self.state();
-        Ok(self.damage.left(&state.records, state.facts.is_loose))
+        Ok(self.corrupt.remaining(&state.records, state.metadata.is_loose))
     }
 
     fn registers(
@@ -193,7 +193,7 @@ impl ObjectStore for MemoryStore {
         limit: usize,
     ) -> Result<Vec<RegisterHead>, StoreError> {
         let state = self.state();
-        reading::registers(&state.records, shard, after, limit, state.facts.is_loose)
+        reading::registers(&state.records, shard, after, limit, state.metadata.is_loose)
     }
 
     fn shard_state(&self, shard: u8) -> Result<Option<ShardState>, StoreError> {
@@ -219,8 +219,8 @@ impl ObjectStore for MemoryStore {
         reading::outbox_move(&self.state().records, id)
     }
 
-    fn outbox_ancestry(&self, id: &ObjectId) -> Result<Ancestry, StoreError> {
-        reading::outbox_ancestry(&self.state().records, id)
+    fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError> {
+        reading::outbox_version_vector(&self.state().records, id)
     }
 
     fn outbox(
@@ -231,18 +231,18 @@ impl ObjectStore for MemoryStore {
         reading::outbox(&self.state().records, after, limit)
     }
 
-    fn places(&self, query: &SpatialQuery, now: UnixMs) -> SpatialAnswer {
+    fn spatial_query(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse {
         let mut state = self.state();
         let now = state.latest(now);
-        state.places.page(query, now)
+        state.spatial_index.page(query, now)
     }
 
     fn extent(&self, world: World) -> Option<Extent> {
-        self.state().places.extent(world)
+        self.state().spatial_index.extent(world)
     }
 
     fn density(&self, world: World) -> Density {
-        self.state().places.density(world)
+        self.state().spatial_index.density(world)
     }
 
     fn latest_version(&self) -> Version {
@@ -253,29 +253,29 @@ impl ObjectStore for MemoryStore {
         self.state().health.clone()
     }
 
-    fn counts(&self) -> StoreCounts {
+    fn stats(&self) -> StoreStats {
         let state = self.state();
-        let Facts { outbox_entries, outbox_bytes, live_bytes, .. } = state.facts;
-        let (damaged, damaged_left) = self.damage.counts();
+        let StoreMetadata { outbox_entries, outbox_bytes, live_bytes, .. } = state.metadata;
+        let (damaged, damaged_left) = self.corrupt.counts();
         let counts = state.counts;
-        StoreCounts { live_bytes, outbox_entries, outbox_bytes, damaged, damaged_left, ..counts }
+        StoreStats { live_bytes, outbox_entries, outbox_bytes, damaged, damaged_left, ..counts }
     }
 }
 
-impl HolderBook for MemoryStore {
-    fn page(&self, id: &ObjectId) -> Result<Option<HolderPage>, StoreError> {
+impl LocationStore for MemoryStore {
+    fn location_record(&self, id: &ObjectId) -> Result<Option<LocationRecord>, StoreError> {
         holders::page(&self.state().records, id)
     }
 
-    fn pages(
+    fn location_records(
         &self,
         after: Option<&ObjectId>,
         limit: usize,
-    ) -> Result<Vec<(ObjectId, HolderPage)>, StoreError> {
+    ) -> Result<Vec<(ObjectId, LocationRecord)>, StoreError> {
         holders::pages(&self.state().records, after, limit)
     }
 
-    fn held(&self) -> (HeldSum, u64) {
-        (self.state().facts.held, HELD_BYTES_MAX)
+    fn location_usage(&self) -> (LocationUsage, u64) {
+        (self.state().metadata.held, HELD_BYTES_MAX)
     }
 }

@@ -9,18 +9,18 @@ use std::{
 
 /// The directory and its lock, which is there as long as the database is, as the file system knows them.
 #[derive(Debug)]
-pub struct OpenedDir {
+pub struct DirIdentity {
     dir: PathBuf,
     known: [(u64, u64); 2],
 }
 
-impl OpenedDir {
+impl DirIdentity {
     /// Takes note of the directory of a database that has just been opened.
     ///
     /// # Errors
     /// When it cannot be looked at.
-    pub fn of(dir: &Path) -> io::Result<Self> {
-        Ok(Self { dir: dir.to_owned(), known: look(dir)? })
+    pub fn capture(dir: &Path) -> io::Result<Self> {
+        Ok(Self { dir: dir.to_owned(), known: inodes(dir)? })
     }
 
     /// Looks whether it is still there.
@@ -29,18 +29,18 @@ impl OpenedDir {
     /// Says that it is not, with the way out.
     pub fn check(&self) -> Result<(), String> {
         let dir = self.dir.display();
-        match look(&self.dir) {
+        match inodes(&self.dir) {
             Ok(found) if found == self.known => Ok(()),
-            Ok(_) => Err(format!("the directory {dir} was replaced {WAY_OUT}")),
-            Err(error) => Err(format!("the directory {dir} is gone ({error}) {WAY_OUT}")),
+            Ok(_) => Err(format!("the directory {dir} was replaced {REMEDY}")),
+            Err(error) => Err(format!("the directory {dir} is gone ({error}) {REMEDY}")),
         }
     }
 }
 
-const WAY_OUT: &str = "while the node runs, and what is written now would be lost; stop the node, and put the directory \
+const REMEDY: &str = "while the node runs, and what is written now would be lost; stop the node, and put the directory \
                        back, or start it with --rejoin-as-new";
 
-fn look(dir: &Path) -> io::Result<[(u64, u64); 2]> {
+fn inodes(dir: &Path) -> io::Result<[(u64, u64); 2]> {
     let name = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
     Ok([name(dir)?, name(&dir.join("lock"))?])
 }

@@ -11,45 +11,45 @@ use std::{
 use parking_lot::RwLock;
 
 use super::{
-    records::{REGISTER_FORMAT_PLACED, RegisterRecord, register_keys},
+    records::{REGISTER_FORMAT_POSITIONED, RegisterRecord, register_keys},
     table::RecordTable,
 };
 use nomad_core::{
     model::{object::ObjectId, time::UnixMs},
     register::SHARDS,
-    spatial::{Density, PlacedObject, PositionIndex, SpatialAnswer, SpatialQuery},
+    spatial::{Density, PlacedObject, PositionIndex, SpatialQuery, SpatialResponse},
     world::{Extent, World},
 };
 use nomad_ports::object_store::StoreError;
 
 /// How many threads read where the objects stand when a store opens, and how many objects they hand over at a time.
 const READERS: usize = 2;
-const PART: usize = 1_024;
+const CHUNK_LEN: usize = 1_024;
 
 /// What changes of places: `None` = the object stands nowhere, or is gone.
-pub type PlaceChanges = BTreeMap<ObjectId, Option<PlacedObject>>;
+pub type PositionChanges = BTreeMap<ObjectId, Option<PlacedObject>>;
 
 /// The places of a store.
 #[derive(Debug)]
-pub struct StorePlaces(RwLock<Loading>);
+pub struct SpatialIndex(RwLock<IndexState>);
 
 #[derive(Debug)]
-enum Loading {
+enum IndexState {
     /// What has changed since the loading began. It is newer than what is read.
-    Under(PlaceChanges),
-    Done(PositionIndex),
+    Loading(PositionChanges),
+    Ready(PositionIndex),
 }
 
-impl Default for StorePlaces {
+impl Default for SpatialIndex {
     fn default() -> Self {
-        Self(RwLock::new(Loading::Under(PlaceChanges::new())))
+        Self(RwLock::new(IndexState::Loading(PositionChanges::new())))
     }
 }
 
-impl StorePlaces {
+impl SpatialIndex {
     /// Forgets everything: it is to be loaded again.
     pub fn clear(&self) {
-        *self.0.write() = Loading::Under(PlaceChanges::new());
+        *self.0.write() = IndexState::Loading(PositionChanges::new());
     }
 
     /// Reads where all objects stand. What is committed meanwhile counts.
@@ -73,46 +73,46 @@ impl StorePlaces {
             }
             Ok::<_, StoreError>(index)
         })?;
-        let mut places = self.0.write();
-        let before = std::mem::replace(&mut *places, Loading::Done(index));
-        if let (Loading::Under(changed), Loading::Done(index)) = (before, &mut *places) {
-            follow(index, changed);
+        let mut state = self.0.write();
+        let before = std::mem::replace(&mut *state, IndexState::Ready(index));
+        if let (IndexState::Loading(changed), IndexState::Ready(index)) = (before, &mut *state) {
+            apply_changes(index, changed);
         }
         Ok(())
     }
 
     /// Takes note of what is committed.
-    pub fn apply(&self, mut changed: PlaceChanges) {
+    pub fn apply(&self, mut changed: PositionChanges) {
         if changed.is_empty() {
             return;
         }
         match &mut *self.0.write() {
-            Loading::Under(all) => all.append(&mut changed),
-            Loading::Done(index) => follow(index, changed),
+            IndexState::Loading(all) => all.append(&mut changed),
+            IndexState::Ready(index) => apply_changes(index, changed),
         }
     }
 
     /// Returns the next objects that a question wants; `None` = they are not known yet.
-    pub fn page(&self, query: &SpatialQuery, now: UnixMs) -> SpatialAnswer {
+    pub fn page(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse {
         match &*self.0.read() {
-            Loading::Under(_) => None,
-            Loading::Done(index) => Some(index.page(query, now)),
+            IndexState::Loading(_) => None,
+            IndexState::Ready(index) => Some(index.page(query, now)),
         }
     }
 
     /// Counts the objects by where they stand; none as long as that is not known.
     pub fn density(&self, world: World) -> Density {
         match &*self.0.read() {
-            Loading::Under(_) => Density::default(),
-            Loading::Done(index) => index.density(world),
+            IndexState::Loading(_) => Density::default(),
+            IndexState::Ready(index) => index.density(world),
         }
     }
 
     /// Returns in which squares of the world objects stand; `None` = that is not known yet.
     pub fn extent(&self, world: World) -> Option<Extent> {
         match &*self.0.read() {
-            Loading::Under(_) => None,
-            Loading::Done(index) => Some(index.extent(world)),
+            IndexState::Loading(_) => None,
+            IndexState::Ready(index) => Some(index.extent(world)),
         }
     }
 }
@@ -124,28 +124,28 @@ fn read_shard(
     found: &SyncSender<Vec<PlacedObject>>,
 ) -> Result<(), StoreError> {
     let (start, end) = register_keys(shard);
-    let mut part = Vec::with_capacity(PART);
+    let mut part = Vec::with_capacity(CHUNK_LEN);
     for entry in table.range(start, end) {
         let (key, record) = entry?;
-        if record.first() != Some(&REGISTER_FORMAT_PLACED) {
+        if record.first() != Some(&REGISTER_FORMAT_POSITIONED) {
             continue;
         }
         let id = ObjectId::read(key.get(2..).unwrap_or_default()).ok();
         // What does not read back is repaired, and comes in with that.
-        part.extend(id.and_then(|id| RegisterRecord::read_place(&id, &record)));
-        if part.len() == PART {
+        part.extend(id.and_then(|id| RegisterRecord::read_position(&id, &record)));
+        if part.len() == CHUNK_LEN {
             // Whoever takes them ends last.
-            let _ = found.send(std::mem::replace(&mut part, Vec::with_capacity(PART)));
+            let _ = found.send(std::mem::replace(&mut part, Vec::with_capacity(CHUNK_LEN)));
         }
     }
     let _ = found.send(part);
     Ok(())
 }
 
-fn follow(index: &mut PositionIndex, changed: PlaceChanges) {
-    for (id, placed) in changed {
-        match placed {
-            Some(placed) => index.put(placed),
+fn apply_changes(index: &mut PositionIndex, changed: PositionChanges) {
+    for (id, positioned) in changed {
+        match positioned {
+            Some(positioned) => index.put(positioned),
             None => index.remove(&id),
         }
     }

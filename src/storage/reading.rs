@@ -7,7 +7,8 @@ use tracing::error;
 
 use super::{
     format::{
-        self, KEY_LIVE, KEY_LOOSE, TAG_FACT, decode_object, decode_unchecked, object_key, tier_tag,
+        self, KEY_LIVE, KEY_LOOSE, TAG_METADATA, decode_object, decode_unchecked, object_key,
+        tier_tag,
     },
     holders::{self, TAG_HOLDER},
     records::{
@@ -21,10 +22,10 @@ use nomad_core::{
         position::ObjectPosition,
         time::{UnixMs, UnixSecs},
     },
-    register::{Ancestry, Register, ShardState, Value, shard_of},
+    register::{GroupVersionVector, Register, ShardState, Value, shard_of},
 };
 use nomad_ports::{
-    holders::HeldSum,
+    holders::LocationUsage,
     object_store::{Expired, ListingPage, ListingQuery, RegisterHead, StoreError},
 };
 
@@ -35,7 +36,7 @@ const OUTBOX_PAGE_BYTES: usize = 4 << 20;
 
 /// What is known of the records as a whole, so that most reads and writes need not look.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct StoreMetadata {
     /// Whether there are registers.
     pub has_registers: bool,
     /// Whether there may be objects of the group tier without a register.
@@ -44,22 +45,22 @@ pub struct Facts {
     pub outbox_entries: u64,
     pub outbox_bytes: u64,
     /// Whether an entry may come from another group.
-    pub is_carrying: bool,
+    pub has_salvaged: bool,
     /// The bytes of all records of objects, with their keys.
     pub live_bytes: u64,
     /// What is kept for others.
-    pub held: HeldSum,
+    pub held: LocationUsage,
 }
 
-impl Facts {
+impl StoreMetadata {
     /// Looks. `is_loose` stays as the records say: it costs more to find out.
     ///
     /// # Errors
     /// When the engine cannot read.
-    pub fn of(table: &impl RecordTable) -> Result<Self, StoreError> {
+    pub fn load(table: &impl RecordTable) -> Result<Self, StoreError> {
         let first = table.range(vec![TAG_REGISTER], vec![TAG_REGISTER + 1]).next().transpose()?;
         let counted = table.get(KEY_LIVE)?.and_then(|record| record[..].try_into().ok());
-        let mut facts = Self {
+        let mut metadata = Self {
             has_registers: first.is_some(),
             is_loose: table.get(KEY_LOOSE)?.is_some(),
             live_bytes: counted
@@ -69,17 +70,17 @@ impl Facts {
         };
         for entry in table.range(vec![TAG_OUTBOX], vec![TAG_OUTBOX + 1]) {
             let (key, record) = entry?;
-            facts.outbox_entries += 1;
-            facts.outbox_bytes += records::outbox_bytes(key.len() - 1, record.len());
-            facts.is_carrying |= records::is_carried(&record);
+            metadata.outbox_entries += 1;
+            metadata.outbox_bytes += records::outbox_bytes(key.len() - 1, record.len());
+            metadata.has_salvaged |= records::is_salvaged(&record);
         }
-        Ok(facts)
+        Ok(metadata)
     }
 }
 
 /// Counts the bytes of the records of objects, where no earlier version has kept count.
 fn live_bytes(table: &impl RecordTable) -> Result<u64, StoreError> {
-    let records = table.range(vec![TAG_FACT + 1], vec![TAG_EXPIRING + 1]);
+    let records = table.range(vec![TAG_METADATA + 1], vec![TAG_EXPIRING + 1]);
     let held = table.range(vec![TAG_HOLDER], vec![TAG_HOLDER + 1]);
     records
         .chain(held)
@@ -123,7 +124,7 @@ pub fn list(
 ) -> Result<ListingPage, StoreError> {
     let mut start = object_key(tier, prefix);
     if let Some(after) = after {
-        start = start.max(behind(object_key(tier, after)));
+        start = start.max(key_after(object_key(tier, after)));
     }
     let mut page = ListingPage::default();
     let mut last = None;
@@ -157,19 +158,19 @@ pub fn register(
         Some(record) => RegisterRecord::decode(id, &record)?,
         None if is_loose => {
             let Some(object) = written_object(table, Tier::Group, id)? else { return Ok(None) };
-            return RegisterRecord::loose(&object).join(id, Some(object)).map(Some);
+            return RegisterRecord::loose(&object).into_register(id, Some(object)).map(Some);
         }
         None => return Ok(None),
     };
     let object = if record.is_live() { written_object(table, Tier::Group, id)? } else { None };
-    record.join(id, object).map(Some)
+    record.into_register(id, object).map(Some)
 }
 
 /// Returns what is left of a register that does not read back whole. Its ballots count only if it has accepted something.
 ///
 /// # Errors
 /// When the engine cannot read.
-pub fn remains(table: &impl RecordTable, id: &ObjectId) -> Result<Register, StoreError> {
+pub fn damaged_register(table: &impl RecordTable, id: &ObjectId) -> Result<Register, StoreError> {
     let Some(record) = table.get(&register_key(id))? else {
         return Ok(RegisterRecord::loose_without_object());
     };
@@ -189,43 +190,46 @@ pub fn registers(
     let (mut start, end) = records::register_keys(shard);
     let mut objects_start = vec![tier_tag(Tier::Group)];
     if let Some(after) = after {
-        start = behind([&start[..], after.as_str().as_bytes()].concat());
-        objects_start = behind(object_key(Tier::Group, after.as_str()));
+        start = key_after([&start[..], after.as_str().as_bytes()].concat());
+        objects_start = key_after(object_key(Tier::Group, after.as_str()));
     }
-    let mut kept = table.range(start, end).peekable();
+    let mut registers = table.range(start, end).peekable();
     let objects = is_loose.then(|| table.range(objects_start, vec![tier_tag(Tier::Group) + 1]));
     let mut loose = objects.into_iter().flatten().filter(|entry| in_shard(entry, shard)).peekable();
     let mut heads = Vec::new();
     while heads.len() < limit {
-        let Some((id, record, is_kept)) = next_of(&mut kept, &mut loose)? else { break };
-        heads.push(if is_kept { kept_head(id, &record) } else { loose_head(id, record) });
+        let Some((id, record, is_register)) = next_entry(&mut registers, &mut loose)? else {
+            break;
+        };
+        heads.push(if is_register { register_head(id, &record) } else { loose_head(id, record) });
     }
     Ok(heads)
 }
 
-/// Takes the next register of `kept`, or the next object of `loose` (objects without a register), whichever comes first.
-fn next_of(
-    kept: &mut Peekable<impl Iterator<Item = RecordResult>>,
+/// Takes the next register of `registers`, or the next object of `loose` (objects without a register), whichever comes first.
+fn next_entry(
+    registers: &mut Peekable<impl Iterator<Item = RecordResult>>,
     loose: &mut Peekable<impl Iterator<Item = RecordResult>>,
 ) -> Result<Option<(ObjectId, Bytes, bool)>, StoreError> {
     loop {
-        let kept_id = peek_id(kept, 2)?;
+        let register_id = peek_id(registers, 2)?;
         let loose_id = peek_id(loose, 1)?;
-        let is_kept = match (&kept_id, &loose_id) {
+        let is_register = match (&register_id, &loose_id) {
             (None, None) => return Ok(None),
-            (Some(kept_id), Some(loose_id)) if kept_id == loose_id => {
+            (Some(register_id), Some(loose_id)) if register_id == loose_id => {
                 loose.next();
                 continue;
             }
-            (Some(kept_id), Some(loose_id)) => kept_id < loose_id,
-            (kept_id, None) => kept_id.is_some(),
+            (Some(register_id), Some(loose_id)) => register_id < loose_id,
+            (register_id, None) => register_id.is_some(),
             (None, _) => false,
         };
-        let entry = if is_kept { kept.next() } else { loose.next() };
-        let (Some(entry), Some(id)) = (entry, if is_kept { kept_id } else { loose_id }) else {
+        let entry = if is_register { registers.next() } else { loose.next() };
+        let (Some(entry), Some(id)) = (entry, if is_register { register_id } else { loose_id })
+        else {
             return Ok(None);
         };
-        return Ok(Some((id, entry?.1, is_kept)));
+        return Ok(Some((id, entry?.1, is_register)));
     }
 }
 
@@ -240,7 +244,7 @@ fn peek_id(
     }
 }
 
-fn kept_head(id: ObjectId, record: &[u8]) -> RegisterHead {
+fn register_head(id: ObjectId, record: &[u8]) -> RegisterHead {
     match RegisterRecord::decode(&id, record) {
         Ok(record) => record.head(id),
         Err(_) => damaged_head(id),
@@ -273,7 +277,7 @@ pub fn expired(
     limit: usize,
 ) -> Result<Vec<Expired>, StoreError> {
     let start = after.map_or(vec![TAG_EXPIRING], |after| {
-        behind(records::expiring_key(after.expires_at, &after.id))
+        key_after(records::expiring_key(after.expires_at, &after.id))
     });
     let mut end = vec![TAG_EXPIRING];
     end.extend_from_slice(&now.0.saturating_add(1).to_be_bytes());
@@ -307,10 +311,14 @@ pub fn outbox_move(
     Ok(moved.map(|moved| ObjectPosition::new(id, moved.spot.clone(), moved.version)))
 }
 
-pub fn outbox_ancestry(table: &impl RecordTable, id: &ObjectId) -> Result<Ancestry, StoreError> {
+pub fn outbox_version_vector(
+    table: &impl RecordTable,
+    id: &ObjectId,
+) -> Result<GroupVersionVector, StoreError> {
     let record = table.get(&records::outbox_key(id))?;
-    let ancestry = record.map(|record| records::decode_ancestry(id, &record)).transpose()?;
-    Ok(ancestry.unwrap_or_default())
+    let version_vector =
+        record.map(|record| records::decode_version_vector(id, &record)).transpose()?;
+    Ok(version_vector.unwrap_or_default())
 }
 
 pub fn outbox(
@@ -318,7 +326,7 @@ pub fn outbox(
     after: Option<&ObjectId>,
     limit: usize,
 ) -> Result<Vec<(ObjectId, Value)>, StoreError> {
-    let start = after.map_or(vec![TAG_OUTBOX], |after| behind(records::outbox_key(after)));
+    let start = after.map_or(vec![TAG_OUTBOX], |after| key_after(records::outbox_key(after)));
     let (mut found, mut bytes) = (Vec::new(), 0);
     for entry in table.range(start, vec![TAG_OUTBOX + 1]) {
         if found.len() == limit || bytes >= OUTBOX_PAGE_BYTES {
@@ -338,7 +346,7 @@ pub fn outbox(
 }
 
 /// The first key behind `key`.
-fn behind(mut key: Vec<u8>) -> Vec<u8> {
+fn key_after(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key
 }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A ballot is epoch, counter, node; every number is big-endian. A past and an ancestry are postcard's; if there is a past, 128 is
-//! added to the kind, and 64 if it has something of other groups in it: an ancestry, or a tenure (see [`Past`]). The object of a
+//! added to the kind, and 64 if it has something of other groups in it: an ancestry, or a tenure (see [`History`]). The object of a
 //! register stands in its own record, so that a promise does not write it again; the register says which version that is, and its
 //! checksum (0 = it has none), so that the two cannot be taken for each other's when one is damaged. The check is XXH3 of all that
 //! stands before it.
@@ -31,7 +31,9 @@ use nomad_core::{
         position::ObjectPosition,
         time::{Expiry, UnixSecs},
     },
-    register::{Ancestry, Ballot, Past, Register, ShardState, Tombstone, Value, shard_of},
+    register::{
+        Ballot, GroupVersionVector, History, Register, ShardState, Tombstone, Value, shard_of,
+    },
     spatial::PlacedObject,
 };
 use nomad_ports::object_store::{RegisterHead, StoreError};
@@ -45,17 +47,17 @@ pub const TAG_EXPIRING: u8 = 8;
 const RECORD_FORMAT: u8 = 1;
 const REGISTER_FORMAT: u8 = 2;
 /// Of an object with a position.
-pub const REGISTER_FORMAT_PLACED: u8 = 3;
+pub const REGISTER_FORMAT_POSITIONED: u8 = 3;
 const CHECK_BYTES: usize = 8;
 const KIND_ABSENT: u8 = 0;
 const KIND_LIVE: u8 = 1;
 const KIND_TOMBSTONE: u8 = 2;
-const KIND_LOST: u8 = 3;
+const KIND_UNRECOVERABLE: u8 = 3;
 const KIND_DAMAGED: u8 = 4;
 /// Added to the kind of a register that has a past.
-const HAS_PAST: u8 = 0x80;
+const HAS_HISTORY: u8 = 0x80;
 /// Added to the kind of a register or an entry whose line has something of other groups in it.
-const HAS_ANCESTRY: u8 = 0x40;
+const HAS_VERSION_VECTOR: u8 = 0x40;
 const VERSION_BYTES: usize = 16;
 /// Under what an object counts as accepted that was kept without a register.
 const LOOSE: Ballot = Ballot { epoch: 0, counter: 1, node: 0 };
@@ -65,8 +67,8 @@ const LOOSE: Ballot = Ballot { epoch: 0, counter: 1, node: 0 };
 pub struct RegisterRecord {
     pub promised: Ballot,
     pub accepted: Ballot,
-    pub held: RecordedValue,
-    pub past: Past,
+    pub value: RecordedValue,
+    pub history: History,
 }
 
 /// What a register holds.
@@ -83,7 +85,7 @@ pub enum RecordedValue {
     Tombstone {
         version: Version,
     },
-    Lost {
+    Unrecoverable {
         version: Version,
     },
     Damaged {
@@ -103,12 +105,12 @@ impl RecordedValue {
             Self::Absent => None,
             Self::Live { version, .. }
             | Self::Tombstone { version }
-            | Self::Lost { version }
+            | Self::Unrecoverable { version }
             | Self::Damaged { version } => Some(*version),
         }
     }
 
-    fn placed(&self, id: &ObjectId) -> Option<PlacedObject> {
+    fn positioned(&self, id: &ObjectId) -> Option<PlacedObject> {
         let Self::Live { version, expires_at, position: Some(position), .. } = self else {
             return None;
         };
@@ -126,68 +128,70 @@ impl RecordedValue {
 
 impl RegisterRecord {
     pub fn of(register: &Register) -> Self {
-        let held = match &register.value {
+        let value = match &register.value {
             Value::Absent => RecordedValue::Absent,
             Value::Live(object) => RecordedValue::of(object),
             Value::Tombstone(Tombstone { version }) => {
                 RecordedValue::Tombstone { version: *version }
             }
-            Value::Lost(version) => RecordedValue::Lost { version: *version },
+            Value::Unrecoverable(version) => RecordedValue::Unrecoverable { version: *version },
             Value::Damaged(version) => RecordedValue::Damaged { version: *version },
         };
         Self {
             promised: register.promised,
             accepted: register.accepted,
-            held,
-            past: register.past.clone(),
+            value,
+            history: register.history.clone(),
         }
     }
 
     /// Returns a record for an object that was kept without a register.
     pub fn loose(object: &Object) -> Self {
-        let held = RecordedValue::of(object);
-        Self { promised: LOOSE, accepted: LOOSE, held, past: Past::default() }
+        let value = RecordedValue::of(object);
+        Self { promised: LOOSE, accepted: LOOSE, value, history: History::default() }
     }
 
     /// Returns a register for an object that was kept without one and does not read back.
     pub fn loose_without_object() -> Register {
         let value = Value::Damaged(Version::default());
-        Register { promised: LOOSE, accepted: LOOSE, value, past: Past::default() }
+        Register { promised: LOOSE, accepted: LOOSE, value, history: History::default() }
     }
 
     pub fn is_live(&self) -> bool {
-        matches!(self.held, RecordedValue::Live { .. })
+        matches!(self.value, RecordedValue::Live { .. })
     }
 
     pub fn version(&self) -> Option<Version> {
-        self.held.version()
+        self.value.version()
     }
 
     /// Returns the position of the object, if it has ever had one.
     pub fn position(&self) -> Option<&ObjectPosition> {
-        match &self.held {
+        match &self.value {
             RecordedValue::Live { position, .. } => position.as_deref(),
             _ => None,
         }
     }
 
     /// Returns where the object stands, if it does.
-    pub fn placed(&self, id: &ObjectId) -> Option<PlacedObject> {
-        self.held.placed(id)
+    pub fn positioned(&self, id: &ObjectId) -> Option<PlacedObject> {
+        self.value.positioned(id)
     }
 
     /// Returns the version of the last move.
-    pub fn moved(&self) -> Option<Version> {
+    pub fn position_version(&self) -> Option<Version> {
         self.position().map(|position| position.version)
     }
 
     pub fn head(&self, id: ObjectId) -> RegisterHead {
-        let (expires_at, checksum) = match self.held {
+        let (expires_at, checksum) = match self.value {
             RecordedValue::Live { expires_at, checksum, .. } => (expires_at, checksum),
             _ => (None, None),
         };
-        let is_damaged =
-            matches!(self.held, RecordedValue::Lost { .. } | RecordedValue::Damaged { .. });
+        let is_damaged = matches!(
+            self.value,
+            RecordedValue::Unrecoverable { .. } | RecordedValue::Damaged { .. }
+        );
         RegisterHead {
             id,
             promised: self.promised,
@@ -197,9 +201,9 @@ impl RegisterRecord {
             expires_at,
             checksum,
             is_damaged,
-            forgotten_from: match self.past.tenure() {
+            forgotten_from: match self.history.ownership() {
                 None => Some(HomeEpoch::NONE),
-                Some(tenure) => tenure.forgotten_from(),
+                Some(ownership) => ownership.gc_floor(),
             },
         }
     }
@@ -210,28 +214,28 @@ impl RegisterRecord {
     /// When it cannot be written, which is a defect of its type.
     pub fn encode(&self) -> Result<Vec<u8>, StoreError> {
         let mut out = Vec::with_capacity(2 + 6 * 8 + VERSION_BYTES + 2 * 8 + 32 + CHECK_BYTES);
-        let kind = match self.held {
+        let kind = match self.value {
             RecordedValue::Absent => KIND_ABSENT,
             RecordedValue::Live { .. } => KIND_LIVE,
             RecordedValue::Tombstone { .. } => KIND_TOMBSTONE,
-            RecordedValue::Lost { .. } => KIND_LOST,
+            RecordedValue::Unrecoverable { .. } => KIND_UNRECOVERABLE,
             RecordedValue::Damaged { .. } => KIND_DAMAGED,
         };
-        let is_of_one_group = self.past.is_of_one_group();
-        let mark = match (self.past.is_empty(), is_of_one_group) {
+        let is_of_one_group = self.history.is_single_group();
+        let flags = match (self.history.is_empty(), is_of_one_group) {
             (true, _) => 0,
-            (false, true) => HAS_PAST,
-            (false, false) => HAS_PAST | HAS_ANCESTRY,
+            (false, true) => HAS_HISTORY,
+            (false, false) => HAS_HISTORY | HAS_VERSION_VECTOR,
         };
         let format =
-            if self.position().is_some() { REGISTER_FORMAT_PLACED } else { REGISTER_FORMAT };
-        out.extend_from_slice(&[format, kind | mark]);
+            if self.position().is_some() { REGISTER_FORMAT_POSITIONED } else { REGISTER_FORMAT };
+        out.extend_from_slice(&[format, kind | flags]);
         for Ballot { epoch, counter, node } in [self.promised, self.accepted] {
             for number in [epoch, counter, node] {
                 out.extend_from_slice(&number.to_be_bytes());
             }
         }
-        match &self.held {
+        match &self.value {
             RecordedValue::Absent => {}
             RecordedValue::Live { version, expires_at, checksum, position } => {
                 out.extend_from_slice(&encode_version(*version));
@@ -242,17 +246,17 @@ impl RegisterRecord {
                 }
             }
             RecordedValue::Tombstone { version }
-            | RecordedValue::Lost { version }
+            | RecordedValue::Unrecoverable { version }
             | RecordedValue::Damaged { version } => {
                 out.extend_from_slice(&encode_version(*version));
             }
         }
-        if !self.past.is_empty() {
-            out = postcard::to_extend(&self.past, out).map_err(|error| {
+        if !self.history.is_empty() {
+            out = postcard::to_extend(&self.history, out).map_err(|error| {
                 StoreError::Engine(format!("the past of a register cannot be written: {error}"))
             })?;
         }
-        if is_of_one_group && !self.past.is_empty() {
+        if is_of_one_group && !self.history.is_empty() {
             // The mark of there being none: so most registers are written as they were before there was any.
             out.pop();
         }
@@ -272,37 +276,41 @@ impl RegisterRecord {
     }
 
     /// Reads alone where the object of a record stands: what has led there takes longer. `None` = nowhere, or it does not read back.
-    pub fn read_place(id: &ObjectId, record: &[u8]) -> Option<PlacedObject> {
+    pub fn read_position(id: &ObjectId, record: &[u8]) -> Option<PlacedObject> {
         let (kind, mut rest, parts) = open_register(id, record).ok()?;
         take_ballot(&mut rest).and_then(|_| take_ballot(&mut rest))?;
-        take_held(kind, &mut rest, parts)?.placed(id)
+        take_value(kind, &mut rest, parts)?.positioned(id)
     }
 
     fn parse(kind: u8, rest: &[u8], parts: RecordParts) -> Option<Self> {
         let mut rest = rest;
         let promised = take_ballot(&mut rest)?;
         let accepted = take_ballot(&mut rest)?;
-        let held = take_held(kind, &mut rest, parts)?;
-        let past = match (kind & HAS_PAST, kind & HAS_ANCESTRY) {
-            (0, 0) => rest.is_empty().then(Past::default)?,
+        let value = take_value(kind, &mut rest, parts)?;
+        let history = match (kind & HAS_HISTORY, kind & HAS_VERSION_VECTOR) {
+            (0, 0) => rest.is_empty().then(History::default)?,
             (0, _) => return None,
             // The mark that was left out.
-            (_, 0) => read_past(&[rest, &[0]].concat())?,
-            _ => read_past(rest)?,
+            (_, 0) => read_history(&[rest, &[0]].concat())?,
+            _ => read_history(rest)?,
         };
-        Some(Self { promised, accepted, held, past })
+        Some(Self { promised, accepted, value, history })
     }
 
     /// Joins it with its object.
     ///
     /// # Errors
     /// When the object is not the one that it names.
-    pub fn join(self, id: &ObjectId, object: Option<Object>) -> Result<Register, StoreError> {
-        let Self { promised, accepted, held, past } = self;
+    pub fn into_register(
+        self,
+        id: &ObjectId,
+        object: Option<Object>,
+    ) -> Result<Register, StoreError> {
+        let Self { promised, accepted, value: held, history } = self;
         let value = match (held, object) {
             (RecordedValue::Absent, _) => Value::Absent,
             (RecordedValue::Tombstone { version }, _) => Value::Tombstone(Tombstone { version }),
-            (RecordedValue::Lost { version }, _) => Value::Lost(version),
+            (RecordedValue::Unrecoverable { version }, _) => Value::Unrecoverable(version),
             (RecordedValue::Damaged { version }, _) => Value::Damaged(version),
             (RecordedValue::Live { version, checksum, position, .. }, Some(object))
                 if (object.version, object.checksum) == (version, checksum) =>
@@ -319,14 +327,14 @@ impl RegisterRecord {
                 return Err(damaged(id, &reason));
             }
         };
-        Ok(Register { promised, accepted, value, past })
+        Ok(Register { promised, accepted, value, history })
     }
 
     /// Joins it with an object that does not read back.
     pub fn without_object(self) -> Register {
-        let Self { promised, accepted, past, .. } = self;
-        let value = Value::Damaged(self.held.version().unwrap_or_default());
-        Register { promised, accepted, value, past }
+        let Self { promised, accepted, history, .. } = self;
+        let value = Value::Damaged(self.value.version().unwrap_or_default());
+        Register { promised, accepted, value, history }
     }
 }
 
@@ -342,16 +350,17 @@ fn open_register<'a>(
     id: &ObjectId,
     record: &'a [u8],
 ) -> Result<(u8, &'a [u8], RecordParts), StoreError> {
-    let Some((said, check)) = record.split_last_chunk::<CHECK_BYTES>() else {
+    let Some((body, check)) = record.split_last_chunk::<CHECK_BYTES>() else {
         return open_unchecked(id, record);
     };
-    let &[format @ (REGISTER_FORMAT | REGISTER_FORMAT_PLACED), kind, ref rest @ ..] = said else {
+    let &[format @ (REGISTER_FORMAT | REGISTER_FORMAT_POSITIONED), kind, ref rest @ ..] = body
+    else {
         return open_unchecked(id, record);
     };
-    if xxh3_64(said) != u64::from_be_bytes(*check) {
+    if xxh3_64(body) != u64::from_be_bytes(*check) {
         return Err(damaged(id, "its register is not what was written"));
     }
-    let has_position = format == REGISTER_FORMAT_PLACED;
+    let has_position = format == REGISTER_FORMAT_POSITIONED;
     Ok((kind, rest, RecordParts { has_sums: true, has_position }))
 }
 
@@ -360,13 +369,13 @@ fn open_unchecked<'a>(
     id: &ObjectId,
     record: &'a [u8],
 ) -> Result<(u8, &'a [u8], RecordParts), StoreError> {
-    let (kind, rest) = kind_of(id, record)?;
+    let (kind, rest) = split_kind(id, record)?;
     Ok((kind, rest, RecordParts { has_sums: false, has_position: false }))
 }
 
 /// Takes what a register holds.
-fn take_held(kind: u8, rest: &mut &[u8], parts: RecordParts) -> Option<RecordedValue> {
-    Some(match kind & !(HAS_PAST | HAS_ANCESTRY) {
+fn take_value(kind: u8, rest: &mut &[u8], parts: RecordParts) -> Option<RecordedValue> {
+    Some(match kind & !(HAS_HISTORY | HAS_VERSION_VECTOR) {
         KIND_ABSENT => RecordedValue::Absent,
         KIND_LIVE => {
             let version = take_version(rest)?;
@@ -382,7 +391,7 @@ fn take_held(kind: u8, rest: &mut &[u8], parts: RecordParts) -> Option<RecordedV
             RecordedValue::Live { version, expires_at, checksum, position }
         }
         KIND_TOMBSTONE => RecordedValue::Tombstone { version: take_version(rest)? },
-        KIND_LOST => RecordedValue::Lost { version: take_version(rest)? },
+        KIND_UNRECOVERABLE => RecordedValue::Unrecoverable { version: take_version(rest)? },
         KIND_DAMAGED => RecordedValue::Damaged { version: take_version(rest)? },
         _ => return None,
     })
@@ -464,18 +473,21 @@ pub fn decode_shard(shard: u8, record: &[u8]) -> Result<ShardState, StoreError> 
 ///
 /// # Errors
 /// When it cannot be written, which is a defect of its type.
-pub fn encode_outbox(value: &Value, ancestry: &Ancestry) -> Result<Option<Vec<u8>>, StoreError> {
+pub fn encode_outbox(
+    value: &Value,
+    version_vector: &GroupVersionVector,
+) -> Result<Option<Vec<u8>>, StoreError> {
     let (kind, rest) = match value {
-        Value::Absent | Value::Lost(_) | Value::Damaged(_) => return Ok(None),
+        Value::Absent | Value::Unrecoverable(_) | Value::Damaged(_) => return Ok(None),
         Value::Live(object) => (KIND_LIVE, encode_object(object)),
         Value::Tombstone(Tombstone { version }) => {
             (KIND_TOMBSTONE, encode_version(*version).to_vec())
         }
     };
-    if ancestry.is_empty() {
+    if version_vector.is_empty() {
         return Ok(Some([&[RECORD_FORMAT, kind][..], &rest].concat()));
     }
-    let head = postcard::to_extend(ancestry, vec![RECORD_FORMAT, kind | HAS_ANCESTRY]);
+    let head = postcard::to_extend(version_vector, vec![RECORD_FORMAT, kind | HAS_VERSION_VECTOR]);
     let head = head.map_err(|error| {
         StoreError::Engine(format!("the ancestry of an entry cannot be written: {error}"))
     })?;
@@ -486,27 +498,30 @@ pub fn encode_outbox(value: &Value, ancestry: &Ancestry) -> Result<Option<Vec<u8
 fn parse_outbox<'a>(
     id: &ObjectId,
     record: &'a [u8],
-) -> Result<(u8, Ancestry, &'a [u8]), StoreError> {
-    let (kind, rest) = kind_of(id, record)?;
-    if kind & HAS_ANCESTRY == 0 {
-        return Ok((kind, Ancestry::default(), rest));
+) -> Result<(u8, GroupVersionVector, &'a [u8]), StoreError> {
+    let (kind, rest) = split_kind(id, record)?;
+    if kind & HAS_VERSION_VECTOR == 0 {
+        return Ok((kind, GroupVersionVector::default(), rest));
     }
-    let (ancestry, rest) =
+    let (version_vector, rest) =
         postcard::take_from_bytes(rest).map_err(|error| damaged(id, &error.to_string()))?;
-    Ok((kind & !HAS_ANCESTRY, ancestry, rest))
+    Ok((kind & !HAS_VERSION_VECTOR, version_vector, rest))
 }
 
 /// Tells whether the line of an entry has something of earlier groups in it.
-pub fn is_carried(record: &[u8]) -> bool {
-    matches!(record, [_, kind, ..] if kind & HAS_ANCESTRY != 0)
+pub fn is_salvaged(record: &[u8]) -> bool {
+    matches!(record, [_, kind, ..] if kind & HAS_VERSION_VECTOR != 0)
 }
 
 /// Reads what the line of an entry has in it of earlier groups.
 ///
 /// # Errors
 /// As [`decode_outbox`].
-pub fn decode_ancestry(id: &ObjectId, record: &[u8]) -> Result<Ancestry, StoreError> {
-    parse_outbox(id, record).map(|(_, ancestry, _)| ancestry)
+pub fn decode_version_vector(
+    id: &ObjectId,
+    record: &[u8],
+) -> Result<GroupVersionVector, StoreError> {
+    parse_outbox(id, record).map(|(_, version_vector, _)| version_vector)
 }
 
 /// Reads an entry of the outbox back. An object's bytes share the memory of `record`.
@@ -534,7 +549,7 @@ pub fn outbox_bytes(id_len: usize, record_len: usize) -> u64 {
     (id_len + record_len) as u64
 }
 
-fn kind_of<'a>(id: &ObjectId, record: &'a [u8]) -> Result<(u8, &'a [u8]), StoreError> {
+fn split_kind<'a>(id: &ObjectId, record: &'a [u8]) -> Result<(u8, &'a [u8]), StoreError> {
     match record {
         [RECORD_FORMAT, kind, rest @ ..] => Ok((*kind, rest)),
         [] | [RECORD_FORMAT] => Err(damaged(id, "shorter than its header")),
@@ -546,9 +561,9 @@ fn damaged(id: &ObjectId, reason: &str) -> StoreError {
     StoreError::Damaged { id: id.to_string(), reason: reason.into() }
 }
 
-fn read_past(bytes: &[u8]) -> Option<Past> {
-    let (past, rest) = postcard::take_from_bytes(bytes).ok()?;
-    rest.is_empty().then_some(past)
+fn read_history(bytes: &[u8]) -> Option<History> {
+    let (history, rest) = postcard::take_from_bytes(bytes).ok()?;
+    rest.is_empty().then_some(history)
 }
 
 fn take_number(bytes: &mut &[u8]) -> Option<u64> {
@@ -570,7 +585,7 @@ fn take_version(bytes: &mut &[u8]) -> Option<Version> {
 
 #[cfg(test)]
 mod tests {
-    use nomad_core::home::Tenure;
+    use nomad_core::home::Ownership;
     use proptest::prelude::*;
 
     use super::*;
@@ -581,13 +596,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_register_reads_back(
+        fn register_round_trips(
             promised: (u64, u64, u64), accepted: (u64, u64, u64), version: (u64, u64), kind in 0..5,
             at: u64, sum: u64, last in proptest::option::of((2u64.., any::<u64>(), any::<u64>())),
             top in proptest::option::of(1u64..),
         ) {
             let (id, version) = (ObjectId::parse("x").unwrap(), Version { time: version.0, node: version.1 });
-            let held = match kind {
+            let value = match kind {
                 0 => RecordedValue::Absent,
                 1 => {
                     let checksum = Checksum::from_number(sum);
@@ -595,14 +610,14 @@ mod tests {
                     RecordedValue::Live { version, expires_at: (at != 0).then_some(UnixSecs(at)), checksum, position }
                 }
                 2 => RecordedValue::Tombstone { version },
-                3 => RecordedValue::Lost { version },
+                3 => RecordedValue::Unrecoverable { version },
                 _ => RecordedValue::Damaged { version },
             };
-            let mut past = last.map(|last| Past::begin(1, ballot(last))).unwrap_or_default();
+            let mut history = last.map(|last| History::begin(1, ballot(last))).unwrap_or_default();
             let top = top.map(|time| HomeEpoch(Version { time, node: 9 }));
-            past.change(&Value::Absent, top.map(|top| Tenure { top, ..Tenure::default() }));
+            history.record_change(&Value::Absent, top.map(|top| Ownership { top, ..Ownership::default() }));
             let (promised, accepted) = (ballot(promised), ballot(accepted));
-            let record = RegisterRecord { promised, accepted, held, past };
+            let record = RegisterRecord { promised, accepted, value, history };
             let bytes = record.encode().unwrap();
             prop_assert_eq!(RegisterRecord::decode(&id, &bytes), Ok(record));
             for at in 0..bytes.len() {
@@ -615,7 +630,7 @@ mod tests {
         }
 
         #[test]
-        fn no_record_panics(record: Vec<u8>) {
+        fn decode_never_panics(record: Vec<u8>) {
             let (id, record) = (ObjectId::parse("x").unwrap(), Bytes::from(record));
             let _ = RegisterRecord::decode(&id, &record);
             let _ = decode_outbox(&id, &record);
@@ -624,7 +639,7 @@ mod tests {
         }
 
         #[test]
-        fn an_expiring_key_sorts_by_time_and_reads_back(a: u64, b: u64, id in "[a-z]{1,8}") {
+        fn expiring_keys_sort_by_time_and_round_trip(a: u64, b: u64, id in "[a-z]{1,8}") {
             let id = ObjectId::parse(&id).unwrap();
             let key = |at| expiring_key(UnixSecs(at), &id);
             prop_assert_eq!(a.cmp(&b), key(a).cmp(&key(b)));
@@ -634,7 +649,7 @@ mod tests {
 
     /// The layout is fixed for ever: these vectors may be added to, not changed. The checks were made with Python's xxhash.
     #[test]
-    fn the_layouts_of_registers_are_fixed() {
+    fn register_layout_matches_golden_bytes() {
         let id = ObjectId::parse("a").unwrap();
         let version = Version { time: 7, node: 8 };
         let live = |checksum| RecordedValue::Live {
@@ -643,24 +658,24 @@ mod tests {
             checksum: Checksum::from_number(checksum),
             position: None,
         };
-        let past = Past::begin(3, ballot((3, 200, 5)));
+        let history = History::begin(3, ballot((3, 200, 5)));
         let numbers = |numbers: &[u64]| -> Vec<u8> {
             numbers.iter().flat_map(|number| number.to_be_bytes()).collect()
         };
-        for (held, past, kind, rest, check) in [
-            (live(10), Past::default(), 1, numbers(&[7, 8, 9, 10]), 0x0b98_0863_d4c3_9cf5),
+        for (value, history, kind, rest, check) in [
+            (live(10), History::default(), 1, numbers(&[7, 8, 9, 10]), 0x0b98_0863_d4c3_9cf5),
             (
                 RecordedValue::Tombstone { version },
-                Past::default(),
+                History::default(),
                 2,
                 numbers(&[7, 8]),
                 0x8397_e033_16b1_a82c,
             ),
-            (RecordedValue::Absent, Past::default(), 0, Vec::new(), 0xd408_cf22_51d4_8bcb),
-            (RecordedValue::Absent, past, 0x80, vec![3, 200, 1, 5, 0, 0], 0xbc88_26d3_b0fc_d3e5),
+            (RecordedValue::Absent, History::default(), 0, Vec::new(), 0xd408_cf22_51d4_8bcb),
+            (RecordedValue::Absent, history, 0x80, vec![3, 200, 1, 5, 0, 0], 0xbc88_26d3_b0fc_d3e5),
         ] {
             let (promised, accepted) = (ballot((1, 2, 3)), ballot((4, 5, 6)));
-            let mut record = RegisterRecord { promised, accepted, held, past };
+            let mut record = RegisterRecord { promised, accepted, value, history };
             let start = [&[2, kind][..], &numbers(&[1, 2, 3, 4, 5, 6]), &rest].concat();
             let expected = [&start[..], &u64::to_be_bytes(check)].concat();
             assert_eq!(record.encode().unwrap(), expected);
@@ -669,30 +684,30 @@ mod tests {
             old[0] = 1;
             if record.is_live() {
                 old.truncate(old.len() - 8);
-                record.held = live(0);
+                record.value = live(0);
             }
             assert_eq!(RegisterRecord::decode(&id, &old), Ok(record));
         }
         assert_eq!(register_key(&id), [5, shard_of(&id), b'a']);
         assert_eq!(outbox_key(&id), b"\x07a");
         assert_eq!(expiring_key(UnixSecs(258), &id), b"\x08\0\0\0\0\0\0\x01\x02a");
-        let (gone, none) = (Value::Tombstone(Tombstone { version }), Ancestry::default());
+        let (gone, none) = (Value::Tombstone(Tombstone { version }), GroupVersionVector::default());
         let entry = encode_outbox(&gone, &none).unwrap().unwrap();
         assert_eq!(entry, [&[1, 2][..], &numbers(&[7, 8])].concat());
         assert_eq!(encode_outbox(&Value::Absent, &none), Ok(None));
-        let mut ancestry = none;
-        ancestry.take_in("g", Version { time: 5, node: 6 });
-        let entry = encode_outbox(&gone, &ancestry).unwrap().unwrap();
+        let mut version_vector = none;
+        version_vector.observe("g", Version { time: 5, node: 6 });
+        let entry = encode_outbox(&gone, &version_vector).unwrap().unwrap();
         assert_eq!(
             (entry[..3].to_vec(), &entry[entry.len() - 16..]),
             (vec![1, 0x42, 1], &numbers(&[7, 8])[..])
         );
-        assert_eq!(decode_ancestry(&id, &entry), Ok(ancestry.clone()));
+        assert_eq!(decode_version_vector(&id, &entry), Ok(version_vector.clone()));
         assert_eq!(decode_outbox(&id, &entry.into()), Ok(gone));
         let (promised, accepted) = (ballot((1, 2, 3)), ballot((4, 5, 6)));
-        let (held, mut past) = (RecordedValue::Absent, Past::default());
-        past.join(&ancestry);
-        let record = RegisterRecord { promised, accepted, held, past };
+        let (value, mut history) = (RecordedValue::Absent, History::default());
+        history.merge_version_vector(&version_vector);
+        let record = RegisterRecord { promised, accepted, value, history };
         let bytes = record.encode().unwrap();
         assert_eq!((bytes[1], RegisterRecord::decode(&id, &bytes)), (0xc0, Ok(record)));
     }

@@ -17,7 +17,7 @@ use super::{
     engine::Engine,
     format::{self, FORMAT, FORMAT_MIN, KEY_CLOCK, KEY_FORMAT, KEY_LOOSE, tier_tag},
     journal_check,
-    reading::Facts,
+    reading::StoreMetadata,
     records::register_key,
     table::RecordTable as _,
 };
@@ -35,7 +35,7 @@ const JOURNAL_BYTES: u64 = 128 << 20;
 
 /// How often, and after which pause, to try for the lock of the directory.
 const LOCK_ATTEMPTS: u32 = 3;
-const LOCK_PAUSE: Duration = Duration::from_millis(100);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How many objects are looked at to find out whether all of them have a register.
 const LOOSE_SCAN_MAX: usize = 100_000;
 /// What is written to find out whether the disk works again.
@@ -65,7 +65,7 @@ pub struct EngineOptions {
     pub sequence: Arc<Sequence>,
 }
 
-fn place(options: &StoreOptions) -> EngineOptions {
+fn engine_options(options: &StoreOptions) -> EngineOptions {
     EngineOptions {
         dir: options.dir.clone(),
         keyspace: "nomad",
@@ -79,34 +79,34 @@ fn place(options: &StoreOptions) -> EngineOptions {
 
 /// What an opened database knows.
 #[derive(Debug, Clone, Copy)]
-pub struct Opened {
+pub struct RecoveredState {
     /// The greatest version that it has given or seen.
     pub clock: Option<Version>,
     /// The latest time that it has seen.
     pub latest: UnixMs,
-    pub facts: Facts,
+    pub metadata: StoreMetadata,
 }
 
 /// Opens the database of a directory.
 ///
 /// # Errors
 /// Says why it does not open, with the way out.
-pub fn open(options: &StoreOptions) -> Result<(Engine, Opened), StoreOpenError> {
-    let engine = open_engine(&place(options))?;
+pub fn open(options: &StoreOptions) -> Result<(Engine, RecoveredState), StoreOpenError> {
+    let engine = open_engine(&engine_options(options))?;
     check_format(&engine, &options.dir)?;
-    let opened = look(&engine).map_err(|error| StoreOpenError::Engine {
+    let opened = load_state(&engine).map_err(|error| StoreOpenError::Engine {
         dir: options.dir.clone(),
         reason: error.to_string(),
     })?;
     Ok((engine, opened))
 }
 
-fn look(engine: &Engine) -> Result<Opened, StoreError> {
+fn load_state(engine: &Engine) -> Result<RecoveredState, StoreError> {
     let clock = engine.get(KEY_CLOCK)?.and_then(|bytes| format::decode_clock(&bytes));
-    let mut facts = Facts::of(engine)?;
-    facts.is_loose = facts.is_loose && has_loose(engine)?;
+    let mut metadata = StoreMetadata::load(engine)?;
+    metadata.is_loose = metadata.is_loose && has_loose(engine)?;
     let latest = clock.map_or(UnixMs(0), |(_, latest)| latest);
-    Ok(Opened { clock: clock.map(|(version, _)| version), latest, facts })
+    Ok(RecoveredState { clock: clock.map(|(version, _)| version), latest, metadata })
 }
 
 /// Finds out whether there is an object of the group tier without a register, as far as a look over some of them tells.
@@ -114,11 +114,11 @@ fn has_loose(engine: &Engine) -> Result<bool, StoreError> {
     let tag = tier_tag(Tier::Group);
     for (scanned, entry) in engine.range(vec![tag], vec![tag + 1]).enumerate() {
         let id = ObjectId::read(entry?.0.get(1..).unwrap_or_default());
-        let is_kept = match id {
+        let has_register = match id {
             Ok(id) if scanned < LOOSE_SCAN_MAX => engine.get(&register_key(&id))?.is_some(),
             _ => false,
         };
-        if !is_kept {
+        if !has_register {
             return Ok(true);
         }
     }
@@ -129,8 +129,8 @@ fn has_loose(engine: &Engine) -> Result<bool, StoreError> {
 ///
 /// # Errors
 /// Says why it does not open, with the way out.
-pub fn open_engine(place: &EngineOptions) -> Result<Engine, StoreOpenError> {
-    let dir = &place.dir;
+pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenError> {
+    let dir = &engine_options.dir;
     fs::create_dir_all(dir).map_err(|source| StoreOpenError::Dir { dir: dir.clone(), source })?;
     let engine_error = |error: fjall::Error| match error {
         fjall::Error::Locked => StoreOpenError::Locked { dir: dir.clone() },
@@ -140,17 +140,17 @@ pub fn open_engine(place: &EngineOptions) -> Result<Engine, StoreOpenError> {
     {
         // What is looked over, and cut, is nobody else's. The engine takes the lock again below.
         let _lock = lock(dir)?;
-        journal_check::clear_first_start(dir).map_err(unusable)?;
-        journal_check::check(dir, place.durable)?;
+        journal_check::clear_incomplete_init(dir).map_err(unusable)?;
+        journal_check::check(dir, engine_options.durable)?;
     }
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let open = || {
         Database::builder(dir)
-            .cache_size(place.cache_bytes)
+            .cache_size(engine_options.cache_bytes)
             .max_journaling_size(JOURNAL_BYTES)
             .journal_compression(fjall::CompressionType::None)
             .max_cached_files(Some(open_tables_max(files)))
-            .worker_threads(place.worker_threads)
+            .worker_threads(engine_options.worker_threads)
             .open()
     };
     let mut opened = open();
@@ -159,20 +159,20 @@ pub fn open_engine(place: &EngineOptions) -> Result<Engine, StoreOpenError> {
             break;
         }
         // A child process that is just being started has all open files of this one, and so the lock from above.
-        thread::park_timeout(LOCK_PAUSE);
+        thread::park_timeout(LOCK_RETRY_DELAY);
         opened = open();
     }
     let db = opened.map_err(engine_error)?;
     let objects = db
-        .keyspace(place.keyspace, || {
+        .keyspace(engine_options.keyspace, || {
             KeyspaceCreateOptions::default()
-                .max_memtable_size(place.memtable_bytes)
+                .max_memtable_size(engine_options.memtable_bytes)
                 .manual_journal_persist(true)
         })
         .map_err(engine_error)?;
-    let engine = Engine { db, objects, sequence: Arc::clone(&place.sequence) };
+    let engine = Engine { db, objects, sequence: Arc::clone(&engine_options.sequence) };
     let unreadable = |reason| StoreOpenError::Engine { dir: dir.clone(), reason };
-    engine.look_at_sequence().map_err(unreadable)?;
+    engine.load_sequence().map_err(unreadable)?;
     Ok(engine)
 }
 
@@ -186,7 +186,7 @@ fn lock(dir: &Path) -> Result<File, StoreOpenError> {
         match file.try_lock() {
             Ok(()) => return Ok(file),
             // One that has just been stopped may still be closing its files.
-            Err(TryLockError::WouldBlock) => thread::park_timeout(LOCK_PAUSE),
+            Err(TryLockError::WouldBlock) => thread::park_timeout(LOCK_RETRY_DELAY),
             Err(TryLockError::Error(error)) => return Err(unusable(error)),
         }
     }
@@ -221,8 +221,8 @@ pub fn probe(options: &StoreOptions, needed: u64) -> Result<(), String> {
 ///
 /// # Errors
 /// Says what still fails.
-pub fn reopen(options: &StoreOptions) -> Result<(Engine, Opened), String> {
-    renew(&place(options))?;
+pub fn reopen(options: &StoreOptions) -> Result<(Engine, RecoveredState), String> {
+    renew(&engine_options(options))?;
     let (engine, opened) = open(options).map_err(|error| error.to_string())?;
     let mut probe = engine.db.batch();
     probe.insert(&engine.objects, KEY_FORMAT, [FORMAT]);
@@ -238,22 +238,22 @@ pub fn reopen(options: &StoreOptions) -> Result<(Engine, Opened), String> {
 ///
 /// # Errors
 /// Says what still fails.
-pub fn renew(place: &EngineOptions) -> Result<(), String> {
-    let engine = open_engine(place).map_err(|error| error.to_string())?;
+pub fn renew(engine_options: &EngineOptions) -> Result<(), String> {
+    let engine = open_engine(engine_options).map_err(|error| error.to_string())?;
     engine.objects.rotate_memtable().map_err(|error| error.to_string())?;
     engine.wait_flushed(0)?;
     drop(engine);
-    retire_journals(&place.dir).map_err(|error| error.to_string())
+    replace_journals(&engine_options.dir).map_err(|error| error.to_string())
 }
 
 /// Puts an empty journal in the place of all that are there. There is one at any time: without any the engine would
 /// count its batches from the start again.
-fn retire_journals(dir: &Path) -> io::Result<()> {
-    let retired = journal_check::journals(dir)?;
-    let newest = retired.last().map_or(0, |(number, _)| *number);
+fn replace_journals(dir: &Path) -> io::Result<()> {
+    let old_journals = journal_check::journals(dir)?;
+    let newest = old_journals.last().map_or(0, |(number, _)| *number);
     write_durably(&dir.join(format!("{}.jnl", newest.saturating_add(1))), &[])?;
     sync_dir(dir)?;
-    for (_, path) in retired {
+    for (_, path) in old_journals {
         fs::remove_file(path)?;
     }
     sync_dir(dir)

@@ -14,27 +14,27 @@ use super::Engine;
 /// Where a database keeps the number of its last batch.
 const KEY_BATCH: &[u8] = b"\x01batch";
 
-type Follower = Box<dyn Fn(u64) + Send + Sync>;
+type Observer = Box<dyn Fn(u64) + Send + Sync>;
 
 /// How far a database has got.
 #[derive(Default)]
 pub struct Sequence {
-    start: AtomicU64,
+    boot: AtomicU64,
     number: AtomicU64,
-    follower: OnceLock<Follower>,
+    observer: OnceLock<Observer>,
 }
 
 impl std::fmt::Debug for Sequence {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Sequence({} of start {})", self.number(), self.start())
+        write!(f, "Sequence({} of start {})", self.number(), self.boot())
     }
 }
 
 impl Sequence {
     /// Returns the start that batches are written under; before [`begin`](Self::begin), the one that wrote the last batch.
     /// 0 = none has a name.
-    pub fn start(&self) -> u64 {
-        self.start.load(SeqCst)
+    pub fn boot(&self) -> u64 {
+        self.boot.load(SeqCst)
     }
 
     /// Returns the number of the last batch that was written; with `durability: always` it is durable. 0 = there is none.
@@ -43,25 +43,25 @@ impl Sequence {
     }
 
     /// Names the start that the next batches are written under.
-    pub fn begin(&self, start: u64) {
-        self.start.store(start, SeqCst);
+    pub fn begin(&self, boot: u64) {
+        self.boot.store(boot, SeqCst);
     }
 
     /// Says who takes the number of each batch once it is written. The first one does.
-    pub fn follow(&self, follower: impl Fn(u64) + Send + Sync + 'static) {
-        let _ = self.follower.set(Box::new(follower));
+    pub fn observe(&self, observer: impl Fn(u64) + Send + Sync + 'static) {
+        let _ = self.observer.set(Box::new(observer));
     }
 
-    fn found(&self, start: u64, number: u64) {
+    fn restore(&self, boot: u64, number: u64) {
         // A database that is opened again goes on under the start of this process.
-        let _ = self.start.compare_exchange(0, start, SeqCst, SeqCst);
+        let _ = self.boot.compare_exchange(0, boot, SeqCst, SeqCst);
         self.number.store(number, SeqCst);
     }
 
-    fn reached(&self, number: u64) {
+    fn advance(&self, number: u64) {
         self.number.store(number, SeqCst);
-        if let Some(follower) = self.follower.get() {
-            follower(number);
+        if let Some(observer) = self.observer.get() {
+            observer(number);
         }
     }
 }
@@ -75,33 +75,33 @@ impl Engine {
     ///
     /// # Errors
     /// When that does not read back.
-    pub(super) fn look_at_sequence(&self) -> Result<(), String> {
+    pub(super) fn load_sequence(&self) -> Result<(), String> {
         let Some(record) = self.objects.get(KEY_BATCH).map_err(|error| error.to_string())? else {
             return Ok(());
         };
         let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
         let halves = record.split_at_checked(8);
-        let read = halves.and_then(|(start, batch)| Some((number(start)?, number(batch)?)));
-        let (start, batch) = read.ok_or("the number of its last batch does not read back")?;
-        self.sequence.found(start, batch);
+        let read = halves.and_then(|(boot, batch)| Some((number(boot)?, number(batch)?)));
+        let (boot, batch) = read.ok_or("the number of its last batch does not read back")?;
+        self.sequence.restore(boot, batch);
         Ok(())
     }
 
     /// Gives a batch its number.
-    pub fn number(&self, batch: &mut OwnedWriteBatch) -> BatchNumber {
+    pub fn assign_number(&self, batch: &mut OwnedWriteBatch) -> BatchNumber {
         let number = self.sequence.number() + 1;
-        let record = [self.sequence.start().to_be_bytes(), number.to_be_bytes()].concat();
+        let record = [self.sequence.boot().to_be_bytes(), number.to_be_bytes()].concat();
         batch.insert(&self.objects, KEY_BATCH, record);
         BatchNumber(number)
     }
 
     /// Takes note that a batch is written.
-    pub fn written(&self, BatchNumber(number): BatchNumber) {
-        self.sequence.reached(number);
+    pub fn mark_written(&self, BatchNumber(number): BatchNumber) {
+        self.sequence.advance(number);
     }
 
     /// Tells whether a key is the one that [`number`](Self::number) writes.
-    pub fn is_number(key: &[u8]) -> bool {
+    pub fn is_sequence_key(key: &[u8]) -> bool {
         key == KEY_BATCH
     }
 }

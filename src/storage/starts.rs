@@ -6,21 +6,21 @@ use bytes::Bytes;
 
 use super::table::RecordTable;
 use nomad_core::{
-    group::starts::{KnownStart, StartChanges},
+    group::starts::{BootChanges, BootRecord},
     model::node_id::NodeId,
 };
-use nomad_ports::object_store::{StartsRider, StoreError};
+use nomad_ports::object_store::{BootChangeSource, StoreError};
 
-const TAG_START: u8 = 9;
+const TAG_BOOT: u8 = 9;
 const RECORD_FORMAT: u8 = 1;
 
 pub fn key(node: NodeId) -> Vec<u8> {
-    [&[TAG_START][..], &node.key()[..]].concat()
+    [&[TAG_BOOT][..], &node.key()[..]].concat()
 }
 
 /// Adds what has changed to a batch, and returns up to which revision that is.
-pub fn add(batch: &mut BTreeMap<Vec<u8>, Option<Bytes>>, starts: &dyn StartsRider) -> u64 {
-    let StartChanges { known, forgotten, revision } = starts.changes();
+pub fn add(batch: &mut BTreeMap<Vec<u8>, Option<Bytes>>, boots: &dyn BootChangeSource) -> u64 {
+    let BootChanges { known, forgotten, revision } = boots.changes();
     batch.extend(forgotten.into_iter().map(|node| (key(node), None)));
     for known in known {
         // A record of numbers and 32 bytes always has a form.
@@ -34,8 +34,8 @@ pub fn add(batch: &mut BTreeMap<Vec<u8>, Option<Bytes>>, starts: &dyn StartsRide
 ///
 /// # Errors
 /// Names the node whose record does not read back.
-pub fn read(table: &impl RecordTable) -> Result<Vec<KnownStart>, StoreError> {
-    let records = table.range(vec![TAG_START], vec![TAG_START + 1]);
+pub fn read(table: &impl RecordTable) -> Result<Vec<BootRecord>, StoreError> {
+    let records = table.range(vec![TAG_BOOT], vec![TAG_BOOT + 1]);
     let read = records.map(|found| {
         let (key, record) = found?;
         let known = match record.split_first() {

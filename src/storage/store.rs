@@ -15,8 +15,8 @@ use nomad_core::model::{
 use nomad_ports::{
     ObjectStore as _,
     object_store::{
-        Completion, ListingPage, ListingQuery, Receipt, StoreCounts, StoreError, StoreHealth,
-        StoreJob, Swept, WriteJob, WriteResult,
+        Completion, ListingPage, ListingQuery, Receipt, StoreError, StoreHealth, StoreJob,
+        StoreStats, SweepResult, WriteJob, WriteResult,
     },
 };
 
@@ -57,9 +57,9 @@ pub enum StoreWriteError {
 }
 
 /// A caller of [`Store`] that waits for its write.
-struct Waiting(oneshot::Sender<WriteResult>);
+struct PendingWrite(oneshot::Sender<WriteResult>);
 
-impl Completion for Waiting {
+impl Completion for PendingWrite {
     fn is_abandoned(&self) -> bool {
         self.0.is_closed()
     }
@@ -90,7 +90,7 @@ impl Store {
         value: impl Into<Bytes>,
         ttl: Option<UnixSecs>,
     ) -> Result<Version, StoreWriteError> {
-        self.keep(id, value.into(), ttl, Condition::Absent).await
+        self.write_value(id, value.into(), ttl, Condition::Absent).await
     }
 
     /// Replaces an object and keeps its creation time.
@@ -103,7 +103,7 @@ impl Store {
         value: impl Into<Bytes>,
         ttl: Option<UnixSecs>,
     ) -> Result<Version, StoreWriteError> {
-        self.keep(id, value.into(), ttl, Condition::Present).await
+        self.write_value(id, value.into(), ttl, Condition::Present).await
     }
 
     /// Removes an object.
@@ -124,14 +124,14 @@ impl Store {
         if let Change::Write { content, .. } = &change {
             content.check(options.clock.wall(), options.max_object_bytes)?;
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.inner.submit(StoreJob::Write(WriteJob {
             tier: Tier::Group,
             id,
             change,
-            done: Box::new(Waiting(reply)),
+            done: Box::new(PendingWrite(reply)),
         }));
-        Ok(answer.await.unwrap_or(Err(StoreError::Closed))??)
+        Ok(response.await.unwrap_or(Err(StoreError::Closed))??)
     }
 
     /// Returns an object, `None` if there is none or it has expired.
@@ -162,11 +162,11 @@ impl Store {
     ///
     /// # Errors
     /// When the store refuses writes.
-    pub async fn sweep(&self, limit: usize) -> Result<Swept, StoreError> {
-        let (reply, answer) = oneshot::channel();
+    pub async fn sweep(&self, limit: usize) -> Result<SweepResult, StoreError> {
+        let (reply, response) = oneshot::channel();
         let done = Box::new(move |swept| drop(reply.send(swept)));
         self.inner.submit(StoreJob::Sweep { limit, done });
-        answer.await.unwrap_or(Err(StoreError::Closed))
+        response.await.unwrap_or(Err(StoreError::Closed))
     }
 
     /// Tells what the store can do at the moment.
@@ -175,8 +175,8 @@ impl Store {
     }
 
     /// Returns the counters.
-    pub fn counts(&self) -> StoreCounts {
-        self.inner.counts()
+    pub fn counts(&self) -> StoreStats {
+        self.inner.stats()
     }
 
     /// Makes everything durable and closes the store for all clones.
@@ -187,7 +187,7 @@ impl Store {
         debug_assert!(closed.is_ok(), "closing the store does not panic");
     }
 
-    async fn keep(
+    async fn write_value(
         &self,
         id: &str,
         value: Bytes,
@@ -198,7 +198,7 @@ impl Store {
         let content =
             Content { value, creation_time: None, expires_at, content_type: None, spot: None };
         match self.change(id, Change::Write { content, condition }).await? {
-            Written::Kept { version, .. } => Ok(version),
+            Written::Stored { version, .. } => Ok(version),
             Written::Removed => unreachable!("a write of content keeps it"),
         }
     }

@@ -23,8 +23,8 @@ use super::{
     engine::{CommitError, Engine},
     fjall_store::{StoreShared, WRITER_FAILED},
     recovery,
-    room::Room,
-    stage::{BatchStage, PendingAnswer, QueuedJob, Staged},
+    room::DiskSpace,
+    stage::{BatchBuilder, PendingResponse, QueuedJob, StagedBatch},
     starts,
     table::RecordSnapshot,
 };
@@ -38,7 +38,7 @@ use nomad_core::{
     register::Register,
 };
 use nomad_ports::{
-    holders::bytes_of,
+    holders::estimated_size_bytes,
     object_store::{OutboxChange, StoreError, StoreHealth, StoreJob},
 };
 
@@ -46,16 +46,16 @@ use nomad_ports::{
 const BATCH_MAX: usize = 1_024;
 const BATCH_BYTES_MAX: usize = 16 << 20;
 /// The first and the longest pause between attempts to recover; it doubles from the one to the other.
-const RECOVERY_PAUSE_US: u64 = 250_000;
-const RECOVERY_PAUSE_US_MAX: u64 = 8_000_000;
+const RECOVERY_BACKOFF_US: u64 = 250_000;
+const RECOVERY_BACKOFF_US_MAX: u64 = 8_000_000;
 /// How long a batch that nobody waits for is held open for one that somebody waits for.
-const RIDE_PAUSE_US: u64 = 2_000;
+const LINGER_US: u64 = 2_000;
 /// What a record costs beside the bytes of its value.
 const RECORD_BYTES: usize = 128;
 /// How long what is known of other nodes waits for a batch that takes it along.
-const STARTS_PAUSE_US: u64 = 1_000_000;
+const BOOT_FLUSH_INTERVAL_US: u64 = 1_000_000;
 /// How often to look how much room there is, and how much is used.
-const MEASURE_PAUSE: Duration = Duration::from_secs(1);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of the writer thread.
 pub(super) struct Writer {
@@ -69,20 +69,20 @@ pub(super) struct Writer {
     /// Where the sweep goes on; empty = at the start.
     sweep_from: Vec<u8>,
     /// Writes the tables anew; one at a time.
-    clearing: Option<JoinHandle<()>>,
+    compaction: Option<JoinHandle<()>>,
     /// Reads where the objects stand.
     loading: Option<JoinHandle<()>>,
     measured_at: MonotonicUs,
     /// When it last looked whether its directory is there, and how much room.
-    looked_at: MonotonicUs,
+    disk_checked_at: MonotonicUs,
     /// When it last wrote down by itself what is known of other nodes.
-    starts_kept: MonotonicUs,
+    boots_persisted_at: MonotonicUs,
 }
 
 /// Tells the others when the thread ends in a panic.
-struct OnPanic(Arc<StoreShared>);
+struct PanicGuard(Arc<StoreShared>);
 
-impl Drop for OnPanic {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if thread::panicking() {
             self.0.writer_failed.store(true, Relaxed);
@@ -99,18 +99,18 @@ impl Writer {
             attempt_at: MonotonicUs(0),
             attempts: 0,
             sweep_from: Vec::new(),
-            clearing: None,
+            compaction: None,
             loading: None,
             measured_at: MonotonicUs(0),
-            looked_at: MonotonicUs(0),
-            starts_kept: MonotonicUs(0),
+            disk_checked_at: MonotonicUs(0),
+            boots_persisted_at: MonotonicUs(0),
         }
     }
 
     pub fn run(mut self, jobs: &Receiver<QueuedJob>) {
-        let _on_panic = OnPanic(Arc::clone(&self.shared));
+        let _on_panic = PanicGuard(Arc::clone(&self.shared));
         loop {
-            match jobs.recv_timeout(self.pause()) {
+            match jobs.recv_timeout(self.idle_timeout()) {
                 Ok(first) => {
                     let batch = self.gather(first, jobs);
                     self.on_batch(batch);
@@ -120,42 +120,48 @@ impl Writer {
             }
             self.sync_when_due();
             self.recover_when_needed();
-            self.look_around();
-            if self.shared.options.clock.monotonic().since(self.starts_kept) >= STARTS_PAUSE_US {
-                self.keep_starts();
+            self.check_disk();
+            if self.shared.options.clock.monotonic().since(self.boots_persisted_at)
+                >= BOOT_FLUSH_INTERVAL_US
+            {
+                self.persist_boots();
             }
         }
-        self.keep_starts();
+        self.persist_boots();
         self.sync();
         if let Some(loading) = self.loading.take() {
             // It ends by itself, and a panic of it is in the log.
             let _ = loading.join();
         }
-        if let Some(clearing) = self.clearing.take() {
+        if let Some(compaction) = self.compaction.take() {
             // A panic there has changed nothing here.
-            let _ = clearing.join();
+            let _ = compaction.join();
         }
     }
 
     /// How long to wait for a job before there is something else to do.
-    fn pause(&self) -> Duration {
+    fn idle_timeout(&self) -> Duration {
         let now = self.shared.options.clock.monotonic();
         if self.is_read_only() {
             return Duration::from_micros(self.attempt_at.since(now));
         }
-        let looked = Duration::from_micros(now.since(self.looked_at));
-        let look = self.look_pause().saturating_sub(looked);
-        let starts = self.shared.starts.get().map(|_| Duration::from_micros(STARTS_PAUSE_US));
-        let look = starts.map_or(look, |starts| starts.min(look));
-        self.sync_pause().map_or(look, |sync| sync.min(look))
+        let elapsed = Duration::from_micros(now.since(self.disk_checked_at));
+        let until_check = self.disk_check_interval().saturating_sub(elapsed);
+        let boots = self.shared.boots.get().map(|_| Duration::from_micros(BOOT_FLUSH_INTERVAL_US));
+        let until_check = boots.map_or(until_check, |boots| boots.min(until_check));
+        self.time_until_sync().map_or(until_check, |sync| sync.min(until_check))
     }
 
     /// How often to look at the disk.
-    fn look_pause(&self) -> Duration {
-        if self.shared.is_short() { MEASURE_PAUSE } else { self.shared.options.health_check }
+    fn disk_check_interval(&self) -> Duration {
+        if self.shared.is_low_on_space() {
+            MEASURE_INTERVAL
+        } else {
+            self.shared.options.health_check
+        }
     }
 
-    fn sync_pause(&self) -> Option<Duration> {
+    fn time_until_sync(&self) -> Option<Duration> {
         let Durability::Interval(interval) = self.shared.options.durability else { return None };
         let since = self.unsynced_since?;
         let passed = Duration::from_micros(self.shared.options.clock.monotonic().since(since));
@@ -170,18 +176,18 @@ impl Writer {
     /// can ride with what comes next.
     fn gather(&self, first: QueuedJob, jobs: &Receiver<QueuedJob>) -> Vec<QueuedJob> {
         let clock = &self.shared.options.clock;
-        let until = clock.monotonic().plus_us(RIDE_PAUSE_US);
-        let (mut bytes, mut rides) = (value_bytes(&first.job), can_ride(&first.job));
+        let until = clock.monotonic().plus_us(LINGER_US);
+        let (mut bytes, mut lingers) = (value_bytes(&first.job), can_linger(&first.job));
         let mut batch = vec![first];
         while batch.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
-            let pause_us = if rides { until.since(clock.monotonic()) } else { 0 };
-            let next = match pause_us {
+            let wait_us = if lingers { until.since(clock.monotonic()) } else { 0 };
+            let next = match wait_us {
                 0 => jobs.try_recv().ok(),
-                pause_us => jobs.recv_timeout(Duration::from_micros(pause_us)).ok(),
+                wait_us => jobs.recv_timeout(Duration::from_micros(wait_us)).ok(),
             };
             let Some(queued) = next else { break };
             bytes += value_bytes(&queued.job);
-            rides &= can_ride(&queued.job);
+            lingers &= can_linger(&queued.job);
             batch.push(queued);
         }
         batch
@@ -190,16 +196,16 @@ impl Writer {
     fn on_batch(&mut self, batch: Vec<QueuedJob>) {
         let shared = Arc::clone(&self.shared);
         let bytes = batch.iter().map(|queued| value_bytes(&queued.job) as u64).sum();
-        shared.waiting.jobs.fetch_sub(batch.len() as u64, Relaxed);
-        shared.waiting.bytes.fetch_sub(bytes, Relaxed);
+        shared.queue_depth.jobs.fetch_sub(batch.len() as u64, Relaxed);
+        shared.queue_depth.bytes.fetch_sub(bytes, Relaxed);
         let health = shared.health.read().clone();
         if let StoreHealth::ReadOnly { reason } = health {
             return refuse_all(batch, &StoreError::ReadOnly { reason });
         }
-        let short = match shared.look_at_room(bytes) {
-            Room::Enough => None,
-            Room::ForDeletions(reason) => Some(reason),
-            Room::None(reason) => return refuse_all(batch, &StoreError::ReadOnly { reason }),
+        let no_space_reason = match shared.check_space(bytes) {
+            DiskSpace::Enough => None,
+            DiskSpace::ForDeletions(reason) => Some(reason),
+            DiskSpace::None(reason) => return refuse_all(batch, &StoreError::ReadOnly { reason }),
         };
         let slot = shared.engine.read();
         let Some(engine) = slot.as_ref() else {
@@ -208,10 +214,10 @@ impl Writer {
         let clock = &shared.options.clock;
         let start = clock.monotonic();
         let now = shared.latest_ms(clock.wall());
-        let mut staged = self.stage(engine, batch, (start, now), short.as_deref());
-        let riding = shared.starts.get().filter(|_| !staged.is_empty());
-        let ridden = riding.map(|starts| (starts, starts::add(&mut staged.ops, &**starts)));
-        let sync = shared.options.durability == Durability::Always || staged.is_promise;
+        let mut staged = self.stage(engine, batch, (start, now), no_space_reason.as_deref());
+        let boot_source = shared.boots.get().filter(|_| !staged.is_empty());
+        let piggybacked = boot_source.map(|boots| (boots, starts::add(&mut staged.ops, &**boots)));
+        let sync = shared.options.durability == Durability::Always || staged.needs_fsync;
         let faults = shared.options.faults.as_ref();
         let commit = || {
             let write = shared.cache.begin(&staged.ops);
@@ -223,18 +229,18 @@ impl Writer {
             shared.writer_failed.store(true, Relaxed);
             // The batch may be on the disk: to drop the answers would say that it was not begun.
             let unknown = StoreError::OutcomeUnknown { reason: WRITER_FAILED.into() };
-            answer(std::mem::take(&mut staged), Some(&unknown), clock.monotonic().since(start));
+            response(std::mem::take(&mut staged), Some(&unknown), clock.monotonic().since(start));
             resume_unwind(panic)
         });
-        let is_swept = staged.is_swept();
+        let is_swept = staged.is_sweep_finished();
         match committed {
             Ok(wrote) => {
-                if let Some((starts, revision)) = ridden {
-                    starts.on_written(revision);
+                if let Some((boots, revision)) = piggybacked {
+                    boots.on_written(revision);
                 }
                 self.on_committed(staged, start, wrote, sync);
                 if is_swept {
-                    self.clear_waste();
+                    self.start_compaction();
                 }
             }
             Err(failure) => {
@@ -247,7 +253,7 @@ impl Writer {
                     CommitError::NotBegun(_) => StoreError::ReadOnly { reason },
                     CommitError::Failed(_) => StoreError::OutcomeUnknown { reason },
                 };
-                answer(staged, Some(&failure), commit_us);
+                response(staged, Some(&failure), commit_us);
             }
         }
     }
@@ -257,29 +263,29 @@ impl Writer {
         engine: &Engine,
         batch: Vec<QueuedJob>,
         (start, now): (MonotonicUs, UnixMs),
-        short: Option<&str>,
-    ) -> Staged {
-        let facts = *self.shared.facts.lock();
+        no_space_reason: Option<&str>,
+    ) -> StagedBatch {
+        let metadata = *self.shared.metadata.lock();
         let clock = &self.shared.options.clock;
-        if clock.standing().knows_time() {
-            self.clock.set_right(clock.wall(), clock.skew());
+        if clock.status().knows_time() {
+            self.clock.correct_drift(clock.wall(), clock.skew());
         }
-        let stage = BatchStage {
-            table: &self.shared.cache.of(engine),
+        let stage = BatchBuilder {
+            table: &self.shared.cache.table(engine),
             clock: &mut self.clock,
             now,
             sweep_from: &mut self.sweep_from,
-            short,
+            no_space_reason,
             held_max: self.shared.options.held_bytes_max,
-            staged: Staged { facts, ..Staged::default() },
+            staged: StagedBatch { metadata, ..StagedBatch::default() },
         };
         let staged = stage.run(batch, start);
         self.shared.latest_version.store(self.clock.last().time, Relaxed);
         staged
     }
 
-    fn on_committed(&mut self, staged: Staged, start: MonotonicUs, wrote: bool, sync: bool) {
-        *self.shared.facts.lock() = staged.facts;
+    fn on_committed(&mut self, staged: StagedBatch, start: MonotonicUs, wrote: bool, sync: bool) {
+        *self.shared.metadata.lock() = staged.metadata;
         let mut counts = self.shared.counts.lock();
         counts.writes += staged.writes;
         counts.swept += staged.swept;
@@ -289,32 +295,32 @@ impl Writer {
         drop(counts);
         let mut staged = staged;
         // Before the answers: whoever has moved an object finds it there.
-        self.shared.places.apply(std::mem::take(&mut staged.places));
+        self.shared.spatial_index.apply(std::mem::take(&mut staged.position_changes));
         let now = self.shared.options.clock.monotonic();
         if wrote && !sync {
             self.unsynced_since.get_or_insert(now);
         }
-        answer(staged, None, now.since(start));
-        if Duration::from_micros(now.since(self.measured_at)) >= MEASURE_PAUSE {
+        response(staged, None, now.since(start));
+        if Duration::from_micros(now.since(self.measured_at)) >= MEASURE_INTERVAL {
             self.measure();
         }
     }
 
     /// Writes what is remembered of other nodes' starts if no other batch has taken it along. The batch has no number: else two
     /// idle nodes would have news of each other for ever.
-    fn keep_starts(&mut self) {
+    fn persist_boots(&mut self) {
         let shared = Arc::clone(&self.shared);
-        self.starts_kept = shared.options.clock.monotonic();
-        let (Some(starts), false) = (shared.starts.get(), self.is_read_only()) else { return };
+        self.boots_persisted_at = shared.options.clock.monotonic();
+        let (Some(boots), false) = (shared.boots.get(), self.is_read_only()) else { return };
         let mut changed = BTreeMap::new();
-        let revision = starts::add(&mut changed, &**starts);
+        let revision = starts::add(&mut changed, &**boots);
         let slot = shared.engine.read();
         let (Some(engine), false) = (slot.as_ref(), changed.is_empty()) else { return };
         let sync = shared.options.durability == Durability::Always;
         match engine.write_unnumbered(changed, sync) {
             Ok(()) => {
                 shared.counts.lock().fsyncs += u64::from(sync);
-                starts.on_written(revision);
+                boots.on_written(revision);
             }
             // The next batch has it, or says what is wrong with the disk.
             Err(reason) => debug!(reason, "what is known of other nodes could not be written"),
@@ -322,12 +328,12 @@ impl Writer {
     }
 
     /// Has the places of the objects read. Nobody waits for it but who asks for them.
-    pub fn load_places(&mut self) {
+    pub fn load_spatial_index(&mut self) {
         let shared = Arc::clone(&self.shared);
         let load = move || {
             let slot = shared.engine.read();
             if let Some(engine) = slot.as_ref()
-                && let Err(error) = shared.places.load(&RecordSnapshot::of(engine))
+                && let Err(error) = shared.spatial_index.load(&RecordSnapshot::of(engine))
             {
                 error!(%error, "where the objects stand cannot be read; nobody is told until the store is opened again");
             }
@@ -345,30 +351,30 @@ impl Writer {
     }
 
     /// Has what is not live cleared away, if that is worth while. Nobody waits for it.
-    fn clear_waste(&mut self) {
-        let is_clearing = self.clearing.as_ref().is_some_and(|thread| !thread.is_finished());
-        if is_clearing || !self.shared.has_waste() {
+    fn start_compaction(&mut self) {
+        let is_compacting = self.compaction.as_ref().is_some_and(|thread| !thread.is_finished());
+        if is_compacting || !self.shared.needs_compaction() {
             return;
         }
         let shared = Arc::clone(&self.shared);
         let thread = thread::Builder::new().name("nomad-clearing".into());
-        self.clearing = thread.spawn(move || shared.clear_waste()).ok();
+        self.compaction = thread.spawn(move || shared.compact()).ok();
     }
 
     /// Looks now and then whether the directory is still there, and how much room. So the first write after a change is refused
     /// before it begins.
-    fn look_around(&mut self) {
+    fn check_disk(&mut self) {
         let now = self.shared.options.clock.monotonic();
-        let looked = Duration::from_micros(now.since(self.looked_at));
-        if self.is_read_only() || looked < self.look_pause() {
+        let elapsed = Duration::from_micros(now.since(self.disk_checked_at));
+        if self.is_read_only() || elapsed < self.disk_check_interval() {
             return;
         }
-        self.looked_at = now;
+        self.disk_checked_at = now;
         if let Err(reason) = self.shared.opened.check() {
             error!(%reason, "the store has lost its directory; writes are refused");
             return self.shared.set_health(StoreHealth::ReadOnly { reason });
         }
-        self.shared.look_at_room(0);
+        self.shared.check_space(0);
     }
 
     fn sync_when_due(&mut self) {
@@ -411,8 +417,8 @@ impl Writer {
         let shared = Arc::clone(&self.shared);
         // What has been written reads well until the disk is known to take more: only then is it given up.
         let needed = shared.needed_bytes();
-        let is_there = shared.opened.check();
-        if let Err(reason) = is_there.and_then(|()| recovery::probe(&shared.options, needed)) {
+        let dir_check = shared.opened.check();
+        if let Err(reason) = dir_check.and_then(|()| recovery::probe(&shared.options, needed)) {
             return self.postpone_recovery(&reason);
         }
         let mut slot = shared.engine.write();
@@ -422,7 +428,7 @@ impl Writer {
         match recovery::reopen(&shared.options) {
             Ok((engine, opened)) => {
                 *slot = Some(engine);
-                *shared.facts.lock() = opened.facts;
+                *shared.metadata.lock() = opened.metadata;
                 drop(slot);
                 if let Some(last) = opened.clock {
                     self.clock.observe(last);
@@ -430,8 +436,8 @@ impl Writer {
                 self.unsynced_since = None;
                 shared.counts.lock().recoveries += 1;
                 // What was under way when the disk failed may be on it.
-                shared.places.clear();
-                self.load_places();
+                shared.spatial_index.clear();
+                self.load_spatial_index();
                 self.attempts = 0;
                 shared.set_health(StoreHealth::Up);
                 self.measure();
@@ -448,23 +454,25 @@ impl Writer {
         let now = self.shared.options.clock.monotonic();
         let reason = format!("the disk still fails: {reason}");
         self.shared.set_health(StoreHealth::ReadOnly { reason });
-        let pause_us = pause::doubled(RECOVERY_PAUSE_US, self.attempts, RECOVERY_PAUSE_US_MAX);
-        self.attempt_at = now.plus_us(pause_us);
+        let backoff_us =
+            pause::exponential(RECOVERY_BACKOFF_US, self.attempts, RECOVERY_BACKOFF_US_MAX);
+        self.attempt_at = now.plus_us(backoff_us);
         self.attempts += 1;
     }
 }
 
 /// Tells whether no client waits for a job: an entry of the outbox that is done with, which is merged once more if it stays, or a
 /// replica's copy of a fast write, which another disk has.
-fn can_ride(job: &StoreJob) -> bool {
+fn can_linger(job: &StoreJob) -> bool {
     match job {
         StoreJob::Outbox(job) => {
-            let OutboxChange { put, carried, remove: _, watermark } = &job.change;
-            put.is_empty() && carried.is_empty() && watermark.is_none()
+            let OutboxChange { put, version_vectors: salvaged, remove: _, watermark } = &job.change;
+            put.is_empty() && salvaged.is_empty() && watermark.is_none()
         }
         StoreJob::Registers(job) => {
             let is_fast = |register: &Option<Register>| {
-                let version = register.as_ref().and_then(|register| register.value.latest());
+                let version =
+                    register.as_ref().and_then(|register| register.value.latest_version());
                 version.is_some_and(HybridClock::is_fast)
             };
             !job.wipe && job.state.is_none() && job.writes.iter().all(|(_, it)| is_fast(it))
@@ -477,8 +485,8 @@ fn can_ride(job: &StoreJob) -> bool {
 pub(super) fn value_bytes(job: &StoreJob) -> usize {
     match job {
         StoreJob::Write(job) => job.change.value_bytes(),
-        StoreJob::Sweep { .. } | StoreJob::Flush(_) | StoreJob::Tidy(_) => 0,
-        StoreJob::Hold(job) => bytes_of(&job.request),
+        StoreJob::Sweep { .. } | StoreJob::Flush(_) | StoreJob::Cleanup(_) => 0,
+        StoreJob::Holder(job) => estimated_size_bytes(&job.request),
         StoreJob::Registers(job) => {
             let values = job.writes.iter().filter_map(|(_, register)| register.as_ref());
             values.map(|register| register.value.len_bytes()).sum::<usize>()
@@ -498,9 +506,9 @@ fn refuse_all(batch: Vec<QueuedJob>, error: &StoreError) {
     }
 }
 
-fn answer(staged: Staged, failure: Option<&StoreError>, commit_us: u64) {
-    let batch_len = staged.answers.len();
-    for answer in staged.answers {
-        PendingAnswer::send(answer, failure, commit_us, batch_len);
+fn response(staged: StagedBatch, failure: Option<&StoreError>, commit_us: u64) {
+    let batch_len = staged.responses.len();
+    for response in staged.responses {
+        PendingResponse::send(response, failure, commit_us, batch_len);
     }
 }

@@ -25,12 +25,12 @@ const RESERVED: [&str; 6] = ["timestamp", "level", "msg", "target", "span", "nod
 
 /// Writes events as JSON lines. The layer's spans must be formatted by `JsonFields`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Lines {
+pub(super) struct JsonLines {
     /// What people call the node; empty = nothing, and no line has it.
     pub name: String,
 }
 
-impl<S> FormatEvent<S, JsonFields> for Lines
+impl<S> FormatEvent<S, JsonFields> for JsonLines
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {

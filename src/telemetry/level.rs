@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use tracing::{Subscriber, info};
 use tracing_subscriber::{layer::Filter, registry::LookupSpan, reload};
 
-use super::{TelemetryError, logged};
-use nomad_config::Form;
+use super::{TelemetryError, log_filter};
+use nomad_config::Syntax;
 
 /// Set once the log of this process is.
 static SWITCH: OnceLock<LevelSwitch> = OnceLock::new();
@@ -18,7 +18,7 @@ static SWITCH: OnceLock<LevelSwitch> = OnceLock::new();
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogLevelError {
     /// The text is no level.
-    #[error("the level {0:?} is none; write {allowed}", allowed = Form::LogFilter.allowed())]
+    #[error("the level {0:?} is none; write {allowed}", allowed = Syntax::LogFilter.allowed())]
     Unknown(String),
     /// The log is not nomad's.
     #[error("the program that this node is a part of keeps the log; set the level there")]
@@ -38,9 +38,10 @@ impl LevelSwitch {
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
     {
-        let (filter, handle) = reload::Layer::new(logged::<S>(level)?);
-        let change =
-            move |level: &str| logged::<S>(level).is_ok_and(|wanted| handle.reload(wanted).is_ok());
+        let (filter, handle) = reload::Layer::new(log_filter::<S>(level)?);
+        let change = move |level: &str| {
+            log_filter::<S>(level).is_ok_and(|wanted| handle.reload(wanted).is_ok())
+        };
         Ok((filter, Self { level: Mutex::new(level.to_owned()), change: Box::new(change) }))
     }
 
@@ -51,7 +52,7 @@ impl LevelSwitch {
 
     pub(super) fn set(&self, level: &str) -> Result<(), LogLevelError> {
         let mut current = self.level.lock();
-        if !Form::LogFilter.matches(level) || !(self.change)(level) {
+        if !Syntax::LogFilter.matches(level) || !(self.change)(level) {
             return Err(LogLevelError::Unknown(level.to_owned()));
         }
         let from = std::mem::replace(&mut *current, level.to_owned());

@@ -33,7 +33,7 @@ use tracing_subscriber::{
 use self::level::LevelSwitch;
 pub use self::{
     level::{LogLevelError, log_level, set_log_level},
-    otlp::Guard,
+    otlp::TelemetryGuard,
 };
 use nomad_config::{LogConfig, LogFormat, OtlpConfig};
 use nomad_core::model::trace::{SpanId, TraceContext};
@@ -43,11 +43,11 @@ const MESSAGE_TARGET: &str = "nomad::message";
 /// The target of the line that a panic becomes.
 const PANIC_TARGET: &str = "nomad::panic";
 /// Libraries that tell more at INFO than the users of a node want to know.
-const CHATTY: [&str; 4] = ["ractor", "fjall", "lsm_tree", "libp2p"];
+const NOISY_TARGETS: [&str; 4] = ["ractor", "fjall", "lsm_tree", "libp2p"];
 /// One that warns of an empty network, which is usual.
-const TIMID: &str = "libp2p_kad";
+const KADEMLIA_TARGET: &str = "libp2p_kad";
 /// One that calls a member that does not answer an error, twice a second. What matters of it this program says itself.
-const MUTE: &str = "openraft";
+const RAFT_TARGET: &str = "openraft";
 
 /// Whether spans leave the process; adopting a trace costs something only then.
 static EXPORTING: AtomicBool = AtomicBool::new(false);
@@ -87,11 +87,11 @@ pub fn install(
     log: &LogConfig,
     otlp: &OtlpConfig,
     name: Option<&str>,
-) -> Result<Guard, TelemetryError> {
+) -> Result<TelemetryGuard, TelemetryError> {
     use tracing_subscriber::util::SubscriberInitExt as _;
 
     let name = name.unwrap_or_default();
-    let guard = Guard::open(otlp, name)?;
+    let guard = TelemetryGuard::open(otlp, name)?;
     let is_terminal = stdout().is_terminal();
     let is_text = match log.format {
         LogFormat::Auto => is_terminal,
@@ -103,8 +103,8 @@ pub fn install(
         true => text_lines(is_terminal && std::env::var_os("NO_COLOR").is_none()).boxed(),
         false => json_lines(name, stdout).boxed(),
     };
-    let logged = lines.with_filter(filter).boxed();
-    tracing_subscriber::registry().with(guard.beside(logged)).try_init()?;
+    let log_filter = lines.with_filter(filter).boxed();
+    tracing_subscriber::registry().with(guard.layers(log_filter)).try_init()?;
     switch.install();
     EXPORTING.store(guard.exports(), Relaxed);
     std::panic::set_hook(Box::new(log_panic));
@@ -125,28 +125,31 @@ where
 {
     tracing_subscriber::fmt::layer()
         .fmt_fields(JsonFields::new())
-        .event_format(json::Lines { name: name.to_owned() })
+        .event_format(json::JsonLines { name: name.to_owned() })
         .with_writer(writer)
         // A log that nobody reads any more stops no node.
         .log_internal_errors(false)
 }
 
 /// What `log.level` wants, less the spans of messages and the chatter of libraries, unless it names them.
-fn logged<S>(level: &str) -> Result<impl Filter<S> + use<S> + 'static, TelemetryError>
+fn log_filter<S>(level: &str) -> Result<impl Filter<S> + use<S> + 'static, TelemetryError>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
     let wanted = EnvFilter::try_new(level)
         .map_err(|source| TelemetryError::Filter { level: level.to_owned(), source })?;
     let names_messages = level.contains(MESSAGE_TARGET);
-    let (names_timid, names_mute) = (level.contains(TIMID), level.contains(MUTE));
-    let hushed: Vec<_> = CHATTY.into_iter().filter(|name| !level.contains(name)).collect();
+    let (names_kademlia, names_raft) =
+        (level.contains(KADEMLIA_TARGET), level.contains(RAFT_TARGET));
+    let hushed: Vec<_> = NOISY_TARGETS.into_iter().filter(|name| !level.contains(name)).collect();
     let quiet = move |metadata: &Metadata<'_>| {
         let target = metadata.target();
         match target == MESSAGE_TARGET {
             true => names_messages,
-            false if target.starts_with(MUTE) => names_mute,
-            false if target.starts_with(TIMID) && *metadata.level() == Level::WARN => names_timid,
+            false if target.starts_with(RAFT_TARGET) => names_raft,
+            false if target.starts_with(KADEMLIA_TARGET) && *metadata.level() == Level::WARN => {
+                names_kademlia
+            }
             false => {
                 *metadata.level() <= LevelFilter::WARN
                     || !hushed.iter().any(|name| target.starts_with(name))
@@ -159,7 +162,7 @@ where
 }
 
 /// What is exported: the spans and events of this program.
-fn exported() -> FilterFn {
+fn export_filter() -> FilterFn {
     let ours = |metadata: &Metadata<'_>| {
         let target = metadata.target();
         (target == "nomad" || target.starts_with("nomad::"))
@@ -170,14 +173,14 @@ fn exported() -> FilterFn {
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
     let text = panic.payload_as_str().unwrap_or("a value that is no text");
-    let place = panic.location().map(ToString::to_string).unwrap_or_default();
+    let location = panic.location().map(ToString::to_string).unwrap_or_default();
     let thread = std::thread::current();
     let thread = thread.name().unwrap_or("unnamed");
     if tracing::enabled!(target: PANIC_TARGET, tracing::Level::ERROR) {
-        tracing::error!(target: PANIC_TARGET, place, thread, "panicked: {text}");
+        tracing::error!(target: PANIC_TARGET, place = location, thread, "panicked: {text}");
     } else {
         // A log that is turned off does not swallow a defect.
-        let _ = writeln!(stderr(), "thread {thread} panicked at {place}: {text}");
+        let _ = writeln!(stderr(), "thread {thread} panicked at {location}: {text}");
     }
 }
 
@@ -185,14 +188,14 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 /// request's id, its parent is the step that `cx` names, and its own id is that of the step `own`, which the steps that
 /// it causes name as their parent.
 #[must_use]
-pub fn adopt_step(span: Span, cx: TraceContext, own: SpanId) -> Span {
+pub fn attach_to_trace(span: Span, cx: TraceContext, own: SpanId) -> Span {
     if EXPORTING.load(Relaxed) && !span.is_disabled() {
-        join(&span, cx, own);
+        set_trace_parent(&span, cx, own);
     }
     span
 }
 
-fn join(span: &Span, cx: TraceContext, own: SpanId) {
+fn set_trace_parent(span: &Span, cx: TraceContext, own: SpanId) {
     let flags = if cx.sampled { TraceFlags::SAMPLED } else { TraceFlags::default() };
     let parent = SpanContext::new(
         OtelTraceId::from(cx.trace.0),
@@ -205,7 +208,7 @@ fn join(span: &Span, cx: TraceContext, own: SpanId) {
     if parent.is_valid() {
         context = context.with_remote_span_context(parent);
     }
-    otlp::naming(cx.trace, own, || {
+    otlp::with_span_ids(cx.trace, own, || {
         // A span that the exporting layer does not know has no place for a parent, and needs none.
         if span.set_parent(context).is_ok() {
             // Starts it, which is when its ids are given.

@@ -22,19 +22,19 @@ use opentelemetry_sdk::{
 use tracing::{Subscriber, info, warn};
 use tracing_subscriber::{Layer, registry::LookupSpan};
 
-use super::{TelemetryError, exported};
+use super::{TelemetryError, export_filter};
 use nomad_config::OtlpConfig;
 use nomad_core::model::trace::{SpanId, TraceId};
 
 /// How long the end of the process waits for the collector.
-const FLUSH_MAX: Duration = Duration::from_secs(3);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Holds the exporter, if there is one. Flush it before the process ends.
 #[derive(Debug, Clone)]
 #[must_use = "spans that are not flushed are lost"]
-pub struct Guard(Option<SdkTracerProvider>);
+pub struct TelemetryGuard(Option<SdkTracerProvider>);
 
-impl Guard {
+impl TelemetryGuard {
     /// Opens the exporter that the settings describe, or none.
     pub(super) fn open(otlp: &OtlpConfig, name: &str) -> Result<Self, TelemetryError> {
         let Some(endpoint) = &otlp.endpoint else { return Ok(Self(None)) };
@@ -43,11 +43,15 @@ impl Guard {
             .with_endpoint(endpoint)
             .build()
             .map_err(|source| TelemetryError::Export { endpoint: endpoint.clone(), source })?;
-        Ok(Self::around(exporter, otlp.sample_ratio, name))
+        Ok(Self::with_exporter(exporter, otlp.sample_ratio, name))
     }
 
     /// Exports in batches through `exporter`.
-    pub(super) fn around(exporter: impl SpanExporter + 'static, ratio: f64, name: &str) -> Self {
+    pub(super) fn with_exporter(
+        exporter: impl SpanExporter + 'static,
+        ratio: f64,
+        name: &str,
+    ) -> Self {
         let by_id = || Sampler::TraceIdRatioBased(ratio);
         // A request that started here has a parent too, the step that sent the message, and it is judged by its id,
         // so that all its steps are judged alike. Only a caller's own decision comes first.
@@ -58,9 +62,12 @@ impl Guard {
             resource = resource.with_attribute(name);
         }
         let provider = SdkTracerProvider::builder()
-            .with_batch_exporter(Reporting { exporter, is_failing: AtomicBool::new(false) })
+            .with_batch_exporter(FailureLoggingExporter {
+                exporter,
+                is_failing: AtomicBool::new(false),
+            })
             .with_sampler(sampler)
-            .with_id_generator(Ids::default())
+            .with_id_generator(PresetIdGenerator::default())
             .with_resource(resource.build())
             .build();
         Self(Some(provider))
@@ -73,7 +80,7 @@ impl Guard {
 
     /// The layer of the log, and one that hands spans to the exporter if there is one. An absent layer would not do: it
     /// has no filter, so that it seems to want every span.
-    pub(super) fn beside<S>(
+    pub(super) fn layers<S>(
         &self,
         log: Box<dyn Layer<S> + Send + Sync>,
     ) -> Vec<Box<dyn Layer<S> + Send + Sync>>
@@ -86,7 +93,7 @@ impl Guard {
                 .with_tracer(provider.tracer("nomad"))
                 .with_threads(false)
                 .with_location(false);
-            layers.push(exporting.with_filter(exported()).boxed());
+            layers.push(exporting.with_filter(export_filter()).boxed());
         }
         layers
     }
@@ -96,7 +103,8 @@ impl Guard {
         let Some(provider) = self.0 else { return };
         // It waits for a thread which needs the runtime: not on a runtime thread.
         let flushed =
-            tokio::task::spawn_blocking(move || provider.shutdown_with_timeout(FLUSH_MAX)).await;
+            tokio::task::spawn_blocking(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT))
+                .await;
         match flushed {
             Ok(Ok(())) => {}
             Ok(Err(error)) => warn!(%error, "the last spans were not exported"),
@@ -107,12 +115,12 @@ impl Guard {
 
 /// An exporter that says when spans begin to be lost, and when they are no longer: the library says neither.
 #[derive(Debug)]
-struct Reporting<E> {
+struct FailureLoggingExporter<E> {
     exporter: E,
     is_failing: AtomicBool,
 }
 
-impl<E: SpanExporter> SpanExporter for Reporting<E> {
+impl<E: SpanExporter> SpanExporter for FailureLoggingExporter<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let exported = self.exporter.export(batch).await;
         let was_failing = self.is_failing.swap(exported.is_err(), Relaxed);
@@ -143,7 +151,7 @@ thread_local! {
 }
 
 /// Gives the span that `start` starts these ids.
-pub(super) fn naming(trace: TraceId, own: SpanId, start: impl FnOnce()) {
+pub(super) fn with_span_ids(trace: TraceId, own: SpanId, start: impl FnOnce()) {
     NEXT.set(Some((trace, own)));
     start();
     NEXT.set(None);
@@ -151,9 +159,9 @@ pub(super) fn naming(trace: TraceId, own: SpanId, start: impl FnOnce()) {
 
 /// Ids as they were named, and random ones for spans that belong to no request.
 #[derive(Debug, Default)]
-struct Ids(RandomIdGenerator);
+struct PresetIdGenerator(RandomIdGenerator);
 
-impl IdGenerator for Ids {
+impl IdGenerator for PresetIdGenerator {
     fn new_trace_id(&self) -> OtelTraceId {
         match NEXT.get() {
             Some((trace, _)) if trace.0 != 0 => OtelTraceId::from(trace.0),

@@ -28,19 +28,22 @@ impl io::Write for Written {
 /// The subscriber that `install` installs with JSON lines, around another writer and exporter.
 fn subscriber<W>(
     log: &LogConfig,
-    guard: &Guard,
+    guard: &TelemetryGuard,
     writer: W,
 ) -> impl Subscriber + Send + Sync + use<W>
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    let logged = json_lines("", writer).with_filter(logged(&log.level).unwrap()).boxed();
-    tracing_subscriber::registry().with(guard.beside(logged))
+    let logged = json_lines("", writer).with_filter(log_filter(&log.level).unwrap()).boxed();
+    tracing_subscriber::registry().with(guard.layers(logged))
 }
 
 /// Runs `work` under `subscriber`, one test at a time: a span that one thread enters for the first time while another
 /// installs a subscriber can be remembered as that other one wants it.
-fn alone_under(subscriber: impl Subscriber + Send + Sync + 'static, work: impl FnOnce()) {
+fn with_exclusive_subscriber(
+    subscriber: impl Subscriber + Send + Sync + 'static,
+    work: impl FnOnce(),
+) {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     with_default(subscriber, work);
@@ -51,8 +54,8 @@ fn logged_while(level: &str, events: impl FnOnce()) -> Vec<Value> {
     let written = Written::default();
     let writer = written.clone();
     let log = LogConfig { level: level.to_owned(), ..LogConfig::default() };
-    let guard = Guard::open(&OtlpConfig::default(), "").unwrap();
-    alone_under(subscriber(&log, &guard, move || writer.clone()), events);
+    let guard = TelemetryGuard::open(&OtlpConfig::default(), "").unwrap();
+    with_exclusive_subscriber(subscriber(&log, &guard, move || writer.clone()), events);
     let bytes = written.0.lock().unwrap().clone();
     let text = String::from_utf8(bytes).unwrap();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -63,7 +66,7 @@ fn message_span() -> Span {
 }
 
 #[test]
-fn a_line_has_its_fields_at_the_top() {
+fn json_line_has_top_level_fields() {
     let lines = logged_while("info", || {
         tracing::info!(REST = %"127.0.0.1:8080", ready = true, count = -3, share = f64::NAN, "Node\nrunning");
         tracing::warn!(msg = "mine", level = 1, "it's \"odd\"");
@@ -82,7 +85,7 @@ fn a_line_has_its_fields_at_the_top() {
 }
 
 #[test]
-fn the_span_of_a_message_is_wanted_only_when_named() {
+fn message_span_is_enabled_only_when_named() {
     for (level, wanted) in [
         ("info", false),
         ("trace", false),
@@ -100,26 +103,26 @@ fn the_span_of_a_message_is_wanted_only_when_named() {
 }
 
 #[test]
-fn libraries_are_heard_from_warnings_up() {
+fn library_logs_pass_from_warn_up() {
     let speak = || {
         tracing::info!(target: "ractor", "chatter");
         tracing::warn!(target: "ractor::actor", "trouble");
     };
-    let said = |level| -> Vec<Value> {
+    let logged_messages = |level| -> Vec<Value> {
         logged_while(level, speak).iter().map(|line| line["msg"].clone()).collect()
     };
-    assert_eq!(said("trace"), ["trouble"]);
-    assert_eq!(said("error"), [""; 0]);
-    assert_eq!(said("info,ractor=info"), ["chatter", "trouble"]);
+    assert_eq!(logged_messages("trace"), ["trouble"]);
+    assert_eq!(logged_messages("error"), [""; 0]);
+    assert_eq!(logged_messages("info,ractor=info"), ["chatter", "trouble"]);
 }
 
 #[test]
-fn the_level_can_change_while_the_log_is_written() {
+fn log_level_changes_at_runtime() {
     let written = Written::default();
     let writer = written.clone();
     let (filter, switch) = LevelSwitch::new("info").unwrap();
     let lines = json_lines("edge-1", move || writer.clone()).with_filter(filter);
-    alone_under(tracing_subscriber::registry().with(lines), || {
+    with_exclusive_subscriber(tracing_subscriber::registry().with(lines), || {
         let speak = |text| tracing::debug!("{text}");
         speak("first");
         switch.set("info,nomad_telemetry=debug").unwrap();
@@ -131,15 +134,16 @@ fn the_level_can_change_while_the_log_is_written() {
         speak("fourth");
     });
     let text = String::from_utf8(written.0.lock().unwrap().clone()).unwrap();
-    let said = ["first", "second", "third", "fourth"].map(|word| text.contains(word));
-    assert_eq!(said, [false, true, true, false], "{text}");
+    let logged_messages =
+        ["first", "second", "third", "fourth"].map(|needle| text.contains(needle));
+    assert_eq!(logged_messages, [false, true, true, false], "{text}");
     assert!(text.lines().all(|line| line.contains(r#""nodeName":"edge-1""#)), "{text}");
 }
 
 #[test]
-fn a_bad_filter_is_named() {
+fn invalid_filter_is_named_in_error() {
     let log = LogConfig { level: "nomad=loud".to_owned(), ..LogConfig::default() };
-    let error = logged::<tracing_subscriber::Registry>(&log.level).err().unwrap();
+    let error = log_filter::<tracing_subscriber::Registry>(&log.level).err().unwrap();
     assert!(error.to_string().contains("nomad=loud"), "{error}");
 }
 
@@ -156,8 +160,8 @@ impl SpanExporter for Exported {
 /// The spans that are exported while `work` runs, sorted by their ids.
 async fn exported_while(ratio: f64, work: impl FnOnce()) -> Vec<SpanData> {
     let exported = Exported::default();
-    let guard = Guard::around(exported.clone(), ratio, "");
-    alone_under(subscriber(&LogConfig::default(), &guard, io::sink), work);
+    let guard = TelemetryGuard::with_exporter(exported.clone(), ratio, "");
+    with_exclusive_subscriber(subscriber(&LogConfig::default(), &guard, io::sink), work);
     guard.flush().await;
     let mut spans = exported.0.lock().unwrap().clone();
     spans.sort_by_key(|span| u64::from_be_bytes(span.span_context.span_id().to_bytes()));
@@ -169,13 +173,13 @@ fn context(trace: u128, span: u64, sampled: bool) -> TraceContext {
 }
 
 #[tokio::test]
-async fn a_step_is_exported_under_the_ids_of_its_request() {
+async fn span_is_exported_with_request_ids() {
     let spans = exported_while(1.0, || {
         let first = message_span();
-        join(&first, context(7, 0, false), SpanId(11));
+        set_trace_parent(&first, context(7, 0, false), SpanId(11));
         first.in_scope(|| tracing::info!("inside"));
         let second = message_span();
-        join(&second, context(7, 11, false), SpanId(12));
+        set_trace_parent(&second, context(7, 11, false), SpanId(12));
         drop(tracing::info_span!(target: "hyper", "not ours"));
     })
     .await;
@@ -188,11 +192,11 @@ async fn a_step_is_exported_under_the_ids_of_its_request() {
 }
 
 #[tokio::test]
-async fn a_ratio_of_nothing_leaves_what_callers_ask_for() {
+async fn zero_ratio_exports_only_caller_sampled_traces() {
     let spans = exported_while(0.0, || {
         for (trace, parent, sampled) in [(1, 5, false), (2, 5, true), (3, 0, false)] {
             let span = message_span();
-            join(&span, context(trace, parent, sampled), SpanId(0));
+            set_trace_parent(&span, context(trace, parent, sampled), SpanId(0));
         }
     })
     .await;

@@ -9,11 +9,11 @@ use tempfile::TempDir;
 use crate::{
     read, release_dir,
     support::{
-        cluster::SETTLE,
+        cluster::CONVERGE_TIMEOUT,
         eventually,
-        http::{Answer, Http, segment},
+        http::{Http, HttpResponse, segment},
         json::base64,
-        objects::resource,
+        objects::resource_path,
     },
 };
 
@@ -70,8 +70,8 @@ pub fn extract(release: &str, name: &str) -> TempDir {
 }
 
 /// A safe read. It is retried while the node is unavailable, as nodes are that have just started.
-async fn get(http: &Http, path: &str) -> Answer {
-    eventually(&format!("GET {path} other than 503"), SETTLE, async || {
+async fn get(http: &Http, path: &str) -> HttpResponse {
+    eventually(&format!("GET {path} other than 503"), CONVERGE_TIMEOUT, async || {
         let response = http.call("GET", path).header("nomad-mode", "safe").send().await;
         (response.status != 503).then_some(response)
     })
@@ -88,7 +88,7 @@ pub async fn list(http: &Http) -> Vec<String> {
 impl RecordedObject {
     /// Reads the same parts of the object from a running node.
     pub async fn read_again(&self, http: &Http, id: &str) -> Self {
-        let response = get(http, &resource(id)).await;
+        let response = get(http, &resource_path(id)).await;
         assert_eq!(response.status, 200, "{id}: {}", response.text());
         let document = get(http, &format!("/nomad/storage/get/{}", segment(id))).await.ok();
         let header = |name: &String| (name.clone(), response.find_header(name).map(str::to_owned));
@@ -108,7 +108,7 @@ impl Fixture {
     /// Asserts that the nodes, given in the order of `nodes`, have all that was recorded and no more.
     pub async fn assert_served_by(&self, clients: &[Http]) {
         for http in clients {
-            eventually("a ready node with an empty outbox", SETTLE, async || {
+            eventually("a ready node with an empty outbox", CONVERGE_TIMEOUT, async || {
                 let status = http.get("/nomad/v1/status").await.ok();
                 (status["ready"] == true && status["outbox"]["entries"] == 0).then_some(())
             })
@@ -134,15 +134,17 @@ impl Fixture {
         }
         for (id, recorded) in &self.overlay_tier {
             // The node writes these anew in the background, with a new version and `lastModified`.
-            let migrated = async || (get(http, &resource(id)).await.status == 200).then_some(());
-            eventually(&format!("{id} of the overlay tier at {node}"), SETTLE, migrated).await;
+            let migrated =
+                async || (get(http, &resource_path(id)).await.status == 200).then_some(());
+            eventually(&format!("{id} of the overlay tier at {node}"), CONVERGE_TIMEOUT, migrated)
+                .await;
             let document = get(http, &format!("/nomad/overlay-storage/get/{id}")).await.ok();
             for field in ["value", "contentType", "creationTime", "ttl"] {
                 assert_eq!(document[field], recorded[field], "{field} of {id} at {node}");
             }
         }
         for id in &self.absent {
-            assert_eq!(get(http, &resource(id)).await.status, 404, "deleted {id} at {node}");
+            assert_eq!(get(http, &resource_path(id)).await.status, 404, "deleted {id} at {node}");
         }
     }
 
@@ -188,7 +190,7 @@ impl Fixture {
     async fn assert_writable(&self, http: &Http) {
         for (id, recorded) in &self.objects {
             let etag = recorded.headers["etag"].as_deref().unwrap();
-            let put = http.call("PUT", &resource(id)).header("nomad-mode", "safe");
+            let put = http.call("PUT", &resource_path(id)).header("nomad-mode", "safe");
             let written = put.header("if-match", etag).body("new").send().await.expect(204);
             assert!(written.header("etag") > etag, "the version of {id} did not grow");
         }

@@ -10,4 +10,4 @@ mod start;
 
 pub use clock::ManualClock;
 pub use network::{MemoryLinks, MemoryNetwork};
-pub use start::AnyStart;
+pub use start::StubBootRegistry;

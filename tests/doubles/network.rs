@@ -46,31 +46,31 @@ pub struct Sent {
     pub bytes: u64,
 }
 
-struct Site {
+struct Endpoint {
     address: String,
     /// Which stay of the node in the network this is: what an earlier one left under way is lost.
-    stay: u64,
-    keeps: BTreeSet<NodeId>,
+    generation: u64,
+    maintained: BTreeSet<NodeId>,
     handlers: BTreeMap<Service, Arc<dyn PeerHandler>>,
     events: mpsc::Sender<LinkEvent>,
 }
 
 #[derive(Default)]
-struct Net {
-    sites: BTreeMap<NodeId, Site>,
+struct NetworkState {
+    endpoints: BTreeMap<NodeId, Endpoint>,
     cut: BTreeSet<(NodeId, NodeId)>,
     delays: BTreeMap<(NodeId, NodeId), Duration>,
     sent: BTreeMap<(NodeId, NodeId), Sent>,
     /// How many questions are under way to an address, by link.
-    visits: BTreeMap<(NodeId, NodeId), u32>,
+    transient_links: BTreeMap<(NodeId, NodeId), u32>,
     /// The links that stand, by the number of times that they have been made.
     up: BTreeMap<(NodeId, NodeId), u64>,
-    made: u64,
+    next_generation: u64,
 }
 
 /// A network of one process.
 #[derive(Clone, Default)]
-pub struct MemoryNetwork(Arc<Mutex<Net>>);
+pub struct MemoryNetwork(Arc<Mutex<NetworkState>>);
 
 impl std::fmt::Debug for MemoryNetwork {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -82,13 +82,14 @@ fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
     (a.min(b), a.max(b))
 }
 
-impl Net {
+impl NetworkState {
     /// Makes and breaks links as it should be now, and tells both ends.
-    fn settle(&mut self, reason: &str) {
-        let mut wanted: BTreeSet<_> = self.visits.keys().copied().collect();
-        wanted.retain(|(a, b)| self.sites.contains_key(a) && self.sites.contains_key(b));
-        for (&node, site) in &self.sites {
-            let there = site.keeps.iter().filter(|other| self.sites.contains_key(other));
+    fn sync_links(&mut self, reason: &str) {
+        let mut wanted: BTreeSet<_> = self.transient_links.keys().copied().collect();
+        wanted.retain(|(a, b)| self.endpoints.contains_key(a) && self.endpoints.contains_key(b));
+        for (&node, endpoint) in &self.endpoints {
+            let there =
+                endpoint.maintained.iter().filter(|other| self.endpoints.contains_key(other));
             wanted.extend(there.filter(|other| **other != node).map(|&other| pair(node, other)));
         }
         wanted.retain(|link| !self.cut.contains(link));
@@ -96,22 +97,22 @@ impl Net {
             self.up.keys().filter(|link| !wanted.contains(link)).copied().collect();
         for (a, b) in broken {
             self.up.remove(&(a, b));
-            self.tell(a, LinkEvent::Down { node: b, reason: reason.to_owned() });
-            self.tell(b, LinkEvent::Down { node: a, reason: reason.to_owned() });
+            self.emit(a, LinkEvent::Down { node: b, reason: reason.to_owned() });
+            self.emit(b, LinkEvent::Down { node: a, reason: reason.to_owned() });
         }
         for (a, b) in wanted {
             if !self.up.contains_key(&(a, b)) {
-                self.made += 1;
-                self.up.insert((a, b), self.made);
-                self.tell(a, LinkEvent::Up(b));
-                self.tell(b, LinkEvent::Up(a));
+                self.next_generation += 1;
+                self.up.insert((a, b), self.next_generation);
+                self.emit(a, LinkEvent::Up(b));
+                self.emit(b, LinkEvent::Up(a));
             }
         }
     }
 
-    fn tell(&self, node: NodeId, event: LinkEvent) {
-        let Some(site) = self.sites.get(&node) else { return };
-        if let Err(error) = site.events.try_send(event) {
+    fn emit(&self, node: NodeId, event: LinkEvent) {
+        let Some(endpoint) = self.endpoints.get(&node) else { return };
+        if let Err(error) = endpoint.events.try_send(event) {
             warn!(%node, %error, "a link event is lost");
         }
     }
@@ -133,7 +134,7 @@ impl MemoryNetwork {
         Self::default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Net> {
+    fn lock(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock()
     }
 
@@ -143,43 +144,43 @@ impl MemoryNetwork {
         node: NodeId,
         address: &str,
     ) -> (Arc<MemoryLinks>, mpsc::Receiver<LinkEvent>) {
-        let (events, heard) = mpsc::channel(EVENTS_MAX);
+        let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let mut net = self.lock();
-        net.made += 1;
-        let stay = net.made;
-        let site = Site {
+        net.next_generation += 1;
+        let generation = net.next_generation;
+        let endpoint = Endpoint {
             address: address.to_owned(),
-            stay,
-            keeps: BTreeSet::new(),
+            generation,
+            maintained: BTreeSet::new(),
             handlers: BTreeMap::new(),
             events,
         };
-        net.sites.remove(&node);
-        net.settle("the node went away");
-        net.sites.insert(node, site);
-        net.settle("");
-        (Arc::new(MemoryLinks { network: self.clone(), node, stay }), heard)
+        net.endpoints.remove(&node);
+        net.sync_links("the node went away");
+        net.endpoints.insert(node, endpoint);
+        net.sync_links("");
+        (Arc::new(MemoryLinks { network: self.clone(), node, generation }), receiver)
     }
 
     /// Takes a node away, as if its process had been killed.
     pub fn kill(&self, node: NodeId) {
         let mut net = self.lock();
-        net.sites.remove(&node);
-        net.settle("the node went away");
+        net.endpoints.remove(&node);
+        net.sync_links("the node went away");
     }
 
     /// Cuts the link between two nodes.
     pub fn cut(&self, a: NodeId, b: NodeId) {
         let mut net = self.lock();
         net.cut.insert(pair(a, b));
-        net.settle("the link was cut");
+        net.sync_links("the link was cut");
     }
 
     /// Allows the link between two nodes again.
     pub fn heal(&self, a: NodeId, b: NodeId) {
         let mut net = self.lock();
         net.cut.remove(&pair(a, b));
-        net.settle("");
+        net.sync_links("");
     }
 
     /// Cuts all links between nodes of different sides.
@@ -191,14 +192,14 @@ impl MemoryNetwork {
                 net.cut.extend(side.iter().map(|&node| pair(node, other)));
             }
         }
-        net.settle("the network was cut");
+        net.sync_links("the network was cut");
     }
 
     /// Heals all that was cut.
     pub fn heal_all(&self) {
         let mut net = self.lock();
         net.cut.clear();
-        net.settle("");
+        net.sync_links("");
     }
 
     /// Sets how long a message takes between two nodes, each way.
@@ -217,25 +218,35 @@ impl MemoryNetwork {
 pub struct MemoryLinks {
     network: MemoryNetwork,
     node: NodeId,
-    stay: u64,
+    generation: u64,
 }
 
 impl MemoryLinks {
     /// Sets who answers the messages for a service.
     pub fn serve(&self, service: Service, handler: Arc<dyn PeerHandler>) {
         let mut net = self.network.lock();
-        if let Some(site) = net.sites.get_mut(&self.node).filter(|site| site.stay == self.stay) {
-            site.handlers.insert(service, handler);
+        if let Some(endpoint) = net
+            .endpoints
+            .get_mut(&self.node)
+            .filter(|endpoint| endpoint.generation == self.generation)
+        {
+            endpoint.handlers.insert(service, handler);
         }
     }
 
-    fn way(&self, to: NodeId) -> Result<Way, LinkError> {
+    fn connection(&self, to: NodeId) -> Result<Connection, LinkError> {
         let net = self.network.lock();
-        let is_here = net.sites.get(&self.node).is_some_and(|site| site.stay == self.stay);
+        let is_current = net
+            .endpoints
+            .get(&self.node)
+            .is_some_and(|endpoint| endpoint.generation == self.generation);
         match net.up.get(&pair(self.node, to)) {
-            Some(&made) if is_here => {
-                Ok(Way { network: self.network.clone(), from: self.node, to, made })
-            }
+            Some(&link_generation) if is_current => Ok(Connection {
+                network: self.network.clone(),
+                from: self.node,
+                to,
+                link_generation,
+            }),
             _ => {
                 let reason = "none stands".to_owned();
                 Err(LinkError::Unreachable { to: to.to_string(), reason })
@@ -252,20 +263,20 @@ impl MemoryLinks {
 
 /// A link as it stood when a message was sent.
 #[derive(Clone)]
-struct Way {
+struct Connection {
     network: MemoryNetwork,
     from: NodeId,
     to: NodeId,
-    made: u64,
+    link_generation: u64,
 }
 
-impl Way {
+impl Connection {
     fn broken(&self) -> LinkError {
         LinkError::Broken { to: self.to.to_string() }
     }
 
     /// Carries a body from one end to the other.
-    async fn carry(&self, from: NodeId, to: NodeId, bytes: usize) -> Result<(), LinkError> {
+    async fn transmit(&self, from: NodeId, to: NodeId, bytes: usize) -> Result<(), LinkError> {
         let delay = {
             let mut net = self.network.lock();
             net.count(from, to, bytes);
@@ -274,11 +285,11 @@ impl Way {
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        let stands = self.network.lock().up.get(&pair(from, to)) == Some(&self.made);
-        if stands { Ok(()) } else { Err(self.broken()) }
+        let is_up = self.network.lock().up.get(&pair(from, to)) == Some(&self.link_generation);
+        if is_up { Ok(()) } else { Err(self.broken()) }
     }
 
-    fn received(&self, frame: &[u8]) -> Result<(Arc<dyn PeerHandler>, Frame), LinkError> {
+    fn decode(&self, frame: &[u8]) -> Result<(Arc<dyn PeerHandler>, Frame), LinkError> {
         let refused = |reason: &str| LinkError::Refused {
             to: self.to.to_string(),
             reason: reason.to_owned(),
@@ -286,50 +297,52 @@ impl Way {
         let frame: Frame =
             postcard::from_bytes(frame).map_err(|error| refused(&error.to_string()))?;
         let net = self.network.lock();
-        let handlers = net.sites.get(&self.to).map(|site| &site.handlers);
-        let service = Service::of(frame.service);
+        let handlers = net.endpoints.get(&self.to).map(|endpoint| &endpoint.handlers);
+        let service = Service::from_number(frame.service);
         let handler = service.and_then(|service| handlers?.get(&service).cloned());
         handler.map(|handler| (handler, frame)).ok_or_else(|| refused("it does not serve that"))
     }
 
     async fn ask(self, frame: Vec<u8>, body_len: usize) -> Result<Bytes, LinkError> {
-        self.carry(self.from, self.to, body_len).await?;
-        let (handler, frame) = self.received(&frame)?;
+        self.transmit(self.from, self.to, body_len).await?;
+        let (handler, frame) = self.decode(&frame)?;
         // The other node goes on with it, whoever waits.
         let (from, trace, body) = (frame.from, frame.trace(), frame.body.into());
-        let answer = tokio::spawn(async move { handler.answer(from, trace, body).await }).await;
-        let answer = answer.map_err(|_| self.broken())?;
-        let len = answer.as_ref().map_or_else(String::len, Bytes::len);
-        self.carry(self.to, self.from, len).await?;
-        answer.map_err(|reason| LinkError::Refused { to: self.to.to_string(), reason })
+        let response =
+            tokio::spawn(async move { handler.handle_request(from, trace, body).await }).await;
+        let response = response.map_err(|_| self.broken())?;
+        let len = response.as_ref().map_or_else(String::len, Bytes::len);
+        self.transmit(self.to, self.from, len).await?;
+        response.map_err(|reason| LinkError::Refused { to: self.to.to_string(), reason })
     }
 }
 
 /// Keeps a link for one question to an address.
-struct Visit {
+struct TransientLink {
     network: MemoryNetwork,
     link: (NodeId, NodeId),
 }
 
-impl Visit {
+impl TransientLink {
     fn new(network: &MemoryNetwork, a: NodeId, b: NodeId) -> Self {
         let link = pair(a, b);
         let mut net = network.lock();
-        *net.visits.entry(link).or_default() += 1;
-        net.settle("");
+        *net.transient_links.entry(link).or_default() += 1;
+        net.sync_links("");
         Self { network: network.clone(), link }
     }
 }
 
-impl Drop for Visit {
+impl Drop for TransientLink {
     fn drop(&mut self) {
         let mut net = self.network.lock();
-        let left = net.visits.get(&self.link).map_or(0, |visits| visits - 1);
+        let left =
+            net.transient_links.get(&self.link).map_or(0, |transient_links| transient_links - 1);
         match left {
-            0 => net.visits.remove(&self.link),
-            _ => net.visits.insert(self.link, left),
+            0 => net.transient_links.remove(&self.link),
+            _ => net.transient_links.insert(self.link, left),
         };
-        net.settle("it was idle");
+        net.sync_links("it was idle");
     }
 }
 
@@ -342,12 +355,16 @@ impl Frame {
 }
 
 impl PeerTransport for MemoryLinks {
-    fn keep(&self, peers: BTreeMap<NodeId, String>) {
+    fn maintain(&self, peers: BTreeMap<NodeId, String>) {
         let mut net = self.network.lock();
-        if let Some(site) = net.sites.get_mut(&self.node).filter(|site| site.stay == self.stay) {
-            site.keeps = peers.into_keys().collect();
+        if let Some(endpoint) = net
+            .endpoints
+            .get_mut(&self.node)
+            .filter(|endpoint| endpoint.generation == self.generation)
+        {
+            endpoint.maintained = peers.into_keys().collect();
         }
-        net.settle("nobody keeps the link");
+        net.sync_links("nobody keeps the link");
     }
 
     fn ask(
@@ -358,15 +375,15 @@ impl PeerTransport for MemoryLinks {
         body: Bytes,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Bytes, LinkError>> {
-        let (way, frame) = (self.way(to), self.frame(service, trace, &body));
+        let (connection, frame) = (self.connection(to), self.frame(service, trace, &body));
         Box::pin(async move {
-            let asked = tokio::time::timeout(limit, way?.ask(frame, body.len())).await;
-            asked.unwrap_or_else(|_| Err(LinkError::TimedOut { to: to.to_string(), limit }))
+            let result = tokio::time::timeout(limit, connection?.ask(frame, body.len())).await;
+            result.unwrap_or_else(|_| Err(LinkError::TimedOut { to: to.to_string(), limit }))
         })
     }
 
-    fn reaches(&self, node: NodeId) -> bool {
-        self.way(node).is_ok()
+    fn is_connected(&self, node: NodeId) -> bool {
+        self.connection(node).is_ok()
     }
 
     fn tell(
@@ -376,12 +393,12 @@ impl PeerTransport for MemoryLinks {
         trace: TraceContext,
         body: Bytes,
     ) -> Result<(), LinkError> {
-        let (way, frame) = (self.way(to)?, self.frame(service, trace, &body));
+        let (connection, frame) = (self.connection(to)?, self.frame(service, trace, &body));
         tokio::spawn(async move {
-            if way.carry(way.from, way.to, body.len()).await.is_ok()
-                && let Ok((handler, frame)) = way.received(&frame)
+            if connection.transmit(connection.from, connection.to, body.len()).await.is_ok()
+                && let Ok((handler, frame)) = connection.decode(&frame)
             {
-                handler.heard(frame.from, frame.trace(), frame.body.into());
+                handler.handle_notification(frame.from, frame.trace(), frame.body.into());
             }
         });
         Ok(())
@@ -395,7 +412,7 @@ impl PeerTransport for MemoryLinks {
         body: Bytes,
         limit: Duration,
     ) -> BoxFuture<'static, Result<(NodeId, Bytes), LinkError>> {
-        let (network, node, stay) = (self.network.clone(), self.node, self.stay);
+        let (network, node, generation) = (self.network.clone(), self.node, self.generation);
         let frame = self.frame(service, trace, &body);
         Box::pin(async move {
             let unreachable = |reason: &str| {
@@ -403,19 +420,28 @@ impl PeerTransport for MemoryLinks {
             };
             let found = {
                 let net = network.lock();
-                let is_here = net.sites.get(&node).is_some_and(|site| site.stay == stay);
-                let site = net.sites.iter().find(|(_, site)| is_here && site.address == address);
-                site.map(|(&to, _)| to)
+                let is_current = net
+                    .endpoints
+                    .get(&node)
+                    .is_some_and(|endpoint| endpoint.generation == generation);
+                let endpoint = net
+                    .endpoints
+                    .iter()
+                    .find(|(_, endpoint)| is_current && endpoint.address == address);
+                endpoint.map(|(&to, _)| to)
             };
             let Some(to) = found else { return unreachable("nobody answers there") };
-            let visit = Visit::new(&network, node, to);
-            let made = network.lock().up.get(&visit.link).copied();
-            let Some(made) = made else { return unreachable("the link is cut") };
-            let way = Way { network: network.clone(), from: node, to, made };
-            let asked = tokio::time::timeout(limit, way.ask(frame, body.len())).await;
-            drop(visit);
-            match asked {
-                Ok(answer) => answer.map(|answer| (to, answer)),
+            let transient = TransientLink::new(&network, node, to);
+            let link_generation = network.lock().up.get(&transient.link).copied();
+            let Some(link_generation) = link_generation else {
+                return unreachable("the link is cut");
+            };
+            let connection =
+                Connection { network: network.clone(), from: node, to, link_generation };
+            let result = tokio::time::timeout(limit, connection.ask(frame, body.len())).await;
+            drop(transient);
+            match result {
+                Ok(response) => response.map(|response| (to, response)),
                 Err(_) => Err(LinkError::TimedOut { to: address, limit }),
             }
         })
@@ -429,7 +455,7 @@ mod tests {
     struct Echo;
 
     impl PeerHandler for Echo {
-        fn answer(
+        fn handle_request(
             &self,
             from: NodeId,
             _: TraceContext,
@@ -444,7 +470,7 @@ mod tests {
             })
         }
 
-        fn heard(&self, _: NodeId, _: TraceContext, _: Bytes) {}
+        fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
     }
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -467,14 +493,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_kept_link_carries_questions_until_it_is_cut() {
+    async fn maintained_link_serves_requests_until_cut() {
         let (network, [one, _two], [mut events, mut others]) = two();
         assert!(matches!(ask(&one, 2, b"x").await, Err(LinkError::Unreachable { .. })));
-        one.keep([(id(2), "two:2".to_owned())].into());
+        one.maintain([(id(2), "two:2".to_owned())].into());
         assert_eq!(events.recv().await, Some(LinkEvent::Up(id(2))));
         assert_eq!(others.recv().await, Some(LinkEvent::Up(id(1))));
-        let answer = ask(&one, 2, b"x").await.unwrap();
-        assert_eq!(answer, [id(1).key().as_slice(), b"x"].concat());
+        let response = ask(&one, 2, b"x").await.unwrap();
+        assert_eq!(response, [id(1).key().as_slice(), b"x"].concat());
         assert_eq!(network.take_sent(id(1), id(2)), Sent { messages: 1, bytes: 1 });
         assert!(matches!(ask(&one, 2, b"no").await, Err(LinkError::Refused { .. })));
         assert!(matches!(ask(&one, 2, b"late").await, Err(LinkError::TimedOut { .. })));
@@ -486,21 +512,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_under_way_when_the_link_is_cut_is_lost() {
+    async fn in_flight_request_fails_when_link_is_cut() {
         let (network, [one, _two], _events) = two();
-        one.keep([(id(2), "two:2".to_owned())].into());
+        one.maintain([(id(2), "two:2".to_owned())].into());
         network.delay(id(1), id(2), SECOND / 4);
-        let asked = tokio::spawn(async move { ask(&one, 2, b"x").await });
+        let result = tokio::spawn(async move { ask(&one, 2, b"x").await });
         tokio::task::yield_now().await;
         network.partition(&[&[id(1)], &[id(2)]]);
         network.heal_all();
-        assert!(matches!(asked.await.unwrap(), Err(LinkError::Broken { .. })));
+        assert!(matches!(result.await.unwrap(), Err(LinkError::Broken { .. })));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_came_back_is_another_one() {
+    async fn restarted_node_is_a_new_endpoint() {
         let (network, [one, two], _events) = two();
-        one.keep([(id(2), "two:2".to_owned())].into());
+        one.maintain([(id(2), "two:2".to_owned())].into());
         network.kill(id(2));
         assert!(matches!(ask(&one, 2, b"x").await, Err(LinkError::Unreachable { .. })));
         let (again, _events) = network.join(id(2), "two:2");
@@ -512,17 +538,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_address_is_asked_over_a_link_of_its_own() {
+    async fn request_by_address_uses_transient_link() {
         let (_network, [one, _two], [mut events, _]) = two();
         let body = Bytes::from_static(b"x");
-        let asked = one.ask_address(
+        let result = one.ask_address(
             "two:2".into(),
             Service::Log,
             TraceContext::default(),
             body.clone(),
             SECOND,
         );
-        let (who, _) = asked.await.unwrap();
+        let (who, _) = result.await.unwrap();
         assert_eq!(who, id(2));
         assert_eq!(events.recv().await, Some(LinkEvent::Up(id(2))));
         assert!(matches!(events.recv().await, Some(LinkEvent::Down { .. })));

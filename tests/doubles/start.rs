@@ -3,50 +3,56 @@
 use futures::future::BoxFuture;
 
 use nomad_core::{
-    group::starts::{Introduction, KnownStart, Marks, OwnStarts, StartFlaw, StartVerdict},
+    group::starts::{
+        BootHistory, BootIntroduction, BootRecord, BootRejection, BootVerdict, DurableSeq,
+    },
     model::node_id::NodeId,
 };
-use nomad_ports::{StartKeeper, start_keeper::StartNews};
+use nomad_ports::{BootTracker, start_keeper::BootUpdate};
 
 /// The node's start. It remembers nothing.
 #[derive(Debug)]
-pub struct AnyStart(pub Introduction);
+pub struct StubBootRegistry(pub BootIntroduction);
 
-impl AnyStart {
+impl StubBootRegistry {
     /// A start that nobody has heard of.
     pub fn new(name: u64) -> Self {
-        Self(OwnStarts::first(1, name, Marks::default()).introduce(Marks::default()))
+        Self(BootHistory::first(1, name, DurableSeq::default()).introduce(DurableSeq::default()))
     }
 }
 
-impl StartKeeper for AnyStart {
-    fn introduce(&self) -> Introduction {
+impl BootTracker for StubBootRegistry {
+    fn introduce(&self) -> BootIntroduction {
         self.0.clone()
     }
 
-    fn on_record(&self, _: NodeId) -> Option<KnownStart> {
+    fn record(&self, _: NodeId) -> Option<BootRecord> {
         None
     }
 
-    fn judge(&self, _: NodeId, _: &Introduction, _: Option<KnownStart>) -> StartVerdict {
-        StartVerdict::Later(None)
+    fn verify(&self, _: NodeId, _: &BootIntroduction, _: Option<BootRecord>) -> BootVerdict {
+        BootVerdict::Later(None)
     }
 
-    fn note(&self, _: NodeId, _: Introduction) -> BoxFuture<'static, Result<(), String>> {
+    fn acknowledge(
+        &self,
+        _: NodeId,
+        _: BootIntroduction,
+    ) -> BoxFuture<'static, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }
 
-    fn noted_by(&self, _: NodeId, _: u64, _: u64) {}
+    fn acknowledged_by(&self, _: NodeId, _: u64, _: u64) {}
 
-    fn refused_by(&self, _: NodeId, _: KnownStart, _: StartFlaw) -> bool {
+    fn refused_by(&self, _: NodeId, _: BootRecord, _: BootRejection) -> bool {
         true
     }
 
-    fn news(&self, revision: u64, _: bool) -> StartNews {
-        StartNews { marks: self.0.marks, known: Vec::new(), revision }
+    fn update_since(&self, revision: u64, _: bool) -> BootUpdate {
+        BootUpdate { durable_seq: self.0.durable_seq, known: Vec::new(), revision }
     }
 
-    fn hear(&self, _: NodeId, _: (u64, u64), _: Marks, _: &[KnownStart]) -> bool {
+    fn observe(&self, _: NodeId, _: (u64, u64), _: DurableSeq, _: &[BootRecord]) -> bool {
         true
     }
 }

@@ -6,17 +6,17 @@ use nomad_core::register::SHARDS;
 
 use crate::support::{
     cli::nomad,
-    cluster::SETTLE,
+    cluster::CONVERGE_TIMEOUT,
     eventually,
     json::{all, objects_named},
     node::Node,
 };
 
 /// Never killed: the root, because the node ends with it, and the writer thread, because it is not an actor.
-const LEFT_OUT: [&str; 2] = ["node", "writer"];
+const EXCLUDED: [&str; 2] = ["node", "writer"];
 
 /// Actors that must be in the list. There is also a replica writer for each shard.
-const WANTED: [&str; 14] = [
+const REQUIRED: [&str; 14] = [
     "outbox",
     "ledger",
     "repair_sweeper",
@@ -40,9 +40,9 @@ pub async fn names(node: &Node) -> BTreeSet<String> {
     let names = names.filter_map(|name| name.as_str());
     let short = names.map(|name| name.rsplit('/').next().unwrap_or(name));
     let plain = short.filter_map(|name| name.split('@').next()).map(ToOwned::to_owned);
-    let names: BTreeSet<_> = plain.filter(|name| !LEFT_OUT.contains(&name.as_str())).collect();
+    let names: BTreeSet<_> = plain.filter(|name| !EXCLUDED.contains(&name.as_str())).collect();
     let writers = (0..SHARDS).map(|shard| format!("replica_writer-{shard}"));
-    for wanted in WANTED.map(str::to_owned).into_iter().chain(writers) {
+    for wanted in REQUIRED.map(str::to_owned).into_iter().chain(writers) {
         assert!(names.contains(&wanted), "no {wanted} among {names:?}");
     }
     assert!(names.iter().any(|name| name.starts_with("link:")), "no link among {names:?}");
@@ -69,9 +69,9 @@ pub async fn kill(node: &Node, name: &str) {
     };
     let ran = nomad(["debug", "kill", name]).on(node).run().await;
     // An edge may take the answer with it; a link may have gone by itself.
-    let forgiven = ["edge", "rest"].contains(&name) || name.starts_with("link");
-    assert!(ran.code == 0 || forgiven, "{name}: {}", ran.everything());
-    eventually(&format!("the restart of {name}"), SETTLE, async || {
+    let may_fail = ["edge", "rest"].contains(&name) || name.starts_with("link");
+    assert!(ran.code == 0 || may_fail, "{name}: {}", ran.combined_output());
+    eventually(&format!("the restart of {name}"), CONVERGE_TIMEOUT, async || {
         let now = restarts(node, name).await;
         (now > Some(was) || (now.is_none() && name.starts_with("link"))).then_some(())
     })

@@ -11,7 +11,7 @@ use crate::{
     },
     linearizability::Verdict,
     support::{
-        objects::Answer::{self, *},
+        objects::WriteOutcome::{self, *},
         seed,
     },
 };
@@ -26,19 +26,19 @@ impl IntoResponse for Response {
     }
 }
 
-impl IntoResponse for Answer {
+impl IntoResponse for WriteOutcome {
     fn response(self) -> Response {
         Ended(self)
     }
 }
 
-fn answered(
+fn completed(
     operation: Operation,
     response: impl IntoResponse,
     called_at: u64,
     returned_at: u64,
 ) -> Entry {
-    Entry::answered(operation, response.response(), called_at, returned_at)
+    Entry::completed(operation, response.response(), called_at, returned_at)
 }
 
 #[track_caller]
@@ -55,128 +55,128 @@ fn assert_violation(history: &[Entry], named: &str) {
 }
 
 #[test]
-fn one_after_the_other_is_right() {
+fn sequential_history_is_linearizable() {
     assert_linearizable(&[]);
     assert_linearizable(&[
-        answered(Read, Found(None), 0, 1),
-        answered(Replace(1), Missing, 2, 3),
-        answered(Create(2), Created, 4, 5),
-        answered(Create(3), Exists, 6, 7),
-        answered(Upsert(4), Replaced, 8, 9),
-        answered(Swap(2, 5), Other, 10, 11),
-        answered(Swap(4, 6), Replaced, 12, 13),
-        answered(Read, Found(Some(6)), 14, 15),
-        answered(DeleteIf(4), Unmet, 16, 17),
-        answered(DeleteIf(6), Removed, 18, 19),
-        answered(Delete, Missing, 20, 21),
-        answered(Swap(6, 7), Unmet, 22, 23),
-        answered(Upsert(8), Created, 24, 25),
-        answered(Delete, Removed, 26, 27),
-        answered(Read, Found(None), 28, 29),
+        completed(Read, Found(None), 0, 1),
+        completed(Replace(1), Missing, 2, 3),
+        completed(Create(2), Created, 4, 5),
+        completed(Create(3), Exists, 6, 7),
+        completed(Upsert(4), Replaced, 8, 9),
+        completed(Swap(2, 5), VersionMismatch, 10, 11),
+        completed(Swap(4, 6), Replaced, 12, 13),
+        completed(Read, Found(Some(6)), 14, 15),
+        completed(DeleteIf(4), Unmet, 16, 17),
+        completed(DeleteIf(6), Removed, 18, 19),
+        completed(Delete, Missing, 20, 21),
+        completed(Swap(6, 7), Unmet, 22, 23),
+        completed(Upsert(8), Created, 24, 25),
+        completed(Delete, Removed, 26, 27),
+        completed(Read, Found(None), 28, 29),
     ]);
 }
 
 #[test]
-fn a_lost_write_is_caught() {
+fn lost_write_is_detected() {
     assert_violation(
-        &[answered(Create(1), Created, 0, 1), answered(Read, Found(None), 2, 3)],
+        &[completed(Create(1), Created, 0, 1), completed(Read, Found(None), 2, 3)],
         "Found(None)",
     );
     assert_violation(
         &[
-            answered(Create(1), Created, 0, 1),
-            answered(Upsert(2), Replaced, 2, 3),
-            answered(Read, Found(Some(1)), 4, 5),
+            completed(Create(1), Created, 0, 1),
+            completed(Upsert(2), Replaced, 2, 3),
+            completed(Read, Found(Some(1)), 4, 5),
         ],
         "Found(Some(1))",
     );
     // Also when it is another write that shows it.
     assert_violation(
-        &[answered(Create(1), Created, 0, 1), answered(Upsert(2), Created, 2, 3)],
+        &[completed(Create(1), Created, 0, 1), completed(Upsert(2), Created, 2, 3)],
         "Upsert(2)",
     );
     assert_violation(
-        &[answered(Create(1), Created, 0, 1), answered(Delete, Missing, 2, 3)],
+        &[completed(Create(1), Created, 0, 1), completed(Delete, Missing, 2, 3)],
         "Delete",
     );
 }
 
 #[test]
-fn a_stale_read_is_caught() {
+fn stale_read_is_detected() {
     // Both reads run beside the write; the one that begins after the other ended may not go back.
-    let write = answered(Upsert(2), Replaced, 10, 100);
-    let first = answered(Create(1), Created, 0, 1);
-    let new = answered(Read, Found(Some(2)), 20, 30);
-    let old = |called_at, returned_at| answered(Read, Found(Some(1)), called_at, returned_at);
+    let write = completed(Upsert(2), Replaced, 10, 100);
+    let first = completed(Create(1), Created, 0, 1);
+    let new = completed(Read, Found(Some(2)), 20, 30);
+    let old = |called_at, returned_at| completed(Read, Found(Some(1)), called_at, returned_at);
     assert_linearizable(&[first.clone(), write.clone(), new.clone(), old(15, 25)]);
     assert_violation(&[first, write, new, old(40, 50)], "Found(Some(1))");
 }
 
 #[test]
-fn a_double_create_is_caught() {
-    let both = [answered(Create(1), Created, 0, 10), answered(Create(2), Created, 5, 15)];
+fn double_create_is_detected() {
+    let both = [completed(Create(1), Created, 0, 10), completed(Create(2), Created, 5, 15)];
     assert_violation(&both, "Create");
     // With a delete between them it is none.
-    assert_linearizable(&[both[0].clone(), both[1].clone(), answered(Delete, Removed, 6, 12)]);
+    assert_linearizable(&[both[0].clone(), both[1].clone(), completed(Delete, Removed, 6, 12)]);
 }
 
 #[test]
-fn two_swaps_of_one_version_are_caught() {
-    let create = answered(Create(1), Created, 0, 1);
-    let swaps = [answered(Swap(1, 2), Replaced, 2, 10), answered(Swap(1, 3), Replaced, 3, 9)];
+fn two_swaps_of_one_version_are_detected() {
+    let create = completed(Create(1), Created, 0, 1);
+    let swaps = [completed(Swap(1, 2), Replaced, 2, 10), completed(Swap(1, 3), Replaced, 3, 9)];
     assert_violation(&[create, swaps[0].clone(), swaps[1].clone()], "Swap");
 }
 
 #[test]
-fn a_resurrection_is_caught() {
+fn resurrection_is_detected() {
     assert_violation(
         &[
-            answered(Create(1), Created, 0, 1),
-            answered(Delete, Removed, 2, 3),
-            answered(Read, Found(None), 4, 5),
-            answered(Read, Found(Some(1)), 6, 7),
+            completed(Create(1), Created, 0, 1),
+            completed(Delete, Removed, 2, 3),
+            completed(Read, Found(None), 4, 5),
+            completed(Read, Found(Some(1)), 6, 7),
         ],
         "Found(Some(1))",
     );
 }
 
 #[test]
-fn a_refusal_that_nothing_justifies_is_caught() {
-    assert_violation(&[answered(Create(1), Exists, 0, 1)], "Exists");
+fn unjustified_refusal_is_detected() {
+    assert_violation(&[completed(Create(1), Exists, 0, 1)], "Exists");
     assert_violation(
-        &[answered(Create(1), Created, 0, 1), answered(Swap(1, 2), Unmet, 2, 3)],
+        &[completed(Create(1), Created, 0, 1), completed(Swap(1, 2), Unmet, 2, 3)],
         "Unmet",
     );
 }
 
 #[test]
-fn what_nobody_knows_may_happen_at_any_time_or_never() {
+fn unknown_outcome_applies_late_or_never() {
     let lost = Entry::unknown(Create(1), 5);
-    assert_linearizable(&[lost.clone(), answered(Read, Found(None), 6, 7)]);
+    assert_linearizable(&[lost.clone(), completed(Read, Found(None), 6, 7)]);
     assert_linearizable(&[
         lost.clone(),
-        answered(Read, Found(None), 6, 7),
-        answered(Read, Found(Some(1)), 900, 901),
+        completed(Read, Found(None), 6, 7),
+        completed(Read, Found(Some(1)), 900, 901),
     ]);
     // Once only, and not before it was asked.
-    let found = answered(Read, Found(Some(1)), 6, 7);
-    let gone = answered(Delete, Removed, 8, 9);
-    let again = answered(Read, Found(Some(1)), 10, 11);
+    let found = completed(Read, Found(Some(1)), 6, 7);
+    let gone = completed(Delete, Removed, 8, 9);
+    let again = completed(Read, Found(Some(1)), 10, 11);
     assert_linearizable(&[lost.clone(), found.clone(), gone.clone()]);
     assert_violation(&[lost.clone(), found, gone, again], "Found(Some(1))");
-    assert_violation(&[lost, answered(Read, Found(Some(1)), 1, 2)], "Found(Some(1))");
+    assert_violation(&[lost, completed(Read, Found(Some(1)), 1, 2)], "Found(Some(1))");
     // A delete of which nobody knows explains an absence.
     assert_linearizable(&[
-        answered(Create(1), Created, 0, 1),
+        completed(Create(1), Created, 0, 1),
         Entry::unknown(Delete, 2),
-        answered(Read, Found(Some(1)), 3, 4),
-        answered(Create(2), Created, 50, 60),
+        completed(Read, Found(Some(1)), 3, 4),
+        completed(Create(2), Created, 50, 60),
     ]);
 }
 
 /// The state and the response after one operation on a single copy.
 fn apply(state: State, operation: Operation) -> (State, Response) {
-    let (state, answer) = match (operation, state) {
+    let (state, outcome) = match (operation, state) {
         (Read, state) => return (state, Found(state)),
         (Create(value) | Upsert(value), None) => (Some(value), Created),
         (Create(_), state) => (state, Exists),
@@ -185,9 +185,9 @@ fn apply(state: State, operation: Operation) -> (State, Response) {
         (Delete, Some(_)) => (None, Removed),
         (DeleteIf(from), Some(held)) if from == held => (None, Removed),
         (_, None) => (None, Missing),
-        (_, state) => (state, Other),
+        (_, state) => (state, VersionMismatch),
     };
-    (state, Ended(answer))
+    (state, Ended(outcome))
 }
 
 /// A history of `count` operations of five clients on such a copy: each takes effect somewhere between its call and its
@@ -226,14 +226,14 @@ fn history(rng: &mut SmallRng, count: u64) -> Vec<Entry> {
         }
         let (after, response) = apply(state, operation);
         (state, last) = (after, state.unwrap_or(last));
-        entries.push(answered(operation, response, called_at, returned_at));
+        entries.push(completed(operation, response, called_at, returned_at));
     }
     entries
 }
 
 /// A history of what really happened is always accepted, however long it is.
 #[test]
-fn what_one_copy_did_is_right() {
+fn single_copy_history_is_linearizable() {
     let mut rng = SmallRng::seed_from_u64(seed());
     for length in [3, 10, 40, 150, 400] {
         for _ in 0..40 {
@@ -246,9 +246,9 @@ fn what_one_copy_did_is_right() {
 
 /// Whether a response fits the expected one. Some refusals cannot be told apart.
 fn fits(response: Response, expected: Response) -> bool {
-    let refusal = |response| matches!(response, Ended(Exists | Missing | Other | Unmet));
-    let unsaid = |response| matches!(response, Ended(Exists | Other | Unmet));
-    response == expected || (unsaid(response) && refusal(expected))
+    let refusal = |response| matches!(response, Ended(Exists | Missing | VersionMismatch | Unmet));
+    let is_unspecified = |response| matches!(response, Ended(Exists | VersionMismatch | Unmet));
+    response == expected || (is_unspecified(response) && refusal(expected))
 }
 
 /// Whether some order explains it, by trying them all.
@@ -268,7 +268,7 @@ fn brute_force(left: &[Entry], state: State) -> bool {
 
 /// Short histories with one answer changed: the search and brute force always agree.
 #[test]
-fn the_search_agrees_with_trying_every_order() {
+fn checker_agrees_with_brute_force() {
     let mut rng = SmallRng::seed_from_u64(seed() ^ 1);
     let (mut good, mut bad) = (0, 0);
     for _ in 0..4_000 {
@@ -282,7 +282,7 @@ fn the_search_agrees_with_trying_every_order() {
                 Ended(Created) => Ended(Replaced),
                 Ended(Removed) => Ended(Missing),
                 Ended(_) if removes => Ended(Removed),
-                Ended(Exists | Other) => Ended(Created),
+                Ended(Exists | VersionMismatch) => Ended(Created),
                 Ended(_) => Ended(Replaced),
             };
         }

@@ -16,8 +16,8 @@ use crate::{
     entry::{Entry, Operation, Response, State, Value},
     histories::{Addresses, AllowedStates, Clients, FastObject, Histories, member_name},
     support::{
-        load::{content, sequence_of},
-        objects::{Answer, Done, Edge, Failed, Held, Mode, When},
+        load::{content, parse_sequence},
+        objects::{Edge, Mode, Precondition, ReadValue, RequestError, WriteOutcome, WriteResponse},
         unix_now,
     },
 };
@@ -28,7 +28,7 @@ const FAST_OBJECTS_EACH: usize = 6;
 const MIXED_OBJECTS: usize = 12;
 
 /// The pause of a client after a failed request.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Two writes of one object at two nodes within a millisecond of the wall clock have no order.
 const CLOCK_STEP: Duration = Duration::from_millis(2);
@@ -118,18 +118,18 @@ fn plan(rng: &mut SmallRng, value: Value, known: Option<&(Value, String)>) -> (O
     }
 }
 
-fn when(operation: Operation, known: Option<&(Value, String)>) -> When {
-    let version = || When::Version(known.map(|known| known.1.clone()).unwrap_or_default());
+fn precondition(operation: Operation, known: Option<&(Value, String)>) -> Precondition {
+    let version = || Precondition::Version(known.map(|known| known.1.clone()).unwrap_or_default());
     match operation {
-        Operation::Create(_) => When::Absent,
-        Operation::Replace(_) => When::Present,
+        Operation::Create(_) => Precondition::Absent,
+        Operation::Replace(_) => Precondition::Present,
         Operation::Swap(..) | Operation::DeleteIf(_) => version(),
-        Operation::Upsert(_) | Operation::Delete | Operation::Read => When::Always,
+        Operation::Upsert(_) | Operation::Delete | Operation::Read => Precondition::Always,
     }
 }
 
 /// What an operation writes.
-fn written(operation: Operation) -> State {
+fn written_state(operation: Operation) -> State {
     match operation {
         Operation::Create(value) | Operation::Upsert(value) | Operation::Replace(value) => {
             Some(value)
@@ -144,12 +144,12 @@ fn written(operation: Operation) -> State {
 async fn safe_client(workload: Arc<Workload>, mut rng: SmallRng) {
     let mut clients = Clients::default();
     while !workload.is_stopped() {
-        let Some((life, member)) = workload.addresses.pick(&mut rng) else {
-            sleep(PAUSE).await;
+        let Some((generation, member)) = workload.addresses.pick(&mut rng) else {
+            sleep(RETRY_DELAY).await;
             continue;
         };
-        let (histories, member_name) = (&workload.histories, member_name(life.0, &member));
-        let client = clients.of(life, &member);
+        let (histories, member_name) = (&workload.histories, member_name(generation.0, &member));
+        let client = clients.of(generation, &member);
         let id = histories.pick(&mut rng, SAFE_OBJECTS);
         if rng.random_ratio(1, 8) {
             let mode = *[Mode::Fast, Mode::Parallel].choose(&mut rng).unwrap();
@@ -168,10 +168,10 @@ async fn safe_client(workload: Arc<Workload>, mut rng: SmallRng) {
         }
         let known = histories.last_known(&id);
         let (operation, edge) = plan(&mut rng, workload.value(), known.as_ref());
-        let when = when(operation, known.as_ref());
-        let writes = written(operation);
+        let when = precondition(operation, known.as_ref());
+        let writes = written_state(operation);
         if let Some(value) = writes {
-            histories.will_write(&id, value);
+            histories.record_intent(&id, value);
         }
         let called_at = histories.now();
         let ended = match (operation, writes) {
@@ -183,19 +183,19 @@ async fn safe_client(workload: Arc<Workload>, mut rng: SmallRng) {
                 let bytes = content(&id, value);
                 let done = client.write(edge, Mode::Safe, &id, bytes, &when).await;
                 done.map(|done| {
-                    let version = done.version.filter(|_| is_written(done.answer));
-                    (Response::Ended(done.answer), version)
+                    let version = done.version.filter(|_| is_written(done.outcome));
+                    (Response::Ended(done.outcome), version)
                 })
             }
             (_, None) => {
                 let done = client.delete(edge, Mode::Safe, &id, &when).await;
-                done.map(|done| (Response::Ended(done.answer), None))
+                done.map(|done| (Response::Ended(done.outcome), None))
             }
         };
         let returned_at = histories.now();
         let failed = ended.is_err();
         histories.record_timing(called_at, true, &ended);
-        let who = format!("{edge:?} {member_name}");
+        let label = format!("{edge:?} {member_name}");
         match ended {
             Ok((response, version)) => {
                 if let (Some(value), Some(version)) = (writes, version) {
@@ -203,28 +203,32 @@ async fn safe_client(workload: Arc<Workload>, mut rng: SmallRng) {
                 }
                 histories.record(
                     &id,
-                    Entry { who, ..Entry::answered(operation, response, called_at, returned_at) },
+                    Entry {
+                        label,
+                        ..Entry::completed(operation, response, called_at, returned_at)
+                    },
                 );
                 workload.acks.fetch_add(1, Relaxed);
             }
             // Nothing was done, and nothing will be done. So it is not part of the history.
-            Err(Failed::NotDone(text)) => {
+            Err(RequestError::NotApplied(text)) => {
                 let entry = Entry { returned_at, ..Entry::unknown(operation, called_at) };
-                histories.record_refused(&id, &Entry { who: format!("{who}: {text}"), ..entry });
+                histories
+                    .record_refused(&id, &Entry { label: format!("{label}: {text}"), ..entry });
             }
-            Err(Failed::Unknown(text)) => {
-                let who = format!("{who}: {text}");
-                histories.record(&id, Entry { who, ..Entry::unknown(operation, called_at) });
+            Err(RequestError::Unknown(text)) => {
+                let label = format!("{label}: {text}");
+                histories.record(&id, Entry { label, ..Entry::unknown(operation, called_at) });
             }
         }
         if failed {
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
-fn is_written(answer: Answer) -> bool {
-    matches!(answer, Answer::Created | Answer::Replaced)
+fn is_written(outcome: WriteOutcome) -> bool {
+    matches!(outcome, WriteOutcome::Created | WriteOutcome::Replaced)
 }
 
 // ---- fast, one writer of each object ----
@@ -234,31 +238,33 @@ async fn fast_client(workload: Arc<Workload>, mut rng: SmallRng, number: usize) 
     let mut clients = Clients::default();
     let mut turns = [0; FAST_OBJECTS_EACH];
     while !workload.is_stopped() {
-        let Some((life, member)) = workload.addresses.pick(&mut rng) else {
-            sleep(PAUSE).await;
+        let Some((generation, member)) = workload.addresses.pick(&mut rng) else {
+            sleep(RETRY_DELAY).await;
             continue;
         };
         let slot = rng.random_range(0..FAST_OBJECTS_EACH);
         let id = format!("fast/{number}-{slot}-{}", turns[slot]);
         let (edge, value, called_at) =
             (*Edge::ALL.choose(&mut rng).unwrap(), workload.value(), workload.histories.now());
-        let client = clients.of(life, &member);
+        let client = clients.of(generation, &member);
         let deletes = rng.random_ratio(1, 5);
         let (state, ended) = if deletes {
-            (None, client.delete(edge, Mode::Fast, &id, &When::Always).await)
+            (None, client.delete(edge, Mode::Fast, &id, &Precondition::Always).await)
         } else {
             let conditions = match edge {
-                Edge::Resource => [When::Always, When::Absent, When::Present],
-                _ => [When::Present, When::Absent, When::Present],
+                Edge::Resource => {
+                    [Precondition::Always, Precondition::Absent, Precondition::Present]
+                }
+                _ => [Precondition::Present, Precondition::Absent, Precondition::Present],
             };
-            let (when, bytes) = (conditions.choose(&mut rng).unwrap(), content(&id, value));
-            (Some(value), client.write(edge, Mode::Fast, &id, bytes, when).await)
+            let (precondition, bytes) = (conditions.choose(&mut rng).unwrap(), content(&id, value));
+            (Some(value), client.write(edge, Mode::Fast, &id, bytes, precondition).await)
         };
         workload.histories.record_timing(called_at, false, &ended);
         let full = {
             let mut fast = workload.allowed.fast.lock().unwrap();
             let fast = fast.entry(id).or_default();
-            note_fast(fast, state, &ended, life.0);
+            record_fast_write(fast, state, &ended, generation.0);
             fast.is_full()
         };
         if full {
@@ -267,7 +273,7 @@ async fn fast_client(workload: Arc<Workload>, mut rng: SmallRng, number: usize) 
         match ended {
             Ok(_) => workload.acks.fetch_add(1, Relaxed),
             Err(_) => {
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
                 0
             }
         };
@@ -275,17 +281,22 @@ async fn fast_client(workload: Arc<Workload>, mut rng: SmallRng, number: usize) 
     }
 }
 
-fn note_fast(fast: &mut FastObject, state: State, ended: &Result<Done, Failed>, at: usize) {
+fn record_fast_write(
+    fast: &mut FastObject,
+    state: State,
+    ended: &Result<WriteResponse, RequestError>,
+    at: usize,
+) {
     fast.count += 1;
-    fast.asked.extend(state);
+    fast.sent_values.extend(state);
     match ended {
-        Ok(done) if is_written(done.answer) || done.answer == Answer::Removed => {
+        Ok(done) if is_written(done.outcome) || done.outcome == WriteOutcome::Removed => {
             fast.acknowledged = state;
             (fast.at, fast.may_be_lost) = (Some(at), false);
         }
         // Refused because of what this member knew about the object. Nothing was done.
-        Ok(_) | Err(Failed::NotDone(_)) => {}
-        Err(Failed::Unknown(_)) => {
+        Ok(_) | Err(RequestError::NotApplied(_)) => {}
+        Err(RequestError::Unknown(_)) => {
             fast.unknown.insert(state);
         }
     }
@@ -304,15 +315,15 @@ fn is_ahead(version: &str) -> bool {
 async fn mixed_client(workload: Arc<Workload>, mut rng: SmallRng) {
     let mut clients = Clients::default();
     while !workload.is_stopped() {
-        let Some((life, member)) = workload.addresses.pick(&mut rng) else {
-            sleep(PAUSE).await;
+        let Some((generation, member)) = workload.addresses.pick(&mut rng) else {
+            sleep(RETRY_DELAY).await;
             continue;
         };
         let id = format!("mixed/{}", rng.random_range(0..MIXED_OBJECTS));
-        let client = clients.of(life, &member);
-        let (mode, value) = (*Mode::OF_WRITES.choose(&mut rng).unwrap(), workload.value());
+        let client = clients.of(generation, &member);
+        let (mode, value) = (*Mode::WRITE_MODES.choose(&mut rng).unwrap(), workload.value());
         let (bytes, called_at) = (content(&id, value), workload.histories.now());
-        let ended = client.write(Edge::Resource, mode, &id, bytes, &When::Always).await;
+        let ended = client.write(Edge::Resource, mode, &id, bytes, &Precondition::Always).await;
         workload.histories.record_timing(called_at, mode == Mode::Safe, &ended);
         let failed = ended.is_err();
         {
@@ -320,30 +331,30 @@ async fn mixed_client(workload: Arc<Workload>, mut rng: SmallRng) {
             let mixed = mixed.entry(id).or_default();
             match ended {
                 // Rule 23: once that node's clock is right again, the write gets another version.
-                Ok(Done { version: Some(version), .. }) if is_ahead(&version) => {
+                Ok(WriteResponse { version: Some(version), .. }) if is_ahead(&version) => {
                     mixed.unknown.insert(value);
                     workload.acks.fetch_add(1, Relaxed);
                 }
-                Ok(Done { version: Some(version), .. }) => {
-                    let other = mixed.acknowledged.insert(version.clone(), (value, life.0));
+                Ok(WriteResponse { version: Some(version), .. }) => {
+                    let other = mixed.acknowledged.insert(version.clone(), (value, generation.0));
                     assert_eq!(other, None, "the version {version} was given twice");
                     workload.acks.fetch_add(1, Relaxed);
                 }
                 Ok(done) => panic!("no version: {done:?}"),
-                Err(Failed::NotDone(_)) => {}
-                Err(Failed::Unknown(_)) => {
+                Err(RequestError::NotApplied(_)) => {}
+                Err(RequestError::Unknown(_)) => {
                     mixed.unknown.insert(value);
                 }
             }
         }
         if failed {
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         // Whatever is read, in any mode, was written as a whole.
         let mode = *Mode::ALL.choose(&mut rng).unwrap();
         let id = format!("mixed/{}", rng.random_range(0..MIXED_OBJECTS));
-        if let Ok(Some(Held { value, .. })) = client.read(Edge::Grpc, mode, &id).await {
-            sequence_of(&id, &value);
+        if let Ok(Some(ReadValue { value, .. })) = client.read(Edge::Grpc, mode, &id).await {
+            parse_sequence(&id, &value);
             workload.acks.fetch_add(1, Relaxed);
         }
     }

@@ -8,7 +8,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::support::{node::Builder, say};
+use crate::support::{node::Builder, report};
 
 /// The clocks of some nodes.
 pub struct Clocks {
@@ -27,7 +27,7 @@ impl Clocks {
         };
         let named = std::env::var_os("NOMAD_FAKETIME").map(PathBuf::from);
         let Some(library) = named.or_else(usual) else {
-            say(&format!("{test} is SKIPPED, no libfaketime here: apt-get install faketime"));
+            report(&format!("{test} is SKIPPED, no libfaketime here: apt-get install faketime"));
             return None;
         };
         assert!(library.exists(), "NOMAD_FAKETIME={}: there is no such file", library.display());

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::{
     linearizability::{Action, Condition, History, Operation as Step, Outcome, Seen, Verdict},
-    support::objects::Answer,
+    support::objects::WriteOutcome,
 };
 
 /// A number that stands for the bytes that were written.
@@ -45,7 +45,7 @@ pub enum Response {
     /// The answer to a read.
     Found(State),
     /// The answer to a write or a delete.
-    Ended(Answer),
+    Ended(WriteOutcome),
 }
 
 /// One operation of a history.
@@ -60,23 +60,23 @@ pub struct Entry {
     /// When it was answered; [`NEVER`] with an unknown outcome.
     pub returned_at: u64,
     /// Who asked whom, for a history that is shown.
-    pub who: String,
+    pub label: String,
 }
 
 impl Entry {
     /// An operation that was answered.
-    pub fn answered(
+    pub fn completed(
         operation: Operation,
         response: Response,
         called_at: u64,
         returned_at: u64,
     ) -> Self {
-        Self { operation, response: Some(response), called_at, returned_at, who: String::new() }
+        Self { operation, response: Some(response), called_at, returned_at, label: String::new() }
     }
 
     /// An operation whose outcome nobody knows.
     pub fn unknown(operation: Operation, called_at: u64) -> Self {
-        Self { operation, response: None, called_at, returned_at: NEVER, who: String::new() }
+        Self { operation, response: None, called_at, returned_at: NEVER, label: String::new() }
     }
 
     fn step(&self) -> Step {
@@ -91,20 +91,20 @@ impl Entry {
             Operation::DeleteIf(from) => Action::Delete { condition: Condition::Is(from) },
         };
         let ended = self.response.map(|response| (self.returned_at, outcome(response)));
-        Step { action, began: self.called_at, ended, wall: (0, 0), by: 0 }
+        Step { action, began: self.called_at, ended, wall: (0, 0), client: 0 }
     }
 }
 
 fn outcome(response: Response) -> Outcome {
     match response {
         Response::Found(state) => Outcome::Read(state),
-        Response::Ended(Answer::Created) => Outcome::Done { created: Some(true) },
-        Response::Ended(Answer::Replaced) => Outcome::Done { created: Some(false) },
-        Response::Ended(Answer::Removed) => Outcome::Done { created: None },
-        Response::Ended(Answer::Missing) => Outcome::Refused(Seen::Nothing),
-        Response::Ended(Answer::Exists | Answer::Other | Answer::Unmet) => {
-            Outcome::Refused(Seen::Unsaid)
-        }
+        Response::Ended(WriteOutcome::Created) => Outcome::Done { created: Some(true) },
+        Response::Ended(WriteOutcome::Replaced) => Outcome::Done { created: Some(false) },
+        Response::Ended(WriteOutcome::Removed) => Outcome::Done { created: None },
+        Response::Ended(WriteOutcome::Missing) => Outcome::Refused(Seen::Nothing),
+        Response::Ended(
+            WriteOutcome::Exists | WriteOutcome::VersionMismatch | WriteOutcome::Unmet,
+        ) => Outcome::Refused(Seen::Unspecified),
     }
 }
 
@@ -120,7 +120,7 @@ impl fmt::Display for Entry {
         write!(
             f,
             "{} .. {returned_at}  {:?} -> {response}  {}",
-            self.called_at, self.operation, self.who
+            self.called_at, self.operation, self.label
         )
     }
 }
@@ -153,7 +153,7 @@ pub fn first_violation(entries: &[Entry]) -> Option<&Entry> {
 }
 
 /// A history in lines, in the order of the requests. The first violation is marked.
-pub fn shown(entries: &[Entry]) -> String {
+pub fn format_history(entries: &[Entry]) -> String {
     let first_violation = first_violation(entries);
     let mut sorted: Vec<_> = entries.iter().collect();
     sorted.sort_by_key(|entry| entry.called_at);

@@ -11,11 +11,11 @@ use crate::{
     clients::Workload,
     support::{
         cli,
-        cluster::{Cluster, SETTLE, View, short},
-        copies::{copy, dir_of, elsewhere},
-        load::holders,
-        objects::{Answer, Client, Edge, Member, Mode, When},
-        say,
+        cluster::{CONVERGE_TIMEOUT, Cluster, View, short},
+        copies::{builder_on_other_host, copy, node_data_dir},
+        load::ledger_replicas,
+        objects::{Client, Edge, Member, Mode, Precondition, WriteOutcome},
+        report,
     },
 };
 
@@ -23,7 +23,7 @@ use crate::{
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number under which clients know a copy of a member.
-const TWIN: usize = 100;
+const CLONE_NUMBER: usize = 100;
 
 /// How many probe objects there are. Their replicas show whether the group is healthy.
 const PROBES: usize = 20;
@@ -48,9 +48,9 @@ pub enum Fault {
     /// One loses its disk, and comes back with a new node id.
     Wipe,
     /// One gets an older copy of its disk back. The others refuse it, and it comes back with a new node id.
-    PutBack,
+    Rollback,
     /// A copy of one runs beside it, on another machine. The others refuse the copy.
-    Twin,
+    RunClone,
     /// The guest member joins, or leaves.
     JoinOrLeave,
     /// The number of replicas changes.
@@ -82,7 +82,7 @@ pub struct FaultInjector {
     /// The members: first those that stay, then the guest, which joins and leaves.
     pub cluster: Cluster,
     /// How many stay.
-    pub staying: usize,
+    pub permanent_count: usize,
     /// How many replicas each object has.
     pub factor: usize,
     workload: Arc<Workload>,
@@ -99,9 +99,9 @@ impl FaultInjector {
         rng: SmallRng,
         tasks: Vec<JoinHandle<()>>,
     ) -> Self {
-        let staying = cluster.running().len();
+        let permanent_count = cluster.running().len();
         workload.addresses.update(&cluster);
-        Self { cluster, staying, factor: 3, workload, rng, tasks, injected: Vec::new() }
+        Self { cluster, permanent_count, factor: 3, workload, rng, tasks, injected: Vec::new() }
     }
 
     /// Writes the probe objects.
@@ -110,23 +110,32 @@ impl FaultInjector {
         for id in probe_ids() {
             // On a busy machine a try may come to nothing, or be answered too late.
             let written = async || {
-                let put = client.write(Edge::Grpc, Mode::Safe, &id, "probe".into(), &When::Absent);
+                let put = client.write(
+                    Edge::Grpc,
+                    Mode::Safe,
+                    &id,
+                    "probe".into(),
+                    &Precondition::Absent,
+                );
                 put.await.ok()
             };
-            let done = self.cluster.eventually(&id, SETTLE, written).await;
-            assert!(matches!(done.answer, Answer::Created | Answer::Exists), "{id}: {done:?}");
+            let done = self.cluster.eventually(&id, CONVERGE_TIMEOUT, written).await;
+            assert!(
+                matches!(done.outcome, WriteOutcome::Created | WriteOutcome::Exists),
+                "{id}: {done:?}"
+            );
         }
     }
 
     /// Waits for a random time, at most so many seconds.
-    async fn random_pause(&mut self, seconds: u64) {
+    async fn random_sleep(&mut self, seconds: u64) {
         let span = Duration::from_millis(self.rng.random_range(1..=seconds * 1_000));
         sleep(span).await;
     }
 
     /// One of the members that stay.
     fn random_member(&mut self) -> usize {
-        self.rng.random_range(0..self.staying)
+        self.rng.random_range(0..self.permanent_count)
     }
 
     /// Injects one fault from the list, and waits until its members run again.
@@ -166,12 +175,12 @@ impl FaultInjector {
                 self.log(fault, &[victim]);
                 self.workload.addresses.forget(victim);
                 self.cluster.stop(victim).await;
-                self.random_pause(2).await;
+                self.random_sleep(2).await;
                 self.restart(&[victim]).await;
             }
             Fault::Wipe => self.wipe().await,
-            Fault::PutBack => self.put_back().await,
-            Fault::Twin => self.run_twin().await,
+            Fault::Rollback => self.roll_back().await,
+            Fault::RunClone => self.run_clone().await,
             Fault::JoinOrLeave => self.join_or_leave().await,
             Fault::ReplicationFactor => self.change_replication_factor().await,
         }
@@ -180,7 +189,7 @@ impl FaultInjector {
 
     fn random_pair(&mut self) -> [usize; 2] {
         let one = self.random_member();
-        [one, (one + self.rng.random_range(1..self.staying)) % self.staying]
+        [one, (one + self.rng.random_range(1..self.permanent_count)) % self.permanent_count]
     }
 
     fn log(&self, fault: impl std::fmt::Debug, victims: &[usize]) {
@@ -198,7 +207,7 @@ impl FaultInjector {
         for victim in victims {
             self.cluster.kill_9(*victim);
         }
-        self.random_pause(seconds).await;
+        self.random_sleep(seconds).await;
         self.restart(victims).await;
     }
 
@@ -214,7 +223,7 @@ impl FaultInjector {
         for victim in victims {
             self.cluster.pause(*victim);
         }
-        self.random_pause(4).await;
+        self.random_sleep(4).await;
         for victim in victims {
             self.cluster.resume(*victim);
         }
@@ -225,19 +234,19 @@ impl FaultInjector {
     /// a majority of any object's replicas.
     pub async fn wait_until_healthy(&self) {
         let running = self.cluster.running();
-        self.cluster.agree(running.iter().copied(), HEALTHY_TIMEOUT).await;
+        self.cluster.wait_for_group(running.iter().copied(), HEALTHY_TIMEOUT).await;
         let (http, ids) = (self.cluster.node(running[0]).http(), probe_ids());
         let (members, factor) = (self.cluster.ids(running.iter().copied()), self.factor);
         self.cluster
             .eventually("every probe has its replicas", HEALTHY_TIMEOUT, async || {
-                let held = holders(&http, &ids).await;
+                let held = ledger_replicas(&http, &ids).await;
                 let right = |by: &std::collections::BTreeSet<String>| {
                     by.len() == factor.min(members.len()) && by.is_subset(&members)
                 };
                 held.values().all(right).then_some(())
             })
             .await;
-        self.cluster.agree(running, HEALTHY_TIMEOUT).await;
+        self.cluster.wait_for_group(running, HEALTHY_TIMEOUT).await;
     }
 
     async fn wipe(&mut self) {
@@ -248,7 +257,7 @@ impl FaultInjector {
         self.cluster.kill_9(victim);
         self.cluster.wipe(victim);
         self.workload.allowed.disk_lost(victim);
-        self.random_pause(2).await;
+        self.random_sleep(2).await;
         self.restart(&[victim]).await;
         self.wait_until_healthy().await;
     }
@@ -258,41 +267,45 @@ impl FaultInjector {
         let copied = self.cluster.dir().join("copy");
         self.log("is copied", &[victim]);
         self.cluster.kill_9(victim);
-        copy(&dir_of(&self.cluster, victim), &copied);
+        copy(&node_data_dir(&self.cluster, victim), &copied);
         self.restart(&[victim]).await;
         self.wait_until_healthy().await;
         copied
     }
 
-    async fn put_back(&mut self) {
+    async fn roll_back(&mut self) {
         let victim = self.random_member();
         let copied = self.copy_disk(victim).await;
         self.workload.addresses.forget(victim);
         self.cluster.kill_9(victim);
         self.workload.allowed.disk_lost(victim);
         self.log("has the disk that was copied", &[victim]);
-        copy(&copied, &dir_of(&self.cluster, victim));
-        drop(elsewhere(&self.cluster, &dir_of(&self.cluster, victim)).refused().await);
+        copy(&copied, &node_data_dir(&self.cluster, victim));
+        drop(
+            builder_on_other_host(&self.cluster, &node_data_dir(&self.cluster, victim))
+                .start_fenced()
+                .await,
+        );
         self.cluster.start_as_new(victim).await;
         self.workload.addresses.update(&self.cluster);
         self.log("is a new member", &[victim]);
         self.wait_until_healthy().await;
     }
 
-    async fn run_twin(&mut self) {
+    async fn run_clone(&mut self) {
         let victim = self.random_member();
         let copied = self.copy_disk(victim).await;
-        let twin = elsewhere(&self.cluster, &copied).refused().await;
+        let clone = builder_on_other_host(&self.cluster, &copied).start_fenced().await;
         self.log("has a twin", &[victim]);
         // What clients ask of it has to be refused, or to be true.
-        self.workload.addresses.add(TWIN, Member::of("twin", &twin));
-        self.random_pause(3).await;
-        self.workload.addresses.forget(TWIN);
+        self.workload.addresses.add(CLONE_NUMBER, Member::of("twin", &clone));
+        self.random_sleep(3).await;
+        self.workload.addresses.forget(CLONE_NUMBER);
     }
 
     async fn join_or_leave(&mut self) {
-        let guest = self.staying;
-        if self.cluster.len() == self.staying {
+        let guest = self.permanent_count;
+        if self.cluster.len() == self.permanent_count {
             let builder = self.cluster.builder_without_bootstrap();
             let first = self.cluster.node(0).overlay();
             let builder = builder.arg("--bootstrap").arg(&first);
@@ -303,7 +316,7 @@ impl FaultInjector {
             self.log("leaves", &[guest]);
             let ran = cli::nomad(["leave"]).on(self.cluster.node(guest)).run().await;
             self.workload.addresses.forget(guest);
-            eprintln!("            nomad leave: {} {}", ran.code, ran.everything().trim());
+            eprintln!("            nomad leave: {} {}", ran.code, ran.combined_output().trim());
             self.cluster.kill_9(guest);
         } else {
             self.restart(&[guest]).await;
@@ -315,15 +328,15 @@ impl FaultInjector {
             [3, 4, 5].into_iter().filter(|factor| *factor != self.factor).collect();
         let factor = *others.choose(&mut self.rng).unwrap();
         self.wait_until_healthy().await;
-        let asked = self.random_member();
-        self.log(format!("{factor} replicas"), &[asked]);
-        let http = self.cluster.node(asked).http();
+        let target = self.random_member();
+        self.log(format!("{factor} replicas"), &[target]);
+        let http = self.cluster.node(target).http();
         let body = json!({ "replicationFactor": factor });
         self.cluster
             .eventually("the factor is taken", HEALTHY_TIMEOUT, async || {
                 let path = "/nomad/config/groups/replication-factor";
-                let answer = http.post(path, &body).await;
-                (answer.status == 200).then_some(())
+                let response = http.post(path, &body).await;
+                (response.status == 200).then_some(())
             })
             .await;
         self.factor = factor;
@@ -340,7 +353,7 @@ impl FaultInjector {
     pub async fn inject_faults(&mut self, faults: &[Fault], span: Duration) {
         let end = self.workload.histories.now() + u64::try_from(span.as_nanos()).unwrap();
         while self.workload.histories.now() < end {
-            self.random_pause(2).await;
+            self.random_sleep(2).await;
             self.inject_one(faults).await;
         }
         let counts =
@@ -348,7 +361,7 @@ impl FaultInjector {
                 *counts.entry(format!("{fault:?}")).or_insert(0) += 1;
                 counts
             });
-        say(&format!(
+        report(&format!(
             "{} faults: {counts:?}, {} requests answered",
             self.injected.len(),
             self.workload.acks()
@@ -363,7 +376,7 @@ impl FaultInjector {
             task.await.expect("a client met something that the contract does not allow");
         }
         let down: Vec<_> =
-            (0..self.staying).filter(|n| !self.cluster.running().contains(n)).collect();
+            (0..self.permanent_count).filter(|n| !self.cluster.running().contains(n)).collect();
         self.restart(&down).await;
         self.wait_until_healthy().await;
         (self.cluster, self.factor)

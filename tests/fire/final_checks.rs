@@ -13,16 +13,16 @@ use crate::{
     entry::{Entry, Operation, Response, State},
     histories::member_name,
     support::{
-        cluster::{Cluster, SETTLE},
+        cluster::{CONVERGE_TIMEOUT, Cluster},
         eventually,
-        load::{holders, listed, sequence_of},
-        objects::{Client, Edge, Held, Mode},
-        say, unix_now,
+        load::{ledger_replicas, listed, parse_sequence},
+        objects::{Client, Edge, Mode, ReadValue},
+        report, unix_now,
     },
 };
 
 /// How long replicas may take until they hold the same.
-const CONVERGED: Duration = Duration::from_secs(60);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// In so many seconds, repairs and clean-ups have gone over all objects.
 const REPAIRS_SECS: i64 = 8;
@@ -32,20 +32,20 @@ pub async fn check_final_state(cluster: &Cluster, workload: &Workload, seed: u64
     read_all_safely(cluster, workload).await;
     let first = wait_until_converged(cluster, workload, seed).await;
     let over = unix_now() + REPAIRS_SECS;
-    eventually("some repairs", SETTLE, async || (unix_now() > over).then_some(())).await;
+    eventually("some repairs", CONVERGE_TIMEOUT, async || (unix_now() > over).then_some(())).await;
     read_all_safely(cluster, workload).await;
     let second = wait_until_converged(cluster, workload, seed).await;
     for (id, held) in &first {
         assert_eq!(second.get(id), Some(held), "NOMAD_SEED={seed}: {id} changed by itself");
     }
-    say(&workload.histories.assert_linearizable(seed));
-    say(&format!("{} objects in all, the same at every member and after repairs", first.len()));
-    assert_holders(cluster, &first, seed, factor).await;
+    report(&workload.histories.assert_linearizable(seed));
+    report(&format!("{} objects in all, the same at every member and after repairs", first.len()));
+    assert_replicas(cluster, &first, seed, factor).await;
     for number in cluster.running() {
         let text = cluster.node(number).output().text();
         assert!(!text.contains("panicked at"), "NOMAD_SEED={seed}: node {number}:\n{text}");
     }
-    say(&cluster.assert_one_history());
+    report(&cluster.assert_one_history());
 }
 
 /// Reads every safe object in mode safe at every member. These reads become part of its history.
@@ -54,14 +54,14 @@ async fn read_all_safely(cluster: &Cluster, workload: &Workload) {
     let readers = cluster.members().into_iter().map(async |(number, member)| {
         let (mut client, member_name) = (Client::of(&member), member_name(number, &member));
         for id in &ids {
-            let limit = CONVERGED;
+            let limit = CONVERGENCE_TIMEOUT;
             let what = format!("a safe read of {id} at {member_name}");
             eventually(&what, limit, async || {
                 let called_at = workload.histories.now();
                 let held = client.read(Edge::Grpc, Mode::Safe, id).await.ok()?;
                 let returned_at = workload.histories.now();
                 let state = workload.histories.check_read(id, held.as_ref(), &member_name);
-                let entry = Entry::answered(
+                let entry = Entry::completed(
                     Operation::Read,
                     Response::Found(state),
                     called_at,
@@ -69,7 +69,7 @@ async fn read_all_safely(cluster: &Cluster, workload: &Workload) {
                 );
                 workload
                     .histories
-                    .record(id, Entry { who: format!("at last {member_name}"), ..entry });
+                    .record(id, Entry { label: format!("at last {member_name}"), ..entry });
                 Some(())
             })
             .await;
@@ -83,7 +83,7 @@ async fn wait_until_converged(
     cluster: &Cluster,
     workload: &Workload,
     seed: u64,
-) -> BTreeMap<String, Option<Held>> {
+) -> BTreeMap<String, Option<ReadValue>> {
     let fast = workload.allowed.fast.lock().unwrap().clone();
     let mixed = workload.allowed.mixed.lock().unwrap().clone();
     let mut found = BTreeMap::new();
@@ -97,7 +97,7 @@ async fn wait_until_converged(
         .collect();
     for id in ids {
         let held = wait_until_members_agree(cluster, &mut clients, &id, seed).await;
-        let state: State = held.as_ref().map(|held| sequence_of(&id, &held.value));
+        let state: State = held.as_ref().map(|held| parse_sequence(&id, &held.value));
         if let Some(fast) = fast.get(&id) {
             assert!(
                 fast.may_hold(state),
@@ -106,15 +106,16 @@ async fn wait_until_converged(
             );
         }
         if let Some(mixed) = mixed.get(&id) {
-            let sure = mixed.acknowledged.iter().filter(|(_, (_, at))| !mixed.lost_at.contains(at));
-            let newest = sure.map(|(version, _)| version).max();
+            let durable =
+                mixed.acknowledged.iter().filter(|(_, (_, at))| !mixed.lost_at.contains(at));
+            let newest = durable.map(|(version, _)| version).max();
             let held = held.as_ref();
             let version = held.map(|held| &held.version);
             assert!(
                 newest.is_none_or(|newest| version.is_some_and(|version| version >= newest)),
                 "NOMAD_SEED={seed}: {id} is at {version:?}, acknowledged was {newest:?}"
             );
-            let written = |held: &Held| match mixed.acknowledged.get(&held.version) {
+            let written = |held: &ReadValue| match mixed.acknowledged.get(&held.version) {
                 Some((value, _)) => state == Some(*value),
                 None => state.is_some_and(|value| mixed.unknown.contains(&value)),
             };
@@ -131,16 +132,16 @@ async fn wait_until_members_agree(
     clients: &mut [Client],
     id: &str,
     seed: u64,
-) -> Option<Held> {
+) -> Option<ReadValue> {
     let mut last = Vec::new();
     let polled = async {
         loop {
             let reads = clients.iter_mut().map(async |client| {
-                let mut said = Vec::new();
+                let mut results = Vec::new();
                 for mode in Mode::ALL {
-                    said.push(client.read(Edge::Grpc, mode, id).await);
+                    results.push(client.read(Edge::Grpc, mode, id).await);
                 }
-                said
+                results
             });
             last = join_all(reads).await.into_iter().flatten().collect::<Vec<_>>();
             if let Some(Ok(held)) = last.first()
@@ -151,7 +152,7 @@ async fn wait_until_members_agree(
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    match tokio::time::timeout(CONVERGED, polled).await {
+    match tokio::time::timeout(CONVERGENCE_TIMEOUT, polled).await {
         Ok(held) => held,
         Err(_) => panic!(
             "NOMAD_SEED={seed}: {id} does not converge: {last:?}\n{}\n{}",
@@ -163,13 +164,13 @@ async fn wait_until_members_agree(
 
 /// Asserts that the ledger shows the right number of holders for every object, and that every member lists exactly the objects
 /// that exist.
-async fn assert_holders(
+async fn assert_replicas(
     cluster: &Cluster,
-    found: &BTreeMap<String, Option<Held>>,
+    found: &BTreeMap<String, Option<ReadValue>>,
     seed: u64,
     factor: usize,
 ) {
-    let there: BTreeSet<String> =
+    let existing: BTreeSet<String> =
         found.iter().filter(|(_, held)| held.is_some()).map(|(id, _)| id.clone()).collect();
     let members = cluster.ids(cluster.running());
     let wanted = factor.min(members.len());
@@ -177,9 +178,9 @@ async fn assert_holders(
         let http = cluster.node(number).http();
         let what = format!("NOMAD_SEED={seed}: {wanted} holders of everything, says node {number}");
         cluster
-            .eventually(&what, CONVERGED, async || {
-                let held = holders(&http, found.keys()).await;
-                let right = held.iter().all(|(id, by)| match there.contains(id) {
+            .eventually(&what, CONVERGENCE_TIMEOUT, async || {
+                let held = ledger_replicas(&http, found.keys()).await;
+                let right = held.iter().all(|(id, by)| match existing.contains(id) {
                     true => by.len() == wanted && by.is_subset(&members),
                     false => by.is_empty(),
                 });
@@ -190,6 +191,6 @@ async fn assert_holders(
         for prefix in ["safe/", "fast/", "mixed/"] {
             listing.extend(listed(&http, prefix, 500).await);
         }
-        assert_eq!(listing, there, "NOMAD_SEED={seed}: the listing of node {number}");
+        assert_eq!(listing, existing, "NOMAD_SEED={seed}: the listing of node {number}");
     }
 }

@@ -10,13 +10,13 @@ use std::{
 use rand::{Rng as _, rngs::SmallRng, seq::IteratorRandom as _};
 
 use crate::{
-    entry::{Entry, NEVER, State, Value, check, shown},
+    entry::{Entry, NEVER, State, Value, check, format_history},
     linearizability::Verdict,
     support::{
         cluster::{Cluster, short},
-        load::sequence_of,
-        objects::{Client, Failed, Held, Member},
-        started,
+        instant_now,
+        load::parse_sequence,
+        objects::{Client, Member, ReadValue, RequestError},
     },
 };
 
@@ -26,14 +26,14 @@ const OPERATIONS_MAX: usize = 90;
 const UNKNOWN_MAX: usize = 4;
 
 /// A member, and which of its starts is meant.
-pub type Life = (usize, u64);
+pub type Generation = (usize, u64);
 
 /// The members that run, each with the number of its start.
 #[derive(Default)]
-pub struct Addresses(Mutex<Lives>);
+pub struct Addresses(Mutex<Generations>);
 
 #[derive(Default)]
-struct Lives {
+struct Generations {
     count: u64,
     now: BTreeMap<usize, (u64, Member)>,
 }
@@ -42,7 +42,7 @@ impl Addresses {
     /// Takes over what runs now. A member that is new, or was started again, gets a new number.
     pub fn update(&self, cluster: &Cluster) {
         let mut guard = self.0.lock().unwrap();
-        let Lives { count, now: known } = &mut *guard;
+        let Generations { count, now: known } = &mut *guard;
         let running = cluster.members();
         known.retain(|number, (_, member)| {
             running.get(number).is_some_and(|now| now.rest == member.rest && now.id == member.id)
@@ -59,8 +59,8 @@ impl Addresses {
     pub fn add(&self, number: usize, member: Member) {
         let mut guard = self.0.lock().unwrap();
         guard.count += 1;
-        let life = guard.count;
-        guard.now.insert(number, (life, member));
+        let generation = guard.count;
+        guard.now.insert(number, (generation, member));
     }
 
     /// No client sends anything to this member any more.
@@ -69,10 +69,10 @@ impl Addresses {
     }
 
     /// One of them; `None` while none runs.
-    pub fn pick(&self, rng: &mut SmallRng) -> Option<(Life, Member)> {
+    pub fn pick(&self, rng: &mut SmallRng) -> Option<(Generation, Member)> {
         let guard = self.0.lock().unwrap();
-        let (number, (life, member)) = guard.now.iter().choose(rng)?;
-        Some(((*number, *life), member.clone()))
+        let (number, (generation, member)) = guard.now.iter().choose(rng)?;
+        Some(((*number, *generation), member.clone()))
     }
 }
 
@@ -82,10 +82,10 @@ pub struct Clients(BTreeMap<usize, (u64, Client)>);
 
 impl Clients {
     /// The client for this start of a member.
-    pub fn of(&mut self, (number, life): Life, member: &Member) -> &mut Client {
-        let fresh = || (life, Client::of(member));
+    pub fn of(&mut self, (number, generation): Generation, member: &Member) -> &mut Client {
+        let fresh = || (generation, Client::of(member));
         let held = self.0.entry(number).or_insert_with(fresh);
-        if held.0 != life {
+        if held.0 != generation {
             *held = fresh();
         }
         &mut held.1
@@ -94,11 +94,11 @@ impl Clients {
 
 /// One object whose safe operations are recorded.
 #[derive(Default)]
-struct Record {
+struct ObjectHistory {
     entries: Vec<Entry>,
     unknown: usize,
     /// The values that clients sent, and when.
-    asked: BTreeMap<Value, u64>,
+    sent_values: BTreeMap<Value, u64>,
     /// The version of each value that was seen. A value never has two versions.
     versions: BTreeMap<Value, String>,
     /// Where that version was seen first.
@@ -111,9 +111,9 @@ struct Record {
 
 /// The safe objects, and which object of each slot is in use.
 #[derive(Default)]
-struct Safe {
-    turns: BTreeMap<usize, usize>,
-    records: BTreeMap<String, Record>,
+struct SafeObjects {
+    rotations: BTreeMap<usize, usize>,
+    records: BTreeMap<String, ObjectHistory>,
 }
 
 /// How long requests took, by whether they failed.
@@ -122,28 +122,28 @@ pub struct Timing {
     /// When it began, since the start of the test.
     pub at: Duration,
     /// How long it took.
-    pub took: Duration,
+    pub duration: Duration,
     /// Whether it was of a safe operation.
     pub is_safe: bool,
     /// Whether it failed: no answer, or a refusal that does not come from the state of the object.
     pub failed: bool,
     /// The error that the client got then.
-    pub why: String,
+    pub error: String,
 }
 
 /// All requests and answers.
 pub struct Histories {
     origin: Instant,
-    names: &'static str,
-    safe: Mutex<Safe>,
+    prefix: &'static str,
+    safe: Mutex<SafeObjects>,
     timings: Mutex<Vec<Timing>>,
 }
 
 impl Histories {
-    /// Starts empty. The ids of safe objects begin with `names`.
-    pub fn new(names: &'static str) -> Self {
+    /// Starts empty. The ids of safe objects begin with `prefix`.
+    pub fn new(prefix: &'static str) -> Self {
         let safe = Mutex::default();
-        Self { origin: started(), names, safe, timings: Mutex::default() }
+        Self { origin: instant_now(), prefix, safe, timings: Mutex::default() }
     }
 
     /// The moment, in nanoseconds since the start.
@@ -151,21 +151,21 @@ impl Histories {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap()
     }
 
-    fn safe(&self) -> MutexGuard<'_, Safe> {
+    fn safe(&self) -> MutexGuard<'_, SafeObjects> {
         self.safe.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// One of the `count` safe objects that are in use now.
     pub fn pick(&self, rng: &mut SmallRng, count: usize) -> String {
         let mut guard = self.safe();
-        let Safe { turns, records } = &mut *guard;
+        let SafeObjects { rotations, records } = &mut *guard;
         let slot = rng.random_range(0..count);
-        let turn = turns.entry(slot).or_default();
-        let mut name = format!("{}/{slot}-{turn}", self.names);
+        let turn = rotations.entry(slot).or_default();
+        let mut name = format!("{}/{slot}-{turn}", self.prefix);
         let record = records.entry(name.clone()).or_default();
         if record.entries.len() >= OPERATIONS_MAX || record.unknown >= UNKNOWN_MAX {
             *turn += 1;
-            name = format!("{}/{slot}-{turn}", self.names);
+            name = format!("{}/{slot}-{turn}", self.prefix);
             records.entry(name.clone()).or_default();
         }
         name
@@ -180,9 +180,9 @@ impl Histories {
     }
 
     /// This value is about to be written.
-    pub fn will_write(&self, id: &str, value: Value) {
+    pub fn record_intent(&self, id: &str, value: Value) {
         let now = self.now();
-        self.safe().records.entry(id.to_owned()).or_default().asked.insert(value, now);
+        self.safe().records.entry(id.to_owned()).or_default().sent_values.insert(value, now);
     }
 
     /// An operation ended, or nobody will ever know its outcome.
@@ -200,29 +200,32 @@ impl Histories {
 
     /// An object was read in a mode other than safe. Some client must have sent these bytes. Its version is not checked: one
     /// replica may return what is not decided yet, or is never decided.
-    pub fn check_weak_read(&self, id: &str, held: Option<&Held>, member_name: &str) {
+    pub fn check_weak_read(&self, id: &str, held: Option<&ReadValue>, member_name: &str) {
         let Some(held) = held else { return };
-        let value = sequence_of(id, &held.value);
+        let value = parse_sequence(id, &held.value);
         let now = self.now();
         let guard = self.safe();
-        let asked = guard.records.get(id).and_then(|record| record.asked.get(&value));
-        let is_asked = asked.is_some_and(|at| *at <= now);
+        let sent_at = guard.records.get(id).and_then(|record| record.sent_values.get(&value));
+        let was_sent = sent_at.is_some_and(|at| *at <= now);
         assert!(
-            is_asked,
+            was_sent,
             "{id} holds {value} at {member_name}, which nobody has asked to be written"
         );
     }
 
     /// An object was read in mode safe. Some client must have sent exactly these bytes, and they must have the same version
     /// wherever they are read.
-    pub fn check_read(&self, id: &str, held: Option<&Held>, member_name: &str) -> State {
+    pub fn check_read(&self, id: &str, held: Option<&ReadValue>, member_name: &str) -> State {
         let held = held?;
-        let value = sequence_of(id, &held.value);
+        let value = parse_sequence(id, &held.value);
         let now = self.now();
         let mut guard = self.safe();
         let record = guard.records.entry(id.to_owned()).or_default();
-        let asked = record.asked.get(&value).is_some_and(|at| *at <= now);
-        assert!(asked, "{id} holds {value} at {member_name}, which nobody has asked to be written");
+        let was_sent = record.sent_values.get(&value).is_some_and(|at| *at <= now);
+        assert!(
+            was_sent,
+            "{id} holds {value} at {member_name}, which nobody has asked to be written"
+        );
         let version = record.versions.entry(value).or_insert_with(|| held.version.clone());
         let first_seen = record.first_seen.entry(value).or_insert_with(|| member_name.to_owned());
         assert_eq!(
@@ -247,12 +250,12 @@ impl Histories {
     }
 
     /// A request has ended: records how long it took.
-    pub fn record_timing<T>(&self, called_at: u64, is_safe: bool, ended: &Result<T, Failed>) {
-        let (failed, why) = (ended.is_err(), ended.as_ref().err());
-        let why = why.map(|failed| format!("{failed:?}")).unwrap_or_default();
-        let (at, took) =
+    pub fn record_timing<T>(&self, called_at: u64, is_safe: bool, ended: &Result<T, RequestError>) {
+        let (failed, error) = (ended.is_err(), ended.as_ref().err());
+        let error = error.map(|failed| format!("{failed:?}")).unwrap_or_default();
+        let (at, duration) =
             (Duration::from_nanos(called_at), Duration::from_nanos(self.now() - called_at));
-        self.timings.lock().unwrap().push(Timing { at, took, is_safe, failed, why });
+        self.timings.lock().unwrap().push(Timing { at, duration, is_safe, failed, error });
     }
 
     /// How long all requests took.
@@ -277,10 +280,10 @@ impl Histories {
             match check(&record.entries) {
                 Verdict::Linearizable => {}
                 Verdict::NotLinearizable => {
-                    let Record { versions, refused, .. } = record;
+                    let ObjectHistory { versions, refused, .. } = record;
                     panic!(
                         "NOMAD_SEED={seed}: {id} is not linearizable\n{}\nrefused, and never to be seen:\n{}\nversions {versions:?}",
-                        shown(&record.entries),
+                        format_history(&record.entries),
                         refused.join("\n")
                     )
                 }
@@ -310,7 +313,7 @@ pub struct FastObject {
     /// That member lost its disk afterwards.
     pub may_be_lost: bool,
     /// All values that were ever sent.
-    pub asked: BTreeSet<Value>,
+    pub sent_values: BTreeSet<Value>,
     /// How often it was written.
     pub count: usize,
 }
@@ -323,7 +326,7 @@ impl FastObject {
 
     /// Whether it may hold this.
     pub fn may_hold(&self, state: State) -> bool {
-        let lost = self.may_be_lost && state.is_none_or(|value| self.asked.contains(&value));
+        let lost = self.may_be_lost && state.is_none_or(|value| self.sent_values.contains(&value));
         lost || state == self.acknowledged || self.unknown.contains(&state)
     }
 }

@@ -38,10 +38,10 @@ use faults::{FAULTS, Fault, FaultInjector};
 use final_checks::check_final_state;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use support::{
-    cluster::{Cluster, Role, SETTLE},
-    eventually,
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role},
+    eventually, instant_now,
     netns::Lab,
-    say, seed, soak, started,
+    report, seed, soak,
 };
 
 const MEMBERS: usize = 5;
@@ -57,9 +57,9 @@ static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(())
 
 /// How long faults are injected: `seconds` in the normal suite.
 fn run_time(seconds: u64) -> Duration {
-    let asked = std::env::var("NOMAD_FIRE_SECONDS").ok();
-    let asked = asked.map(|text| text.parse().expect("NOMAD_FIRE_SECONDS is no number"));
-    Duration::from_secs(asked.unwrap_or(if soak() { 600 } else { seconds }))
+    let configured = std::env::var("NOMAD_FIRE_SECONDS").ok();
+    let configured = configured.map(|text| text.parse().expect("NOMAD_FIRE_SECONDS is no number"));
+    Duration::from_secs(configured.unwrap_or(if soak() { 600 } else { seconds }))
 }
 
 /// Members that repair, clean up and remove the dead within seconds. A request times out here before it does at its client.
@@ -90,9 +90,12 @@ async fn start_under_load(
 }
 
 /// Waits until clients got `count` more answers.
-async fn wait_for_answers(workload: &Workload, count: u64) {
+async fn wait_for_responses(workload: &Workload, count: u64) {
     let target = workload.acks() + count;
-    eventually("more answers", SETTLE, async || (workload.acks() >= target).then_some(())).await;
+    eventually("more answers", CONVERGE_TIMEOUT, async || {
+        (workload.acks() >= target).then_some(())
+    })
+    .await;
 }
 
 /// Stops faults and clients, waits until the group is healthy, and checks everything.
@@ -104,7 +107,7 @@ async fn heal_and_check(injector: FaultInjector, workload: &Workload, seed: u64)
 /// "Safe operations: linearizable per object, under crashes, partitions, clock jumps, joins, leaves and migrations." Also:
 /// fast writes converge to the newest, and nothing that was deleted comes back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_safe_operations_are_linearizable_under_fire() {
+async fn promise_safe_operations_are_linearizable_under_faults() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers();
     cluster.add_group(Role::SuperPeer, MEMBERS).await;
@@ -115,8 +118,8 @@ async fn promise_safe_operations_are_linearizable_under_fire() {
 
 /// The same while the network is split in two, or a host is cut off from all others, or from one other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn promise_safe_operations_are_linearizable_on_a_network_that_is_cut() {
-    let test = "promise_safe_operations_are_linearizable_on_a_network_that_is_cut";
+async fn promise_safe_operations_are_linearizable_under_partitions() {
+    let test = "promise_safe_operations_are_linearizable_under_partitions";
     let Some(lab) = Lab::new(test) else { return };
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let (left, right) = (lab.switch("left"), lab.switch("right"));
@@ -126,19 +129,19 @@ async fn promise_safe_operations_are_linearizable_on_a_network_that_is_cut() {
     let mut cluster = cluster_with_short_timers().env("GROUP_REMOVEAFTER", "60s");
     let builders = hosts.iter().map(|host| {
         let builder = cluster.builder_without_bootstrap().env("BOOTSTRAP_MDNS", true);
-        builder.place(&host.place).env("NODE_LISTEN", host.address)
+        builder.netns(&host.netns).env("NODE_LISTEN", host.address)
     });
     let builders: Vec<_> = builders.collect();
     let (first, others) = builders.split_at(1);
     cluster.add_all(first.iter().cloned()).await;
     cluster.add_all(others.iter().cloned()).await;
-    cluster.agree(0..MEMBERS, SETTLE * 2).await;
+    cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT * 2).await;
     let (mut injector, workload) = start_under_load(cluster, seed, CLIENTS).await;
     let mut rng = SmallRng::seed_from_u64(seed ^ 7);
     let end = workload.histories.now() + u64::try_from(run_time(20).as_nanos()).unwrap();
     while workload.histories.now() < end {
-        let (one, far) = (rng.random_range(0..MEMBERS), rng.random_range(1..MEMBERS));
-        let other = (one + far) % MEMBERS;
+        let (one, distance) = (rng.random_range(0..MEMBERS), rng.random_range(1..MEMBERS));
+        let other = (one + distance) % MEMBERS;
         let seconds = Duration::from_millis(rng.random_range(500..7_000));
         let what = rng.random_range(0..4);
         eprintln!("{what}: of {one} and {other} for {seconds:?}");
@@ -168,16 +171,16 @@ async fn promise_safe_operations_are_linearizable_while_disks_are_copied() {
     let mut cluster = cluster_with_short_timers();
     cluster.add_group(Role::SuperPeer, MEMBERS).await;
     let (mut injector, workload) = start_under_load(cluster, seed, CLIENTS).await;
-    injector.inject_one(&[Fault::Twin]).await;
-    injector.inject_one(&[Fault::PutBack]).await;
-    let faults = [Fault::Twin, Fault::PutBack, Fault::Kill, Fault::KillSuperPeer];
+    injector.inject_one(&[Fault::RunClone]).await;
+    injector.inject_one(&[Fault::Rollback]).await;
+    let faults = [Fault::RunClone, Fault::Rollback, Fault::Kill, Fault::KillSuperPeer];
     injector.inject_faults(&faults, run_time(1)).await;
     heal_and_check(injector, &workload, seed).await;
 }
 
 /// The same while every actor of a super-peer and of a peer is killed, one after the other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_actor_killed_by_name_under_load_loses_nothing() {
+async fn killing_each_actor_under_load_loses_nothing() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers();
     cluster.add_group(Role::SuperPeer, 3).await;
@@ -185,10 +188,10 @@ async fn every_actor_killed_by_name_under_load_loses_nothing() {
     for number in if soak() { vec![0, 1, 2] } else { vec![0, 2] } {
         let node = injector.cluster.node(number);
         let names = actors::names(node).await;
-        say(&format!("actors of node {number} that are killed: {names:?}"));
+        report(&format!("actors of node {number} that are killed: {names:?}"));
         for name in &names {
             actors::kill(node, name).await;
-            wait_for_answers(&workload, 30).await;
+            wait_for_responses(&workload, 30).await;
         }
     }
     heal_and_check(injector, &workload, seed).await;
@@ -207,7 +210,7 @@ async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
         let builder = clocks.with_clock(number, cluster.builder(role));
         cluster.add_all([builder]).await;
     }
-    cluster.agree(0..MEMBERS, SETTLE * 2).await;
+    cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT * 2).await;
     assert_clock_moves(&cluster, &clocks).await;
     let (mut injector, workload) = start_under_load(cluster, seed, [6, 0, 4]).await;
     let mut rng = SmallRng::seed_from_u64(seed ^ 11);
@@ -217,8 +220,8 @@ async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
         // One at a time is wrong: where most are, nobody can know which ones.
         clocks.set(number, 0);
         number = rng.random_range(0..MEMBERS);
-        let far = [1, 30, 3_600, 86_400][rng.random_range(0..4)];
-        let seconds = rng.random_range(-far..=far);
+        let distance = [1, 30, 3_600, 86_400][rng.random_range(0..4)];
+        let seconds = rng.random_range(-distance..=distance);
         eprintln!("the clock of node {number} is {seconds:+} s from the right time");
         clocks.set(number, seconds);
         tokio::time::sleep(Duration::from_millis(rng.random_range(100..1_500))).await;
@@ -234,7 +237,7 @@ async fn promise_safe_operations_are_linearizable_while_clocks_jump() {
 async fn assert_clock_moves(cluster: &Cluster, clocks: &Clocks) {
     clocks.set(1, 7_200);
     let http = cluster.node(1).http();
-    eventually("the moved clock", SETTLE, async || {
+    eventually("the moved clock", CONVERGE_TIMEOUT, async || {
         let metrics = http.get("/metrics").await.page(200).text();
         let ahead =
             metrics.lines().find_map(|line| line.strip_prefix("nomad_clock_ahead_seconds "));
@@ -242,13 +245,13 @@ async fn assert_clock_moves(cluster: &Cluster, clocks: &Clocks) {
     })
     .await;
     clocks.set(1, 0);
-    cluster.agree(0..MEMBERS, SETTLE).await;
+    cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT).await;
 }
 
 /// How late this process is woken, because others have the processors.
-struct Lateness(Arc<AtomicU64>);
+struct SchedulingLag(Arc<AtomicU64>);
 
-impl Lateness {
+impl SchedulingLag {
     const STEP: Duration = Duration::from_millis(10);
 
     /// Begins to measure, until it is dropped.
@@ -257,7 +260,7 @@ impl Lateness {
         let watched = Arc::downgrade(&longest);
         tokio::spawn(async move {
             while let Some(longest) = watched.upgrade() {
-                let slept = started();
+                let slept = instant_now();
                 tokio::time::sleep(Self::STEP).await;
                 let late = slept.elapsed().saturating_sub(Self::STEP);
                 longest.fetch_max(late.as_millis() as u64, Relaxed);
@@ -273,46 +276,46 @@ impl Lateness {
 
 /// Goal: when any one node is lost, requests are delayed by at most two seconds, and nothing else happens.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_one_node_killed_during_load_delays_nothing_for_long() {
+async fn killing_one_node_under_load_bounds_latency() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers().env("GROUP_REMOVEAFTER", "120s");
     cluster.add_group(Role::Peer, MEMBERS).await;
     let (mut injector, workload) = start_under_load(cluster, seed, CLIENTS).await;
-    let lateness = Lateness::begin();
-    wait_for_answers(&workload, 200).await;
+    let lag = SchedulingLag::begin();
+    wait_for_responses(&workload, 200).await;
     for victim in 0..MEMBERS {
         injector.cluster.kill_9(victim);
-        wait_for_answers(&workload, 200).await;
+        wait_for_responses(&workload, 200).await;
         injector.cluster.start([victim]).await;
         workload.addresses.update(&injector.cluster);
-        injector.cluster.agree(0..MEMBERS, SETTLE).await;
+        injector.cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT).await;
     }
     let timings = workload.histories.timings();
     let safe = || timings.iter().filter(|timing| timing.is_safe);
-    let longest = |failed| safe().filter(|t| t.failed == failed).map(|t| t.took).max();
+    let longest = |failed| safe().filter(|t| t.failed == failed).map(|t| t.duration).max();
     let (failed, done) = (longest(true).unwrap_or_default(), longest(false).unwrap_or_default());
-    say(&format!(
+    report(&format!(
         "each of five killed in turn: {} safe operations, {} failed; the longest that failed took {failed:?}, the longest that succeeded {done:?}",
         safe().count(),
         safe().filter(|timing| timing.failed).count(),
     ));
     heal_and_check(injector, &workload, seed).await;
     // What the machine lets this process wait, it lets the nodes wait, and each answer is the work of several.
-    let most = FAILED_MAX + 4 * lateness.longest();
+    let limit = FAILED_MAX + 4 * lag.longest();
     assert!(
-        failed <= most,
-        "NOMAD_SEED={seed}: a safe operation failed after {failed:?}, not {most:?}"
+        failed <= limit,
+        "NOMAD_SEED={seed}: a safe operation failed after {failed:?}, not {limit:?}"
     );
 }
 
 /// Goal: when any two nodes are lost at once, fast operations go on at the other nodes. When the two are back, everything works.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_two_nodes_killed_during_load_stop_no_fast_operation() {
+async fn fast_operations_continue_with_two_nodes_killed() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers().env("GROUP_REMOVEAFTER", "120s");
     cluster.add_group(Role::Peer, MEMBERS).await;
     let (mut injector, workload) = start_under_load(cluster, seed, [6, 6, 0]).await;
-    wait_for_answers(&workload, 200).await;
+    wait_for_responses(&workload, 200).await;
     let pairs = [[0, 1], [2, 4], [1, 3]];
     for victims in &pairs[..if soak() { 3 } else { 2 }] {
         // From here on no client sends them a new request. Requests that they already have may fail.
@@ -327,7 +330,7 @@ async fn any_two_nodes_killed_during_load_stop_no_fast_operation() {
             let kind = timings.iter().filter(within).filter(|timing| timing.is_safe == is_safe);
             kind.filter(|timing| timing.failed == failed).count()
         };
-        say(&format!(
+        report(&format!(
             "{victims:?} down: fast {} done, {} failed; safe {} done, {} failed",
             of(false, false),
             of(false, true),
@@ -338,9 +341,9 @@ async fn any_two_nodes_killed_during_load_stop_no_fast_operation() {
         assert_eq!(of(false, true), 0, "NOMAD_SEED={seed}: fast operations failed");
         injector.cluster.start(victims.iter().copied()).await;
         workload.addresses.update(&injector.cluster);
-        injector.cluster.agree(0..MEMBERS, SETTLE).await;
+        injector.cluster.wait_for_group(0..MEMBERS, CONVERGE_TIMEOUT).await;
         let back = Duration::from_nanos(workload.histories.now());
-        wait_for_answers(&workload, 200).await;
+        wait_for_responses(&workload, 200).await;
         let timings = workload.histories.timings();
         let failed = timings.iter().filter(|timing| timing.at > back && timing.failed);
         let failed: Vec<_> = failed.collect();
@@ -351,7 +354,7 @@ async fn any_two_nodes_killed_during_load_stop_no_fast_operation() {
 
 /// A single node is its own quorum. The same rules hold for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn safe_operations_of_a_node_alone_are_linearizable_under_fire() {
+async fn single_node_is_linearizable_under_faults() {
     let (seed, _guard) = (seed(), ONE_AT_A_TIME.lock().await);
     let mut cluster = cluster_with_short_timers();
     cluster.add(Role::SuperPeer).await;

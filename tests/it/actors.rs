@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::{ANSWER_LIMIT, cli::nomad, eventually, json::objects_named, node::Node};
+use crate::support::{RESPONSE_TIMEOUT, cli::nomad, eventually, json::objects_named, node::Node};
 use serde_json::Value;
 
 /// The first table of `actors.md`: actor and supervisor. A number in a live name is `N` there.
@@ -17,7 +17,7 @@ fn documented() -> BTreeMap<String, String> {
     .collect()
 }
 
-fn generic(name: &str) -> String {
+fn generic_name(name: &str) -> String {
     if name.starts_with("link:") {
         return "link:ID".to_owned();
     }
@@ -38,13 +38,13 @@ async fn actors_md_describes_the_live_tree() {
     let overlay = node.running["overlay"].as_str().unwrap();
     let _other = Node::builder().arg("--bootstrap").arg(overlay).start();
     // A link stands as soon as the two are a group.
-    let live = eventually("a link", ANSWER_LIMIT, async || {
+    let live = eventually("a link", RESPONSE_TIMEOUT, async || {
         let live: BTreeMap<String, String> = tree(&node)
             .await
             .iter()
             .map(|actor| {
                 let parent = actor["parent"].as_str().unwrap_or_default();
-                (generic(actor["name"].as_str().unwrap()), parent.to_owned())
+                (generic_name(actor["name"].as_str().unwrap()), parent.to_owned())
             })
             .collect();
         live.contains_key("link:ID").then_some(live)
@@ -56,7 +56,7 @@ async fn actors_md_describes_the_live_tree() {
 /// Goal: the node survives the loss of each of its actors. Method: each is killed once, and the node then takes a write and
 /// reads it back. A killed supervisor ends its children too.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_node_survives_the_loss_of_each_actor() {
+async fn node_survives_kill_of_each_actor() {
     let node = Node::builder().env("DEBUG_ALLOWKILL", true).start();
     let mut names: Vec<String> =
         tree(&node).await.iter().map(|actor| actor["name"].as_str().unwrap().to_owned()).collect();
@@ -65,7 +65,7 @@ async fn the_node_survives_the_loss_of_each_actor() {
         // The edge that carries the order may take its answer with it.
         let _ = nomad(["debug", "kill", name]).on(&node).run().await;
         let (id, http) = (format!("after-{name}-{index}"), node.http());
-        eventually(&format!("the loss of {name} is repaired"), ANSWER_LIMIT, async || {
+        eventually(&format!("the loss of {name} is repaired"), RESPONSE_TIMEOUT, async || {
             let path = format!("/nomad/v1/objects/{id}");
             let put = http.call("PUT", &path).body("x").try_send().await.ok()?;
             let got = http.call("GET", &path).try_send().await.ok()?;

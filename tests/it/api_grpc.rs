@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use crate::support::{
-    grpc::{assert_metadata, bad_field, group, in_mode, object, overlay, refused},
+    grpc::{assert_bad_field, assert_metadata, assert_status, group, object, overlay, with_mode},
     http::segment,
     json::value_of,
-    node::{Node, Shared},
+    node::{Node, SharedNode},
     unique, unix_now,
 };
 use bytes::Bytes;
@@ -25,17 +25,17 @@ use nomad_proto::{
 use serde_json::{Value, json};
 use tonic::{Code, transport::Channel};
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
-fn put_of(object: GameObjectGrpc) -> PutObjectRequest {
+fn put_request(object: GameObjectGrpc) -> PutObjectRequest {
     PutObjectRequest { object: Some(object) }
 }
 
-fn update_of(object: GameObjectGrpc) -> UpdateObjectRequest {
+fn update_request(object: GameObjectGrpc) -> UpdateObjectRequest {
     UpdateObjectRequest { object: Some(object) }
 }
 
-fn delete_of(id: &str) -> DeleteObjectRequest {
+fn delete_request(id: &str) -> DeleteObjectRequest {
     DeleteObjectRequest { id: id.to_owned(), ..Default::default() }
 }
 
@@ -48,7 +48,7 @@ type Group = GroupStorageServiceClient<Channel>;
 
 async fn put(client: &mut Group, id: &str, value: &str) -> bool {
     let object = object(id, Bytes::copy_from_slice(value.as_bytes()));
-    client.put(put_of(object)).await.unwrap().into_inner().result
+    client.put(put_request(object)).await.unwrap().into_inner().result
 }
 
 async fn get(client: &mut Group, id: &str) -> Option<GameObjectGrpc> {
@@ -58,7 +58,7 @@ async fn get(client: &mut Group, id: &str) -> Option<GameObjectGrpc> {
 }
 
 #[tokio::test]
-async fn put_and_get_carry_the_whole_object() {
+async fn put_and_get_round_trip_all_fields() {
     let (node, id, before) = (NODE.get(), unique("whole"), unix_now());
     let mut client = group(&node).await;
     let sent = GameObjectGrpc {
@@ -68,12 +68,12 @@ async fn put_and_get_carry_the_whole_object() {
         content_type: "text/plain".to_owned(),
         ..object(&id, "body")
     };
-    let answer = client.put(put_of(sent.clone())).await.unwrap();
-    assert_metadata(&answer, "local");
-    assert!(answer.into_inner().result);
-    let answer = client.get(GetObjectRequest { id: id.clone() }).await.unwrap();
-    assert_metadata(&answer, "local");
-    let found = answer.into_inner().object.unwrap();
+    let response = client.put(put_request(sent.clone())).await.unwrap();
+    assert_metadata(&response, "local");
+    assert!(response.into_inner().result);
+    let response = client.get(GetObjectRequest { id: id.clone() }).await.unwrap();
+    assert_metadata(&response, "local");
+    let found = response.into_inner().object.unwrap();
     assert!((before..=unix_now()).contains(&found.last_modified), "{found:?}");
     assert!(!found.version.is_empty());
     // The version is the ETag of the other edge.
@@ -85,7 +85,7 @@ async fn put_and_get_carry_the_whole_object() {
 }
 
 #[tokio::test]
-async fn put_of_an_id_that_exists_answers_false_and_changes_nothing() {
+async fn duplicate_put_returns_false_and_changes_nothing() {
     let (node, id) = (NODE.get(), unique("twice"));
     let mut client = group(&node).await;
     assert!(put(&mut client, &id, "first").await);
@@ -94,26 +94,26 @@ async fn put_of_an_id_that_exists_answers_false_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn get_update_and_delete_of_a_missing_object_answer_false() {
+async fn operations_on_missing_object_return_false() {
     let (node, id) = (NODE.get(), unique("missing"));
     let mut client = group(&node).await;
     assert_eq!(get(&mut client, &id).await, None);
-    assert!(!client.update(update_of(object(&id, "x"))).await.unwrap().into_inner().result);
-    assert!(!client.delete(delete_of(&id)).await.unwrap().into_inner().result);
+    assert!(!client.update(update_request(object(&id, "x"))).await.unwrap().into_inner().result);
+    assert!(!client.delete(delete_request(&id)).await.unwrap().into_inner().result);
     assert_eq!(get(&mut client, &id).await, None, "nothing was created");
 }
 
 #[tokio::test]
-async fn update_replaces_but_keeps_the_creation_time() {
+async fn update_preserves_creation_time() {
     let (node, id) = (NODE.get(), unique("update"));
     let (mut client, ttl) = (group(&node).await, unix_now() + 900);
     let old = GameObjectGrpc { creation_time: 1_700_000_000, ..object(&id, "old") };
-    client.put(put_of(old)).await.unwrap();
+    client.put(put_request(old)).await.unwrap();
     let first = get(&mut client, &id).await.unwrap();
     let new = GameObjectGrpc { creation_time: 5, ttl, ..object(&id, "new") };
-    let answer = client.update(update_of(new)).await.unwrap();
-    assert_metadata(&answer, "local");
-    assert!(answer.into_inner().result);
+    let response = client.update(update_request(new)).await.unwrap();
+    assert_metadata(&response, "local");
+    assert!(response.into_inner().result);
     let second = get(&mut client, &id).await.unwrap();
     assert_eq!(second.value, "new");
     assert_eq!((second.creation_time, second.ttl), (1_700_000_000, ttl));
@@ -122,63 +122,65 @@ async fn update_replaces_but_keeps_the_creation_time() {
 }
 
 #[tokio::test]
-async fn delete_removes() {
+async fn delete_removes_object() {
     let (node, id) = (NODE.get(), unique("delete"));
     let mut client = group(&node).await;
     put(&mut client, &id, "x").await;
-    let answer = client.delete(delete_of(&id)).await.unwrap();
-    assert_metadata(&answer, "local");
-    assert!(answer.into_inner().result);
+    let response = client.delete(delete_request(&id)).await.unwrap();
+    assert_metadata(&response, "local");
+    assert!(response.into_inner().result);
     assert_eq!(get(&mut client, &id).await, None);
-    assert!(!client.delete(delete_of(&id)).await.unwrap().into_inner().result);
+    assert!(!client.delete(delete_request(&id)).await.unwrap().into_inner().result);
     assert!(put(&mut client, &id, "again").await);
 }
 
 #[tokio::test]
-async fn a_version_in_update_and_delete_is_a_condition() {
+async fn version_makes_update_and_delete_conditional() {
     let (node, id) = (NODE.get(), unique("version"));
     let mut client = group(&node).await;
     put(&mut client, &id, "one").await;
     let stale = get(&mut client, &id).await.unwrap().version;
     let with = |version: &str, value: &'static str| {
-        update_of(GameObjectGrpc { version: version.to_owned(), ..object(&id, value) })
+        update_request(GameObjectGrpc { version: version.to_owned(), ..object(&id, value) })
     };
     assert!(client.update(with(&stale, "two")).await.unwrap().into_inner().result);
-    refused(client.update(with(&stale, "three")).await, Code::FailedPrecondition, &stale);
+    assert_status(client.update(with(&stale, "three")).await, Code::FailedPrecondition, &stale);
     let conditional =
         |version: &str| DeleteObjectRequest { id: id.clone(), version: version.into() };
-    refused(client.delete(conditional(&stale)).await, Code::FailedPrecondition, &stale);
+    assert_status(client.delete(conditional(&stale)).await, Code::FailedPrecondition, &stale);
     let found = get(&mut client, &id).await.unwrap();
     assert_eq!(found.value, "two");
     assert!(client.delete(conditional(&found.version)).await.unwrap().into_inner().result);
     assert_eq!(get(&mut client, &id).await, None);
     // A version of something that is not there can hold no more than its absence.
-    assert!(!client.delete(delete_of(&id)).await.unwrap().into_inner().result);
+    assert!(!client.delete(delete_request(&id)).await.unwrap().into_inner().result);
 }
 
 #[tokio::test]
-async fn the_mode_in_the_metadata_is_of_this_call_alone() {
+async fn mode_metadata_applies_to_one_call() {
     let (node, id) = (NODE.get(), unique("mode"));
     let mut client = group(&node).await;
-    let answer = client.put(in_mode("safe", put_of(object(&id, "x")))).await.unwrap();
-    assert_metadata(&answer, "quorum");
+    let response = client.put(with_mode("safe", put_request(object(&id, "x")))).await.unwrap();
+    assert_metadata(&response, "quorum");
     for mode in ["fast", "safe", "parallel"] {
-        let answer = client.get(in_mode(mode, GetObjectRequest { id: id.clone() })).await.unwrap();
-        assert_metadata(&answer, if mode == "safe" { "quorum" } else { "local" });
-        assert_eq!(answer.into_inner().object.unwrap().value, "x");
+        let response =
+            client.get(with_mode(mode, GetObjectRequest { id: id.clone() })).await.unwrap();
+        assert_metadata(&response, if mode == "safe" { "quorum" } else { "local" });
+        assert_eq!(response.into_inner().object.unwrap().value, "x");
     }
-    let answer = client.update(in_mode("safe", update_of(object(&id, "y")))).await.unwrap();
-    assert_metadata(&answer, "quorum");
-    assert_metadata(&client.update(update_of(object(&id, "z"))).await.unwrap(), "local");
-    let answer = client.delete(in_mode("safe", delete_of(&id))).await.unwrap();
-    assert_metadata(&answer, "quorum");
-    refused(
-        client.put(in_mode("parallel", put_of(object(&id, "x")))).await,
+    let response =
+        client.update(with_mode("safe", update_request(object(&id, "y")))).await.unwrap();
+    assert_metadata(&response, "quorum");
+    assert_metadata(&client.update(update_request(object(&id, "z"))).await.unwrap(), "local");
+    let response = client.delete(with_mode("safe", delete_request(&id))).await.unwrap();
+    assert_metadata(&response, "quorum");
+    assert_status(
+        client.put(with_mode("parallel", put_request(object(&id, "x")))).await,
         Code::InvalidArgument,
         "parallel",
     );
-    refused(
-        client.get(in_mode("quick", GetObjectRequest { id: id.clone() })).await,
+    assert_status(
+        client.get(with_mode("quick", GetObjectRequest { id: id.clone() })).await,
         Code::InvalidArgument,
         "quick",
     );
@@ -186,7 +188,7 @@ async fn the_mode_in_the_metadata_is_of_this_call_alone() {
 }
 
 #[tokio::test]
-async fn the_request_id_is_the_callers_trace_id() {
+async fn request_id_is_caller_trace_id() {
     let (node, trace) = (NODE.get(), "0af7651916cd43dd8448eb211c80319c");
     let mut client = group(&node).await;
     let mut request = tonic::Request::new(GetObjectRequest { id: unique("traced") });
@@ -196,7 +198,7 @@ async fn the_request_id_is_the_callers_trace_id() {
 }
 
 #[tokio::test]
-async fn add_to_group_ledger_knows_what_this_node_holds() {
+async fn add_to_group_ledger_validates_replica() {
     let (node, id) = (NODE.get(), unique("ledger"));
     let (mut client, me) = (group(&node).await, node.id().await);
     put(&mut client, &id, "x").await;
@@ -208,13 +210,13 @@ async fn add_to_group_ledger_knows_what_this_node_holds() {
     // This node holds it already: a duplicate.
     assert!(!client.add_to_group_ledger(entry(&id, &me)).await.unwrap().into_inner().result);
     let missing = unique("not-held");
-    let answer = client.add_to_group_ledger(entry(&missing, &me)).await;
-    refused(answer, Code::FailedPrecondition, &missing);
-    let stranger = unknown_peer_id();
-    let answer = client.add_to_group_ledger(entry(&id, &stranger)).await;
-    refused(answer, Code::FailedPrecondition, &stranger);
-    bad_field(client.add_to_group_ledger(entry("", &me)).await, "objectId", "id");
-    bad_field(client.add_to_group_ledger(entry("a\nb", &me)).await, "objectId", "control");
+    let response = client.add_to_group_ledger(entry(&missing, &me)).await;
+    assert_status(response, Code::FailedPrecondition, &missing);
+    let unknown_peer = unknown_peer_id();
+    let response = client.add_to_group_ledger(entry(&id, &unknown_peer)).await;
+    assert_status(response, Code::FailedPrecondition, &unknown_peer);
+    assert_bad_field(client.add_to_group_ledger(entry("", &me)).await, "objectId", "id");
+    assert_bad_field(client.add_to_group_ledger(entry("a\nb", &me)).await, "objectId", "control");
     let ledger = node.http().get("/nomad/storage/get/object-ledger").await.ok();
     let holders = ledger[&id].as_array().unwrap();
     assert_eq!(holders.len(), 1, "{ledger}");
@@ -223,26 +225,26 @@ async fn add_to_group_ledger_knows_what_this_node_holds() {
 }
 
 #[tokio::test]
-async fn remove_peer_group_ledger_removes_no_stranger_and_not_itself() {
+async fn remove_peer_group_ledger_rejects_unknown_peer_and_self() {
     let node = NODE.get();
     let (mut client, me) = (group(&node).await, node.id().await);
     let of = |peer: &str| RemovePeerGroupLedgerRequest { peer_id: peer.to_owned() };
-    let answer = client.remove_peer_group_ledger(of(&unknown_peer_id())).await.unwrap();
-    assert!(!answer.into_inner().result);
-    let answer = client.remove_peer_group_ledger(of(&me)).await;
-    refused(answer, Code::FailedPrecondition, &me);
-    let answer = client.remove_peer_group_ledger(of("")).await;
-    refused(answer, Code::InvalidArgument, "peer");
+    let response = client.remove_peer_group_ledger(of(&unknown_peer_id())).await.unwrap();
+    assert!(!response.into_inner().result);
+    let response = client.remove_peer_group_ledger(of(&me)).await;
+    assert_status(response, Code::FailedPrecondition, &me);
+    let response = client.remove_peer_group_ledger(of("")).await;
+    assert_status(response, Code::InvalidArgument, "peer");
 }
 
 #[tokio::test]
-async fn writes_answer_their_version_and_a_listing_comes_in_pages() {
+async fn writes_return_versions_and_listing_is_paged() {
     let (node, prefix) = (NODE.get(), unique("listed"));
     let mut client = group(&node).await;
     let mut versions = Vec::new();
     for number in 0..5 {
         let object = object(&format!("{prefix}/{number}"), "x");
-        let written = client.put(put_of(object.clone())).await.unwrap().into_inner();
+        let written = client.put(put_request(object.clone())).await.unwrap().into_inner();
         assert_eq!((written.result, &*written.durability), (true, "local"));
         let upsert = UpsertObjectRequest { object: Some(object) };
         let replaced = client.upsert(upsert).await.unwrap().into_inner();
@@ -261,7 +263,7 @@ async fn writes_answer_their_version_and_a_listing_comes_in_pages() {
 
 /// A thousand operations in one request, with a result for each, over both edges.
 #[tokio::test]
-async fn a_batch_is_done_over_both_edges() {
+async fn batch_works_over_grpc_and_rest() {
     let (node, prefix) = (NODE.get(), unique("batch"));
     let mut client = group(&node).await;
     let puts = (0..1_000).map(|number| {
@@ -281,9 +283,9 @@ async fn a_batch_is_done_over_both_edges() {
     });
     let http = node.http();
     let call = http.call("POST", "/nomad/v1/batch").header("content-type", "application/x-ndjson");
-    let answer = call.body(lines.collect::<String>()).send().await.expect(200).text();
+    let response = call.body(lines.collect::<String>()).send().await.expect(200).text();
     let results: Vec<Value> =
-        answer.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        response.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(results.len(), 1_000);
     for (number, result) in results.iter().enumerate() {
         if number % 2 == 0 {
@@ -295,14 +297,14 @@ async fn a_batch_is_done_over_both_edges() {
 }
 
 #[tokio::test]
-async fn health_check_says_serving() {
+async fn health_check_reports_serving() {
     let node = NODE.get();
-    let answer = group(&node).await.health_check(()).await.unwrap().into_inner();
-    assert_eq!(answer.status(), ServingStatus::Serving);
+    let response = group(&node).await.health_check(()).await.unwrap().into_inner();
+    assert_eq!(response.status(), ServingStatus::Serving);
 }
 
 #[tokio::test]
-async fn health_check_watch_tells_the_change_when_the_node_drains() {
+async fn health_check_watch_reports_drain() {
     let mut node = Node::start();
     let mut client = group(&node).await;
     let mut watch = client.health_check_watch(()).await.unwrap().into_inner();
@@ -319,7 +321,7 @@ async fn health_check_watch_tells_the_change_when_the_node_drains() {
 }
 
 #[tokio::test]
-async fn the_overlay_tier_does_all_four() {
+async fn overlay_tier_supports_crud() {
     let (node, id, before) = (NODE.get(), unique("overlay"), unix_now());
     let mut client = overlay(&node).await;
     let get = |id: &str| peerstorage::GetObjectRequest { id: id.to_owned() };
@@ -345,21 +347,25 @@ async fn the_overlay_tier_does_all_four() {
     let rest = format!("/nomad/overlay-storage/get/{}", segment(&id));
     let object = node.http().get(&rest).await.ok();
     assert_eq!(crate::support::json::value_of(&object), b"two");
-    refused(client.delete(delete(&found.version)).await, Code::FailedPrecondition, &found.version);
+    assert_status(
+        client.delete(delete(&found.version)).await,
+        Code::FailedPrecondition,
+        &found.version,
+    );
     assert!(client.delete(delete("")).await.unwrap().into_inner().result);
     assert!(!client.get(get(&id)).await.unwrap().into_inner().result);
     node.http().get(&rest).await.problem(404, "NOT_FOUND");
 }
 
 #[tokio::test]
-async fn the_overlay_tier_checks_its_input() {
+async fn overlay_tier_validates_input() {
     let node = NODE.get();
     let mut client = overlay(&node).await;
     let empty = peerstorage::GetObjectRequest { id: String::new() };
-    bad_field(client.get(empty).await, "id", "id");
-    let past = GameObjectGrpc { ttl: 3_600, ..object(&unique("past"), "x") };
-    let past = peerstorage::PutObjectRequest { object: Some(past) };
-    bad_field(client.put(past).await, "ttl", "3600");
+    assert_bad_field(client.get(empty).await, "id", "id");
+    let expired = GameObjectGrpc { ttl: 3_600, ..object(&unique("past"), "x") };
+    let expired = peerstorage::PutObjectRequest { object: Some(expired) };
+    assert_bad_field(client.put(expired).await, "ttl", "3600");
     let nothing = peerstorage::UpdateObjectRequest { object: None };
-    bad_field(client.update(nothing).await, "object", "object");
+    assert_bad_field(client.update(nothing).await, "object", "object");
 }

@@ -4,8 +4,8 @@
 use std::fmt::Debug;
 
 use crate::support::{
-    grpc::{group, object, peer, refused, super_peer},
-    node::{Node, Shared},
+    grpc::{assert_status, group, object, peer, super_peer},
+    node::{Node, SharedNode},
     unique,
 };
 use nomad_proto::{
@@ -19,7 +19,7 @@ use nomad_proto::{
 };
 use tonic::{Code, Response, Status};
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
 /// A port on which nothing listens: reserved, and never used by a server here.
 const UNUSED_ADDRESS: &str = "127.0.0.1:1";
@@ -37,10 +37,10 @@ fn assert_needs_second_node<T: Debug>(result: Result<Response<T>, Status>) {
     let status = result.expect_err("a node alone cannot do this");
     let right = matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition);
     assert!(right, "{status:?}");
-    let said = status.message().to_lowercase();
-    assert!(said.contains("alone") || said.contains("group"), "{status:?}");
+    let message = status.message().to_lowercase();
+    assert!(message.contains("alone") || message.contains("group"), "{status:?}");
     // An rpc that does not exist is UNIMPLEMENTED too, with no words or with tonic's.
-    assert!(said.len() > 20 && !said.contains("not implemented yet"), "{status:?}");
+    assert!(message.len() > 20 && !message.contains("not implemented yet"), "{status:?}");
 }
 
 async fn put_object(node: &Node, prefix: &str) -> String {
@@ -51,38 +51,38 @@ async fn put_object(node: &Node, prefix: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_peer_that_nobody_is_cannot_be_added() {
+async fn add_peer_rejects_unreachable_or_invalid_address() {
     let node = NODE.get();
     let mut client = peer(&node).await;
-    let answer = client.add_peer(AddPeerRequest { host: UNUSED_ADDRESS.to_owned() }).await;
-    refused(answer, Code::Unavailable, UNUSED_ADDRESS);
+    let response = client.add_peer(AddPeerRequest { host: UNUSED_ADDRESS.to_owned() }).await;
+    assert_status(response, Code::Unavailable, UNUSED_ADDRESS);
     for host in BAD_ADDRESSES {
-        let answer = client.add_peer(AddPeerRequest { host: host.to_owned() }).await;
-        refused(answer, Code::InvalidArgument, host);
+        let response = client.add_peer(AddPeerRequest { host: host.to_owned() }).await;
+        assert_status(response, Code::InvalidArgument, host);
     }
     assert_eq!(node.status().await["members"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]
-async fn remove_peer_of_an_unknown_peer_answers_false() {
+async fn remove_unknown_peer_returns_false() {
     let node = NODE.get();
     let mut client = peer(&node).await;
-    let answer =
+    let response =
         client.remove_peer(RemovePeerRequest { host: UNUSED_ADDRESS.to_owned() }).await.unwrap();
-    assert!(!answer.into_inner().response);
+    assert!(!response.into_inner().response);
     for host in BAD_ADDRESSES {
-        let answer = client.remove_peer(RemovePeerRequest { host: host.to_owned() }).await;
-        refused(answer, Code::InvalidArgument, host);
+        let response = client.remove_peer(RemovePeerRequest { host: host.to_owned() }).await;
+        assert_status(response, Code::InvalidArgument, host);
     }
 }
 
 #[tokio::test]
-async fn handle_super_peer_leave_is_refused_by_a_node_alone() {
+async fn handle_super_peer_leave_fails_on_single_node() {
     assert_needs_second_node(peer(&NODE.get()).await.handle_super_peer_leave(()).await);
 }
 
 #[tokio::test]
-async fn repair_objects_is_true_if_every_named_object_is_held() {
+async fn repair_objects_succeeds_only_if_all_exist() {
     let node = NODE.get();
     let mut client = peer(&node).await;
     let (one, two) = (put_object(&node, "repair").await, put_object(&node, "repair").await);
@@ -95,15 +95,15 @@ async fn repair_objects_is_true_if_every_named_object_is_held() {
         (vec![one.as_str(), missing.as_str()], false),
         (vec![missing.as_str()], false),
     ] {
-        let answer = client.repair_objects(of(&ids)).await.unwrap().into_inner();
-        assert_eq!(answer.response, held, "{ids:?}");
+        let response = client.repair_objects(of(&ids)).await.unwrap().into_inner();
+        assert_eq!(response.response, held, "{ids:?}");
     }
-    refused(client.repair_objects(of(&[&one, ""])).await, Code::InvalidArgument, "id");
-    refused(client.repair_objects(of(&["a\u{7}b"])).await, Code::InvalidArgument, "control");
+    assert_status(client.repair_objects(of(&[&one, ""])).await, Code::InvalidArgument, "id");
+    assert_status(client.repair_objects(of(&["a\u{7}b"])).await, Code::InvalidArgument, "control");
 }
 
 #[tokio::test]
-async fn handle_join_checks_its_input_and_asks_the_node_back() {
+async fn handle_join_validates_input_and_contacts_joiner() {
     let node = NODE.get();
     let mut client = super_peer(&node).await;
     let at = |x, y| Some(VirtualPosition { x, y, z: 0.0 });
@@ -112,47 +112,47 @@ async fn handle_join_checks_its_input_and_asks_the_node_back() {
         group_storage_server_host: storage.to_owned(),
         position,
     };
-    let answer = client.handle_join(join(UNUSED_ADDRESS, UNUSED_ADDRESS, at(1.0, 2.0))).await;
-    refused(answer, Code::Unavailable, UNUSED_ADDRESS);
+    let response = client.handle_join(join(UNUSED_ADDRESS, UNUSED_ADDRESS, at(1.0, 2.0))).await;
+    assert_status(response, Code::Unavailable, UNUSED_ADDRESS);
     let outside = [(-1.0, 2.0, "-1"), (2.0, 10.5, "10.5"), (f64::NAN, 1.0, "NaN")];
     for (x, y, named) in outside.into_iter().chain([(1.0, f64::INFINITY, "inf")]) {
-        let answer = client.handle_join(join("127.0.0.1:6731", "127.0.0.1:6735", at(x, y))).await;
-        refused(answer, Code::InvalidArgument, named);
+        let response = client.handle_join(join("127.0.0.1:6731", "127.0.0.1:6735", at(x, y))).await;
+        assert_status(response, Code::InvalidArgument, named);
     }
     for host in BAD_ADDRESSES {
-        let answer = client.handle_join(join(host, "127.0.0.1:6735", at(1.0, 2.0))).await;
-        refused(answer, Code::InvalidArgument, host);
-        let answer = client.handle_join(join("127.0.0.1:6731", host, at(1.0, 2.0))).await;
-        refused(answer, Code::InvalidArgument, host);
+        let response = client.handle_join(join(host, "127.0.0.1:6735", at(1.0, 2.0))).await;
+        assert_status(response, Code::InvalidArgument, host);
+        let response = client.handle_join(join("127.0.0.1:6731", host, at(1.0, 2.0))).await;
+        assert_status(response, Code::InvalidArgument, host);
     }
     assert_eq!(node.status().await["members"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]
-async fn handle_leave_of_an_unknown_peer_answers_false() {
+async fn handle_leave_of_unknown_peer_returns_false() {
     let node = NODE.get();
     let leave = LeaveRequest {
         peer_server_hostname: UNUSED_ADDRESS.to_owned(),
         group_storage_server_hostname: "127.0.0.1:2".to_owned(),
     };
-    let answer = super_peer(&node).await.handle_leave(leave).await.unwrap();
-    assert!(!answer.into_inner().success);
+    let response = super_peer(&node).await.handle_leave(leave).await.unwrap();
+    assert!(!response.into_inner().success);
     assert_eq!(node.status().await["members"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]
-async fn repair_is_true_if_the_object_is_held() {
+async fn repair_succeeds_only_if_object_exists() {
     let node = NODE.get();
     let mut client = super_peer(&node).await;
     let of = |id: &str| RepairObjectRequest { object_id: id.to_owned() };
     let held = put_object(&node, "repair-one").await;
     assert!(client.repair(of(&held)).await.unwrap().into_inner().succeed);
     assert!(!client.repair(of(&unique("not-held"))).await.unwrap().into_inner().succeed);
-    refused(client.repair(of("")).await, Code::InvalidArgument, "id");
+    assert_status(client.repair(of("")).await, Code::InvalidArgument, "id");
 }
 
 #[tokio::test]
-async fn migrate_moves_no_stranger_and_not_itself() {
+async fn migrate_rejects_unknown_peer_and_self() {
     let node = NODE.get();
     let (mut client, me) = (super_peer(&node).await, node.id().await);
     let of = |peer: &str| MigrationRequest {
@@ -164,7 +164,7 @@ async fn migrate_moves_no_stranger_and_not_itself() {
 }
 
 #[tokio::test]
-async fn add_object_reference_knows_what_this_node_holds() {
+async fn add_object_reference_validates_replica() {
     let node = NODE.get();
     let (mut client, me) = (super_peer(&node).await, node.id().await);
     let of = |object: &str, peer: &str| AddObjectRequest {
@@ -172,41 +172,41 @@ async fn add_object_reference_knows_what_this_node_holds() {
         peer_id: peer.to_owned(),
         ttl: 0,
     };
-    let (held, missing, stranger) =
+    let (held, missing, unknown_peer) =
         (put_object(&node, "reference").await, unique("not-held"), unknown_peer_id());
     // A duplicate: the ledger has it already.
     assert!(!client.add_object_reference(of(&held, &me)).await.unwrap().into_inner().succeed);
-    let answer = client.add_object_reference(of(&missing, &me)).await;
-    refused(answer, Code::FailedPrecondition, &missing);
-    let answer = client.add_object_reference(of(&held, &stranger)).await;
-    refused(answer, Code::FailedPrecondition, &stranger);
-    refused(client.add_object_reference(of("", &me)).await, Code::InvalidArgument, "id");
+    let response = client.add_object_reference(of(&missing, &me)).await;
+    assert_status(response, Code::FailedPrecondition, &missing);
+    let response = client.add_object_reference(of(&held, &unknown_peer)).await;
+    assert_status(response, Code::FailedPrecondition, &unknown_peer);
+    assert_status(client.add_object_reference(of("", &me)).await, Code::InvalidArgument, "id");
 }
 
 #[tokio::test]
-async fn remove_peer_group_ledger_removes_no_stranger_and_not_itself() {
+async fn remove_peer_group_ledger_rejects_unknown_peer_and_self() {
     let node = NODE.get();
     let (mut client, me) = (super_peer(&node).await, node.id().await);
     let of = |peer: &str| RemovePeerGroupLedgerRequest { peer_id: peer.to_owned() };
-    let answer = client.remove_peer_group_ledger(of(&unknown_peer_id())).await.unwrap();
-    assert!(!answer.into_inner().result);
-    refused(client.remove_peer_group_ledger(of(&me)).await, Code::FailedPrecondition, &me);
+    let response = client.remove_peer_group_ledger(of(&unknown_peer_id())).await.unwrap();
+    assert!(!response.into_inner().result);
+    assert_status(client.remove_peer_group_ledger(of(&me)).await, Code::FailedPrecondition, &me);
     assert_eq!(node.status().await["members"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]
-async fn notify_peers_has_nobody_to_notify() {
+async fn notify_peers_succeeds_on_single_node() {
     let node = NODE.get();
     let mut client = super_peer(&node).await;
     let of = |host: &str| NotifyPeersRequest { host: host.to_owned() };
     assert!(client.notify_peers(of("127.0.0.1:6731")).await.unwrap().into_inner().result);
     for host in BAD_ADDRESSES {
-        refused(client.notify_peers(of(host)).await, Code::InvalidArgument, host);
+        assert_status(client.notify_peers(of(host)).await, Code::InvalidArgument, host);
     }
 }
 
 #[tokio::test]
-async fn ping_peer_knows_the_living_from_the_dead() {
+async fn ping_peer_distinguishes_live_and_dead_peers() {
     let node = NODE.get();
     let mut client = super_peer(&node).await;
     let of = |host: &str| PingRequest { hostname: host.to_owned() };
@@ -215,16 +215,16 @@ async fn ping_peer_knows_the_living_from_the_dead() {
     // Somebody listens, but it is no peer: it takes the connection and says nothing.
     let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mute_address = mute.local_addr().unwrap().to_string();
-    let answer = client.ping_peer(of(&mute_address)).await.unwrap();
-    assert!(!answer.into_inner().result);
+    let response = client.ping_peer(of(&mute_address)).await.unwrap();
+    assert!(!response.into_inner().result);
     for host in BAD_ADDRESSES {
-        refused(client.ping_peer(of(host)).await, Code::InvalidArgument, host);
+        assert_status(client.ping_peer(of(host)).await, Code::InvalidArgument, host);
     }
 }
 
 /// The refusals first: they move nothing. On a node of its own, since the position is one per node.
 #[tokio::test]
-async fn update_position_reference_moves_this_node_in_the_world() {
+async fn update_position_reference_sets_node_position() {
     let node = Node::start();
     let mut client = super_peer(&node).await;
     let status = node.status().await;
@@ -233,22 +233,22 @@ async fn update_position_reference_moves_this_node_in_the_world() {
         position: Some(VirtualPosition { x, y, z: 0.0 }),
         peer_id: peer.to_owned(),
     };
-    let stranger = unknown_peer_id();
-    let answer = client.update_position_reference(of(&stranger, 1.0, 1.0)).await;
-    refused(answer, Code::FailedPrecondition, &stranger);
+    let unknown_peer = unknown_peer_id();
+    let response = client.update_position_reference(of(&unknown_peer, 1.0, 1.0)).await;
+    assert_status(response, Code::FailedPrecondition, &unknown_peer);
     for (x, y, named) in [(-0.5, 1.0, "-0.5"), (1.0, 10.25, "10.25"), (f64::NAN, 1.0, "NaN")] {
-        let answer = client.update_position_reference(of(me, x, y)).await;
-        refused(answer, Code::InvalidArgument, named);
+        let response = client.update_position_reference(of(me, x, y)).await;
+        assert_status(response, Code::InvalidArgument, named);
     }
     let nowhere = PositionUpdateRequest { position: None, peer_id: me.to_owned() };
-    let answer = client.update_position_reference(nowhere).await;
-    refused(answer, Code::InvalidArgument, "position");
+    let response = client.update_position_reference(nowhere).await;
+    assert_status(response, Code::InvalidArgument, "position");
     assert_eq!(node.status().await["members"][0]["position"], status["members"][0]["position"]);
     for (x, y) in [(3.25, 7.5), (0.0, 10.0)] {
-        let answer = client.update_position_reference(of(me, x, y)).await.unwrap().into_inner();
-        assert!(answer.acknowledge);
-        assert_eq!(answer.new_super_peer, me);
-        assert_eq!(status["group"], answer.new_group_name);
+        let response = client.update_position_reference(of(me, x, y)).await.unwrap().into_inner();
+        assert!(response.acknowledge);
+        assert_eq!(response.new_super_peer, me);
+        assert_eq!(status["group"], response.new_group_name);
         let position = node.status().await["members"][0]["position"].clone();
         assert_eq!((position["x"].as_f64(), position["y"].as_f64()), (Some(x), Some(y)));
     }

@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::support::{
-    grpc::{bad_field, channel, group, group_at, health, object, refused},
-    node::{Node, Shared},
+    grpc::{assert_bad_field, assert_status, channel, group, group_at, health, object},
+    node::{Node, SharedNode},
     raw::{RawGrpc, message},
     unique, within,
 };
@@ -27,7 +27,7 @@ use tonic_reflection::pb::{
     v1alpha,
 };
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
 const HEALTH: &str = "grpc.health.v1.Health";
 const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
@@ -39,7 +39,7 @@ const ON_PEER: &[&str] = &[
     "nomad.link.v1.Link",
 ];
 
-fn health_of(service: &str) -> HealthCheckRequest {
+fn health_request(service: &str) -> HealthCheckRequest {
     HealthCheckRequest { service: service.to_owned() }
 }
 
@@ -49,25 +49,25 @@ async fn health_is_serving_on_both_listeners() {
     for (address, services) in [(&node.storage, ON_STORAGE), (&node.peer, ON_PEER)] {
         let mut client = health(address).await;
         for service in services.iter().copied().chain([""]) {
-            let answer = client.check(health_of(service)).await.unwrap().into_inner();
-            assert_eq!(answer.status(), ServingStatus::Serving, "{service:?}");
-            let mut watch = client.watch(health_of(service)).await.unwrap().into_inner();
+            let response = client.check(health_request(service)).await.unwrap().into_inner();
+            assert_eq!(response.status(), ServingStatus::Serving, "{service:?}");
+            let mut watch = client.watch(health_request(service)).await.unwrap().into_inner();
             let first =
-                within("the status now", crate::support::ANSWER_LIMIT, watch.message()).await;
+                within("the status now", crate::support::RESPONSE_TIMEOUT, watch.message()).await;
             assert_eq!(first.unwrap().unwrap().status(), ServingStatus::Serving, "{service:?}");
         }
-        let unknown = client.check(health_of("no.such.Service")).await.unwrap_err();
+        let unknown = client.check(health_request("no.such.Service")).await.unwrap_err();
         assert_eq!(unknown.code(), Code::NotFound);
     }
 }
 
 #[tokio::test]
-async fn health_watch_tells_the_change_when_the_node_drains() {
+async fn health_watch_reports_drain() {
     let mut node = Node::start();
     let limit = Duration::from_secs(10);
     let mut watches = Vec::new();
     for address in [&node.storage, &node.peer] {
-        let mut watch = health(address).await.watch(health_of("")).await.unwrap().into_inner();
+        let mut watch = health(address).await.watch(health_request("")).await.unwrap().into_inner();
         let first = within("the status now", limit, watch.message()).await.unwrap().unwrap();
         assert_eq!(first.status(), ServingStatus::Serving);
         watches.push(watch);
@@ -81,23 +81,24 @@ async fn health_watch_tells_the_change_when_the_node_drains() {
 }
 
 /// One question to the reflection service at `address`.
-async fn reflect(address: &str, question: MessageRequest) -> MessageResponse {
+async fn reflect(address: &str, query: MessageRequest) -> MessageResponse {
     let mut client = ServerReflectionClient::new(channel(address).await);
-    let request = ServerReflectionRequest { host: String::new(), message_request: Some(question) };
-    let answers = client.server_reflection_info(tokio_stream::once(request)).await.unwrap();
-    let answer =
-        within("reflection", crate::support::ANSWER_LIMIT, answers.into_inner().message()).await;
-    answer.unwrap().unwrap().message_response.unwrap()
+    let request = ServerReflectionRequest { host: String::new(), message_request: Some(query) };
+    let responses = client.server_reflection_info(tokio_stream::once(request)).await.unwrap();
+    let response =
+        within("reflection", crate::support::RESPONSE_TIMEOUT, responses.into_inner().message())
+            .await;
+    response.unwrap().unwrap().message_response.unwrap()
 }
 
 #[tokio::test]
-async fn reflection_lists_the_services_of_each_listener() {
+async fn reflection_lists_services_per_listener() {
     let node = NODE.get();
     for (address, mine, others) in
         [(&node.storage, ON_STORAGE, ON_PEER), (&node.peer, ON_PEER, ON_STORAGE)]
     {
-        let answer = reflect(address, MessageRequest::ListServices(String::new())).await;
-        let MessageResponse::ListServicesResponse(list) = answer else { panic!("{answer:?}") };
+        let response = reflect(address, MessageRequest::ListServices(String::new())).await;
+        let MessageResponse::ListServicesResponse(list) = response else { panic!("{response:?}") };
         let names: BTreeSet<_> = list.service.iter().map(|service| service.name.as_str()).collect();
         for service in mine.iter().copied().chain([HEALTH, REFLECTION]) {
             assert!(names.contains(service), "{service} is not in {names:?}");
@@ -110,28 +111,28 @@ async fn reflection_lists_the_services_of_each_listener() {
 
 /// Many generic clients (Python's among them) still speak the older version of reflection only.
 #[tokio::test]
-async fn the_older_version_of_reflection_answers_too() {
+async fn reflection_v1alpha_is_served() {
     let node = NODE.get();
     for (address, services) in [(&node.storage, ON_STORAGE), (&node.peer, ON_PEER)] {
         let mut client =
             v1alpha::server_reflection_client::ServerReflectionClient::new(channel(address).await);
-        let question =
-            v1alpha::server_reflection_request::MessageRequest::ListServices(String::new());
-        let request = v1alpha::ServerReflectionRequest {
-            host: String::new(),
-            message_request: Some(question),
-        };
-        let answers = client.server_reflection_info(tokio_stream::once(request)).await.unwrap();
-        let answer =
-            within("reflection", crate::support::ANSWER_LIMIT, answers.into_inner().message())
-                .await;
-        let said = format!("{:?}", answer.unwrap().unwrap().message_response);
-        assert!(services.iter().all(|service| said.contains(service)), "{said}");
+        let query = v1alpha::server_reflection_request::MessageRequest::ListServices(String::new());
+        let request =
+            v1alpha::ServerReflectionRequest { host: String::new(), message_request: Some(query) };
+        let responses = client.server_reflection_info(tokio_stream::once(request)).await.unwrap();
+        let response = within(
+            "reflection",
+            crate::support::RESPONSE_TIMEOUT,
+            responses.into_inner().message(),
+        )
+        .await;
+        let text = format!("{:?}", response.unwrap().unwrap().message_response);
+        assert!(services.iter().all(|service| text.contains(service)), "{text}");
     }
 }
 
 #[tokio::test]
-async fn reflection_gives_the_descriptors() {
+async fn reflection_returns_descriptors() {
     let node = NODE.get();
     let cases = [
         (&node.storage, ON_STORAGE[0], 8),
@@ -141,9 +142,11 @@ async fn reflection_gives_the_descriptors() {
         (&node.peer, HEALTH, 2),
     ];
     for (address, name, methods) in cases {
-        let question = MessageRequest::FileContainingSymbol(name.to_owned());
-        let answer = reflect(address, question).await;
-        let MessageResponse::FileDescriptorResponse(files) = answer else { panic!("{answer:?}") };
+        let query = MessageRequest::FileContainingSymbol(name.to_owned());
+        let response = reflect(address, query).await;
+        let MessageResponse::FileDescriptorResponse(files) = response else {
+            panic!("{response:?}")
+        };
         let files = files.file_descriptor_proto.iter();
         let files: Vec<_> =
             files.map(|file| FileDescriptorProto::decode(&file[..]).unwrap()).collect();
@@ -153,14 +156,14 @@ async fn reflection_gives_the_descriptors() {
         assert!(service.method.len() >= methods, "{name} has {} methods", service.method.len());
         // A generic client goes on to fetch what the file imports.
         for import in &file.dependency {
-            let answer = reflect(address, MessageRequest::FileByFilename(import.clone())).await;
-            let found = matches!(answer, MessageResponse::FileDescriptorResponse(_));
-            assert!(found, "{import}: {answer:?}");
+            let response = reflect(address, MessageRequest::FileByFilename(import.clone())).await;
+            let found = matches!(response, MessageResponse::FileDescriptorResponse(_));
+            assert!(found, "{import}: {response:?}");
         }
     }
-    let question = MessageRequest::FileContainingSymbol("no.such.Symbol".to_owned());
-    let answer = reflect(&node.storage, question).await;
-    let MessageResponse::ErrorResponse(error) = answer else { panic!("{answer:?}") };
+    let query = MessageRequest::FileContainingSymbol("no.such.Symbol".to_owned());
+    let response = reflect(&node.storage, query).await;
+    let MessageResponse::ErrorResponse(error) = response else { panic!("{response:?}") };
     assert_eq!(error.error_code, Code::NotFound as i32);
 }
 
@@ -192,7 +195,7 @@ async fn each_listener_serves_its_own_services_only() {
 
 /// By hand, since a client of tonic ends such a call itself before the node could answer.
 #[tokio::test]
-async fn a_passed_deadline_is_deadline_exceeded() {
+async fn expired_deadline_returns_deadline_exceeded() {
     let node = NODE.get();
     let mut storage = RawGrpc::open(&node.storage).await;
     let put = message(&PutObjectRequest { object: Some(object(&unique("late"), "x")) });
@@ -213,10 +216,10 @@ async fn a_passed_deadline_is_deadline_exceeded() {
 
 /// A stream that would go on for ever ends at its deadline.
 #[tokio::test]
-async fn a_watch_ends_at_its_deadline() {
+async fn watch_ends_at_deadline() {
     let node = NODE.get();
     let mut storage = RawGrpc::open(&node.storage).await;
-    let start = crate::support::started();
+    let start = crate::support::instant_now();
     let path = "/grpc.groupstorage.GroupStorageService/healthCheckWatch";
     let end = storage.call(path, &[("grpc-timeout", "300m")], message(&())).await;
     assert_eq!(end.code, Code::DeadlineExceeded as i32, "{end:?}");
@@ -227,15 +230,16 @@ async fn a_watch_ends_at_its_deadline() {
 }
 
 #[tokio::test]
-async fn refusals_carry_their_details() {
+async fn errors_include_details() {
     let node = NODE.get();
     let mut client = group(&node).await;
-    let status = bad_field(client.get(GetObjectRequest { id: String::new() }).await, "id", "id");
+    let status =
+        assert_bad_field(client.get(GetObjectRequest { id: String::new() }).await, "id", "id");
     assert!(!status.details().is_empty());
     let put = PutObjectRequest { object: Some(object(&"x".repeat(1_025), "x")) };
-    bad_field(client.put(put).await, "id", "1025");
-    bad_field(client.put(PutObjectRequest { object: None }).await, "object", "object");
+    assert_bad_field(client.put(put).await, "id", "1025");
+    assert_bad_field(client.put(PutObjectRequest { object: None }).await, "object", "object");
     let mut request = tonic::Request::new(GetObjectRequest { id: unique("mode") });
     request.metadata_mut().insert("nomad-mode", "quick".parse().unwrap());
-    refused(client.get(request).await, Code::InvalidArgument, "quick");
+    assert_status(client.get(request).await, Code::InvalidArgument, "quick");
 }

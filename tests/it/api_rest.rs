@@ -2,26 +2,26 @@
 //! Each test reads back what it wrote, so that no row of the contract's table can be a stub.
 
 use crate::support::{
-    http::{Answer, Http, segment},
+    http::{Http, HttpResponse, segment},
     json::{base64, int_of, value_of},
-    node::{Node, Shared},
+    node::{Node, SharedNode},
     raw::raw_http,
     unique, unix_now,
 };
 use serde_json::{Value, json};
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
 /// The object of the contract's example lines.
 const EXAMPLE: &str =
     r#"{"id":"item:99","creationTime":1700000000,"ttl":1800000000,"value":"eyJ4IjoxfQ=="}"#;
 const EXAMPLE_TTL: i64 = 1_800_000_000;
 
-async fn put(http: &Http, id: &str, value: &str) -> Answer {
+async fn put(http: &Http, id: &str, value: &str) -> HttpResponse {
     http.post("/nomad/storage/put", &json!({ "id": id, "value": base64(value) })).await
 }
 
-async fn get(http: &Http, id: &str) -> Answer {
+async fn get(http: &Http, id: &str) -> HttpResponse {
     http.get(&format!("/nomad/storage/get/{}", segment(id))).await
 }
 
@@ -30,18 +30,18 @@ async fn delete(http: &Http, id: &str) -> Value {
 }
 
 #[tokio::test]
-async fn put_creates_an_object_that_get_gives_back_whole() {
+async fn put_and_get_round_trip_all_fields() {
     let (node, id) = (NODE.get(), unique("whole"));
     let (http, before) = (node.http(), unix_now());
     let ttl = before + 1_000;
     let body =
         json!({ "id": id, "creationTime": 1_700_000_000, "ttl": ttl, "value": base64("body") });
-    let answer = http.post("/nomad/storage/put", &body).await.expect(200).durability("local");
-    assert_eq!(answer.header("content-type"), "application/json");
-    assert_eq!(answer.json(), json!({ "result": true }));
-    let answer = get(&http, &id).await.expect(200).durability("local");
-    assert_eq!(answer.header("content-type"), "application/json");
-    let object = answer.json();
+    let response = http.post("/nomad/storage/put", &body).await.expect(200).durability("local");
+    assert_eq!(response.header("content-type"), "application/json");
+    assert_eq!(response.json(), json!({ "result": true }));
+    let response = get(&http, &id).await.expect(200).durability("local");
+    assert_eq!(response.header("content-type"), "application/json");
+    let object = response.json();
     assert_eq!(object["id"], id);
     assert_eq!(int_of(&object, "creationTime"), 1_700_000_000);
     assert_eq!(int_of(&object, "ttl"), ttl);
@@ -50,12 +50,12 @@ async fn put_creates_an_object_that_get_gives_back_whole() {
 }
 
 #[tokio::test]
-async fn put_of_an_id_that_exists_is_refused_and_changes_nothing() {
+async fn duplicate_put_is_409_and_changes_nothing() {
     let (node, id) = (NODE.get(), unique("twice"));
     let http = node.http();
     put(&http, &id, "first").await.expect(200);
     let detail = put(&http, &id, "second").await.problem(409, "ALREADY_EXISTS");
-    crate::support::assert_says(&detail, &id);
+    crate::support::assert_mentions(&detail, &id);
     assert_eq!(value_of(&get(&http, &id).await.ok()), b"first");
 }
 
@@ -72,7 +72,7 @@ async fn zero_and_empty_fields_may_be_absent() {
 }
 
 #[tokio::test]
-async fn integers_may_be_decimal_strings_and_come_back_as_numbers() {
+async fn integer_strings_are_accepted_and_returned_as_numbers() {
     let (node, id) = (NODE.get(), unique("strings"));
     let (http, ttl) = (node.http(), unix_now() + 500);
     let body = json!({
@@ -88,7 +88,7 @@ async fn integers_may_be_decimal_strings_and_come_back_as_numbers() {
 }
 
 #[tokio::test]
-async fn fields_that_the_contract_does_not_know_are_accepted() {
+async fn unknown_fields_are_accepted() {
     let (node, id) = (NODE.get(), unique("unknown-field"));
     let http = node.http();
     let body = json!({ "id": id, "value": base64("x"), "colour": "blue", "nested": { "a": [1] } });
@@ -97,7 +97,7 @@ async fn fields_that_the_contract_does_not_know_are_accepted() {
 }
 
 #[tokio::test]
-async fn every_byte_survives_the_base64() {
+async fn all_bytes_round_trip_through_base64() {
     let (node, id) = (NODE.get(), unique("bytes"));
     let (http, bytes) = (node.http(), (0..=255).cycle().take(1_000).collect::<Vec<u8>>());
     let body = json!({ "id": id, "value": base64(&bytes) });
@@ -106,13 +106,13 @@ async fn every_byte_survives_the_base64() {
 }
 
 #[tokio::test]
-async fn get_of_a_missing_object_is_404() {
+async fn get_of_missing_object_is_404() {
     let (node, id) = (NODE.get(), unique("missing"));
-    crate::support::assert_says(&get(&node.http(), &id).await.problem(404, "NOT_FOUND"), &id);
+    crate::support::assert_mentions(&get(&node.http(), &id).await.problem(404, "NOT_FOUND"), &id);
 }
 
 #[tokio::test]
-async fn update_replaces_but_keeps_the_creation_time() {
+async fn update_preserves_creation_time() {
     let (node, ttl) = (NODE.get(), unix_now() + 900);
     let http = node.http();
     for method in ["PUT", "POST"] {
@@ -121,8 +121,8 @@ async fn update_replaces_but_keeps_the_creation_time() {
         http.post("/nomad/storage/put", &body).await.ok();
         let before = unix_now();
         let body = json!({ "id": id, "creationTime": 5, "ttl": ttl, "value": base64("new") });
-        let answer = http.call(method, "/nomad/storage/update").json(&body).send().await;
-        assert_eq!(answer.durability("local").ok(), json!({ "result": true }));
+        let response = http.call(method, "/nomad/storage/update").json(&body).send().await;
+        assert_eq!(response.durability("local").ok(), json!({ "result": true }));
         let object = get(&http, &id).await.ok();
         assert_eq!(value_of(&object), b"new");
         assert_eq!(int_of(&object, "creationTime"), 1_700_000_000);
@@ -132,26 +132,26 @@ async fn update_replaces_but_keeps_the_creation_time() {
 }
 
 #[tokio::test]
-async fn update_of_a_missing_object_is_404_and_creates_nothing() {
+async fn update_of_missing_object_is_404() {
     let node = NODE.get();
     let http = node.http();
     for method in ["PUT", "POST"] {
         let id = unique("update-missing");
         let body = json!({ "id": id, "value": base64("x") });
-        let answer = http.call(method, "/nomad/storage/update").json(&body).send().await;
-        crate::support::assert_says(&answer.problem(404, "NOT_FOUND"), &id);
+        let response = http.call(method, "/nomad/storage/update").json(&body).send().await;
+        crate::support::assert_mentions(&response.problem(404, "NOT_FOUND"), &id);
         get(&http, &id).await.problem(404, "NOT_FOUND");
     }
 }
 
 #[tokio::test]
-async fn delete_says_whether_the_object_was_there() {
+async fn delete_reports_whether_object_existed() {
     let (node, id) = (NODE.get(), unique("delete"));
     let http = node.http();
     put(&http, &id, "x").await.expect(200);
     let path = format!("/nomad/storage/delete/{}", segment(&id));
-    let answer = http.delete(&path).await.expect(200).durability("local");
-    assert_eq!(answer.json(), json!({ "result": true }));
+    let response = http.delete(&path).await.expect(200).durability("local");
+    assert_eq!(response.json(), json!({ "result": true }));
     get(&http, &id).await.problem(404, "NOT_FOUND");
     assert_eq!(delete(&http, &id).await, json!({ "result": false }));
     // And the id is free again.
@@ -160,13 +160,13 @@ async fn delete_says_whether_the_object_was_there() {
 }
 
 #[tokio::test]
-async fn storage_health_says_up() {
+async fn storage_health_reports_up() {
     let node = NODE.get();
     assert_eq!(node.http().get("/nomad/storage/get/health").await.ok()["status"], "UP");
 }
 
 #[tokio::test]
-async fn the_ledgers_name_every_object_and_its_holder() {
+async fn ledgers_list_each_object_and_replica() {
     let (node, id) = (NODE.get(), unique("ledger"));
     let (http, ttl, me) = (node.http(), unix_now() + 700, node.id().await);
     let body = json!({ "id": id, "ttl": ttl, "value": base64("x") });
@@ -188,37 +188,37 @@ async fn the_ledgers_name_every_object_and_its_holder() {
 }
 
 #[tokio::test]
-async fn group_storage_takes_the_mode_of_each_call() {
+async fn group_storage_path_selects_mode() {
     let node = NODE.get();
     let http = node.http();
     for (mode, durability) in [("fast", "local"), ("safe", "quorum")] {
         let id = unique(mode);
         let (path, value) = (format!("/nomad/group-storage/{mode}-put"), base64(mode));
         let body = json!({ "id": id, "value": value, "creationTime": 1_700_000_000 });
-        let answer = http.post(&path, &body).await.expect(200).durability(durability);
-        assert_eq!(answer.json(), json!({ "result": true }));
-        crate::support::assert_says(
+        let response = http.post(&path, &body).await.expect(200).durability(durability);
+        assert_eq!(response.json(), json!({ "result": true }));
+        crate::support::assert_mentions(
             &http.post(&path, &body).await.problem(409, "ALREADY_EXISTS"),
             &id,
         );
         for read in ["fast-get", "parallel-get", "safe-get"] {
             let path = format!("/nomad/group-storage/{read}");
-            let answer = http.get(&format!("{path}/{}", segment(&id))).await.expect(200);
+            let response = http.get(&format!("{path}/{}", segment(&id))).await.expect(200);
             let agreed = if read == "safe-get" { "quorum" } else { "local" };
-            let object = answer.durability(agreed).json();
+            let object = response.durability(agreed).json();
             assert_eq!(object["id"], id, "{read}");
             assert_eq!(value_of(&object), mode.as_bytes(), "{read}");
             assert_eq!(int_of(&object, "creationTime"), 1_700_000_000, "{read}");
             let missing = unique("missing");
-            let answer = http.get(&format!("{path}/{missing}")).await;
-            crate::support::assert_says(&answer.problem(404, "NOT_FOUND"), &missing);
+            let response = http.get(&format!("{path}/{missing}")).await;
+            crate::support::assert_mentions(&response.problem(404, "NOT_FOUND"), &missing);
         }
     }
 }
 
 /// A safe call must not make the next plain one safe.
 #[tokio::test]
-async fn the_mode_of_a_call_is_not_the_mode_of_the_node() {
+async fn call_mode_does_not_change_node_default() {
     let node = NODE.get();
     let http = node.http();
     let body = json!({ "id": unique("safe-call"), "value": base64("x") });
@@ -230,7 +230,7 @@ async fn the_mode_of_a_call_is_not_the_mode_of_the_node() {
 }
 
 #[tokio::test]
-async fn the_mode_header_works_on_the_plain_paths_too() {
+async fn mode_header_works_on_plain_paths() {
     let (node, id) = (NODE.get(), unique("mode-header"));
     let http = node.http();
     let body = json!({ "id": id, "value": base64("x") });
@@ -240,14 +240,14 @@ async fn the_mode_header_works_on_the_plain_paths_too() {
 }
 
 #[tokio::test]
-async fn overlay_storage_puts_and_gets_in_its_tier() {
+async fn overlay_storage_supports_put_and_get() {
     let (node, id) = (NODE.get(), unique("overlay"));
     let (http, ttl) = (node.http(), unix_now() + 800);
     let body = json!({
         "id": id, "creationTime": 1_700_000_000, "ttl": ttl, "value": base64("over"),
     });
     let path = format!("/nomad/overlay-storage/get/{}", segment(&id));
-    crate::support::assert_says(&http.get(&path).await.problem(404, "NOT_FOUND"), &id);
+    crate::support::assert_mentions(&http.get(&path).await.problem(404, "NOT_FOUND"), &id);
     assert_eq!(
         http.post("/nomad/overlay-storage/put", &body).await.ok(),
         json!({ "result": true })
@@ -256,12 +256,12 @@ async fn overlay_storage_puts_and_gets_in_its_tier() {
     assert_eq!(object["id"], id);
     assert_eq!(value_of(&object), b"over");
     assert_eq!((int_of(&object, "creationTime"), int_of(&object, "ttl")), (1_700_000_000, ttl));
-    let answer = http.post("/nomad/overlay-storage/put", &body).await;
-    crate::support::assert_says(&answer.problem(409, "ALREADY_EXISTS"), &id);
+    let response = http.post("/nomad/overlay-storage/put", &body).await;
+    crate::support::assert_mentions(&response.problem(409, "ALREADY_EXISTS"), &id);
 }
 
 #[tokio::test]
-async fn the_request_id_is_the_trace_id_and_differs_per_request() {
+async fn request_id_is_unique_trace_id() {
     let node = NODE.get();
     let http = node.http();
     let first = http.get("/nomad/storage/get/health").await.expect(200);
@@ -271,13 +271,13 @@ async fn the_request_id_is_the_trace_id_and_differs_per_request() {
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
     let parent = format!("00-{trace}-00f067aa0ba902b7-01");
     let call = http.call("GET", "/nomad/storage/get/nothing-here").header("traceparent", parent);
-    let answer = call.send().await;
-    answer.problem(404, "NOT_FOUND");
-    assert_eq!(answer.request_id(), trace);
+    let response = call.send().await;
+    response.problem(404, "NOT_FOUND");
+    assert_eq!(response.request_id(), trace);
 }
 
 #[tokio::test]
-async fn a_client_that_names_no_content_type_is_served() {
+async fn request_without_content_type_is_served() {
     let (node, id) = (NODE.get(), unique("no-content-type"));
     let body = json!({ "id": id, "value": base64("x") }).to_string();
     let (host, length) = (&node.rest, body.len());
@@ -304,7 +304,7 @@ async fn curl(args: &[&str]) -> Option<String> {
 /// The contract's three lines as a person types them, with and without naming the content type (curl then says
 /// `application/x-www-form-urlencoded`).
 #[tokio::test]
-async fn the_curl_lines_of_the_contract_work_as_they_stand() {
+async fn documented_curl_examples_work() {
     // On a node of its own, since the id is fixed.
     let node = Node::start();
     let url = format!("http://{}", node.rest);
@@ -314,28 +314,28 @@ async fn the_curl_lines_of_the_contract_work_as_they_stand() {
     let json_header = ["-H", "Content-Type: application/json"];
     for header in [&json_header[..], &[]] {
         let args = [&["-X", "POST", &put], header, &["-d", EXAMPLE]].concat();
-        let Some(said) = curl(&args).await else {
+        let Some(output) = curl(&args).await else {
             eprintln!("no curl on this machine");
             return;
         };
-        let said: Value = serde_json::from_str(&said).unwrap();
+        let output: Value = serde_json::from_str(&output).unwrap();
         if unix_now() >= EXAMPLE_TTL {
             // The example's expiry is a day in January 2027: from then on it lies in the past.
-            crate::support::assert_says(said["detail"].as_str().unwrap(), "1800000000");
+            crate::support::assert_mentions(output["detail"].as_str().unwrap(), "1800000000");
             continue;
         }
-        assert_eq!(said, json!({ "result": true }));
+        assert_eq!(output, json!({ "result": true }));
         let object: Value = serde_json::from_str(&curl(&[&get]).await.unwrap()).unwrap();
         assert_eq!(object["id"], "item:99");
         assert_eq!(object["creationTime"], 1_700_000_000);
         assert_eq!(object["ttl"], EXAMPLE_TTL);
         assert_eq!(object["value"], "eyJ4IjoxfQ==");
         for result in [true, false] {
-            let said = curl(&["-X", "DELETE", &delete]).await.unwrap();
-            let said: Value = serde_json::from_str(&said).unwrap();
-            assert_eq!(said, json!({ "result": result }));
+            let output = curl(&["-X", "DELETE", &delete]).await.unwrap();
+            let output: Value = serde_json::from_str(&output).unwrap();
+            assert_eq!(output, json!({ "result": result }));
         }
-        let said: Value = serde_json::from_str(&curl(&[&get]).await.unwrap()).unwrap();
-        assert_eq!(said["code"], "NOT_FOUND");
+        let output: Value = serde_json::from_str(&curl(&[&get]).await.unwrap()).unwrap();
+        assert_eq!(output["code"], "NOT_FOUND");
     }
 }

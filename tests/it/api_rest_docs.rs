@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::{http::Http, json::all, node::Shared};
+use crate::support::{http::Http, json::all, node::SharedNode};
 use serde_json::Value;
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
 /// Every method and path of the contract's two REST tables.
 const OPERATIONS: &[(&str, &str)] = &[
@@ -44,9 +44,9 @@ const OPERATIONS: &[(&str, &str)] = &[
 const METHODS: [&str; 8] = ["get", "put", "post", "delete", "options", "head", "patch", "trace"];
 
 async fn document() -> Value {
-    let answer = NODE.get().http().get("/nomad/openapi.json").await.page(200);
-    assert_eq!(answer.header("content-type"), "application/json");
-    answer.json()
+    let response = NODE.get().http().get("/nomad/openapi.json").await.page(200);
+    assert_eq!(response.header("content-type"), "application/json");
+    response.json()
 }
 
 /// Every operation of the document: method, path, description.
@@ -60,7 +60,7 @@ fn operations(document: &Value) -> Vec<(&str, &str, &Value)> {
 }
 
 #[tokio::test]
-async fn the_document_lists_every_path_of_the_contract() {
+async fn openapi_lists_every_contract_path() {
     let document = document().await;
     let found: BTreeSet<_> =
         operations(&document).into_iter().map(|(method, path, _)| (method, path)).collect();
@@ -70,28 +70,28 @@ async fn the_document_lists_every_path_of_the_contract() {
 }
 
 #[tokio::test]
-async fn the_document_is_sound_openapi_3_1() {
+async fn document_is_valid_openapi_3_1() {
     let document = document().await;
     assert!(document["openapi"].as_str().unwrap().starts_with("3.1."), "{}", document["openapi"]);
     assert!(document["info"]["title"].is_string() && document["info"]["version"].is_string());
     let mut names = BTreeSet::new();
     for (method, path, operation) in operations(&document) {
-        let place = format!("{method} {path}");
+        let label = format!("{method} {path}");
         if let Some(name) = operation["operationId"].as_str() {
-            assert!(names.insert(name), "{place}: operationId {name} is not unique");
+            assert!(names.insert(name), "{label}: operationId {name} is not unique");
         }
-        let responses = operation["responses"].as_object().unwrap_or_else(|| panic!("{place}"));
-        assert!(!responses.is_empty(), "{place} has no responses");
+        let responses = operation["responses"].as_object().unwrap_or_else(|| panic!("{label}"));
+        assert!(!responses.is_empty(), "{label} has no responses");
         for (status, response) in responses {
             let described = response["description"].is_string() || response["$ref"].is_string();
-            assert!(described, "{place} {status}: {response}");
+            assert!(described, "{label} {status}: {response}");
             let valid = status == "default" || status.parse().is_ok_and(|n: u16| n / 100 <= 5);
-            assert!(valid || status.ends_with("XX"), "{place}: status {status}");
+            assert!(valid || status.ends_with("XX"), "{label}: status {status}");
         }
         let declared: BTreeSet<_> = parameters(&document, path, operation);
         let in_path = path.split('{').skip(1).map(|part| part.split('}').next().unwrap());
         let in_path: BTreeSet<_> = in_path.map(str::to_owned).collect();
-        assert_eq!(declared, in_path, "{place}: path parameters");
+        assert_eq!(declared, in_path, "{label}: path parameters");
     }
     for reference in all(&document, "$ref") {
         let pointer = reference.as_str().unwrap().strip_prefix('#').unwrap();
@@ -112,16 +112,16 @@ fn parameters(document: &Value, path: &str, operation: &Value) -> BTreeSet<Strin
 
 /// What a page loads: the values of its `src` and `href` attributes.
 fn assets(page: &str) -> Vec<String> {
-    let marks = ["src=\"", "href=\""];
-    let found = marks.iter().flat_map(|mark| page.split(mark).skip(1));
+    let markers = ["src=\"", "href=\""];
+    let found = markers.iter().flat_map(|marker| page.split(marker).skip(1));
     let links = found.filter_map(|rest| rest.split('"').next()).map(str::to_owned);
     links.filter(|link| !link.starts_with("data:") && !link.starts_with('#')).collect()
 }
 
-async fn loads(http: &Http, base: &str, page: &str) {
-    let answer = http.get(&format!("{base}{page}")).await.page(200);
-    assert!(answer.header("content-type").starts_with("text/html"), "{answer:?}");
-    let links = assets(&answer.text());
+async fn assert_page_loads(http: &Http, base: &str, page: &str) {
+    let response = http.get(&format!("{base}{page}")).await.page(200);
+    assert!(response.header("content-type").starts_with("text/html"), "{response:?}");
+    let links = assets(&response.text());
     let scripts = links.iter().filter(|link| link.ends_with(".js")).count();
     assert!(scripts >= 2 && links.iter().any(|link| link.ends_with(".css")), "{links:?}");
     let mut scripts_text = String::new();
@@ -141,13 +141,13 @@ async fn loads(http: &Http, base: &str, page: &str) {
             assert!(kind.contains("css"), "{path} is {kind}");
         }
     }
-    scripts_text.push_str(&answer.text());
+    scripts_text.push_str(&response.text());
     assert!(scripts_text.contains("/nomad/openapi.json"), "the page does not name our document");
 }
 
 #[tokio::test]
 async fn swagger_ui_loads_with_all_its_assets() {
     let http = NODE.get().http();
-    loads(&http, "/swagger/", "index.html").await;
-    loads(&http, "/nomad/swagger-ui/", "").await;
+    assert_page_loads(&http, "/swagger/", "index.html").await;
+    assert_page_loads(&http, "/nomad/swagger-ui/", "").await;
 }

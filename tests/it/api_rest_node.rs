@@ -7,17 +7,17 @@ use std::{
 };
 
 use crate::support::{
-    assert_says,
-    http::{Answer, Http, segment},
+    assert_mentions,
+    http::{Http, HttpResponse, segment},
     json::{all, base64, list_of, objects_named},
-    node::{Node, Shared},
+    node::{Node, SharedNode},
     unique, unix_now,
 };
 use serde_json::{Value, json};
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
-async fn put(http: &Http, id: &str) -> Answer {
+async fn put(http: &Http, id: &str) -> HttpResponse {
     http.post("/nomad/storage/put", &json!({ "id": id, "value": base64("x") })).await
 }
 
@@ -30,7 +30,7 @@ async fn setting(http: &Http, key: &str) -> Value {
 }
 
 #[tokio::test]
-async fn status_describes_a_group_of_one() {
+async fn status_describes_single_node_group() {
     let node = NODE.get();
     let status = node.status().await;
     let me = status["nodeId"].as_str().unwrap();
@@ -62,7 +62,7 @@ async fn status_describes_a_group_of_one() {
 }
 
 #[tokio::test]
-async fn the_groups_documents_agree_with_the_status() {
+async fn groups_documents_match_status() {
     let node = NODE.get();
     let (http, status) = (node.http(), node.status().await);
     let groups = http.get("/nomad/v1/groups").await.ok();
@@ -76,15 +76,15 @@ async fn the_groups_documents_agree_with_the_status() {
     assert!(group["capacity"].is_u64(), "{group}");
     assert!(group["site"]["x"].is_number() && group["site"]["y"].is_number(), "{group}");
     let name = group["name"].as_str().unwrap();
-    let alone = http.get(&format!("/nomad/v1/groups/{}", segment(name))).await.ok();
-    let alone = alone.get("groups").map_or(&alone, |groups| &groups[0]);
-    assert_eq!(alone, group);
-    let answer = http.get("/nomad/v1/groups/no-such-group").await;
-    assert_says(&answer.problem(404, "NOT_FOUND"), "no-such-group");
+    let single = http.get(&format!("/nomad/v1/groups/{}", segment(name))).await.ok();
+    let single = single.get("groups").map_or(&single, |groups| &groups[0]);
+    assert_eq!(single, group);
+    let response = http.get("/nomad/v1/groups/no-such-group").await;
+    assert_mentions(&response.problem(404, "NOT_FOUND"), "no-such-group");
 }
 
 #[tokio::test]
-async fn a_super_peer_is_permanent() {
+async fn dedicated_super_peer_is_permanent() {
     let node = Node::builder().arg("--type").arg("super-peer").start();
     let status = node.status().await;
     assert_eq!((&status["role"], &status["permanent"]), (&json!("super-peer"), &json!(true)));
@@ -92,7 +92,7 @@ async fn a_super_peer_is_permanent() {
 }
 
 #[tokio::test]
-async fn a_restart_keeps_the_identity_and_the_objects() {
+async fn restart_preserves_identity_and_objects() {
     let dir = tempfile::TempDir::new().unwrap();
     let builder = Node::builder().data_dir(dir.path());
     let mut node = builder.start();
@@ -101,17 +101,17 @@ async fn a_restart_keeps_the_identity_and_the_objects() {
     let call = call.call("PUT", "/nomad/v1/objects/kept").header("content-type", "text/plain");
     let tag = call.body("kept").send().await.expect(201).header("etag").to_owned();
     node.signal(rustix::process::Signal::TERM);
-    assert_eq!(node.exited(crate::support::ANSWER_LIMIT).await.code(), Some(0));
+    assert_eq!(node.exited(crate::support::RESPONSE_TIMEOUT).await.code(), Some(0));
     let node = builder.start();
     assert_eq!(node.id().await, id);
-    let kept = node.http().get("/nomad/v1/objects/kept").await.expect(200);
-    assert_eq!((kept.text().as_str(), kept.header("content-type")), ("kept", "text/plain"));
-    assert_eq!(kept.header("etag"), tag);
+    let restored = node.http().get("/nomad/v1/objects/kept").await.expect(200);
+    assert_eq!((restored.text().as_str(), restored.header("content-type")), ("kept", "text/plain"));
+    assert_eq!(restored.header("etag"), tag);
 }
 
 /// Each call answers with the setting, the setting is seen in the status, and what it rules has changed.
 #[tokio::test]
-async fn the_config_calls_change_the_node() {
+async fn config_endpoints_change_settings() {
     let node = Node::start();
     let http = node.http();
     let calls = [
@@ -130,16 +130,16 @@ async fn the_config_calls_change_the_node() {
         ),
     ];
     for (path, body, key, value) in calls {
-        let said = http.post(&format!("/nomad/config/{path}"), &body).await.ok();
-        assert_eq!(said[key], value, "{path}");
+        let settings = http.post(&format!("/nomad/config/{path}"), &body).await.ok();
+        assert_eq!(settings[key], value, "{path}");
         assert_eq!(setting(&http, key).await, value, "{path} in the status");
-        let durability = if said["storageMode"] == "safe" { "quorum" } else { "local" };
+        let durability = if settings["storageMode"] == "safe" { "quorum" } else { "local" };
         put(&http, &unique("after-config")).await.expect(200).durability(durability);
     }
 }
 
 #[tokio::test]
-async fn the_config_calls_take_the_older_query_parameters() {
+async fn config_endpoints_accept_legacy_query_parameters() {
     let node = Node::start();
     let http = node.http();
     let calls = [
@@ -149,8 +149,8 @@ async fn the_config_calls_take_the_older_query_parameters() {
         ("groups/replication-factor?rf=4", "replicationFactor", json!(4)),
     ];
     for (path, key, value) in calls {
-        let answer = http.call("POST", &format!("/nomad/config/{path}")).send().await;
-        assert_eq!(answer.ok()[key], value, "{path}");
+        let response = http.call("POST", &format!("/nomad/config/{path}")).send().await;
+        assert_eq!(response.ok()[key], value, "{path}");
         assert_eq!(setting(&http, key).await, value, "{path} in the status");
     }
     put(&http, &unique("safe-by-config")).await.expect(200).durability("quorum");
@@ -190,7 +190,7 @@ async fn bad_settings_are_refused_and_change_nothing() {
         if !body.is_null() {
             call = call.json(&body);
         }
-        assert_says(&call.send().await.problem(400, "INVALID_ARGUMENT"), needle);
+        assert_mentions(&call.send().await.problem(400, "INVALID_ARGUMENT"), needle);
     }
     for (key, before) in keys.into_iter().zip(before) {
         assert_eq!(setting(&http, key).await, before, "{key}");
@@ -198,7 +198,7 @@ async fn bad_settings_are_refused_and_change_nothing() {
 }
 
 #[tokio::test]
-async fn a_node_that_trades_the_fsync_away_says_so() {
+async fn interval_durability_is_reported_in_header() {
     let builder = Node::builder().env("NODE_STORAGE_DURABILITY", "interval:50ms");
     let node = builder.start();
     let http = node.http();
@@ -206,7 +206,7 @@ async fn a_node_that_trades_the_fsync_away_says_so() {
 }
 
 #[tokio::test]
-async fn liveness_and_readiness_are_200_on_a_serving_node() {
+async fn liveness_and_readiness_are_200_while_serving() {
     let node = NODE.get();
     for path in ["/healthz", "/readyz"] {
         node.http().get(path).await.page(200);
@@ -215,11 +215,11 @@ async fn liveness_and_readiness_are_200_on_a_serving_node() {
 
 /// Every sample of the Prometheus text, by its name with labels.
 async fn samples(http: &Http) -> BTreeMap<String, f64> {
-    let answer = http.get("/metrics").await.page(200);
-    let content_type = answer.header("content-type").to_owned();
+    let response = http.get("/metrics").await.page(200);
+    let content_type = response.header("content-type").to_owned();
     let known = content_type.starts_with("text/plain") || content_type.contains("openmetrics-text");
     assert!(known, "Content-Type: {content_type}");
-    let text = answer.text();
+    let text = response.text();
     assert!(text.contains("# TYPE ") && text.contains("# HELP "), "{text}");
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let parsed = lines.map(|line| {
@@ -230,7 +230,7 @@ async fn samples(http: &Http) -> BTreeMap<String, f64> {
 }
 
 #[tokio::test]
-async fn metrics_count_what_happens() {
+async fn metrics_count_puts() {
     let node = Node::start();
     let http = node.http();
     let before = samples(&http).await;
@@ -247,15 +247,15 @@ async fn metrics_count_what_happens() {
 
 /// The names of metrics that a text speaks of.
 fn metrics_in(text: &str) -> BTreeSet<&str> {
-    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    words.filter(|word| word.starts_with("nomad_")).collect()
+    let tokens = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    tokens.filter(|token| token.starts_with("nomad_")).collect()
 }
 
 #[tokio::test]
-async fn the_dashboard_and_the_alerts_speak_of_metrics_that_are_there() {
+async fn dashboard_and_alerts_reference_existing_metrics() {
     let text = NODE.get().http().get("/metrics").await.page(200).text();
     let kinds = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    let shown: BTreeSet<_> = kinds
+    let exported: BTreeSet<_> = kinds
         .flat_map(|(name, kind)| {
             let endings: &[&str] = match kind {
                 "counter" => &["_total"],
@@ -270,13 +270,13 @@ async fn the_dashboard_and_the_alerts_speak_of_metrics_that_are_there() {
         let text = std::fs::read_to_string(path).unwrap();
         let wanted = metrics_in(&text);
         assert!(wanted.len() > 8, "{file}: {wanted:?}");
-        let missing: Vec<_> = wanted.iter().filter(|name| !shown.contains(**name)).collect();
+        let missing: Vec<_> = wanted.iter().filter(|name| !exported.contains(**name)).collect();
         assert!(missing.is_empty(), "{file} speaks of {missing:?}, which no node shows");
     }
 }
 
 #[tokio::test]
-async fn the_actors_document_shows_the_live_tree() {
+async fn actors_document_shows_live_tree() {
     let node = NODE.get();
     put(&node.http(), &unique("for-the-actors")).await.expect(200);
     let tree = node.http().get("/nomad/debug/actors").await.ok();
@@ -294,28 +294,28 @@ async fn the_actors_document_shows_the_live_tree() {
 }
 
 #[tokio::test]
-async fn the_trace_of_a_put_goes_from_the_edge_to_the_store() {
+async fn put_trace_spans_edge_to_store() {
     let (node, id) = (NODE.get(), unique("traced"));
     let http = node.http();
     let request = put(&http, &id).await.expect(200).request_id().to_owned();
     put(&http, &unique("other")).await.expect(200);
     for query in [format!("object={}", segment(&id)), format!("request={request}")] {
-        let answer = http.get(&format!("/nomad/debug/trace?{query}&limit=100")).await;
-        let trace = answer.ok();
+        let response = http.get(&format!("/nomad/debug/trace?{query}&limit=100")).await;
+        let trace = response.ok();
         let text = trace.to_string();
         assert!(text.contains("\"writer\"") && text.contains(&request), "{query}: {text}");
         assert!(text.contains("rest"), "{query} names no edge: {text}");
     }
     let by_actor = http.get("/nomad/debug/trace?actor=writer&limit=1").await.ok();
     assert_eq!(list_of(&by_actor).len(), 1, "{by_actor}");
-    assert_says(&by_actor.to_string(), "\"writer\"");
+    assert_mentions(&by_actor.to_string(), "\"writer\"");
     let none =
         http.get(&format!("/nomad/debug/trace?object={}&limit=10", unique("never"))).await.ok();
     assert!(!none.to_string().contains("replica_writer"), "{none}");
 }
 
 #[tokio::test]
-async fn the_ring_of_traces_is_bounded() {
+async fn trace_ring_is_bounded() {
     let node = Node::builder().env("TRACE_RECORDS", 128).start();
     let http = node.http();
     let started = unix_now();

@@ -3,37 +3,38 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::support::{
-    ANSWER_LIMIT, eventually,
+    RESPONSE_TIMEOUT, eventually,
     grpc::group,
-    http::{Answer, Http, segment},
+    http::{Http, HttpResponse, segment},
+    instant_now,
     json::{base64, value_of},
     load::listed,
-    node::Shared,
-    started, unique, unix_now,
+    node::SharedNode,
+    unique, unix_now,
 };
 use nomad_proto::groupstorage::{DeleteObjectRequest, GetObjectRequest};
 use serde_json::{Value, json};
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
 fn path(id: &str) -> String {
     format!("/nomad/v1/objects/{}", segment(id))
 }
 
-async fn put(http: &Http, id: &str, value: &str) -> Answer {
+async fn put(http: &Http, id: &str, value: &str) -> HttpResponse {
     http.call("PUT", &path(id)).body(value.to_owned()).send().await
 }
 
 /// The version in an `ETag`, which must be a strong one.
 #[track_caller]
-fn etag(answer: &Answer) -> String {
-    let tag = answer.header("etag").to_owned();
+fn etag(response: &HttpResponse) -> String {
+    let tag = response.header("etag").to_owned();
     assert!(tag.len() > 2 && tag.starts_with('"') && tag.ends_with('"'), "ETag: {tag}");
     tag
 }
 
 #[tokio::test]
-async fn put_creates_then_replaces_and_get_gives_the_bytes() {
+async fn put_upserts_and_get_returns_bytes() {
     let (node, id) = (NODE.get(), unique("upsert"));
     let http = node.http();
     let created = put(&http, &id, "one").await.expect(201).durability("local");
@@ -54,7 +55,7 @@ async fn put_creates_then_replaces_and_get_gives_the_bytes() {
 }
 
 #[tokio::test]
-async fn an_empty_value_is_a_value() {
+async fn empty_value_round_trips() {
     let (node, id) = (NODE.get(), unique("empty-value"));
     let http = node.http();
     put(&http, &id, "").await.expect(201);
@@ -63,7 +64,7 @@ async fn an_empty_value_is_a_value() {
 }
 
 #[tokio::test]
-async fn the_content_type_is_kept_and_given_back() {
+async fn content_type_round_trips() {
     let node = NODE.get();
     let http = node.http();
     let types = ["image/png", "text/plain; charset=utf-8", "application/json", "application/xml"];
@@ -89,7 +90,7 @@ async fn if_none_match_star_creates_only() {
 }
 
 #[tokio::test]
-async fn if_match_replaces_that_version_only() {
+async fn if_match_replaces_only_that_version() {
     let (node, id) = (NODE.get(), unique("cas"));
     let http = node.http();
     let replace = async |id: &str, tag: &str, value: &'static str| {
@@ -99,7 +100,7 @@ async fn if_match_replaces_that_version_only() {
     let first = etag(&http.get(&path(&id)).await);
     replace(&id, &first, "two").await.expect(204);
     let detail = replace(&id, &first, "three").await.problem(412, "FAILED_PRECONDITION");
-    crate::support::assert_says(&detail, first.trim_matches('"'));
+    crate::support::assert_mentions(&detail, first.trim_matches('"'));
     assert_eq!(http.get(&path(&id)).await.body, "two");
     replace(&id, "*", "four").await.expect(204);
     assert_eq!(http.get(&path(&id)).await.body, "four");
@@ -112,7 +113,7 @@ async fn if_match_replaces_that_version_only() {
 }
 
 #[tokio::test]
-async fn of_concurrent_conditional_writes_one_wins() {
+async fn concurrent_conditional_writes_have_one_winner() {
     let (node, id) = (NODE.get(), unique("race"));
     let http = node.http();
     put(&http, &id, "start").await.expect(201);
@@ -121,15 +122,15 @@ async fn of_concurrent_conditional_writes_one_wins() {
     let writes = (0..16).map(|n| {
         http.call("PUT", &path).header("if-match", &tag).body(format!("writer {n}")).send()
     });
-    let answers = futures::future::join_all(writes).await;
-    let won: Vec<_> = (0..16).filter(|n| answers[*n].status == 204).collect();
-    assert_eq!(won.len(), 1, "{answers:?}");
-    assert!(answers.iter().all(|answer| matches!(answer.status, 204 | 412)), "{answers:?}");
+    let responses = futures::future::join_all(writes).await;
+    let won: Vec<_> = (0..16).filter(|n| responses[*n].status == 204).collect();
+    assert_eq!(won.len(), 1, "{responses:?}");
+    assert!(responses.iter().all(|response| matches!(response.status, 204 | 412)), "{responses:?}");
     assert_eq!(http.get(&path).await.body, format!("writer {}", won[0]));
 }
 
 #[tokio::test]
-async fn get_with_a_known_version_is_304() {
+async fn get_with_matching_etag_is_304() {
     let (node, id) = (NODE.get(), unique("cached"));
     let http = node.http();
     put(&http, &id, "cached").await.expect(201);
@@ -137,9 +138,9 @@ async fn get_with_a_known_version_is_304() {
     for method in ["GET", "HEAD"] {
         for condition in [tag.clone(), format!("\"other\", {tag}"), "*".to_owned()] {
             let call = http.call(method, &path(&id)).header("if-none-match", condition);
-            let answer = call.send().await.expect(304);
-            assert!(answer.body.is_empty());
-            assert_eq!(etag(&answer), tag);
+            let response = call.send().await.expect(304);
+            assert!(response.body.is_empty());
+            assert_eq!(etag(&response), tag);
         }
         let call = http.call(method, &path(&id)).header("if-none-match", "\"other\"");
         call.send().await.expect(200);
@@ -147,7 +148,7 @@ async fn get_with_a_known_version_is_304() {
 }
 
 #[tokio::test]
-async fn head_says_what_get_would_without_the_body() {
+async fn head_matches_get_without_body() {
     let (node, id) = (NODE.get(), unique("head"));
     let http = node.http();
     let call = http.call("PUT", &path(&id)).header("nomad-ttl", "500").body("12345");
@@ -163,7 +164,7 @@ async fn head_says_what_get_would_without_the_body() {
 }
 
 #[tokio::test]
-async fn a_date_can_be_the_condition_of_get_and_head() {
+async fn if_unmodified_since_applies_to_get_and_head() {
     let (node, id) = (NODE.get(), unique("unmodified"));
     let http = node.http();
     put(&http, &id, "one").await.expect(201);
@@ -174,16 +175,16 @@ async fn a_date_can_be_the_condition_of_get_and_head() {
         let changed = since("Sun, 09 Sep 2001 01:46:40 GMT").await.expect(412);
         assert_eq!(changed.body.is_empty(), method == "HEAD", "{changed:?}");
         // Within the second of the change a date says nothing.
-        let unchanged = eventually("the end of that second", ANSWER_LIMIT, async || {
-            let answer = since("Fri, 01 Jan 2100 00:00:00 GMT").await;
-            (answer.status != 412).then_some(answer)
+        let unchanged = eventually("the end of that second", RESPONSE_TIMEOUT, async || {
+            let response = since("Fri, 01 Jan 2100 00:00:00 GMT").await;
+            (response.status != 412).then_some(response)
         });
         unchanged.await.expect(200);
     }
 }
 
 #[tokio::test]
-async fn ranges_give_the_part_that_was_asked_for() {
+async fn range_requests_return_partial_content() {
     let (node, id) = (NODE.get(), unique("range"));
     let http = node.http();
     let call = http.call("PUT", &path(&id)).header("content-type", "text/plain").body("0123456789");
@@ -198,21 +199,21 @@ async fn ranges_give_the_part_that_was_asked_for() {
         ("bytes=8-100", "89", "bytes 8-9/10"),
         ("bytes=-100", "0123456789", "bytes 0-9/10"),
     ];
-    for (asked, body, content_range) in parts {
-        let answer = range(asked).await.expect(206);
-        assert_eq!(answer.body, body, "{asked}");
-        assert_eq!(answer.header("content-range"), content_range, "{asked}");
-        assert_eq!(answer.header("content-type"), "text/plain");
-        etag(&answer);
+    for (spec, body, content_range) in parts {
+        let response = range(spec).await.expect(206);
+        assert_eq!(response.body, body, "{spec}");
+        assert_eq!(response.header("content-range"), content_range, "{spec}");
+        assert_eq!(response.header("content-type"), "text/plain");
+        etag(&response);
     }
-    for asked in ["bytes=10-", "bytes=100-200", "bytes=-0"] {
-        let answer = range(asked).await;
-        answer.problem(416, "RANGE_NOT_SATISFIABLE");
-        assert_eq!(answer.header("content-range"), "bytes */10", "{asked}");
+    for spec in ["bytes=10-", "bytes=100-200", "bytes=-0"] {
+        let response = range(spec).await;
+        response.problem(416, "RANGE_NOT_SATISFIABLE");
+        assert_eq!(response.header("content-range"), "bytes */10", "{spec}");
     }
     // What is no range of bytes is ignored (RFC 9110, section 14.2).
-    for asked in ["lines=1-2", "bytes=5-2", "bytes=x", "nonsense"] {
-        assert_eq!(range(asked).await.expect(200).body, "0123456789", "{asked}");
+    for spec in ["lines=1-2", "bytes=5-2", "bytes=x", "nonsense"] {
+        assert_eq!(range(spec).await.expect(200).body, "0123456789", "{spec}");
     }
     // Several ranges: all of it, or a well-formed multipart answer.
     let several = range("bytes=0-1,4-5").await;
@@ -221,7 +222,7 @@ async fn ranges_give_the_part_that_was_asked_for() {
 }
 
 #[tokio::test]
-async fn expiry_is_set_in_seconds_from_now_or_as_a_time() {
+async fn expiry_accepts_relative_and_absolute_time() {
     let (node, before) = (NODE.get(), unix_now());
     let http = node.http();
     let expires = async |name: &str, value: i64| {
@@ -240,9 +241,9 @@ async fn expiry_is_set_in_seconds_from_now_or_as_a_time() {
 
 /// What is left of the clock's second when the request comes does not count.
 #[tokio::test]
-async fn a_time_to_live_of_one_second_is_no_shorter() {
+async fn one_second_ttl_lasts_full_second() {
     let (node, id) = (NODE.get(), unique("second"));
-    let (http, start) = (node.http(), started());
+    let (http, start) = (node.http(), instant_now());
     let call = http.call("PUT", &path(&id)).header("nomad-ttl", "1").body("gone soon");
     call.send().await.expect(201);
     eventually("the expiry", Duration::from_secs(10), async || {
@@ -254,7 +255,7 @@ async fn a_time_to_live_of_one_second_is_no_shorter() {
 
 /// Goal: an object is absent on every path from the moment it expires, and not before.
 #[tokio::test]
-async fn an_expired_object_is_absent_everywhere() {
+async fn expired_object_is_absent_on_every_path() {
     let (node, prefix) = (NODE.get(), unique("expiring"));
     let (http, mut client) = (node.http(), group(&node).await);
     let ids: Vec<_> = (0..4).map(|n| format!("{prefix}/{n}")).collect();
@@ -266,11 +267,11 @@ async fn an_expired_object_is_absent_everywhere() {
     let expires: i64 =
         http.get(&path(id)).await.expect(200).header("nomad-expires").parse().unwrap();
     eventually("the expiry", Duration::from_secs(10), async || {
-        let (answer, now) = (http.get(&path(id)).await, unix_now());
-        if answer.status == 200 {
+        let (response, now) = (http.get(&path(id)).await, unix_now());
+        if response.status == 200 {
             return None;
         }
-        answer.problem(404, "NOT_FOUND");
+        response.problem(404, "NOT_FOUND");
         assert!(now >= expires, "gone at {now}, to expire at {expires}");
         Some(())
     })
@@ -282,8 +283,8 @@ async fn an_expired_object_is_absent_everywhere() {
     .await;
     assert!(listed(&http, &prefix, 10).await.is_empty(), "in the listing");
     for older in ["storage/get", "group-storage/fast-get", "group-storage/safe-get"] {
-        let answer = http.get(&format!("/nomad/{older}/{}", segment(&ids[0]))).await;
-        answer.problem(404, "NOT_FOUND");
+        let response = http.get(&format!("/nomad/{older}/{}", segment(&ids[0]))).await;
+        response.problem(404, "NOT_FOUND");
     }
     http.head(&path(&ids[0])).await.expect(404);
     let ledger = http.get("/nomad/storage/get/object-ledger").await.ok();
@@ -303,7 +304,7 @@ async fn an_expired_object_is_absent_everywhere() {
 }
 
 #[tokio::test]
-async fn the_mode_header_is_of_this_call_alone() {
+async fn mode_header_applies_to_one_request() {
     let (node, id) = (NODE.get(), unique("mode"));
     let http = node.http();
     let put = async |mode: &str| {
@@ -323,7 +324,7 @@ async fn the_mode_header_is_of_this_call_alone() {
 }
 
 #[tokio::test]
-async fn delete_honours_the_version() {
+async fn delete_honours_if_match() {
     let (node, id) = (NODE.get(), unique("delete"));
     let http = node.http();
     put(&http, &id, "one").await.expect(201);
@@ -335,14 +336,14 @@ async fn delete_honours_the_version() {
     let call = http.call("DELETE", &path(&id)).header("if-match", &tag);
     assert!(call.send().await.expect(204).body.is_empty());
     http.get(&path(&id)).await.problem(404, "NOT_FOUND");
-    crate::support::assert_says(&http.delete(&path(&id)).await.problem(404, "NOT_FOUND"), &id);
+    crate::support::assert_mentions(&http.delete(&path(&id)).await.problem(404, "NOT_FOUND"), &id);
     // A version never comes back, so that an old condition can never hold again.
     let again = put(&http, &id, "one").await.expect(201);
     assert!(etag(&again) != tag && etag(&again) != stale);
 }
 
 #[tokio::test]
-async fn both_apis_are_about_the_same_objects() {
+async fn legacy_and_resource_apis_share_objects() {
     let (node, id) = (NODE.get(), unique("both"));
     let http = node.http();
     let body = json!({ "id": id, "value": base64("older"), "creationTime": 1_700_000_000 });
@@ -359,7 +360,7 @@ async fn both_apis_are_about_the_same_objects() {
 #[tokio::test]
 async fn any_valid_id_works_percent_encoded() {
     let node = NODE.get();
-    let (http, mut client, mark) = (node.http(), group(&node).await, unique("odd"));
+    let (http, mut client, suffix) = (node.http(), group(&node).await, unique("odd"));
     let odd = [
         "a/b",
         "a//b",
@@ -380,8 +381,8 @@ async fn any_valid_id_works_percent_encoded() {
         "\u{2028}",
     ];
     let fixed = ["health", "peer-ledger", "object-ledger", "a/b", "...", "objects"];
-    let ids = odd.iter().map(|id| format!("{id}{mark}")).chain(fixed.map(str::to_owned));
-    for id in ids.chain([format!("{mark}/"), "é".repeat(512), "x".repeat(1024)]) {
+    let ids = odd.iter().map(|id| format!("{id}{suffix}")).chain(fixed.map(str::to_owned));
+    for id in ids.chain([format!("{suffix}/"), "é".repeat(512), "x".repeat(1024)]) {
         put(&http, &id, &id).await.expect(201);
         assert_eq!(http.get(&path(&id)).await.expect(200).text(), id);
         let found = client.get(GetObjectRequest { id: id.clone() }).await.unwrap().into_inner();
@@ -392,16 +393,16 @@ async fn any_valid_id_works_percent_encoded() {
         http.get(&path(&id)).await.problem(404, "NOT_FOUND");
     }
     // The older paths decode an id in the same way.
-    let id = format!("a/b ü{mark}");
+    let id = format!("a/b ü{suffix}");
     put(&http, &id, "x").await.expect(201);
     let object = http.get(&format!("/nomad/storage/get/{}", segment(&id))).await.ok();
     assert_eq!(object["id"], id);
-    let said = http.delete(&format!("/nomad/storage/delete/{}", segment(&id))).await.ok();
-    assert_eq!(said, json!({ "result": true }));
+    let reply = http.delete(&format!("/nomad/storage/delete/{}", segment(&id))).await.ok();
+    assert_eq!(reply, json!({ "result": true }));
 }
 
 #[tokio::test]
-async fn a_listing_has_every_object_of_the_prefix_once() {
+async fn listing_returns_each_prefix_match_once() {
     let (node, prefix) = (NODE.get(), unique("page"));
     let http = node.http();
     let ids: BTreeSet<_> = (0..25).map(|n| format!("{prefix}/{n:02}")).collect();
@@ -429,7 +430,7 @@ async fn a_listing_has_every_object_of_the_prefix_once() {
 
 /// Goal: what stays unchanged during a walk through the pages is seen exactly once, whatever else changes.
 #[tokio::test]
-async fn pages_are_stable_while_others_write() {
+async fn pagination_is_stable_under_concurrent_writes() {
     let (node, prefix) = (NODE.get(), unique("stable"));
     let http = node.http();
     let name = |n: u32| format!("{prefix}/{n:03}");

@@ -4,46 +4,46 @@
 use std::collections::BTreeSet;
 
 use crate::support::{
-    assert_says,
-    http::{Answer, Http, segment},
+    assert_mentions,
+    http::{Http, HttpResponse, segment},
     json::base64,
     load::listed,
-    node::{Node, Shared},
-    raw::{Wire, raw_http},
+    node::{Node, SharedNode},
+    raw::{RawHttp, raw_http},
     unique, unix_now,
 };
 use serde_json::{Value, json};
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
 const INVALID: (u16, &str) = (400, "INVALID_ARGUMENT");
 
 /// Each path that takes an object in its body.
-const PUTS: [&str; 4] = [
+const PUT_PATHS: [&str; 4] = [
     "/nomad/storage/put",
     "/nomad/group-storage/fast-put",
     "/nomad/group-storage/safe-put",
     "/nomad/overlay-storage/put",
 ];
 
-async fn post(http: &Http, path: &str, body: impl Into<bytes::Bytes>) -> Answer {
+async fn post(http: &Http, path: &str, body: impl Into<bytes::Bytes>) -> HttpResponse {
     http.call("POST", path).header("content-type", "application/json").body(body).send().await
 }
 
 #[track_caller]
-fn refused(answer: &Answer, (status, code): (u16, &str), needle: &str) {
-    let detail = answer.problem(status, code);
-    assert_says(&detail, needle);
+fn assert_refused(response: &HttpResponse, (status, code): (u16, &str), needle: &str) {
+    let detail = response.problem(status, code);
+    assert_mentions(&detail, needle);
 }
 
 /// Goal: no refused request leaves anything. A node of its own, so that "nothing" is the whole listing.
 #[tokio::test]
-async fn refused_objects_leave_nothing_behind() {
+async fn invalid_puts_store_nothing() {
     let node = Node::start();
     let http = node.http();
-    for path in PUTS {
+    for path in PUT_PATHS {
         for (body, needle) in bad_objects() {
-            refused(&post(&http, path, body.clone()).await, INVALID, needle);
+            assert_refused(&post(&http, path, body.clone()).await, INVALID, needle);
             assert!(listed(&http, "", 100).await.is_empty(), "{path} stored something of {body}");
         }
     }
@@ -60,8 +60,8 @@ fn bad_objects() -> Vec<(String, &'static str)> {
         object.to_string()
     };
     let raw = |field: &str, value: &str| format!(r#"{{"id":"victim","{field}":{value}}}"#);
-    let past = unix_now() - 10;
-    let past_named: &'static str = past.to_string().leak();
+    let expired = unix_now() - 10;
+    let expired_text: &'static str = expired.to_string().leak();
     vec![
         // Not JSON, or not an object.
         (String::new(), ""),
@@ -99,7 +99,7 @@ fn bad_objects() -> Vec<(String, &'static str)> {
         (with("ttl", json!("-7")), "-7"),
         (with("ttl", json!(3_600)), "3600"),
         (with("ttl", json!(1)), "past"),
-        (with("ttl", json!(past)), past_named),
+        (with("ttl", json!(expired)), expired_text),
         (raw("ttl", "9223372036854775808"), "9223372036854775808"),
         (raw("ttl", "1e400"), ""),
         (raw("ttl", "\"9223372036854775808\""), "9223372036854775808"),
@@ -113,7 +113,7 @@ fn bad_objects() -> Vec<(String, &'static str)> {
 
 /// The same bodies as an update change nothing of an object that is there.
 #[tokio::test]
-async fn refused_updates_change_nothing() {
+async fn invalid_updates_change_nothing() {
     let node = Node::start();
     let http = node.http();
     http.post("/nomad/storage/put", &json!({ "id": "victim", "value": base64("safe") })).await.ok();
@@ -121,8 +121,8 @@ async fn refused_updates_change_nothing() {
     for method in ["PUT", "POST"] {
         for (body, needle) in bad_objects() {
             let call = http.call(method, "/nomad/storage/update").body(body);
-            let answer = call.header("content-type", "application/json").send().await;
-            refused(&answer, INVALID, needle);
+            let response = call.header("content-type", "application/json").send().await;
+            assert_refused(&response, INVALID, needle);
         }
     }
     assert_eq!(http.get("/nomad/storage/get/victim").await.ok(), before);
@@ -130,16 +130,16 @@ async fn refused_updates_change_nothing() {
 }
 
 #[tokio::test]
-async fn a_relative_ttl_is_refused_in_words_that_explain_it() {
+async fn relative_ttl_is_refused_with_explanation() {
     let (node, id) = (NODE.get(), unique("relative"));
     let body = json!({ "id": id, "ttl": 86_400, "value": base64("x") });
-    let answer = node.http().post("/nomad/storage/put", &body).await;
-    refused(&answer, INVALID, "past");
-    refused(&answer, INVALID, "86400");
+    let response = node.http().post("/nomad/storage/put", &body).await;
+    assert_refused(&response, INVALID, "past");
+    assert_refused(&response, INVALID, "86400");
     // The farthest time that there is: taken or refused, but no accident.
     let body = json!({ "id": id, "ttl": i64::MAX, "value": base64("x") });
-    let answer = node.http().post("/nomad/storage/put", &body).await;
-    assert!(matches!(answer.status, 200 | 400), "{answer:?}");
+    let response = node.http().post("/nomad/storage/put", &body).await;
+    assert!(matches!(response.status, 200 | 400), "{response:?}");
     node.assert_serves().await;
 }
 
@@ -172,27 +172,27 @@ async fn bad_ids_in_paths_are_refused() {
     ];
     for (method, path) in paths {
         for (id, needle) in ids {
-            let answer = http.call(method, &format!("{path}{id}")).send().await;
-            refused(&answer, INVALID, needle);
+            let response = http.call(method, &format!("{path}{id}")).send().await;
+            assert_refused(&response, INVALID, needle);
         }
     }
     assert_eq!(http.head("/nomad/v1/objects/%FF").await.status, 400);
     // Broken percent-encoding means itself or nothing, but never an accident.
     for id in ["%", "%G1", "a%2"] {
-        let answer = http.get(&format!("/nomad/v1/objects/{id}")).await;
-        assert!(matches!(answer.status, 400 | 404), "{id}: {answer:?}");
+        let response = http.get(&format!("/nomad/v1/objects/{id}")).await;
+        assert!(matches!(response.status, 400 | 404), "{id}: {response:?}");
     }
     // An empty id.
     for (method, path) in paths {
-        let answer = http.call(method, path).send().await;
-        assert!(matches!(answer.status, 400 | 404 | 405), "{method} {path}: {answer:?}");
-        answer.problem(answer.status, answer.json()["code"].as_str().unwrap());
+        let response = http.call(method, path).send().await;
+        assert!(matches!(response.status, 400 | 404 | 405), "{method} {path}: {response:?}");
+        response.problem(response.status, response.json()["code"].as_str().unwrap());
     }
     node.assert_serves().await;
 }
 
 #[tokio::test]
-async fn ids_of_just_the_right_length_are_accepted() {
+async fn ids_at_length_limits_are_accepted() {
     let node = NODE.get();
     for id in ["x".repeat(1_024), format!("{}é", "y".repeat(1_022)), "z".to_owned()] {
         let body = json!({ "id": id, "value": base64("x") });
@@ -203,9 +203,9 @@ async fn ids_of_just_the_right_length_are_accepted() {
 }
 
 #[tokio::test]
-async fn bad_headers_of_the_resource_api_are_refused() {
+async fn bad_resource_api_headers_are_refused() {
     let (node, id) = (NODE.get(), unique("headers"));
-    let (http, past) = (node.http(), (unix_now() - 10).to_string());
+    let (http, expired) = (node.http(), (unix_now() - 10).to_string());
     let path = format!("/nomad/v1/objects/{id}");
     let bad = [
         ("nomad-ttl", "soon", "soon"),
@@ -215,21 +215,21 @@ async fn bad_headers_of_the_resource_api_are_refused() {
         ("nomad-ttl", "99999999999999999999", "99999999999999999999"),
         ("nomad-expires", "tomorrow", "tomorrow"),
         ("nomad-expires", "-5", "-5"),
-        ("nomad-expires", past.as_str(), past.as_str()),
+        ("nomad-expires", expired.as_str(), expired.as_str()),
         ("nomad-expires", "3600", "past"),
         ("nomad-mode", "quick", "quick"),
         ("nomad-mode", "parallel", "parallel"),
     ];
     for (name, value, needle) in bad {
-        let answer = http.call("PUT", &path).header(name, value).body("x").send().await;
-        refused(&answer, INVALID, needle);
+        let response = http.call("PUT", &path).header(name, value).body("x").send().await;
+        assert_refused(&response, INVALID, needle);
         http.get(&path).await.problem(404, "NOT_FOUND");
     }
-    let answer = http.call("GET", &path).header("nomad-mode", "quick").send().await;
-    refused(&answer, INVALID, "quick");
+    let response = http.call("GET", &path).header("nomad-mode", "quick").send().await;
+    assert_refused(&response, INVALID, "quick");
     // A header that is no text at all.
-    let answer = http.call("PUT", &path).header("nomad-ttl", [0xFF, 0xFE]).body("x").send().await;
-    answer.problem(400, "INVALID_ARGUMENT");
+    let response = http.call("PUT", &path).header("nomad-ttl", [0xFF, 0xFE]).body("x").send().await;
+    response.problem(400, "INVALID_ARGUMENT");
     http.get(&path).await.problem(404, "NOT_FOUND");
     node.assert_serves().await;
 }
@@ -244,26 +244,26 @@ async fn bad_listing_parameters_are_refused() {
         ("prefix=%FF", "UTF-8"),
         ("cursor=%FF", ""),
     ] {
-        let answer = node.http().get(&format!("/nomad/v1/objects?{query}")).await;
-        refused(&answer, INVALID, needle);
+        let response = node.http().get(&format!("/nomad/v1/objects?{query}")).await;
+        assert_refused(&response, INVALID, needle);
     }
-    let answer = node.http().get("/nomad/debug/trace?limit=none").await;
-    refused(&answer, INVALID, "none");
+    let response = node.http().get("/nomad/debug/trace?limit=none").await;
+    assert_refused(&response, INVALID, "none");
     for query in ["cursor=no-cursor-of-ours", "limit=0", "limit=1000000", "what=ever"] {
-        let answer = node.http().get(&format!("/nomad/v1/objects?{query}")).await;
-        assert!(matches!(answer.status, 200 | 400), "{query}: {answer:?}");
+        let response = node.http().get(&format!("/nomad/v1/objects?{query}")).await;
+        assert!(matches!(response.status, 200 | 400), "{query}: {response:?}");
     }
 }
 
 #[tokio::test]
-async fn an_object_in_another_media_type_is_415() {
+async fn unsupported_media_type_is_415() {
     let (node, id) = (NODE.get(), unique("media"));
     let http = node.http();
     let body = json!({ "id": id, "value": base64("x") }).to_string();
-    for path in PUTS.into_iter().chain(["/nomad/storage/update", "/nomad/config/storage"]) {
+    for path in PUT_PATHS.into_iter().chain(["/nomad/storage/update", "/nomad/config/storage"]) {
         let call = http.call("POST", path).header("content-type", "application/xml");
-        let answer = call.body(body.clone()).send().await;
-        refused(&answer, (415, "UNSUPPORTED_MEDIA_TYPE"), "application/xml");
+        let response = call.body(body.clone()).send().await;
+        assert_refused(&response, (415, "UNSUPPORTED_MEDIA_TYPE"), "application/xml");
     }
     http.get(&format!("/nomad/storage/get/{id}")).await.problem(404, "NOT_FOUND");
     let call = http.call("POST", "/nomad/storage/put");
@@ -276,12 +276,12 @@ async fn unknown_paths_are_404() {
     for path in ["/nomad/storage", "/nomad/storage/get", "/nomad/v2/objects", "/nomad/v1/x/y/z"] {
         node.http().get(path).await.problem(404, "NOT_FOUND");
     }
-    let answer = node.http().get("/nomad/no/such/path").await;
-    refused(&answer, (404, "NOT_FOUND"), "/nomad/no/such/path");
+    let response = node.http().get("/nomad/no/such/path").await;
+    assert_refused(&response, (404, "NOT_FOUND"), "/nomad/no/such/path");
 }
 
 #[tokio::test]
-async fn a_method_that_the_path_does_not_have_is_405_and_names_those_it_has() {
+async fn unsupported_method_is_405_with_allow_header() {
     let node = NODE.get();
     let http = node.http();
     for (method, path, allowed) in [
@@ -303,48 +303,49 @@ async fn a_method_that_the_path_does_not_have_is_405_and_names_those_it_has() {
         ("POST", "/nomad/openapi.json", "GET"),
         ("BREW", "/nomad/v1/status", "GET"),
     ] {
-        let answer = http.call(method, path).send().await;
-        refused(&answer, (405, "METHOD_NOT_ALLOWED"), method);
-        let said: BTreeSet<_> = answer.header("allow").split(',').map(str::trim).collect();
+        let response = http.call(method, path).send().await;
+        assert_refused(&response, (405, "METHOD_NOT_ALLOWED"), method);
+        let allowed_header: BTreeSet<_> =
+            response.header("allow").split(',').map(str::trim).collect();
         for method in allowed.split(", ") {
-            assert!(said.contains(method), "{path}: Allow: {said:?}");
+            assert!(allowed_header.contains(method), "{path}: Allow: {allowed_header:?}");
         }
-        assert!(!said.contains(method), "{path}: Allow: {said:?}");
+        assert!(!allowed_header.contains(method), "{path}: Allow: {allowed_header:?}");
     }
     http.get("/nomad/v1/objects/a").await.problem(404, "NOT_FOUND");
 }
 
 /// Goal: the limit is where it is said to be, for both ways to send a body, and a value over it is not stored.
 #[tokio::test]
-async fn a_value_over_the_limit_is_413_and_one_at_it_is_stored() {
+async fn value_size_limit_is_enforced_with_413() {
     let node = Node::builder().env("NODE_STORAGE_MAXOBJECTBYTES", 1_024).start();
     let http = node.http();
     let (fits, over) = (vec![7_u8; 1_024], vec![7_u8; 1_025]);
     http.call("PUT", "/nomad/v1/objects/raw").body(fits.clone()).send().await.expect(201);
     assert_eq!(http.get("/nomad/v1/objects/raw").await.expect(200).body, fits);
-    for path in PUTS {
+    for path in PUT_PATHS {
         let id = unique("at-the-limit");
         http.post(path, &json!({ "id": id, "value": base64(&fits) })).await.ok();
         let id = unique("over-the-limit");
-        let answer = http.post(path, &json!({ "id": id, "value": base64(&over) })).await;
-        refused(&answer, (413, "TOO_LARGE"), "1024");
+        let response = http.post(path, &json!({ "id": id, "value": base64(&over) })).await;
+        assert_refused(&response, (413, "TOO_LARGE"), "1024");
         http.get(&format!("/nomad/overlay-storage/get/{id}")).await.problem(404, "NOT_FOUND");
         http.get(&format!("/nomad/storage/get/{id}")).await.problem(404, "NOT_FOUND");
     }
-    let answer = http.call("PUT", "/nomad/v1/objects/raw").body(over.clone()).send().await;
-    refused(&answer, (413, "TOO_LARGE"), "1024");
+    let response = http.call("PUT", "/nomad/v1/objects/raw").body(over.clone()).send().await;
+    assert_refused(&response, (413, "TOO_LARGE"), "1024");
     let body = json!({ "id": "raw", "value": base64(&over) });
-    let answer = http.put("/nomad/storage/update", &body).await;
-    refused(&answer, (413, "TOO_LARGE"), "1024");
-    let answer = http.call("PUT", "/nomad/v1/objects/new").body(over).send().await;
-    refused(&answer, (413, "TOO_LARGE"), "1024");
+    let response = http.put("/nomad/storage/update", &body).await;
+    assert_refused(&response, (413, "TOO_LARGE"), "1024");
+    let response = http.call("PUT", "/nomad/v1/objects/new").body(over).send().await;
+    assert_refused(&response, (413, "TOO_LARGE"), "1024");
     http.get("/nomad/v1/objects/new").await.problem(404, "NOT_FOUND");
     assert_eq!(http.get("/nomad/v1/objects/raw").await.expect(200).body, fits);
     node.assert_serves().await;
 }
 
 #[tokio::test]
-async fn four_mebibytes_are_the_default_limit() {
+async fn default_value_limit_is_4_mib() {
     let (node, id) = (NODE.get(), unique("four-mebibytes"));
     let http = node.http();
     let fits: Vec<u8> = (0..4 * 1024 * 1024_u32).map(|n| (n % 251) as u8).collect();
@@ -356,17 +357,17 @@ async fn four_mebibytes_are_the_default_limit() {
     let found = http.get(&format!("/nomad/storage/get/{json_id}")).await.ok();
     assert!(crate::support::json::value_of(&found) == fits);
     let over = [fits, vec![0]].concat();
-    let answer = http.call("PUT", &format!("{path}-over")).body(over).send().await;
-    refused(&answer, (413, "TOO_LARGE"), "4194304");
+    let response = http.call("PUT", &format!("{path}-over")).body(over).send().await;
+    assert_refused(&response, (413, "TOO_LARGE"), "4194304");
 }
 
 /// A body of unknown length is cut off at the limit. It is not collected first.
 #[tokio::test]
-async fn a_chunked_body_over_the_limit_is_413() {
+async fn oversized_chunked_body_is_413() {
     let node = Node::builder().env("NODE_STORAGE_MAXOBJECTBYTES", 1_024).start();
     let host = &node.rest;
     for (method, path) in [("PUT", "/nomad/v1/objects/chunked"), ("POST", "/nomad/storage/put")] {
-        let mut wire = Wire::open(host).await;
+        let mut wire = RawHttp::open(host).await;
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\n\
              Transfer-Encoding: chunked\r\n\r\n"
@@ -387,7 +388,7 @@ async fn a_chunked_body_over_the_limit_is_413() {
         "PUT /nomad/v1/objects/chunked HTTP/1.1\r\nHost: {host}\r\nTransfer-Encoding: chunked\r\n\r\n\
          600\r\n{body}\r\n0\r\n\r\n"
     );
-    refused(&raw_http(host, request).await, (413, "TOO_LARGE"), "1024");
+    assert_refused(&raw_http(host, request).await, (413, "TOO_LARGE"), "1024");
     // And chunks within the limit are a body like any other.
     let request = format!(
         "PUT /nomad/v1/objects/fits HTTP/1.1\r\nHost: {host}\r\nTransfer-Encoding: chunked\r\n\r\n\
@@ -399,7 +400,7 @@ async fn a_chunked_body_over_the_limit_is_413() {
 }
 
 #[tokio::test]
-async fn a_client_that_disappears_mid_body_stores_nothing() {
+async fn disconnect_mid_body_stores_nothing() {
     let (node, prefix) = (NODE.get(), unique("vanishing"));
     let host = &node.rest;
     let json = format!(r#"{{"id":"{prefix}/json","value":"eA=="}}"#);
@@ -413,7 +414,7 @@ async fn a_client_that_disappears_mid_body_stores_nothing() {
     .into_iter()
     .enumerate()
     {
-        let mut wire = Wire::open(host).await;
+        let mut wire = RawHttp::open(host).await;
         wire.write(format!("{head}Host: {host}\r\nExpect: 100-continue\r\n\r\n")).await;
         let interim = wire.read_head().await;
         assert!(interim.starts_with("HTTP/1.1 100"), "{interim}");
@@ -426,7 +427,7 @@ async fn a_client_that_disappears_mid_body_stores_nothing() {
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_http_are_refused() {
+async fn malformed_http_is_refused() {
     let node = NODE.get();
     let garbage: [&[u8]; 6] = [
         b"\x00\x01\x02\x03\x04\x05\x06\x07\r\n\r\n",
@@ -437,12 +438,12 @@ async fn bytes_that_are_no_http_are_refused() {
         b"PUT /nomad/v1/objects/x HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n\r\n",
     ];
     for bytes in garbage {
-        let mut wire = Wire::open(&node.rest).await;
+        let mut wire = RawHttp::open(&node.rest).await;
         wire.write(bytes).await;
         let head = wire.read_head().await;
         let code: Option<u16> = head.split(' ').nth(1).and_then(|code| code.parse().ok());
-        let refused = code.is_none_or(|code| (400..500).contains(&code));
-        assert!(refused, "{:?}: {head}", String::from_utf8_lossy(bytes));
+        let is_refused = code.is_none_or(|code| (400..500).contains(&code));
+        assert!(is_refused, "{:?}: {head}", String::from_utf8_lossy(bytes));
     }
     node.http().get("/nomad/v1/objects/x").await.problem(404, "NOT_FOUND");
     node.assert_serves().await;

@@ -2,11 +2,11 @@
 //! value, nothing is stored, and the node still serves. Never UNKNOWN, never INTERNAL.
 
 use crate::support::{
-    grpc::{bad_field, group, object, refused},
+    grpc::{assert_bad_field, assert_status, group, object},
     http::segment,
     load::listed,
-    node::{Node, Shared},
-    raw::{RawEnd, RawGrpc, frame, message},
+    node::{Node, SharedNode},
+    raw::{RawGrpc, RawStatus, frame, message},
     unique, unix_now,
 };
 use nomad_proto::{
@@ -15,17 +15,17 @@ use nomad_proto::{
 };
 use tonic::Code;
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
 const PUT: &str = "/grpc.groupstorage.GroupStorageService/put";
 
-fn put_of(object: GameObjectGrpc) -> PutObjectRequest {
+fn put_request(object: GameObjectGrpc) -> PutObjectRequest {
     PutObjectRequest { object: Some(object) }
 }
 
 /// Objects that no put and no update may take: the field, what the refusal names, the object.
 fn bad_objects(id: &str) -> Vec<(&'static str, String, GameObjectGrpc)> {
-    let past = unix_now() - 10;
+    let expired = unix_now() - 10;
     let whole = || object(id, "x");
     vec![
         ("id", "id".to_owned(), object("", "x")),
@@ -37,8 +37,8 @@ fn bad_objects(id: &str) -> Vec<(&'static str, String, GameObjectGrpc)> {
         ("id", "control".to_owned(), object(&format!("{id}\u{85}"), "x")),
         ("ttl", "-1".to_owned(), GameObjectGrpc { ttl: -1, ..whole() }),
         ("ttl", "3600".to_owned(), GameObjectGrpc { ttl: 3_600, ..whole() }),
-        ("ttl", past.to_string(), GameObjectGrpc { ttl: past, ..whole() }),
-        ("ttl", "past".to_owned(), GameObjectGrpc { ttl: past, ..whole() }),
+        ("ttl", expired.to_string(), GameObjectGrpc { ttl: expired, ..whole() }),
+        ("ttl", "past".to_owned(), GameObjectGrpc { ttl: expired, ..whole() }),
         ("creationTime", "-1".to_owned(), GameObjectGrpc { creation_time: -1, ..whole() }),
         (
             "creationTime",
@@ -53,19 +53,19 @@ async fn bad_objects_are_refused_and_change_nothing() {
     let (node, id) = (NODE.get(), unique("bad"));
     let mut client = group(&node).await;
     for (field, needle, object) in bad_objects(&id) {
-        bad_field(client.put(put_of(object)).await, field, &needle);
+        assert_bad_field(client.put(put_request(object)).await, field, &needle);
     }
     assert!(listed(&node.http(), &id, 10).await.is_empty());
-    client.put(put_of(object(&id, "safe"))).await.unwrap();
+    client.put(put_request(object(&id, "safe"))).await.unwrap();
     for (field, needle, object) in bad_objects(&id) {
         let update = UpdateObjectRequest { object: Some(object) };
-        bad_field(client.update(update).await, field, &needle);
+        assert_bad_field(client.update(update).await, field, &needle);
     }
     let get = GetObjectRequest { id: id.clone() };
     let found = client.get(get).await.unwrap().into_inner().object.unwrap();
     assert_eq!((&found.value[..], found.ttl), (&b"safe"[..], 0));
     let none = UpdateObjectRequest { object: None };
-    bad_field(client.update(none).await, "object", "object");
+    assert_bad_field(client.update(none).await, "object", "object");
 }
 
 #[tokio::test]
@@ -74,12 +74,12 @@ async fn bad_ids_are_refused_by_get_and_delete() {
     let mut client = group(&node).await;
     let long = "x".repeat(1_025);
     for (id, needle) in [("", "id"), (long.as_str(), "1025"), ("a\tb", "control")] {
-        bad_field(client.get(GetObjectRequest { id: id.to_owned() }).await, "id", needle);
+        assert_bad_field(client.get(GetObjectRequest { id: id.to_owned() }).await, "id", needle);
         let delete = DeleteObjectRequest { id: id.to_owned(), ..Default::default() };
-        bad_field(client.delete(delete).await, "id", needle);
+        assert_bad_field(client.delete(delete).await, "id", needle);
     }
     let (held, mut conditional) = (unique("held"), DeleteObjectRequest::default());
-    client.put(put_of(object(&held, "x"))).await.unwrap();
+    client.put(put_request(object(&held, "x"))).await.unwrap();
     conditional.id.clone_from(&held);
     conditional.version = "no version of ours".to_owned();
     let refusal = client.delete(conditional).await.unwrap_err();
@@ -89,13 +89,19 @@ async fn bad_ids_are_refused_by_get_and_delete() {
 }
 
 #[tokio::test]
-async fn a_value_over_the_limit_is_invalid_and_one_at_it_is_stored() {
+async fn value_size_limit_is_enforced() {
     let node = Node::builder().env("NODE_STORAGE_MAXOBJECTBYTES", 1_024).start();
     let mut client = group(&node).await;
-    assert!(client.put(put_of(object("fits", vec![7; 1_024]))).await.unwrap().into_inner().result);
-    bad_field(client.put(put_of(object("over", vec![7; 1_025]))).await, "value", "1024");
+    assert!(
+        client.put(put_request(object("fits", vec![7; 1_024]))).await.unwrap().into_inner().result
+    );
+    assert_bad_field(
+        client.put(put_request(object("over", vec![7; 1_025]))).await,
+        "value",
+        "1024",
+    );
     let update = UpdateObjectRequest { object: Some(object("fits", vec![8; 1_025])) };
-    bad_field(client.update(update).await, "value", "1024");
+    assert_bad_field(client.update(update).await, "value", "1024");
     assert!(!client.get(GetObjectRequest { id: "over".into() }).await.unwrap().into_inner().result);
     let get = GetObjectRequest { id: "fits".into() };
     let found = client.get(get).await.unwrap().into_inner().object.unwrap();
@@ -103,21 +109,22 @@ async fn a_value_over_the_limit_is_invalid_and_one_at_it_is_stored() {
 }
 
 #[tokio::test]
-async fn four_mebibytes_are_the_default_limit() {
+async fn default_value_limit_is_4_mib() {
     let (node, id) = (NODE.get(), unique("four-mebibytes"));
     let mut client = group(&node).await;
     let fits: Vec<u8> = (0..4 * 1024 * 1024_u32).map(|n| (n % 251) as u8).collect();
-    assert!(client.put(put_of(object(&id, fits.clone()))).await.unwrap().into_inner().result);
+    assert!(client.put(put_request(object(&id, fits.clone()))).await.unwrap().into_inner().result);
     let get = GetObjectRequest { id: id.clone() };
     let found = client.get(get).await.unwrap().into_inner().object.unwrap();
     assert!(found.value == fits);
     let over = format!("{id}-over");
-    let answer = client.put(put_of(object(&over, [fits, vec![0]].concat()))).await;
-    bad_field(answer, "value", "4194304");
+    let response = client.put(put_request(object(&over, [fits, vec![0]].concat()))).await;
+    assert_bad_field(response, "value", "4194304");
     assert!(!client.get(GetObjectRequest { id: over }).await.unwrap().into_inner().result);
     // Far over it: refused before it is read.
-    let far = client.put(put_of(object(&unique("far-over"), vec![0; 32 * 1024 * 1024]))).await;
-    let code = far.unwrap_err().code();
+    let oversized =
+        client.put(put_request(object(&unique("far-over"), vec![0; 32 * 1024 * 1024]))).await;
+    let code = oversized.unwrap_err().code();
     let right = [Code::InvalidArgument, Code::OutOfRange, Code::ResourceExhausted].contains(&code);
     assert!(right, "{code:?}");
     node.assert_serves().await;
@@ -125,30 +132,30 @@ async fn four_mebibytes_are_the_default_limit() {
 
 /// The caller's fault, in words: no UNKNOWN, no INTERNAL.
 #[track_caller]
-fn assert_callers_fault(end: &RawEnd, codes: &[Code], needle: &str) {
+fn assert_client_error(end: &RawStatus, codes: &[Code], needle: &str) {
     let code = Code::from_i32(end.code);
     assert!(end.code >= 0 && codes.contains(&code), "expected one of {codes:?}: {end:?}");
     assert!(!end.message.is_empty(), "{end:?}");
-    crate::support::assert_says(&end.message, needle);
+    crate::support::assert_mentions(&end.message, needle);
 }
 
 /// Goal: a caller with too many headers is told so, in a status. The connection goes on.
 #[tokio::test]
-async fn metadata_over_the_limit_is_refused_in_words() {
+async fn oversized_metadata_is_refused_with_message() {
     let (node, id) = (NODE.get(), unique("metadata-size"));
     let mut raw = RawGrpc::open(&node.storage).await;
-    let (put, big) = (message(&put_of(object(&id, "x"))), "x".repeat(17_000));
+    let (put, big) = (message(&put_request(object(&id, "x"))), "x".repeat(17_000));
     let end = raw.call(PUT, &[("x-big", big.as_str())], put.clone()).await;
-    assert_callers_fault(&end, &[Code::ResourceExhausted], "limits.headerBytes");
+    assert_client_error(&end, &[Code::ResourceExhausted], "limits.headerBytes");
     assert!(listed(&node.http(), &id, 10).await.is_empty());
     assert_eq!(raw.call(PUT, &[("x-big", &big[..15_000])], put).await.code, 0);
 }
 
 /// Goal: a frame that lies about its length, or is no message at all, is refused with the caller's fault.
 #[tokio::test]
-async fn broken_frames_are_invalid() {
+async fn malformed_frames_are_client_errors() {
     let (node, id) = (NODE.get(), unique("frames"));
-    let whole = put_of(object(&id, "0123456789"));
+    let whole = put_request(object(&id, "0123456789"));
     let honest = message(&whole);
     let length = u32::try_from(honest.len() - 5).unwrap();
     let bytes = &honest[5..];
@@ -173,19 +180,19 @@ async fn broken_frames_are_invalid() {
         let mut raw = RawGrpc::open(&node.storage).await;
         let end = raw.call(PUT, &[], body).await;
         eprintln!("{name}: {end:?}");
-        assert_callers_fault(&end, codes, "");
+        assert_client_error(&end, codes, "");
         // The connection survives it.
-        let end = raw.call(PUT, &[], message(&put_of(object(&unique("fine"), "x")))).await;
+        let end = raw.call(PUT, &[], message(&put_request(object(&unique("fine"), "x")))).await;
         assert_eq!(end.code, 0, "after {name}: {end:?}");
     }
     assert!(listed(&node.http(), &id, 10).await.is_empty(), "something was stored");
 }
 
 #[tokio::test]
-async fn two_messages_in_a_unary_call_are_not_two_puts() {
+async fn second_message_in_unary_call_is_not_applied() {
     let (node, prefix) = (NODE.get(), unique("two"));
-    let one = message(&put_of(object(&format!("{prefix}/1"), "x")));
-    let two = message(&put_of(object(&format!("{prefix}/2"), "x")));
+    let one = message(&put_request(object(&format!("{prefix}/1"), "x")));
+    let two = message(&put_request(object(&format!("{prefix}/2"), "x")));
     let mut raw = RawGrpc::open(&node.storage).await;
     let end = raw.call(PUT, &[], [one, two].concat()).await;
     assert!(end.code >= 0 && end.code != 2 && end.code != 13, "{end:?}");
@@ -196,7 +203,7 @@ async fn two_messages_in_a_unary_call_are_not_two_puts() {
 #[tokio::test]
 async fn unknown_services_methods_and_encodings_are_unimplemented() {
     let node = NODE.get();
-    let body = || message(&put_of(object(&unique("nowhere"), "x")));
+    let body = || message(&put_request(object(&unique("nowhere"), "x")));
     for address in [&node.storage, &node.peer] {
         let mut raw = RawGrpc::open(address).await;
         for path in [
@@ -212,11 +219,11 @@ async fn unknown_services_methods_and_encodings_are_unimplemented() {
     }
     let mut raw = RawGrpc::open(&node.storage).await;
     let end = raw.call(PUT, &[("grpc-encoding", "snappy")], body()).await;
-    assert_callers_fault(&end, &[Code::Unimplemented], "snappy");
+    assert_client_error(&end, &[Code::Unimplemented], "snappy");
 }
 
 #[tokio::test]
-async fn what_is_no_grpc_is_refused_by_the_grpc_listeners() {
+async fn grpc_listeners_refuse_non_grpc_traffic() {
     let node = NODE.get();
     for address in [&node.storage, &node.peer] {
         let mut raw = RawGrpc::open(address).await;
@@ -225,7 +232,7 @@ async fn what_is_no_grpc_is_refused_by_the_grpc_listeners() {
         // HTTP/1.1, and bytes that are nothing: an answer or a closed connection, no more.
         let request = format!("GET / HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         for bytes in [request.as_bytes(), b"\x16\x03\x01 no hello of ours\r\n\r\n"] {
-            let mut wire = crate::support::raw::Wire::open(address).await;
+            let mut wire = crate::support::raw::RawHttp::open(address).await;
             wire.write(bytes).await;
             wire.read_head().await;
         }
@@ -235,11 +242,11 @@ async fn what_is_no_grpc_is_refused_by_the_grpc_listeners() {
 }
 
 #[tokio::test]
-async fn a_client_that_disappears_mid_message_stores_nothing() {
+async fn disconnect_mid_message_stores_nothing() {
     let (node, prefix) = (NODE.get(), unique("vanishing"));
     for (n, reset) in [(0, false), (1, true)] {
         let id = format!("{prefix}/{n}");
-        let bytes = message(&put_of(object(&id, vec![7; 1_000])));
+        let bytes = message(&put_request(object(&id, vec![7; 1_000])));
         let mut raw = RawGrpc::open(&node.storage).await;
         let mut call = raw.start(PUT, &[]).await;
         call.body.send_data(bytes[..500].to_vec().into(), false).unwrap();
@@ -249,7 +256,8 @@ async fn a_client_that_disappears_mid_message_stores_nothing() {
         assert_eq!(end.code, 0, "{end:?}");
         if reset {
             call.body.send_reset(h2::Reason::CANCEL);
-            let end = raw.call(PUT, &[], message(&put_of(object(&unique("other"), "x")))).await;
+            let end =
+                raw.call(PUT, &[], message(&put_request(object(&unique("other"), "x")))).await;
             assert_eq!(end.code, 0, "the other streams of the connection go on: {end:?}");
         } else {
             raw.cut().await;
@@ -266,9 +274,9 @@ async fn bad_metadata_is_refused() {
     let (node, id) = (NODE.get(), unique("metadata"));
     let mut client = group(&node).await;
     for mode in ["quick", "SAFE!", "parallel"] {
-        let mut request = tonic::Request::new(put_of(object(&id, "x")));
+        let mut request = tonic::Request::new(put_request(object(&id, "x")));
         request.metadata_mut().insert("nomad-mode", mode.parse().unwrap());
-        refused(client.put(request).await, Code::InvalidArgument, mode);
+        assert_status(client.put(request).await, Code::InvalidArgument, mode);
     }
     // A trace context that is none is ignored, as its standard says.
     let mut request = tonic::Request::new(GetObjectRequest { id: id.clone() });

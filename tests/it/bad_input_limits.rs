@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use crate::support::{
     eventually,
-    grpc::{group, object, peer, refused},
+    grpc::{assert_status, group, object, peer},
+    instant_now,
     load::listed,
     node::Node,
-    raw::{RawCall, RawGrpc, Wire, message},
-    started,
+    raw::{RawCall, RawGrpc, RawHttp, message},
 };
 use nomad_proto::{
     groupstorage::{GetObjectRequest, PutObjectRequest},
@@ -21,23 +21,23 @@ use tonic_types::StatusExt as _;
 const PUT: &str = "/grpc.groupstorage.GroupStorageService/put";
 
 /// How long a refusal may take, next to the slow requests that it must not wait for.
-const PROMPT: Duration = Duration::from_secs(2);
-const LIMIT: Duration = Duration::from_secs(15);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Uploads that hold every permit: the node waits for the rest of their bodies. More of them than there are permits, so
 /// that none is left, whichever edge they are counted at.
-struct Crowd {
-    rest: Vec<Wire>,
+struct StalledUploads {
+    rest: Vec<RawHttp>,
     grpc: Vec<(RawCall, Vec<u8>)>,
     _connection: RawGrpc,
 }
 
-impl Crowd {
-    async fn gather(node: &Node, permits: usize) -> Self {
+impl StalledUploads {
+    async fn start(node: &Node, permits: usize) -> Self {
         let mut rest = Vec::new();
         for n in 0..permits {
             let path = format!("/nomad/v1/objects/slow-{n}");
-            rest.extend(Wire::slow_upload(&node.rest, &path, 4).await);
+            rest.extend(RawHttp::slow_upload(&node.rest, &path, 4).await);
         }
         assert_eq!(rest.len(), permits, "uploads within the limit were refused");
         let mut connection = RawGrpc::open(&node.storage).await;
@@ -57,7 +57,7 @@ impl Crowd {
     async fn finish(self) {
         for mut wire in self.rest {
             wire.write("body").await;
-            wire.answer().await.expect(201);
+            wire.read_response().await.expect(201);
         }
         for (mut call, bytes) in self.grpc {
             let _ = call.body.send_data(bytes[4..].to_vec().into(), true);
@@ -70,11 +70,11 @@ impl Crowd {
 
 /// Goal: over the limit a request is refused at once, with a hint; nothing else suffers; then it goes on.
 #[tokio::test]
-async fn over_the_limit_requests_are_refused_at_once_and_later_served() {
+async fn requests_over_limit_are_shed_then_served() {
     let node = Node::builder().env("LIMITS_REQUESTS", 4).start();
     let http = node.http();
     http.call("PUT", "/nomad/v1/objects/there").body("x").send().await.expect(201);
-    let crowd = Crowd::gather(&node, 4).await;
+    let uploads = StalledUploads::start(&node, 4).await;
     for (method, path) in [
         ("GET", "/nomad/v1/objects/there"),
         ("PUT", "/nomad/v1/objects/refused"),
@@ -82,28 +82,28 @@ async fn over_the_limit_requests_are_refused_at_once_and_later_served() {
         ("GET", "/nomad/storage/get/there"),
         ("GET", "/nomad/v1/objects"),
     ] {
-        let start = started();
-        let answer = http.call(method, path).send().await;
-        assert!(start.elapsed() < PROMPT, "{method} {path} took {:?}", start.elapsed());
-        answer.problem(429, "RESOURCE_EXHAUSTED");
-        let after: u64 = answer.header("retry-after").parse().unwrap();
+        let start = instant_now();
+        let response = http.call(method, path).send().await;
+        assert!(start.elapsed() < REFUSAL_TIMEOUT, "{method} {path} took {:?}", start.elapsed());
+        response.problem(429, "RESOURCE_EXHAUSTED");
+        let after: u64 = response.header("retry-after").parse().unwrap();
         assert!((1..=60).contains(&after), "Retry-After: {after}");
     }
     let mut client = group(&node).await;
-    let start = started();
-    let answer = client.get(GetObjectRequest { id: "there".to_owned() }).await;
-    assert!(start.elapsed() < PROMPT, "took {:?}", start.elapsed());
-    let status = refused(answer, Code::ResourceExhausted, "");
+    let start = instant_now();
+    let response = client.get(GetObjectRequest { id: "there".to_owned() }).await;
+    assert!(start.elapsed() < REFUSAL_TIMEOUT, "took {:?}", start.elapsed());
+    let status = assert_status(response, Code::ResourceExhausted, "");
     let retry =
         status.get_details_retry_info().unwrap_or_else(|| panic!("no RetryInfo: {status:?}"));
     assert!(retry.retry_delay.unwrap() > Duration::ZERO, "{retry:?}");
     // Health and metrics still answer.
     http.get("/healthz").await.page(200);
     http.get("/metrics").await.page(200);
-    crowd.finish().await;
-    eventually("a served request", LIMIT, async || {
-        let answer = http.get("/nomad/v1/objects/there").await;
-        (answer.status == 200).then(|| assert_eq!(answer.body, "x"))
+    uploads.finish().await;
+    eventually("a served request", TIMEOUT, async || {
+        let response = http.get("/nomad/v1/objects/there").await;
+        (response.status == 200).then(|| assert_eq!(response.body, "x"))
     })
     .await;
     assert!(client.get(GetObjectRequest { id: "there".into() }).await.unwrap().into_inner().result);
@@ -113,17 +113,17 @@ async fn over_the_limit_requests_are_refused_at_once_and_later_served() {
 
 /// Goal: a caller who gives up gives its permit back.
 #[tokio::test]
-async fn permits_of_clients_that_disappear_come_back() {
+async fn permits_are_released_on_disconnect() {
     let node = Node::builder().env("LIMITS_REQUESTS", 2).start();
     for round in 0..5 {
-        let crowd = Crowd::gather(&node, 2).await;
+        let uploads = StalledUploads::start(&node, 2).await;
         node.http().get("/nomad/v1/objects/x").await.problem(429, "RESOURCE_EXHAUSTED");
-        drop(crowd);
-        eventually(&format!("a served request after round {round}"), LIMIT, async || {
+        drop(uploads);
+        eventually(&format!("a served request after round {round}"), TIMEOUT, async || {
             (node.http().get("/nomad/v1/objects/x").await.status == 404).then_some(())
         })
         .await;
-        eventually(&format!("all permits after round {round}"), LIMIT, async || {
+        eventually(&format!("all permits after round {round}"), TIMEOUT, async || {
             let metrics = node.http().get("/metrics").await.page(200).text();
             metrics.lines().any(|line| line == "nomad_requests_in_hand 0.0").then_some(())
         })
@@ -134,41 +134,41 @@ async fn permits_of_clients_that_disappear_come_back() {
 
 /// Goal: the bytes of bodies in memory are bounded, whatever their number.
 #[tokio::test]
-async fn bodies_over_the_byte_limit_are_refused_at_once() {
+async fn bodies_over_byte_limit_are_shed() {
     let builder = Node::builder().env("LIMITS_REQUESTBYTES", 280_000);
     let node = builder.env("NODE_STORAGE_MAXOBJECTBYTES", 50_000).start();
     let (mut waiting, mut stored, mut refused) = (Vec::new(), 0, 0);
     for n in 0..8 {
-        let mut wire = Wire::open(&node.rest).await;
+        let mut wire = RawHttp::open(&node.rest).await;
         let head = format!(
             "PUT /nomad/v1/objects/big-{n} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 50000\r\n\
              Expect: 100-continue\r\n\r\n"
         );
         wire.write(head).await;
-        let said = wire.read_head().await;
-        match said.split(' ').nth(1) {
+        let received = wire.read_head().await;
+        match received.split(' ').nth(1) {
             Some("100") => waiting.push(wire),
             Some("429") => {
-                assert!(said.to_lowercase().contains("\r\nretry-after: "), "{said}");
+                assert!(received.to_lowercase().contains("\r\nretry-after: "), "{received}");
                 refused += 1;
             }
-            _ => panic!("{said}"),
+            _ => panic!("{received}"),
         }
     }
     // One has all the room. The others share what there is, and some may be refused only when their bytes arrive.
     let mut first = waiting.remove(0);
     first.write(vec![b'x'; 50_000]).await;
-    assert_eq!(first.answer().await.status, 201);
+    assert_eq!(first.read_response().await.status, 201);
     stored += 1;
     for wire in &mut waiting {
         wire.try_write(vec![b'x'; 49_999]).await;
     }
     for mut wire in waiting {
         wire.try_write("x").await;
-        match wire.answer().await {
-            answer if answer.status == 201 => stored += 1,
-            answer => {
-                answer.problem(429, "RESOURCE_EXHAUSTED");
+        match wire.read_response().await {
+            response if response.status == 201 => stored += 1,
+            response => {
+                response.problem(429, "RESOURCE_EXHAUSTED");
                 refused += 1;
             }
         }
@@ -179,13 +179,13 @@ async fn bodies_over_the_byte_limit_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_slow_with_its_headers_is_cut_off() {
+async fn slow_headers_close_connection() {
     let node = Node::builder().env("LIMITS_HEADERTIMEOUT", "400ms").start();
     // Silent from the start, silent in the middle, and one byte at a time.
-    let mut silent = Wire::open(&node.rest).await;
-    let mut half = Wire::open(&node.rest).await;
+    let mut silent = RawHttp::open(&node.rest).await;
+    let mut half = RawHttp::open(&node.rest).await;
     half.write("GET /healthz HTTP/1.1\r\nHost: localhost\r\n").await;
-    let mut drip = Wire::open(&node.rest).await;
+    let mut drip = RawHttp::open(&node.rest).await;
     let dripping = async {
         drip.write("GET /healthz HTTP/1.1\r\nHost: localhost\r\nX-Drip: ").await;
         let mut bytes = 0;
@@ -195,52 +195,52 @@ async fn a_client_that_is_slow_with_its_headers_is_cut_off() {
         }
         bytes
     };
-    let bytes = crate::support::within("the end of a dripping client", LIMIT, dripping).await;
+    let bytes = crate::support::within("the end of a dripping client", TIMEOUT, dripping).await;
     assert!(bytes < 200, "{bytes} bytes at one per 50 ms");
-    let said = half.read_to_close(LIMIT).await;
-    let said = String::from_utf8_lossy(&said).into_owned();
-    assert!(said.is_empty() || said.starts_with("HTTP/1.1 408"), "{said}");
-    silent.read_to_close(LIMIT).await;
+    let received = half.read_to_close(TIMEOUT).await;
+    let received = String::from_utf8_lossy(&received).into_owned();
+    assert!(received.is_empty() || received.starts_with("HTTP/1.1 408"), "{received}");
+    silent.read_to_close(TIMEOUT).await;
     node.assert_serves().await;
 }
 
 #[tokio::test]
-async fn a_head_that_comes_byte_by_byte_is_answered_and_what_cannot_become_one_is_refused_at_once()
-{
+async fn fragmented_head_is_served_and_invalid_head_refused() {
     let node = Node::builder().start();
-    let mut wire = Wire::open(&node.rest).await;
+    let mut wire = RawHttp::open(&node.rest).await;
     for byte in b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n" {
         wire.write([*byte]).await;
     }
-    wire.answer().await.expect(200);
+    wire.read_response().await.expect(200);
     // What a client begins with that wants TLS. Were it waited for more, it would hang.
-    let mut wire = Wire::open(&node.rest).await;
+    let mut wire = RawHttp::open(&node.rest).await;
     wire.write([0x16, 3, 1, 2]).await;
-    let started = started();
-    wire.read_to_close(LIMIT).await;
+    let started = instant_now();
+    wire.read_to_close(TIMEOUT).await;
     assert!(started.elapsed() < Duration::from_secs(5), "after {:?}", started.elapsed());
     // The client has no more to say, and still waits for an answer.
-    let mut wire = Wire::open(&node.rest).await;
+    let mut wire = RawHttp::open(&node.rest).await;
     wire.write("GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await;
-    assert!(String::from_utf8_lossy(&wire.read_to_close(LIMIT).await).contains(" 200 "));
+    assert!(String::from_utf8_lossy(&wire.read_to_close(TIMEOUT).await).contains(" 200 "));
 }
 
 #[tokio::test]
-async fn a_client_that_is_slow_with_its_body_gets_408() {
+async fn slow_body_gets_408() {
     let node = Node::builder().env("LIMITS_BODYTIMEOUT", "400ms").start();
-    let start = started();
-    let mut wire = Wire::slow_upload(&node.rest, "/nomad/v1/objects/slow", 1_000).await.unwrap();
+    let start = instant_now();
+    let mut wire = RawHttp::slow_upload(&node.rest, "/nomad/v1/objects/slow", 1_000).await.unwrap();
     wire.write("some of it").await;
-    wire.answer().await.problem(408, "REQUEST_TIMEOUT");
+    wire.read_response().await.problem(408, "REQUEST_TIMEOUT");
     assert!(start.elapsed() >= Duration::from_millis(300), "after {:?}", start.elapsed());
     // One byte at a time is no better.
-    let mut drip = Wire::slow_upload(&node.rest, "/nomad/v1/objects/drip", 100_000).await.unwrap();
+    let mut drip =
+        RawHttp::slow_upload(&node.rest, "/nomad/v1/objects/drip", 100_000).await.unwrap();
     let dripping = async {
         while drip.try_write("a").await {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    crate::support::within("the end of a dripping client", LIMIT, dripping).await;
+    crate::support::within("the end of a dripping client", TIMEOUT, dripping).await;
     let mut raw = RawGrpc::open(&node.storage).await;
     let mut call = raw.start(PUT, &[]).await;
     call.body.send_data(vec![0, 0, 0, 1, 0].into(), false).unwrap();
@@ -251,27 +251,27 @@ async fn a_client_that_is_slow_with_its_body_gets_408() {
 }
 
 #[tokio::test]
-async fn an_idle_connection_is_closed() {
+async fn idle_connection_is_closed() {
     let node = Node::builder().env("LIMITS_IDLETIMEOUT", "400ms").start();
-    let mut wire = Wire::open(&node.rest).await;
+    let mut wire = RawHttp::open(&node.rest).await;
     let request = format!("GET /nomad/v1/status HTTP/1.1\r\nHost: {}\r\n\r\n", node.rest);
     for _ in 0..2 {
         wire.write(&request).await;
-        wire.answer().await.expect(200);
+        wire.read_response().await.expect(200);
     }
-    assert!(wire.read_to_close(LIMIT).await.is_empty());
+    assert!(wire.read_to_close(TIMEOUT).await.is_empty());
     node.assert_serves().await;
 }
 
 /// `limits.requestTimeout` bounds what the node itself may take; with nothing to wait for it is never met.
 #[tokio::test]
-async fn a_short_request_timeout_refuses_nothing_that_is_quick() {
+async fn short_request_timeout_allows_quick_requests() {
     let node = Node::builder().env("LIMITS_REQUESTTIMEOUT", "2s").start();
     node.assert_serves().await;
 }
 
 #[tokio::test]
-async fn headers_over_the_limit_are_431() {
+async fn oversized_headers_are_431() {
     let node = Node::builder().env("LIMITS_HEADERBYTES", 8_192).start();
     let big = "x".repeat(7_000);
     let request = |value: &str| {
@@ -279,24 +279,24 @@ async fn headers_over_the_limit_are_431() {
             "GET /nomad/v1/status HTTP/1.1\r\nHost: localhost\r\nX-Big: {value}\r\nConnection: close\r\n\r\n"
         )
     };
-    let mut wire = Wire::open(&node.rest).await;
+    let mut wire = RawHttp::open(&node.rest).await;
     wire.write(request(&big)).await;
-    wire.answer().await.expect(200);
-    let mut wire = Wire::open(&node.rest).await;
+    wire.read_response().await.expect(200);
+    let mut wire = RawHttp::open(&node.rest).await;
     wire.write(request(&"x".repeat(20_000))).await;
-    let answer = wire.answer().await.expect(431);
-    assert_eq!(answer.header("content-type"), "application/problem+json");
-    assert!(answer.text().contains("8192 bytes that limits.headerBytes allows"), "{answer:?}");
-    let mut wire = Wire::open(&node.rest).await;
+    let response = wire.read_response().await.expect(431);
+    assert_eq!(response.header("content-type"), "application/problem+json");
+    assert!(response.text().contains("8192 bytes that limits.headerBytes allows"), "{response:?}");
+    let mut wire = RawHttp::open(&node.rest).await;
     wire.write("no request\r\n\r\n".to_owned()).await;
-    let answer = wire.answer().await.expect(400);
-    assert!(answer.text().contains("no HTTP/1.1 request"), "{answer:?}");
+    let response = wire.read_response().await.expect(400);
+    assert!(response.text().contains("no HTTP/1.1 request"), "{response:?}");
     node.assert_serves().await;
 }
 
 /// What others may read differently is refused before it is looked at.
 #[tokio::test]
-async fn requests_that_break_http_are_refused() {
+async fn http_protocol_violations_are_refused() {
     let node = Node::builder().start();
     let host = "Host: localhost\r\n";
     let table = [
@@ -319,27 +319,27 @@ async fn requests_that_break_http_are_refused() {
         ),
     ];
     for (head, status) in table {
-        let mut wire = Wire::open(&node.rest).await;
+        let mut wire = RawHttp::open(&node.rest).await;
         wire.write(format!("{head}Connection: close\r\n\r\n")).await;
-        let answer = wire.answer().await.expect(status);
-        let is_problem = answer.header("content-type") == "application/problem+json";
-        assert_eq!(is_problem, status != 200, "{head}: {answer:?}");
+        let response = wire.read_response().await.expect(status);
+        let is_problem = response.header("content-type") == "application/problem+json";
+        assert_eq!(is_problem, status != 200, "{head}: {response:?}");
     }
     node.assert_serves().await;
 }
 
 /// Goal: connections that do nothing do not keep others out for ever, and their number is bounded.
 #[tokio::test]
-async fn idle_connections_over_the_limit_keep_nobody_out() {
+async fn idle_connections_over_limit_do_not_block_clients() {
     let builder = Node::builder().env("LIMITS_CONNECTIONS", 8);
     let node = builder.env("LIMITS_HEADERTIMEOUT", "500ms").start();
     let mut idle = Vec::new();
     for _ in 0..32 {
-        idle.push(Wire::open(&node.rest).await);
+        idle.push(RawHttp::open(&node.rest).await);
     }
-    eventually("a served request", LIMIT, async || {
-        let answer = node.http().call("GET", "/nomad/v1/status").try_send().await;
-        answer.ok().filter(|answer| answer.status == 200)
+    eventually("a served request", TIMEOUT, async || {
+        let response = node.http().call("GET", "/nomad/v1/status").try_send().await;
+        response.ok().filter(|response| response.status == 200)
     })
     .await;
     drop(idle);

@@ -6,21 +6,21 @@ const PATH: &str = "/nomad/v1/objects/score";
 const GAME: &str = "https://game.example";
 
 #[tokio::test]
-async fn pages_of_listed_origins_may_write_and_read_what_they_are_answered() {
+async fn cors_allows_only_listed_origins() {
     let node = Node::builder().env("REST_CORS_ORIGINS", GAME).start();
     let http = node.http();
-    let ask = |origin| {
+    let preflight = |origin| {
         let call = http.call("OPTIONS", PATH).header("Origin", origin);
         let call = call.header("Access-Control-Request-Method", "PUT");
         call.header("Access-Control-Request-Headers", "if-match,nomad-mode").send()
     };
-    let may = ask(GAME).await.expect(204);
-    assert_eq!(may.header("access-control-allow-origin"), GAME);
-    assert!(may.header("access-control-allow-methods").contains("PUT"));
-    assert_eq!(may.header("access-control-allow-headers"), "if-match,nomad-mode");
-    let may_not = ask("https://evil.example").await;
-    may_not.problem(405, "METHOD_NOT_ALLOWED");
-    assert!(!may_not.headers.contains_key("access-control-allow-origin"));
+    let allowed = preflight(GAME).await.expect(204);
+    assert_eq!(allowed.header("access-control-allow-origin"), GAME);
+    assert!(allowed.header("access-control-allow-methods").contains("PUT"));
+    assert_eq!(allowed.header("access-control-allow-headers"), "if-match,nomad-mode");
+    let denied = preflight("https://evil.example").await;
+    denied.problem(405, "METHOD_NOT_ALLOWED");
+    assert!(!denied.headers.contains_key("access-control-allow-origin"));
 
     let put = |origin| http.call("PUT", PATH).header("Origin", origin).body("7").send();
     put("https://evil.example").await.problem(403, "PERMISSION_DENIED");
@@ -31,7 +31,7 @@ async fn pages_of_listed_origins_may_write_and_read_what_they_are_answered() {
 }
 
 #[tokio::test]
-async fn the_rest_listener_speaks_http_2_with_those_who_begin_with_it() {
+async fn rest_listener_supports_http2_prior_knowledge() {
     let node = Node::start();
     let http = Http::with_http2(&node.rest);
     http.call("PUT", PATH).body("x".repeat(200_000)).send().await.expect(201);

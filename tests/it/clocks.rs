@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{ANSWER_LIMIT, http::Http, within};
+use crate::support::{RESPONSE_TIMEOUT, http::Http, within};
 use nomad::{
     Config, ErrorKind, Node, ReadOptions, StartOptions, UnixSecs, WriteOptions,
     core::model::time::{MonotonicUs, UnixMs},
@@ -19,12 +19,12 @@ use nomad::{
 const HOUR_MS: i64 = 3_600_000;
 
 /// This machine's clock, set by a test.
-struct WrongClock {
+struct SkewedClock {
     own: SystemClock,
     ahead_ms: Arc<AtomicI64>,
 }
 
-impl Clock for WrongClock {
+impl Clock for SkewedClock {
     fn wall(&self) -> UnixMs {
         UnixMs(self.own.wall().0.saturating_add_signed(self.ahead_ms.load(SeqCst)))
     }
@@ -50,7 +50,7 @@ impl Members {
         let mut members = Self { dir, nodes: vec![None, None, None], ahead_ms, overlay: None };
         for n in 0..3 {
             members.run(n).await;
-            within("it joins", ANSWER_LIMIT, members.node(n).ready()).await;
+            within("it joins", RESPONSE_TIMEOUT, members.node(n).ready()).await;
             let overlay = members.node(n).addresses().overlay.clone();
             members.overlay.get_or_insert(overlay);
         }
@@ -59,14 +59,14 @@ impl Members {
 
     async fn run(&mut self, n: usize) {
         let mut config = Config::default();
-        let place = self.dir.path().file_name().unwrap().display();
-        config.network.name = format!("clocks-{}{place}", std::process::id());
+        let dir_name = self.dir.path().file_name().unwrap().display();
+        config.network.name = format!("clocks-{}{dir_name}", std::process::id());
         config.node.data_dir = Some(self.dir.path().join(format!("n{n}")));
         config.bootstrap.mdns = false;
         config.bootstrap.peers.extend(self.overlay.clone());
         // How often expired objects are looked for.
         config.schedule.db_cleanup = Duration::from_millis(100);
-        let clock = WrongClock { own: SystemClock::new(), ahead_ms: self.ahead_ms[n].clone() };
+        let clock = SkewedClock { own: SystemClock::new(), ahead_ms: self.ahead_ms[n].clone() };
         let options =
             StartOptions { permanent: n == 0, clock: Arc::new(clock), ..StartOptions::new(config) };
         self.nodes[n] = Some(Node::start(options).await.unwrap());
@@ -77,19 +77,20 @@ impl Members {
     }
 
     /// Sets a clock, and waits until its node is ready, or not any more.
-    async fn set(&self, n: usize, ahead_ms: i64) {
+    async fn set_skew(&self, n: usize, ahead_ms: i64) {
         self.ahead_ms[n].store(ahead_ms, SeqCst);
-        self.until(n, "it sees its clock", |node| node.status().ready == (ahead_ms == 0)).await;
+        self.wait_until(n, "it sees its clock", |node| node.status().ready == (ahead_ms == 0))
+            .await;
     }
 
-    async fn until(&self, n: usize, what: &str, is_so: impl Fn(&Node) -> bool) {
+    async fn wait_until(&self, n: usize, what: &str, condition: impl Fn(&Node) -> bool) {
         let node = self.node(n);
-        let so = async {
-            while !is_so(node) {
+        let satisfied = async {
+            while !condition(node) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        within(&format!("n{n}: {what}"), ANSWER_LIMIT, so).await;
+        within(&format!("n{n}: {what}"), RESPONSE_TIMEOUT, satisfied).await;
     }
 
     async fn stop(self) {
@@ -105,12 +106,12 @@ fn ttl(options: WriteOptions, seconds: u64) -> WriteOptions {
     WriteOptions { expires_at: Some(expires_at.into()), ..options }
 }
 
-async fn is_there(node: &Node, id: &str) -> bool {
+async fn exists(node: &Node, id: &str) -> bool {
     node.get(id, ReadOptions::safe()).await.unwrap().is_some()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_restarts_an_hour_ahead_ends_nothing() {
+async fn member_with_clock_ahead_expires_nothing_early() {
     let mut members = Members::start().await;
     let ids: Vec<_> = (0..20).map(|n| format!("item:{n}")).collect();
     for id in &ids {
@@ -119,38 +120,40 @@ async fn a_member_that_restarts_an_hour_ahead_ends_nothing() {
     members.nodes[2].take().unwrap().stop().await;
     members.ahead_ms[2].store(HOUR_MS, SeqCst);
     members.run(2).await;
-    let wrong = members.node(2);
+    let skewed = members.node(2);
     // What it takes before it has compared its clock is not from the future for long.
     let early = async {
-        while wrong.put("early", "x", WriteOptions::fast()).await.is_err() {
+        while skewed.put("early", "x", WriteOptions::fast()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    within("a fast write", ANSWER_LIMIT, early).await;
-    members.until(2, "it knows", |node| node.status().clock_ahead_ms > HOUR_MS - 60_000).await;
+    within("a fast write", RESPONSE_TIMEOUT, early).await;
+    members.wait_until(2, "it knows", |node| node.status().clock_ahead_ms > HOUR_MS - 60_000).await;
 
     // Expired objects are looked for all the time: one whose time has come is over, for good.
     members.node(1).put("short", "x", ttl(WriteOptions::safe(), 2)).await.unwrap();
     let over = async {
-        while is_there(members.node(1), "short").await {
+        while exists(members.node(1), "short").await {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    within("its time has come", ANSWER_LIMIT, over).await;
+    within("its time has come", RESPONSE_TIMEOUT, over).await;
     for id in &ids {
         for n in 0..3 {
-            assert!(is_there(members.node(n), id).await, "{id} at n{n}");
+            assert!(exists(members.node(n), id).await, "{id} at n{n}");
             let fast = members.node(n).get(id, ReadOptions::fast()).await.unwrap();
             assert!(fast.is_some(), "{id} at n{n}, fast");
         }
     }
-    members.until(2, "its fast write has left", |node| node.status().outbox.entries == 0).await;
+    members
+        .wait_until(2, "its fast write has left", |node| node.status().outbox.entries == 0)
+        .await;
     let early = members.node(0).get("early", ReadOptions::safe()).await.unwrap().unwrap();
     let ahead_ms = (early.version.time >> 16).saturating_sub(SystemClock::new().wall().0);
     assert!(ahead_ms < 60_000, "its version is {ahead_ms} ms ahead");
     let newer = members.node(1).put("early", "y", WriteOptions::fast().when(nomad::Condition::Any));
     newer.await.unwrap();
-    members.until(1, "a newer one has left", |node| node.status().outbox.entries == 0).await;
+    members.wait_until(1, "a newer one has left", |node| node.status().outbox.entries == 0).await;
     let now = members.node(0).get("early", ReadOptions::safe()).await.unwrap().unwrap();
     assert_eq!(&now.value[..], b"y", "the later write wins");
     members.stop().await;
@@ -158,20 +161,20 @@ async fn a_member_that_restarts_an_hour_ahead_ends_nothing() {
 
 /// Goal: what a member acknowledges whose clock is an hour behind from its start is there, and no other member's time to live ends it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_restarts_an_hour_behind_acknowledges_nothing_that_is_over() {
+async fn member_with_clock_behind_acknowledges_no_expired_write() {
     let mut members = Members::start().await;
     members.node(0).put("plain", "x", WriteOptions::safe()).await.unwrap();
     members.nodes[2].take().unwrap().stop().await;
     members.ahead_ms[2].store(-HOUR_MS, SeqCst);
     members.run(2).await;
-    let wrong = members.node(2);
-    let rest = Http::new(&wrong.addresses().rest.to_string());
+    let skewed = members.node(2);
+    let rest = Http::new(&skewed.addresses().rest.to_string());
     let put = async |id: &str, mode: &str| {
         let path = format!("/nomad/v1/objects/{id}");
         let put = rest.call("PUT", &path).header("Nomad-Ttl", "600").header("Nomad-Mode", mode);
-        let answer = put.body("x").send().await;
-        assert!(matches!(answer.status, 201 | 503 | 504), "{answer:?}");
-        answer.status == 201
+        let response = put.body("x").send().await;
+        assert!(matches!(response.status, 201 | 503 | 504), "{response:?}");
+        response.status == 201
     };
     // From its first moment on, until it knows that its clock is wrong.
     let mut acknowledged = Vec::new();
@@ -183,30 +186,32 @@ async fn a_member_that_restarts_an_hour_behind_acknowledges_nothing_that_is_over
                     acknowledged.push(id);
                 }
             }
-            if wrong.status().clock_ahead_ms < 60_000 - HOUR_MS {
+            if skewed.status().clock_ahead_ms < 60_000 - HOUR_MS {
                 break;
             }
         }
     };
-    within("it knows", ANSWER_LIMIT, early).await;
+    within("it knows", RESPONSE_TIMEOUT, early).await;
     assert!(!put("late", "safe").await && !put("late", "fast").await, "it sets no deadlines");
-    wrong.put("plain", "y", WriteOptions::fast().when(nomad::Condition::Any)).await.unwrap();
-    members.until(2, "its fast writes have left", |node| node.status().outbox.entries == 0).await;
+    skewed.put("plain", "y", WriteOptions::fast().when(nomad::Condition::Any)).await.unwrap();
+    members
+        .wait_until(2, "its fast writes have left", |node| node.status().outbox.entries == 0)
+        .await;
     let now = members.node(0).get("plain", ReadOptions::safe()).await.unwrap().unwrap();
     assert_eq!(&now.value[..], b"y", "the later write wins");
     for id in &acknowledged {
         for n in 0..3 {
-            assert!(is_there(members.node(n), id).await, "{id} at n{n}");
+            assert!(exists(members.node(n), id).await, "{id} at n{n}");
         }
     }
     members.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_leaps_is_told_and_sets_no_deadlines_until_it_is_right() {
+async fn clock_jump_is_reported_and_blocks_ttl_writes() {
     let members = Members::start().await;
     for ahead_ms in [HOUR_MS, -HOUR_MS] {
-        members.set(2, ahead_ms).await;
+        members.set_skew(2, ahead_ms).await;
         let node = members.node(2);
         let rest = Http::new(&node.addresses().rest.to_string());
         let unready = rest.get("/readyz").await;
@@ -216,8 +221,8 @@ async fn a_clock_that_leaps_is_told_and_sets_no_deadlines_until_it_is_right() {
         let metrics = rest.get("/metrics").await;
         let is_it = |line: &&str| line.starts_with("nomad_clock_ahead_seconds");
         let text = String::from_utf8_lossy(&metrics.body);
-        let shown = text.lines().find(is_it).unwrap();
-        assert!(shown.contains("3600") || shown.contains("3599"), "{shown}");
+        let sample = text.lines().find(is_it).unwrap();
+        assert!(sample.contains("3600") || sample.contains("3599"), "{sample}");
 
         for options in [WriteOptions::safe(), WriteOptions::fast()] {
             let refused = node.put("mortal", "x", ttl(options, 600)).await.unwrap_err();
@@ -227,14 +232,14 @@ async fn a_clock_that_leaps_is_told_and_sets_no_deadlines_until_it_is_right() {
         // All else goes on, with versions that the others take.
         let id = format!("plain:{ahead_ms}");
         node.put(&id, "x", WriteOptions::safe()).await.unwrap();
-        assert!(is_there(members.node(0), &id).await);
+        assert!(exists(members.node(0), &id).await);
         members.node(1).delete(&id, WriteOptions::safe()).await.unwrap();
-        assert!(!is_there(node, &id).await);
+        assert!(!exists(node, &id).await);
 
-        members.set(2, 0).await;
+        members.set_skew(2, 0).await;
         let id = format!("mortal:{ahead_ms}");
         node.put(&id, "x", ttl(WriteOptions::safe(), 600)).await.unwrap();
-        assert!(is_there(members.node(0), &id).await);
+        assert!(exists(members.node(0), &id).await);
     }
     members.stop().await;
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::support::{
-    ANSWER_LIMIT,
+    RESPONSE_TIMEOUT,
     cluster::{View, one_group},
     dns::NameServer,
     eventually,
@@ -30,14 +30,14 @@ const TCP_PORT: u16 = 7_000;
 /// Whether a TCP connection from one host to another opens.
 async fn reaches(from: &Host, to: &Host) -> bool {
     let address = SocketAddr::from((to.address, TCP_PORT));
-    let connect = from.place.connect(address);
+    let connect = from.netns.connect(address);
     matches!(tokio::time::timeout(Duration::from_millis(500), connect).await, Ok(Ok(_)))
 }
 
 /// A listener on a host, which takes every connection.
 async fn listen(host: &Host) {
     let at = SocketAddr::from((host.address, TCP_PORT));
-    let bound = host.place.run(move || {
+    let bound = host.netns.run(move || {
         let listener = std::net::TcpListener::bind(at)?;
         listener.set_nonblocking(true)?;
         Ok(listener)
@@ -47,49 +47,51 @@ async fn listen(host: &Host) {
 }
 
 /// Whether what one host sends to the multicast group arrives at another.
-async fn hears(listener: &Host, speaker: &Host) -> bool {
-    let (here, there) = (listener.address, speaker.address);
-    let ears = listener.place.run(move || {
+async fn receives_multicast(listener: &Host, sender: &Host) -> bool {
+    let (here, there) = (listener.address, sender.address);
+    let receiver_socket = listener.netns.run(move || {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT))?;
         socket.join_multicast_v4(&GROUP, &here)?;
         socket.set_read_timeout(Some(Duration::from_millis(500)))?;
         Ok(socket)
     });
-    let ears = ears.await.unwrap().unwrap();
-    let said = speaker.place.run(move || {
+    let receiver_socket = receiver_socket.await.unwrap().unwrap();
+    let sent = sender.netns.run(move || {
         let socket = UdpSocket::bind((there, 0))?;
         socket.send_to(b"anybody there?", (GROUP, PORT))
     });
-    said.await.unwrap().unwrap();
-    let heard = tokio::task::spawn_blocking(move || {
+    sent.await.unwrap().unwrap();
+    let received = tokio::task::spawn_blocking(move || {
         let mut buffer = [0; 64];
-        let (count, from) = ears.recv_from(&mut buffer)?;
+        let (count, from) = receiver_socket.recv_from(&mut buffer)?;
         Ok::<_, io::Error>((buffer[..count].to_vec(), from.ip()))
     });
-    match heard.await.unwrap() {
+    match received.await.unwrap() {
         Ok((text, from)) => text == b"anybody there?" && from == there,
         Err(_) => false,
     }
 }
 
 #[tokio::test]
-async fn hosts_on_one_switch_reach_and_hear_each_other() {
-    let Some(lab) = Lab::new("hosts_on_one_switch_reach_and_hear_each_other") else { return };
+async fn hosts_on_one_switch_have_unicast_and_multicast() {
+    let Some(lab) = Lab::new("hosts_on_one_switch_have_unicast_and_multicast") else { return };
     let switch = lab.switch("sw");
     let [one, two, three] = [1, 2, 3].map(|number| lab.host(&switch, number));
     for host in [&one, &two, &three] {
         listen(host).await;
     }
     assert!(reaches(&one, &two).await && reaches(&two, &one).await);
-    assert!(hears(&two, &one).await && hears(&one, &three).await);
+    assert!(receives_multicast(&two, &one).await && receives_multicast(&one, &three).await);
     // A cable that is pulled out cuts one host from all others.
     two.cut();
-    assert!(!reaches(&one, &two).await && !hears(&two, &one).await);
+    assert!(!reaches(&one, &two).await && !receives_multicast(&two, &one).await);
     assert!(reaches(&one, &three).await);
     two.heal();
-    eventually("the healed cable", ANSWER_LIMIT, async || reaches(&one, &two).await.then_some(()))
-        .await;
-    assert!(hears(&two, &one).await);
+    eventually("the healed cable", RESPONSE_TIMEOUT, async || {
+        reaches(&one, &two).await.then_some(())
+    })
+    .await;
+    assert!(receives_multicast(&two, &one).await);
     // Two hosts that lose each other still reach the third.
     one.cut_from(&two);
     assert!(!reaches(&one, &two).await && !reaches(&two, &one).await);
@@ -103,8 +105,8 @@ async fn hosts_on_one_switch_reach_and_hear_each_other() {
 }
 
 #[tokio::test]
-async fn a_trunk_cuts_a_network_in_two() {
-    let Some(lab) = Lab::new("a_trunk_cuts_a_network_in_two") else { return };
+async fn trunk_cut_partitions_network() {
+    let Some(lab) = Lab::new("trunk_cut_partitions_network") else { return };
     let (left, right) = (lab.switch("left"), lab.switch("right"));
     let trunk = lab.trunk(&left, &right);
     let [one, two] = [1, 2].map(|number| lab.host(&left, number));
@@ -112,24 +114,25 @@ async fn a_trunk_cuts_a_network_in_two() {
     for host in [&one, &two, &three] {
         listen(host).await;
     }
-    eventually("the new trunk", ANSWER_LIMIT, async || reaches(&one, &three).await.then_some(()))
-        .await;
-    assert!(hears(&three, &one).await);
-    trunk.cut();
-    assert!(!reaches(&one, &three).await && !hears(&three, &one).await);
-    assert!(reaches(&one, &two).await && hears(&two, &one).await);
-    trunk.heal();
-    eventually("the healed trunk", ANSWER_LIMIT, async || {
+    eventually("the new trunk", RESPONSE_TIMEOUT, async || {
         reaches(&one, &three).await.then_some(())
     })
     .await;
-    assert!(hears(&three, &one).await);
+    assert!(receives_multicast(&three, &one).await);
+    trunk.cut();
+    assert!(!reaches(&one, &three).await && !receives_multicast(&three, &one).await);
+    assert!(reaches(&one, &two).await && receives_multicast(&two, &one).await);
+    trunk.heal();
+    eventually("the healed trunk", RESPONSE_TIMEOUT, async || {
+        reaches(&one, &three).await.then_some(())
+    })
+    .await;
+    assert!(receives_multicast(&three, &one).await);
 }
 
 #[tokio::test]
-async fn labs_do_not_see_each_other_and_leave_nothing_behind() {
-    let (Some(here), Some(there)) = (Lab::new("labs_do_not_see_each_other"), Lab::new("the same"))
-    else {
+async fn labs_are_isolated_and_cleaned_up() {
+    let (Some(here), Some(there)) = (Lab::new("labs_are_isolated"), Lab::new("the same")) else {
         return;
     };
     let hosts = [&here, &there].map(|lab| lab.host(&lab.switch("sw"), 1));
@@ -152,18 +155,18 @@ async fn labs_do_not_see_each_other_and_leave_nothing_behind() {
 
 /// The name server answers as the machine's own resolver understands it, and what it says can change.
 #[tokio::test]
-async fn the_name_server_answers_the_resolver_of_the_system() {
-    let Some(lab) = Lab::new("the_name_server_answers_the_resolver_of_the_system") else { return };
+async fn name_server_works_with_system_resolver() {
+    let Some(lab) = Lab::new("name_server_works_with_system_resolver") else { return };
     let switch = lab.switch("sw");
     let [server, client] = [1, 2].map(|number| lab.host(&switch, number));
     let at = SocketAddr::from((server.address, 53));
-    let names = NameServer::start(&server.place, at, "nodes.test").await;
+    let names = NameServer::start(&server.netns, at, "nodes.test").await;
     client.name_server(server.address);
-    let look_up = async |name: &str| {
-        let mut command = client.place.command("getent");
+    let resolve = async |name: &str| {
+        let mut command = client.netns.command("getent");
         command.args(["ahostsv4", name]).stdin(Stdio::null());
         let output = tokio::process::Command::from(command).output();
-        let output = within("getent", ANSWER_LIMIT, output).await.unwrap();
+        let output = within("getent", RESPONSE_TIMEOUT, output).await.unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let streams = text.lines().filter(|line| line.contains("STREAM"));
         let mut found: Vec<_> =
@@ -172,24 +175,24 @@ async fn the_name_server_answers_the_resolver_of_the_system() {
         found
     };
     names.set([1, 2, 3].map(|number| Ipv4Addr::new(10, 99, 7, number)));
-    assert_eq!(look_up("nodes.test").await, ["10.99.7.1", "10.99.7.2", "10.99.7.3"]);
+    assert_eq!(resolve("nodes.test").await, ["10.99.7.1", "10.99.7.2", "10.99.7.3"]);
     names.set([Ipv4Addr::new(10, 99, 7, 9)]);
-    assert_eq!(look_up("nodes.test").await, ["10.99.7.9"]);
-    assert!(look_up("nobody.test").await.is_empty());
-    assert!(names.asked() >= 2);
+    assert_eq!(resolve("nodes.test").await, ["10.99.7.9"]);
+    assert!(resolve("nobody.test").await.is_empty());
+    assert!(names.query_count() >= 2);
 }
 
 /// A node runs in a namespace, is reached there, and can be killed there.
 #[tokio::test]
-async fn a_node_in_a_namespace_is_reached_there() {
-    let Some(lab) = Lab::new("a_node_in_a_namespace_is_reached_there") else { return };
+async fn node_in_namespace_is_reachable() {
+    let Some(lab) = Lab::new("node_in_namespace_is_reachable") else { return };
     let switch = lab.switch("sw");
     let [one, two] = [1, 2].map(|number| lab.host(&switch, number));
-    let builder = Node::builder().place(&one.place).env("NODE_LISTEN", one.address);
+    let builder = Node::builder().netns(&one.netns).env("NODE_LISTEN", one.address);
     let mut node = builder.started().await;
     assert!(node.rest.starts_with("10.99.7.1:"), "{}", node.rest);
     node.assert_serves().await;
-    let from_two = Http::at(&two.place, &node.rest);
+    let from_two = Http::at(&two.netns, &node.rest);
     from_two.get("/nomad/v1/status").await.expect(200);
     let program = std::fs::read_link(format!("/proc/{}/exe", node.pid())).unwrap();
     assert_eq!(program.file_name(), Path::new(env!("CARGO_BIN_EXE_nomad")).file_name());
@@ -210,7 +213,7 @@ fn view_of(id: &str, epoch: u64, leader: &str, members: &[&str]) -> View {
 }
 
 #[test]
-fn a_group_is_one_only_if_all_its_members_agree() {
+fn one_group_requires_all_views_to_agree() {
     let both = ["a", "b"];
     let ids = both.map(ToOwned::to_owned).into();
     let right = vec![view_of("a", 3, "a", &both), view_of("b", 3, "a", &both)];
@@ -228,7 +231,7 @@ fn a_group_is_one_only_if_all_its_members_agree() {
 }
 
 #[test]
-fn a_group_that_changes_is_not_at_rest() {
+fn one_group_rejects_pending_change() {
     let both = ["a", "b"];
     let ids = both.map(ToOwned::to_owned).into();
     let mut changing = view_of("b", 3, "a", &both).document;
@@ -238,28 +241,28 @@ fn a_group_that_changes_is_not_at_rest() {
 }
 
 #[tokio::test]
-async fn a_history_that_only_grows_is_one() {
+async fn history_accepts_monotonic_epochs() {
     let history = History::start();
     history.record(&view_of("a", 3, "a", &["a", "b"]));
     history.record(&view_of("b", 2, "a", &["a"]));
     history.record(&view_of("b", 3, "a", &["b", "a"]));
-    assert!(history.assert_one().contains("1 groups, 2 epochs"));
+    assert!(history.assert_consistent().contains("1 groups, 2 epochs"));
 }
 
 #[tokio::test]
 #[should_panic(expected = "not one history")]
-async fn an_epoch_with_two_member_lists_is_no_history() {
+async fn history_rejects_epoch_with_two_member_lists() {
     let history = History::start();
     history.record(&view_of("a", 3, "a", &["a", "b"]));
     history.record(&view_of("b", 3, "a", &["a", "c"]));
-    history.assert_one();
+    history.assert_consistent();
 }
 
 #[tokio::test]
 #[should_panic(expected = "not one history")]
-async fn an_epoch_that_goes_back_is_no_history() {
+async fn history_rejects_epoch_regression() {
     let history = History::start();
     history.record(&view_of("a", 3, "a", &["a", "b"]));
     history.record(&view_of("a", 2, "a", &["a"]));
-    history.assert_one();
+    history.assert_consistent();
 }

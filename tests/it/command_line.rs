@@ -2,30 +2,30 @@
 //! config, 3 not there or a condition that did not hold, 4 no answer).
 
 use crate::support::{
-    assert_says,
+    assert_mentions,
     cli::nomad,
     http::segment,
     json::{int_of, objects_named, value_of},
-    node::{Node, Shared},
+    node::{Node, SharedNode},
     unique, unix_now, within,
 };
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-static NODE: Shared = Shared::new();
+static NODE: SharedNode = SharedNode::new();
 
 #[tokio::test]
-async fn put_get_update_delete_work_and_fail_as_they_should() {
+async fn crud_commands_exit_with_documented_codes() {
     let (node, id) = (NODE.get(), unique("crud"));
     let node = &*node;
-    assert_says(&nomad(["get", &id]).on(node).fails(3).await, &id);
-    assert_says(&nomad(["update", &id, "x"]).on(node).fails(3).await, &id);
-    assert_says(&nomad(["delete", &id]).on(node).fails(3).await, &id);
+    assert_mentions(&nomad(["get", &id]).on(node).fails(3).await, &id);
+    assert_mentions(&nomad(["update", &id, "x"]).on(node).fails(3).await, &id);
+    assert_mentions(&nomad(["delete", &id]).on(node).fails(3).await, &id);
     nomad(["put", &id, "one"]).on(node).ok().await;
     // Raw is the default, and adds nothing to the bytes.
     assert_eq!(nomad(["get", &id]).on(node).ok().await.stdout, b"one");
-    assert_says(&nomad(["put", &id, "two"]).on(node).fails(3).await, &id);
+    assert_mentions(&nomad(["put", &id, "two"]).on(node).fails(3).await, &id);
     assert_eq!(nomad(["get", &id, "--output", "raw"]).on(node).ok().await.stdout, b"one");
     nomad(["update", &id, "three"]).on(node).ok().await;
     assert_eq!(nomad(["get", &id, "--mode", "safe"]).on(node).ok().await.stdout, b"three");
@@ -36,7 +36,7 @@ async fn put_get_update_delete_work_and_fail_as_they_should() {
 }
 
 #[tokio::test]
-async fn values_come_from_an_argument_a_file_or_standard_input() {
+async fn value_comes_from_argument_file_or_stdin() {
     let (node, dir) = (NODE.get(), TempDir::new().unwrap());
     let node = &*node;
     let bytes: Vec<u8> = (0..=255).cycle().take(100_000).collect();
@@ -51,16 +51,16 @@ async fn values_come_from_an_argument_a_file_or_standard_input() {
     }
     nomad(["update", &from_file, "--file", "-"]).on(node).stdin("").ok().await;
     assert_eq!(nomad(["get", &from_file]).on(node).ok().await.stdout, b"");
-    let said =
+    let output =
         nomad(["put", &unique("no-file"), "--file", "/no/such/file"]).on(node).fails(1).await;
-    assert_says(&said, "/no/such/file");
+    assert_mentions(&output, "/no/such/file");
     // No value at all, or two of them, is a mistake in the line itself.
     nomad(["put", &unique("no-value")]).on(node).fails(2).await;
     nomad(["put", &unique("two-values"), "x", "--file", file]).on(node).fails(2).await;
 }
 
 #[tokio::test]
-async fn expiry_is_a_duration_or_a_time() {
+async fn expiry_accepts_duration_or_timestamp() {
     let (node, now) = (NODE.get(), unix_now());
     let node = &*node;
     let object = async |id: &str| nomad(["get", id, "--output", "json"]).on(node).ok().await.json();
@@ -76,15 +76,21 @@ async fn expiry_is_a_duration_or_a_time() {
     nomad(["update", &moved, "x", "--expires", &at]).on(node).ok().await;
     assert_eq!(int_of(&object(&moved).await, "ttl"), now + 5_000);
     let bad = unique("bad");
-    assert_says(&nomad(["put", &bad, "x", "--ttl", "soon"]).on(node).fails(2).await, "soon");
-    assert_says(&nomad(["put", &bad, "x", "--expires", "later"]).on(node).fails(2).await, "later");
-    assert_says(&nomad(["put", &bad, "x", "--expires", "1000"]).on(node).fails(1).await, "past");
+    assert_mentions(&nomad(["put", &bad, "x", "--ttl", "soon"]).on(node).fails(2).await, "soon");
+    assert_mentions(
+        &nomad(["put", &bad, "x", "--expires", "later"]).on(node).fails(2).await,
+        "later",
+    );
+    assert_mentions(
+        &nomad(["put", &bad, "x", "--expires", "1000"]).on(node).fails(1).await,
+        "past",
+    );
     nomad(["put", &bad, "x", "--ttl", "1h", "--expires", &at]).on(node).fails(2).await;
     nomad(["get", &bad]).on(node).fails(3).await;
 }
 
 #[tokio::test]
-async fn objects_are_listed_read_and_deleted_by_their_prefix() {
+async fn prefix_selects_objects_for_list_get_delete() {
     let (node, prefix) = (NODE.get(), unique("several"));
     let node = &*node;
     let ids = ["1", "2", "3"].map(|n| format!("{prefix}:{n}"));
@@ -104,29 +110,29 @@ async fn objects_are_listed_read_and_deleted_by_their_prefix() {
     assert_eq!((found(&two), &two["more"]), (ids[..2].to_vec(), &Value::Bool(true)));
     let page = nomad(["list", "--prefix", &prefix, "--limit", "2"]).on(node).ok().await;
     assert_eq!(page.text().lines().count(), 3, "{page:?}");
-    assert_says(&page.stderr, "--limit");
+    assert_mentions(&page.stderr, "--limit");
 
     assert_eq!(nomad(["get", "--prefix", &prefix]).on(node).ok().await.stdout, b"xxx");
     let missing = unique("missing");
     let some = nomad(["get", &ids[0], &missing, &ids[1]]).on(node).run().await;
     assert_eq!((some.code, &*some.stdout), (3, &b"xx"[..]), "{some:?}");
-    assert_says(&some.stderr, &missing);
+    assert_mentions(&some.stderr, &missing);
 
     // Several are deleted only once somebody has said yes.
     let delete = ["delete", "--prefix", &prefix];
-    for answer in ["", "\n", "no\n"] {
-        assert_says(&nomad(delete).on(node).stdin(answer).fails(1).await, "3 of them");
+    for reply in ["", "\n", "no\n"] {
+        assert_mentions(&nomad(delete).on(node).stdin(reply).fails(1).await, "3 of them");
     }
     nomad(["delete", &ids[0], &ids[1]]).on(node).stdin("").fails(1).await;
     assert_eq!(found(&listed("3").await).len(), 3);
     nomad(["delete", &ids[0], &ids[1], "--yes"]).on(node).ok().await;
     let last = nomad(delete).on(node).stdin("y\n").ok().await.text();
     assert!(last.starts_with(&format!("deleted {}", ids[2])), "{last}");
-    assert_says(&nomad(delete).on(node).fails(3).await, &prefix);
+    assert_mentions(&nomad(delete).on(node).fails(3).await, &prefix);
 }
 
 #[tokio::test]
-async fn json_output_is_the_object() {
+async fn get_prints_object_as_json() {
     let (node, id) = (NODE.get(), unique("json"));
     let node = &*node;
     nomad(["put", &id, "body", "--mode", "safe"]).on(node).ok().await;
@@ -134,17 +140,17 @@ async fn json_output_is_the_object() {
     assert_eq!(object["id"], id);
     assert_eq!(value_of(&object), b"body");
     assert!(int_of(&object, "creationTime") > 1_700_000_000, "{object}");
-    assert_says(&nomad(["get", &id, "--output", "xml"]).on(node).fails(2).await, "xml");
-    assert_says(&nomad(["get", &id, "--mode", "quick"]).on(node).fails(2).await, "quick");
-    let said = nomad(["put", &unique("mode"), "x", "--mode", "parallel"]).on(node).fails(2).await;
-    assert_says(&said, "parallel");
+    assert_mentions(&nomad(["get", &id, "--output", "xml"]).on(node).fails(2).await, "xml");
+    assert_mentions(&nomad(["get", &id, "--mode", "quick"]).on(node).fails(2).await, "quick");
+    let output = nomad(["put", &unique("mode"), "x", "--mode", "parallel"]).on(node).fails(2).await;
+    assert_mentions(&output, "parallel");
 }
 
 #[tokio::test]
-async fn odd_ids_work_and_bad_ones_are_refused() {
-    let (node, mark) = (NODE.get(), unique("odd"));
+async fn unusual_ids_work_and_invalid_ids_fail() {
+    let (node, marker) = (NODE.get(), unique("odd"));
     let node = &*node;
-    for id in ["a/b", "a b", "日本", "100%", "health", "--dashes"].map(|id| format!("{id}{mark}"))
+    for id in ["a/b", "a b", "日本", "100%", "health", "--dashes"].map(|id| format!("{id}{marker}"))
     {
         let url = format!("http://{}", node.rest);
         nomad(["put", "--url", &url, "--", &id, "x"]).ok().await;
@@ -152,19 +158,19 @@ async fn odd_ids_work_and_bad_ones_are_refused() {
         assert_eq!(node.http().get(&path).await.expect(200).body, "x");
     }
     let long = "x".repeat(1_025);
-    assert_says(&nomad(["put", &long, "x"]).on(node).fails(1).await, "1025");
-    assert_says(&nomad(["get", "a\nb"]).on(node).fails(1).await, "control");
+    assert_mentions(&nomad(["put", &long, "x"]).on(node).fails(1).await, "1025");
+    assert_mentions(&nomad(["get", "a\nb"]).on(node).fails(1).await, "control");
     let empty = nomad(["put", "", "x"]).on(node).run().await;
     assert!(matches!(empty.code, 1 | 2), "{empty:?}");
 }
 
 #[tokio::test]
-async fn status_is_a_page_for_people_and_a_document_for_programs() {
+async fn status_prints_text_or_json() {
     let node = NODE.get();
     let id = node.id().await;
     let page = nomad(["status"]).on(&node).ok().await.text();
     for part in [&id, &node.rest, &node.peer, &node.storage, "super-peer"] {
-        assert_says(&page, part);
+        assert_mentions(&page, part);
     }
     assert!(serde_json::from_str::<Value>(&page).is_err(), "a page, not a document: {page}");
     let document = nomad(["status", "--output", "json"]).on(&node).ok().await.json();
@@ -173,14 +179,14 @@ async fn status_is_a_page_for_people_and_a_document_for_programs() {
 }
 
 #[tokio::test]
-async fn actors_shows_the_tree() {
+async fn actors_prints_tree() {
     let (node, id) = (NODE.get(), unique("for-actors"));
     nomad(["put", &id, "x"]).on(&node).ok().await;
     let page = nomad(["actors"]).on(&node).ok().await.text();
     for name in
         ["node", "storage", "local_store", "replica_writer-7", "expiry", "edge", "rest", "grpc"]
     {
-        assert_says(&page, name);
+        assert_mentions(&page, name);
     }
     let tree = nomad(["actors", "--output", "json"]).on(&node).ok().await.json();
     let workers = (0..8).flat_map(|shard| objects_named(&tree, &format!("replica_writer-{shard}")));
@@ -189,7 +195,7 @@ async fn actors_shows_the_tree() {
 }
 
 #[tokio::test]
-async fn trace_shows_what_one_request_did() {
+async fn trace_prints_steps_of_one_request() {
     let (node, id, other) = (NODE.get(), unique("traced"), unique("other"));
     let node = &*node;
     let call = node.http();
@@ -198,13 +204,13 @@ async fn trace_shows_what_one_request_did() {
     nomad(["put", &other, "x"]).on(node).ok().await;
     for selected in [["--object", id.as_str()], ["--request", request.as_str()]] {
         let page = nomad([&["trace"], &selected[..]].concat()).on(node).ok().await.text();
-        assert_says(&page, "replica_writer-");
-        assert_says(&page, "rest");
-        assert_says(&page, &request);
+        assert_mentions(&page, "replica_writer-");
+        assert_mentions(&page, "rest");
+        assert_mentions(&page, &request);
         assert!(!page.contains(&other), "{page}");
     }
     let page = nomad(["trace", "--actor", "writer", "--limit", "1"]).on(node).ok().await.text();
-    assert_says(&page, "writer");
+    assert_mentions(&page, "writer");
     nomad(["trace", "--object", &unique("never")]).on(node).ok().await;
     // What the node does of itself is shown to those who ask for it.
     let kinds = async |flags: &[&str]| {
@@ -213,11 +219,11 @@ async fn trace_shows_what_one_request_did() {
     };
     assert_eq!(kinds(&[]).await, 0);
     assert_ne!(kinds(&["--all"]).await, 0);
-    assert_says(&nomad(["trace", "--limit", "many"]).on(node).fails(2).await, "many");
+    assert_mentions(&nomad(["trace", "--limit", "many"]).on(node).fails(2).await, "many");
 }
 
 #[tokio::test]
-async fn trace_follow_prints_what_happens_from_now_on() {
+async fn trace_follow_streams_new_steps() {
     let (node, id) = (NODE.get(), unique("followed"));
     let node = &*node;
     let mut command = nomad(["trace", "--follow", "--object", &id]).on(node).into_command();
@@ -238,29 +244,29 @@ async fn trace_follow_prints_what_happens_from_now_on() {
         }
         panic!("the follower ended by itself");
     };
-    let told = async {
+    let traced = async {
         tokio::select! {
             () = reading => {}
             () = writing => {}
         }
     };
-    within("a line about the object", crate::support::ANSWER_LIMIT, told).await;
+    within("a line about the object", crate::support::RESPONSE_TIMEOUT, traced).await;
     assert!(follow.try_wait().unwrap().is_none(), "the follower goes on");
     follow.kill().await.unwrap();
 }
 
 #[tokio::test]
-async fn completions_are_scripts() {
-    for (shell, mark) in [("bash", "complete "), ("zsh", "#compdef"), ("fish", "complete ")] {
+async fn completions_prints_scripts() {
+    for (shell, marker) in [("bash", "complete "), ("zsh", "#compdef"), ("fish", "complete ")] {
         let script = nomad(["completions", shell]).ok().await.text();
-        assert_says(&script, mark);
-        assert_says(&script, "nomad");
+        assert_mentions(&script, marker);
+        assert_mentions(&script, "nomad");
     }
-    assert_says(&nomad(["completions", "tcsh"]).fails(2).await, "tcsh");
+    assert_mentions(&nomad(["completions", "tcsh"]).fails(2).await, "tcsh");
 }
 
 #[tokio::test]
-async fn every_command_explains_itself_with_examples() {
+async fn every_command_has_help_with_examples() {
     let commands: [&[&str]; 16] = [
         &[],
         &["start"],
@@ -281,10 +287,10 @@ async fn every_command_explains_itself_with_examples() {
     ];
     for command in commands {
         let help = nomad([command, &["--help"]].concat()).ok().await.text();
-        assert_says(&help, "usage");
+        assert_mentions(&help, "usage");
         assert!(help.to_lowercase().contains("example"), "nomad {command:?} --help: {help}");
     }
-    assert_says(&nomad(["--version"]).ok().await.text(), env!("CARGO_PKG_VERSION"));
+    assert_mentions(&nomad(["--version"]).ok().await.text(), env!("CARGO_PKG_VERSION"));
 }
 
 #[tokio::test]
@@ -305,22 +311,22 @@ async fn bad_usage_exits_with_2() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_there_is_a_failure_that_says_what_to_do() {
+async fn unreachable_node_exits_4_with_hint() {
     let dir = TempDir::new().unwrap();
     let nowhere = dir.path().to_str().unwrap();
     for command in [&["get", "a"][..], &["status"], &["actors"], &["trace"], &["put", "a", "b"]] {
         // None is known in this directory, in that one, at that address.
-        let said = nomad(command.iter().copied()).cwd(dir.path()).fails(4).await;
-        assert_says(&said, "nomad start");
-        let said = nomad([command, &["--data-dir", nowhere]].concat()).fails(4).await;
-        assert_says(&said, nowhere);
-        let said = nomad([command, &["--url", "http://127.0.0.1:1"]].concat()).fails(4).await;
-        assert_says(&said, "127.0.0.1:1");
+        let output = nomad(command.iter().copied()).cwd(dir.path()).fails(4).await;
+        assert_mentions(&output, "nomad start");
+        let output = nomad([command, &["--data-dir", nowhere]].concat()).fails(4).await;
+        assert_mentions(&output, nowhere);
+        let output = nomad([command, &["--url", "http://127.0.0.1:1"]].concat()).fails(4).await;
+        assert_mentions(&output, "127.0.0.1:1");
     }
 }
 
 #[tokio::test]
-async fn a_node_is_found_by_its_data_dir_or_the_environment() {
+async fn node_is_found_by_data_dir_or_env() {
     let node = NODE.get();
     let (id, dir) = (node.id().await, node.data_dir.to_str().unwrap());
     let by_dir = nomad(["status", "--output", "json", "--data-dir", dir]).ok().await.json();
@@ -331,16 +337,16 @@ async fn a_node_is_found_by_its_data_dir_or_the_environment() {
 }
 
 #[tokio::test]
-async fn config_check_prints_what_would_be_in_force() {
+async fn config_check_prints_effective_config() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("nomad.yaml");
     std::fs::write(&file, "node:\n  maxPeers: 7\n  storage:\n    replicationFactor: 2\n").unwrap();
     let file = file.to_str().unwrap();
     let run = nomad(["config", "check", "-c", file]).cwd(dir.path());
-    let said = run.env("NODE_WORLD_WIDTH", "100.0").env("NODE_STORAGE_REPLICATIONFACTOR", "4");
-    let said = said.ok().await.text();
+    let output = run.env("NODE_WORLD_WIDTH", "100.0").env("NODE_STORAGE_REPLICATIONFACTOR", "4");
+    let output = output.ok().await.text();
     let config: Value =
-        serde_yaml_ng::from_str(&said).unwrap_or_else(|error| panic!("{error}: {said}"));
+        serde_yaml_ng::from_str(&output).unwrap_or_else(|error| panic!("{error}: {output}"));
     assert_eq!(config["node"]["maxPeers"], 7, "from the file");
     assert_eq!(config["node"]["world"]["width"], 100.0, "from the environment");
     assert_eq!(config["node"]["storage"]["replicationFactor"], 4, "environment over file");
@@ -350,7 +356,7 @@ async fn config_check_prints_what_would_be_in_force() {
 
 /// Goal: all problems at once, each with its key, its value and where it came from.
 #[tokio::test]
-async fn config_problems_are_all_reported_at_once() {
+async fn config_errors_are_reported_together() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("bad.yaml");
     let text = "node:\n  maxPeers: many\n  noSuchKey: 1\nschedule:\n  repair: 20\n";
@@ -359,7 +365,7 @@ async fn config_problems_are_all_reported_at_once() {
     for command in [&["config", "check"][..], &["start"]] {
         let run = nomad([command, &["-c", file]].concat()).cwd(dir.path());
         let run = run.env("NODE_STORAGE_STORAGEMODE", "quick").env("NODE_WORLD_HEIGHT", "-1");
-        let said = run.fails(2).await;
+        let output = run.fails(2).await;
         for part in [
             "node.maxPeers",
             "many",
@@ -372,16 +378,16 @@ async fn config_problems_are_all_reported_at_once() {
             "NODE_WORLD_HEIGHT",
             "-1",
         ] {
-            assert_says(&said, part);
+            assert_mentions(&output, part);
         }
     }
-    let said = nomad(["config", "check", "-c", "/no/such/file.yaml"]).fails(2).await;
-    assert_says(&said, "/no/such/file.yaml");
+    let output = nomad(["config", "check", "-c", "/no/such/file.yaml"]).fails(2).await;
+    assert_mentions(&output, "/no/such/file.yaml");
 }
 
 /// Goal: a few lines that mean more values than there are atoms are refused within a second.
 #[tokio::test]
-async fn a_file_that_blows_up_is_refused_at_once() {
+async fn yaml_alias_bomb_is_refused_quickly() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("bomb.yaml");
     let mut bomb = "a0: &a0 [x, x]\n".to_owned();
@@ -391,14 +397,14 @@ async fn a_file_that_blows_up_is_refused_at_once() {
     std::fs::write(&file, bomb).unwrap();
     for command in [&["config", "check"][..], &["start"]] {
         let run = nomad([command, &["-c", file.to_str().unwrap()]].concat()).cwd(dir.path());
-        assert_says(&run.cpu_seconds(1).fails(2).await, "10000 values");
+        assert_mentions(&run.cpu_seconds(1).fails(2).await, "10000 values");
     }
 }
 
 #[tokio::test]
-async fn bench_measures_and_says_so_in_json() {
+async fn bench_prints_json_report() {
     let node = Node::start();
     let line = ["bench", "--duration", "1s", "--output", "json"];
     let report = nomad(line).on(&node).ok().await.json();
-    assert_says(&report.to_string(), "p99");
+    assert_mentions(&report.to_string(), "p99");
 }

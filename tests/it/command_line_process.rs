@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::support::{
-    ANSWER_LIMIT, assert_says, cli::nomad, eventually, node::Node, raw::Wire, started, within,
+    RESPONSE_TIMEOUT, assert_mentions, cli::nomad, eventually, instant_now, node::Node,
+    raw::RawHttp, within,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -14,10 +15,10 @@ use tokio::{
     process::Child,
 };
 
-const LIMIT: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[tokio::test]
-async fn the_running_line_is_all_that_a_script_needs() {
+async fn running_line_reports_role_and_addresses() {
     let node = Node::start();
     let line = &node.running;
     assert_eq!(line["msg"], "Node running");
@@ -38,7 +39,7 @@ async fn the_running_line_is_all_that_a_script_needs() {
 }
 
 #[tokio::test]
-async fn the_addresses_file_is_there_while_the_node_serves() {
+async fn addresses_file_exists_only_while_serving() {
     let mut node = Node::start();
     let file = node.data_dir.join("addresses.json");
     let addresses: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
@@ -48,16 +49,16 @@ async fn the_addresses_file_is_there_while_the_node_serves() {
     assert_eq!(addresses["peer"], node.peer);
     assert_eq!(addresses["storage"], node.storage);
     node.signal(Signal::TERM);
-    assert_eq!(node.exited(LIMIT).await.code(), Some(0));
+    assert_eq!(node.exited(TIMEOUT).await.code(), Some(0));
     assert!(!file.exists(), "left behind after the stop");
 }
 
 #[tokio::test]
-async fn a_second_process_on_the_same_directory_is_refused() {
+async fn second_process_on_data_dir_is_refused() {
     let node = Node::start();
     let dir = node.data_dir.to_str().unwrap();
-    let said = nomad(["start", "--data-dir", dir]).fails(1).await;
-    assert_says(&said, dir);
+    let output = nomad(["start", "--data-dir", dir]).fails(1).await;
+    assert_mentions(&output, dir);
     // The first is not disturbed, and still the one that is found there.
     node.assert_serves().await;
     let found = nomad(["status", "--output", "json", "--data-dir", dir]).ok().await.json();
@@ -66,86 +67,86 @@ async fn a_second_process_on_the_same_directory_is_refused() {
 
 /// Goal: a service manager hears that the node serves, that it goes on living, and that it stops.
 #[tokio::test]
-async fn a_service_manager_is_told_how_the_node_is() {
+async fn systemd_receives_ready_watchdog_and_stopping() {
     let scratch = TempDir::new().unwrap();
     let path = scratch.path().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();
-    let hear = async || {
+    let receive = async || {
         let mut bytes = [0; 64];
-        let count = within("a word of the node", LIMIT, manager.recv(&mut bytes)).await.unwrap();
+        let count = within("a word of the node", TIMEOUT, manager.recv(&mut bytes)).await.unwrap();
         String::from_utf8_lossy(&bytes[..count]).trim().to_owned()
     };
     let builder = Node::builder().env("NOTIFY_SOCKET", path.display());
     let mut node = builder.env("WATCHDOG_USEC", 1_000_000).started().await;
-    assert_eq!(hear().await, "READY=1");
+    assert_eq!(receive().await, "READY=1");
     for _ in 0..2 {
-        assert_eq!(hear().await, "WATCHDOG=1");
+        assert_eq!(receive().await, "WATCHDOG=1");
     }
     node.signal(Signal::TERM);
-    while hear().await != "STOPPING=1" {}
-    assert_eq!(node.exited(LIMIT).await.code(), Some(0));
+    while receive().await != "STOPPING=1" {}
+    assert_eq!(node.exited(TIMEOUT).await.code(), Some(0));
 }
 
 #[tokio::test]
-async fn whether_a_node_is_ready_is_an_exit_code() {
+async fn status_check_exit_code_reflects_readiness() {
     let node = Node::start();
     assert_eq!(nomad(["status", "--check"]).on(&node).ok().await.text(), "ready\n");
     nomad(["leave"]).on(&node).ok().await;
     let ran = nomad(["status", "--check"]).on(&node).run().await;
     assert_eq!(ran.code, 4);
-    assert_says(&ran.stderr, "left its group");
+    assert_mentions(&ran.stderr, "left its group");
 }
 
 /// `kill -9` leaves the addresses file behind: no client may use the old addresses.
 #[tokio::test]
-async fn a_stale_addresses_file_is_no_node() {
+async fn stale_addresses_file_is_ignored() {
     let mut node = Node::start();
     node.kill_9();
     let dir = node.data_dir.to_str().unwrap();
-    assert_says(&nomad(["status", "--data-dir", dir]).fails(4).await, dir);
+    assert_mentions(&nomad(["status", "--data-dir", dir]).fails(4).await, dir);
 }
 
 #[tokio::test]
-async fn a_data_directory_that_cannot_be_used_is_named() {
+async fn unusable_data_dir_is_reported() {
     let scratch = TempDir::new().unwrap();
     let file = scratch.path().join("a-file");
     std::fs::write(&file, "in the way").unwrap();
     let path = file.to_str().unwrap();
-    assert_says(&nomad(["start", "--data-dir", path]).fails(1).await, path);
+    assert_mentions(&nomad(["start", "--data-dir", path]).fails(1).await, path);
     assert_eq!(std::fs::read(&file).unwrap(), b"in the way");
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_named() {
+async fn port_in_use_is_reported() {
     let scratch = TempDir::new().unwrap();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let dir = scratch.path().join("data");
     let run = nomad(["start", "--data-dir", dir.to_str().unwrap()]).env("NODE_PORTS_REST", &port);
-    assert_says(&run.fails(1).await, &port);
+    assert_mentions(&run.fails(1).await, &port);
 }
 
 /// Goal: from the signal on the node says that it is not ready, finishes what it accepted, and exits with 0.
 #[tokio::test]
-async fn sigterm_and_sigint_drain_what_was_accepted() {
+async fn sigterm_and_sigint_drain_accepted_requests() {
     for signal in [Signal::TERM, Signal::INT] {
         let dir = TempDir::new().unwrap();
         let builder = Node::builder().data_dir(dir.path());
         let mut node = builder.start();
-        let upload = Wire::slow_upload(&node.rest, "/nomad/v1/objects/in-flight", 8).await;
+        let upload = RawHttp::slow_upload(&node.rest, "/nomad/v1/objects/in-flight", 8).await;
         let mut upload = upload.unwrap();
         node.signal(signal);
-        let ready = eventually("readiness to end", LIMIT, async || {
-            let answer = node.http().get("/readyz").await;
-            (answer.status != 200).then_some(answer)
+        let ready = eventually("readiness to end", TIMEOUT, async || {
+            let response = node.http().get("/readyz").await;
+            (response.status != 200).then_some(response)
         })
         .await;
         assert_eq!(ready.status, 503, "{ready:?}");
         assert!(!ready.text().trim().is_empty(), "no reason");
         assert!(!node.has_exited(), "before the request in flight was finished");
         upload.write("finished").await;
-        upload.answer().await.expect(201);
-        assert_eq!(node.exited(LIMIT).await.code(), Some(0), "after {signal:?}");
+        upload.read_response().await.expect(201);
+        assert_eq!(node.exited(TIMEOUT).await.code(), Some(0), "after {signal:?}");
         let node = builder.start();
         assert_eq!(
             node.http().get("/nomad/v1/objects/in-flight").await.expect(200).body,
@@ -155,42 +156,42 @@ async fn sigterm_and_sigint_drain_what_was_accepted() {
 }
 
 #[tokio::test]
-async fn the_drain_is_bounded() {
+async fn drain_ends_at_timeout() {
     let mut node = Node::builder().env("LIMITS_DRAIN", "500ms").start();
-    let stuck = Wire::slow_upload(&node.rest, "/nomad/v1/objects/stuck", 8).await.unwrap();
-    let start = started();
+    let stuck = RawHttp::slow_upload(&node.rest, "/nomad/v1/objects/stuck", 8).await.unwrap();
+    let start = instant_now();
     node.signal(Signal::TERM);
-    assert_eq!(node.exited(LIMIT).await.code(), Some(0));
+    assert_eq!(node.exited(TIMEOUT).await.code(), Some(0));
     assert!(start.elapsed() >= Duration::from_millis(400), "after {:?}", start.elapsed());
     drop(stuck);
 }
 
 #[tokio::test]
-async fn a_second_signal_exits_at_once() {
+async fn second_signal_exits_immediately() {
     let mut node = Node::builder().env("LIMITS_DRAIN", "60s").start();
-    let stuck = Wire::slow_upload(&node.rest, "/nomad/v1/objects/stuck", 8).await.unwrap();
+    let stuck = RawHttp::slow_upload(&node.rest, "/nomad/v1/objects/stuck", 8).await.unwrap();
     node.signal(Signal::TERM);
-    eventually("readiness to end", LIMIT, async || {
+    eventually("readiness to end", TIMEOUT, async || {
         (node.http().get("/readyz").await.status == 503).then_some(())
     })
     .await;
     assert!(!node.has_exited());
-    let start = started();
+    let start = instant_now();
     node.signal(Signal::TERM);
-    node.exited(LIMIT).await;
+    node.exited(TIMEOUT).await;
     assert!(start.elapsed() < Duration::from_secs(3), "after {:?}", start.elapsed());
     drop(stuck);
 }
 
 #[tokio::test]
-async fn an_idle_node_stops_promptly_whoever_is_connected() {
+async fn idle_connections_do_not_delay_shutdown() {
     let mut node = Node::start();
-    let idle = Wire::open(&node.rest).await;
+    let idle = RawHttp::open(&node.rest).await;
     let grpc = crate::support::grpc::channel(&node.storage).await;
     node.assert_serves().await;
-    let start = started();
+    let start = instant_now();
     node.signal(Signal::TERM);
-    assert_eq!(node.exited(LIMIT).await.code(), Some(0));
+    assert_eq!(node.exited(TIMEOUT).await.code(), Some(0));
     assert!(start.elapsed() < Duration::from_secs(5), "after {:?}", start.elapsed());
     drop((idle, grpc));
 }
@@ -210,20 +211,21 @@ async fn start_in(dir: &std::path::Path) -> (Child, Value) {
         }
         panic!("it did not start");
     };
-    let running = within("a start", ANSWER_LIMIT, running).await;
+    let running = within("a start", RESPONSE_TIMEOUT, running).await;
     (child, running)
 }
 
 /// Several nodes can be started in one directory, and a command without an address talks to the lowest that runs.
 #[tokio::test]
-async fn nodes_in_one_directory_take_one_place_each() {
+async fn nodes_in_one_directory_get_distinct_data_dirs() {
     let dir = TempDir::new().unwrap();
     let (mut first, line_0) = start_in(dir.path()).await;
     let (second, line_1) = start_in(dir.path()).await;
     assert_ne!(line_0["REST"], line_1["REST"]);
-    let place = |n: u32| dir.path().join(format!("nomad-data/node-{n}/addresses.json"));
+    let addresses_file = |n: u32| dir.path().join(format!("nomad-data/node-{n}/addresses.json"));
     for (n, line) in [(0, &line_0), (1, &line_1)] {
-        let addresses: Value = serde_json::from_slice(&std::fs::read(place(n)).unwrap()).unwrap();
+        let addresses: Value =
+            serde_json::from_slice(&std::fs::read(addresses_file(n)).unwrap()).unwrap();
         assert_eq!(addresses["rest"], line["REST"], "node-{n}");
     }
     nomad(["put", "mine", "x"]).cwd(dir.path()).ok().await;
@@ -233,7 +235,8 @@ async fn nodes_in_one_directory_take_one_place_each() {
     // The next one takes over as the lowest that runs; the place of the first is free for a new one, with its objects.
     nomad(["get", "mine"]).cwd(dir.path()).fails(3).await;
     let (third, line_2) = start_in(dir.path()).await;
-    let addresses: Value = serde_json::from_slice(&std::fs::read(place(0)).unwrap()).unwrap();
+    let addresses: Value =
+        serde_json::from_slice(&std::fs::read(addresses_file(0)).unwrap()).unwrap();
     assert_eq!(addresses["rest"], line_2["REST"]);
     assert_eq!(nomad(["get", "mine"]).cwd(dir.path()).ok().await.stdout, b"x");
     drop((second, third));
@@ -242,7 +245,7 @@ async fn nodes_in_one_directory_take_one_place_each() {
 /// Goal: one command gives a network that serves, says where, and ends in order. Method: what it prints is read as a user
 /// would, each node is asked, then it is interrupted.
 #[tokio::test]
-async fn dev_runs_a_network_and_stops_all_of_it() {
+async fn dev_starts_and_stops_all_nodes() {
     let dir = TempDir::new().unwrap();
     let args = ["dev", "--peers", "2", "--data-dir", dir.path().to_str().unwrap()];
     let mut child = nomad(args).into_command().spawn().unwrap();
@@ -258,7 +261,7 @@ async fn dev_runs_a_network_and_stops_all_of_it() {
         }
         panic!("it ended before it was there: {page:?}");
     };
-    let page = within("the network", ANSWER_LIMIT, page).await;
+    let page = within("the network", RESPONSE_TIMEOUT, page).await;
     let headings: Vec<_> = page[0].split_whitespace().collect();
     assert_eq!(headings, ["node", "state", "group", "REST", "peer", "storage", "overlay"]);
     for (index, row) in page[1..4].iter().enumerate() {
@@ -275,7 +278,7 @@ async fn dev_runs_a_network_and_stops_all_of_it() {
     assert!(page.iter().any(|line| line.contains("curl -i -X PUT")), "{page:?}");
     let pid = Pid::from_raw(child.id().unwrap() as i32).unwrap();
     kill_process(pid, Signal::INT).unwrap();
-    let status = within("the end of the network", ANSWER_LIMIT, child.wait()).await.unwrap();
+    let status = within("the end of the network", RESPONSE_TIMEOUT, child.wait()).await.unwrap();
     assert_eq!(status.code(), Some(0));
     for index in 0..3 {
         assert!(!dir.path().join(format!("node-{index}/addresses.json")).exists());

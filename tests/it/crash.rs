@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::support::{
-    load::{LoadClient, Tally, Writer, listed},
+    load::{AckCounter, LoadClient, Writer, listed},
     node::Node,
     seed,
 };
@@ -33,12 +33,12 @@ async fn kill_9_under_load_loses_no_acknowledged_write() {
     for kill in 1..=kills {
         // Now and then right after the start, else somewhere in the middle of the load.
         let acks = if rng.random_ratio(1, 8) { 0 } else { rng.random_range(1..400) };
-        let tally = Tally::new();
+        let tally = AckCounter::new();
         let tasks: Vec<_> = writers
             .into_iter()
             .map(|writer| tokio::spawn(writer.until_killed(tally.clone())))
             .collect();
-        tally.more(acks).await;
+        tally.wait_for_more(acks).await;
         tally.stop();
         node.kill_9();
         writers = Vec::new();

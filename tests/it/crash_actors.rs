@@ -4,11 +4,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::support::{
-    ANSWER_LIMIT, assert_says,
+    RESPONSE_TIMEOUT, assert_mentions,
     cli::nomad,
     eventually,
     json::objects_named,
-    load::{LoadClient, Tally, Writer, listed},
+    load::{AckCounter, LoadClient, Writer, listed},
     node::Node,
     seed,
 };
@@ -37,26 +37,26 @@ fn restarts(actor: &Value) -> u64 {
 
 /// Kills the actor `kills` times under load, then checks every key.
 async fn kill_under_load(name: &str, kills: u64) {
-    let (node, seed, tally) = (node_that_allows_kill(), seed(), Tally::new());
+    let (node, seed, tally) = (node_that_allows_kill(), seed(), AckCounter::new());
     let mut tasks = Vec::new();
     for index in 0..WRITERS {
         let client = LoadClient::number(index, &node).await;
         let writer = Writer::new(client, index, KEYS_EACH, seed);
         tasks.push(tokio::spawn(writer.until_stopped(tally.clone())));
     }
-    tally.more(50).await;
+    tally.wait_for_more(50).await;
     for kill in 1..=kills {
         let ran = nomad(["debug", "kill", name]).on(&node).run().await;
         // An edge may take the answer with it.
         let done = ran.code == 0 || matches!(name, "edge" | "rest");
-        assert!(done, "{}", ran.everything());
+        assert!(done, "{}", ran.combined_output());
         // The load goes on through it, and the tree shows the new life and why the old one ended.
-        tally.more(100).await;
+        tally.wait_for_more(100).await;
         let actor = eventually("the restart", RECOVERY, async || {
             actor(&node, name).await.filter(|actor| restarts(actor) >= kill)
         })
         .await;
-        assert_says(&actor.to_string(), "kill");
+        assert_mentions(&actor.to_string(), "kill");
     }
     tally.stop();
     let mut present = BTreeSet::new();
@@ -67,8 +67,8 @@ async fn kill_under_load(name: &str, kills: u64) {
     assert_eq!(listed(&node.http(), "w", 20).await, present, "NOMAD_SEED={seed}");
     node.http().get("/readyz").await.page(200);
     let table = nomad(["actors"]).on(&node).ok().await.text();
-    assert_says(&table, name);
-    assert_says(&table, "kill");
+    assert_mentions(&table, name);
+    assert_mentions(&table, "kill");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,42 +124,42 @@ async fn group_table_and_its_supervisor_killed_under_load_lose_no_acknowledged_w
 }
 
 #[tokio::test]
-async fn the_loss_of_the_root_ends_the_process_with_an_error() {
+async fn killing_root_actor_exits_with_error() {
     let mut node = node_that_allows_kill();
     let _ = nomad(["debug", "kill", "node"]).on(&node).run().await;
-    let code = node.exited(ANSWER_LIMIT).await.code();
+    let code = node.exited(RESPONSE_TIMEOUT).await.code();
     assert!(code.is_some_and(|code| code != 0), "{code:?}");
 }
 
 #[tokio::test]
-async fn kill_is_refused_without_the_setting() {
+async fn kill_is_refused_without_allow_kill() {
     let node = Node::start();
-    let said = nomad(["debug", "kill", "local_store"]).on(&node).fails(1).await;
-    assert_says(&said, "debug.allowKill");
+    let output = nomad(["debug", "kill", "local_store"]).on(&node).fails(1).await;
+    assert_mentions(&output, "debug.allowKill");
     assert_eq!(restarts(&actor(&node, "local_store").await.unwrap()), 0);
     node.assert_serves().await;
 }
 
 #[tokio::test]
-async fn kill_of_an_unknown_actor_names_it() {
+async fn kill_of_unknown_actor_reports_its_name() {
     let node = node_that_allows_kill();
-    let said = nomad(["debug", "kill", "no_such_actor"]).on(&node).fails(3).await;
-    assert_says(&said, "no_such_actor");
+    let output = nomad(["debug", "kill", "no_such_actor"]).on(&node).fails(3).await;
+    assert_mentions(&output, "no_such_actor");
     node.assert_serves().await;
 }
 
 /// Goal: a child that keeps dying ends the process with an error, instead of a node that only looks alive.
 #[tokio::test]
-async fn restarts_without_end_escalate_to_a_non_zero_exit() {
+async fn restart_loop_escalates_to_nonzero_exit() {
     let mut node = node_that_allows_kill();
     let mut kills = 0;
-    eventually("the exit", ANSWER_LIMIT, async || {
+    eventually("the exit", RESPONSE_TIMEOUT, async || {
         kills += 1;
         let _ = nomad(["debug", "kill", "local_store"]).on(&node).run().await;
         node.has_exited().then_some(())
     })
     .await;
-    let code = node.exited(ANSWER_LIMIT).await.code();
+    let code = node.exited(RESPONSE_TIMEOUT).await.code();
     assert!(code.is_some_and(|code| code != 0), "after {kills} kills: {code:?}");
-    assert_says(&node.output().text(), "local_store");
+    assert_mentions(&node.output().text(), "local_store");
 }

@@ -2,9 +2,9 @@
 
 use std::{thread, time::Duration};
 
-use crate::support::{ANSWER_LIMIT, http::Http, within};
+use crate::support::{RESPONSE_TIMEOUT, http::Http, within};
 use nomad::{
-    Condition, Config, ErrorKind, Node, Position, Reach, ReadOptions, SpatialQuery, Spot,
+    Condition, Config, DurabilityScope, ErrorKind, Node, Position, ReadOptions, SpatialQuery, Spot,
     StartOptions, StorageMode, WriteOptions,
 };
 
@@ -14,21 +14,21 @@ mod embedded_network;
 mod walkers;
 
 /// Runs the main function of an example.
-fn runs(main: fn() -> anyhow::Result<()>, limit: Duration) {
+fn run_example(main: fn() -> anyhow::Result<()>, limit: Duration) {
     let (done, ended) = std::sync::mpsc::channel();
     thread::spawn(move || done.send(main()));
     ended.recv_timeout(limit).expect("it ends in time").unwrap();
 }
 
 #[test]
-fn the_example_of_an_embedded_network_runs() {
-    runs(embedded_network::main, ANSWER_LIMIT);
+fn embedded_network_example_runs() {
+    run_example(embedded_network::main, RESPONSE_TIMEOUT);
 }
 
 #[test]
-fn the_example_of_players_that_walk_runs() {
+fn walkers_example_runs() {
     // The players walk for ten seconds, and longer where the machine has more to do.
-    runs(walkers::main, 2 * ANSWER_LIMIT);
+    run_example(walkers::main, 2 * RESPONSE_TIMEOUT);
 }
 
 async fn start(dir: &tempfile::TempDir) -> Node {
@@ -38,25 +38,25 @@ async fn start(dir: &tempfile::TempDir) -> Node {
     config.bootstrap.mdns = false;
     config.bootstrap.discovery_window = Duration::from_millis(50);
     let node = Node::start(StartOptions::new(config)).await.unwrap();
-    within("the node founds a group", ANSWER_LIMIT, node.ready()).await;
+    within("the node founds a group", RESPONSE_TIMEOUT, node.ready()).await;
     node
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_that_embeds_a_node_can_do_what_clients_can() {
+async fn embedded_api_supports_client_operations() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(&dir).await;
     let (safe, fast) = (WriteOptions::safe(), WriteOptions::fast());
 
     let put = node.put("item:1", "a sword", safe.clone()).await.unwrap();
-    assert!(put.created && put.assurance.reach == Reach::Quorum);
+    assert!(put.created && put.assurance.reach == DurabilityScope::Quorum);
     let taken = node.put("item:1", "a shield", fast.clone()).await.unwrap_err();
     assert_eq!((taken.kind(), taken.retry_after()), (ErrorKind::Exists, None));
     assert!(taken.is_outcome_known());
     let version = put.version.unwrap();
     let at = |options: &WriteOptions| options.clone().when(Condition::Version(version));
     let update = node.update("item:1", "a better sword", at(&fast)).await.unwrap();
-    assert!(!update.created && update.assurance.reach == Reach::Local);
+    assert!(!update.created && update.assurance.reach == DurabilityScope::Local);
     let late = node.update("item:1", "the worst", at(&safe)).await.unwrap_err();
     assert_eq!(late.kind(), ErrorKind::Unmet);
     for options in [ReadOptions::fast(), ReadOptions::safe(), ReadOptions::parallel()] {
@@ -84,7 +84,7 @@ async fn a_program_that_embeds_a_node_can_do_what_clients_can() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_that_embeds_a_node_can_ask_who_is_near() {
+async fn embedded_api_supports_spatial_queries() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(&dir).await;
     let at = |x| Position { x, y: 1.0 };
@@ -95,9 +95,9 @@ async fn a_program_that_embeds_a_node_can_ask_who_is_near() {
     let mut query = SpatialQuery::near(at(1.0), 2);
     let mut names = Vec::new();
     loop {
-        let found = node.find_places(query.clone(), ReadOptions::safe()).await.unwrap();
+        let found = node.find_spatial(query.clone(), ReadOptions::safe()).await.unwrap();
         assert!(found.is_complete);
-        names.extend(found.items.iter().map(|(_, placed)| placed.id.as_str().to_owned()));
+        names.extend(found.items.iter().map(|(_, hit)| hit.id.as_str().to_owned()));
         query.after = found.next;
         if query.after.is_none() {
             break;
@@ -105,13 +105,13 @@ async fn a_program_that_embeds_a_node_can_ask_who_is_near() {
     }
     assert_eq!(names, ["nearest", "near", "far"]);
     let outside = SpatialQuery::near(at(11.0), 2);
-    let refused = node.find_places(outside, ReadOptions::fast()).await.unwrap_err();
+    let refused = node.find_spatial(outside, ReadOptions::fast()).await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Invalid);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_program_asks_is_recorded_under_a_name_of_its_own() {
+async fn embedded_calls_are_traced_as_embedded() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(&dir).await;
     node.put("item:1", "a sword", WriteOptions::fast()).await.unwrap();

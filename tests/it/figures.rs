@@ -8,11 +8,12 @@ use std::{
 };
 
 use crate::support::{
-    cluster::{Cluster, Role, SETTLE},
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role},
     eventually,
     http::Http,
-    objects::resource,
-    started, unique,
+    instant_now,
+    objects::resource_path,
+    unique,
 };
 use serde_json::Value;
 
@@ -20,19 +21,19 @@ const MEMBERS: usize = 3;
 
 /// What holds a figure.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Held {
+enum Expectation {
     /// It is this number.
-    Is(f64),
+    Exactly(f64),
     /// It is no less: other things count too.
     AtLeast(f64),
     /// This test, in this file.
-    By(&'static str, &'static str),
+    TestedBy(&'static str, &'static str),
 }
 
-use Held::{AtLeast, By, Is};
+use Expectation::{AtLeast, Exactly, TestedBy};
 
 /// What each member is asked for by its clients: how often, and what it answers.
-const ASKED: [(&str, &str, u16, u32); 9] = [
+const REQUESTS: [(&str, &str, u16, u32); 9] = [
     ("PUT", "safe", 201, 4),
     ("PUT", "fast", 201, 3),
     ("PUT", "safe", 204, 1),
@@ -45,14 +46,14 @@ const ASKED: [(&str, &str, u16, u32); 9] = [
 ];
 
 /// How many of them are so.
-fn asked(is_it: impl Fn(&str, &str, u16) -> bool) -> f64 {
-    let matching = ASKED.iter().filter(|(method, mode, status, _)| is_it(method, mode, *status));
+fn request_count(is_it: impl Fn(&str, &str, u16) -> bool) -> f64 {
+    let matching = REQUESTS.iter().filter(|(method, mode, status, _)| is_it(method, mode, *status));
     matching.map(|(.., times)| f64::from(*times)).sum()
 }
 
 /// Asks a member for all of that.
-async fn ask(http: &Http, prefix: &str) {
-    for (method, mode, status, times) in ASKED {
+async fn send_requests(http: &Http, prefix: &str) {
+    for (method, mode, status, times) in REQUESTS {
         for time in 0..times {
             let id = match (method, status) {
                 ("PUT", 201) => format!("{prefix}/{mode}/{time}"),
@@ -60,7 +61,7 @@ async fn ask(http: &Http, prefix: &str) {
                 (_, 404) => format!("{prefix}/none"),
                 _ => format!("{prefix}/safe/0"),
             };
-            let call = http.call(method, &resource(&id)).header("nomad-mode", mode);
+            let call = http.call(method, &resource_path(&id)).header("nomad-mode", mode);
             let call = if status == 412 { call.header("if-none-match", "*") } else { call };
             call.body("four").send().await.expect(status);
         }
@@ -68,7 +69,7 @@ async fn ask(http: &Http, prefix: &str) {
 }
 
 /// What must be true of each figure at each member, by its name without `nomad_`.
-fn rows() -> Vec<(&'static str, Held)> {
+fn rows() -> Vec<(&'static str, Expectation)> {
     const SHARD: &str = "src/core/sim/registers/contracts.rs";
     const REPAIR: &str = "src/core/repair/sweeper/tests.rs";
     const LEDGER: &str = "src/core/ledger/bookkeeper/tests.rs";
@@ -79,15 +80,15 @@ fn rows() -> Vec<(&'static str, Held)> {
     const ACTORS: &str = "src/actors/supervisor.rs";
     let members = MEMBERS as f64;
     let is_write = |method: &str, status| method != "GET" && status < 300;
-    let safe = asked(|method, mode, status| is_write(method, status) && mode == "safe");
-    let fast = asked(|method, mode, status| is_write(method, status) && mode == "fast");
-    let created = asked(|_, _, status| status == 201);
-    let live = members * (created - asked(|method, _, _| method == "DELETE"));
+    let safe = request_count(|method, mode, status| is_write(method, status) && mode == "safe");
+    let fast = request_count(|method, mode, status| is_write(method, status) && mode == "fast");
+    let created = request_count(|_, _, status| status == 201);
+    let live = members * (created - request_count(|method, _, _| method == "DELETE"));
     vec![
-        ("requests_in_hand", Is(0.0)),
+        ("requests_in_hand", Exactly(0.0)),
         (
             "requests_refused",
-            By(
+            TestedBy(
                 "src/api/admission.rs",
                 "what_is_over_a_limit_is_refused_at_once_and_room_comes_back",
             ),
@@ -95,269 +96,218 @@ fn rows() -> Vec<(&'static str, Held)> {
         ("connections", AtLeast(1.0)),
         (
             "connections_max",
-            By(
-                "src/node/gates.rs",
-                "connections_leave_the_files_that_the_store_and_the_links_need",
-            ),
+            TestedBy("src/node/gates.rs", "connection_limits_reserve_files_for_store_and_links"),
         ),
         (
             "connections_short",
-            By("src/api/places.rs", "whoever_is_idle_for_longest_makes_room_and_who_is_busy_stays"),
+            TestedBy("src/api/places.rs", "longest_idle_connection_is_evicted_first"),
         ),
         ("resident_bytes", AtLeast(1e6)),
-        ("node_info", Is(1.0)),
-        ("store_writes", Is(members * (safe + fast))),
+        ("node_info", Exactly(1.0)),
+        ("store_writes", Exactly(members * (safe + fast))),
         ("store_batches", AtLeast(safe + fast)),
-        ("store_fsyncs", By(STORE, "writes_that_wait_together_share_one_fsync")),
-        ("store_swept", By(STORE, "sweeps_that_share_a_batch_count_nothing_twice")),
-        (
-            "store_waiting",
-            By(STORE, "a_disk_that_stands_still_fills_no_memory_and_holds_up_no_status"),
-        ),
-        (
-            "store_recoveries",
-            By(STORE, "a_failing_disk_turns_the_store_read_only_until_it_works_again"),
-        ),
+        ("store_fsyncs", TestedBy(STORE, "concurrent_writes_share_one_fsync")),
+        ("store_swept", TestedBy(STORE, "sweeps_in_one_batch_count_nothing_twice")),
+        ("store_waiting", TestedBy(STORE, "stalled_disk_bounds_queue_and_serves_status")),
+        ("store_recoveries", TestedBy(STORE, "failing_disk_makes_store_read_only_until_recovery")),
         ("store_disk_bytes", AtLeast(1e3)),
-        (
-            "store_live_bytes",
-            By(STORE, "the_room_of_deleted_objects_comes_back_with_the_next_sweep"),
-        ),
+        ("store_live_bytes", TestedBy(STORE, "sweep_reclaims_space_of_deleted_objects")),
         (
             "store_read_only",
-            By("tests/it/full_disk.rs", "with_all_disks_full_every_write_is_known_not_to_be_done"),
+            TestedBy("tests/it/full_disk.rs", "writes_fail_definitely_when_all_disks_are_full"),
         ),
         (
             "store_damaged",
-            By(
-                "tests/it/replicas_life.rs",
-                "what_a_disk_has_changed_is_never_served_and_is_mended",
-            ),
+            TestedBy("tests/it/replicas_life.rs", "corrupt_copy_is_never_served_and_is_repaired"),
         ),
         (
             "store_damaged_left",
-            By(
-                "tests/it/replicas_life.rs",
-                "what_a_disk_has_changed_is_never_served_and_is_mended",
-            ),
+            TestedBy("tests/it/replicas_life.rs", "corrupt_copy_is_never_served_and_is_repaired"),
         ),
         ("actor_handled", AtLeast(safe + fast)),
-        ("actor_failed", By(ACTORS, "failures_escalate_through_the_levels_to_the_root")),
-        ("actor_dropped", Is(0.0)),
-        ("actor_restarts", By(ACTORS, "failures_escalate_through_the_levels_to_the_root")),
-        ("actor_mailbox", Is(0.0)),
-        ("group_members", Is(members)),
-        ("group_suspect_members", Is(0.0)),
-        ("group_dead_members", Is(0.0)),
+        ("actor_failed", TestedBy(ACTORS, "failures_escalate_to_root")),
+        ("actor_dropped", Exactly(0.0)),
+        ("actor_restarts", TestedBy(ACTORS, "failures_escalate_to_root")),
+        ("actor_mailbox", Exactly(0.0)),
+        ("group_members", Exactly(members)),
+        ("group_suspect_members", Exactly(0.0)),
+        ("group_dead_members", Exactly(0.0)),
         ("group_epoch", AtLeast(members)),
-        ("group_change_waits_for", Is(0.0)),
+        ("group_change_waits_for", Exactly(0.0)),
         (
             "group_forced_changes",
-            By(
-                "src/core/group/table/tests.rs",
-                "a_forced_change_leaves_out_the_lost_and_waits_for_all_others",
-            ),
+            TestedBy("src/core/group/table/tests.rs", "forced_change_excludes_lost_members"),
         ),
         ("group_term", AtLeast(1.0)),
-        ("group_voters", Is(members)),
-        ("group_majority", Is(1.0)),
-        ("group_tolerates", Is(1.0)),
+        ("group_voters", Exactly(members)),
+        ("group_majority", Exactly(1.0)),
+        ("group_tolerates", Exactly(1.0)),
         ("group_super_peer", AtLeast(0.0)),
         ("group_joins", AtLeast(0.0)),
         ("group_removals", AtLeast(0.0)),
         ("group_leader_changes", AtLeast(0.0)),
         (
             "group_intrusions",
-            By("tests/it/hostile.rs", "neither_a_stranger_nor_a_member_gone_bad_harms_a_group"),
+            TestedBy("tests/it/hostile.rs", "hostile_peer_or_member_cannot_harm_group"),
         ),
-        ("ready", Is(1.0)),
-        ("role", Is(1.0)),
-        ("links", Is(members - 1.0)),
+        ("ready", Exactly(1.0)),
+        ("role", Exactly(1.0)),
+        ("links", Exactly(members - 1.0)),
         (
             "links_changed",
-            By(
-                "src/network/link/tests/by_hand.rs",
-                "a_message_that_has_changed_on_its_way_counts_as_lost",
-            ),
+            TestedBy("src/network/link/tests/by_hand.rs", "corrupted_frame_is_dropped"),
         ),
         ("link_messages", AtLeast(safe + fast)),
         ("link_bytes", AtLeast(safe + fast)),
         ("link_frames", AtLeast(1.0)),
         ("known_groups", AtLeast(0.0)),
-        ("overlay_peers", Is(members - 1.0)),
+        ("overlay_peers", Exactly(members - 1.0)),
         (
             "overlay_refused",
-            By(
+            TestedBy(
                 "src/network/overlay/tests.rs",
-                "a_node_of_another_network_is_refused_on_both_sides_and_not_remembered",
+                "foreign_network_peer_is_refused_and_not_cached",
             ),
         ),
-        ("offers_refused", By("tests/it/offers.rs", "forged_offers_hide_no_group")),
+        ("offers_refused", TestedBy("tests/it/offers.rs", "forged_adverts_hide_no_group")),
         // There is one group alone.
-        ("homes_in_hand", Is(0.0)),
-        ("homes_forwarded", Is(0.0)),
-        ("homes_ended_here", Is(0.0)),
-        ("homes_refused", Is(0.0)),
-        ("homes_look_ups", Is(0.0)),
-        ("homes_look_up_hops", Is(0.0)),
-        ("homes_look_up_seconds", Is(0.0)),
-        ("homes_redirects", Is(0.0)),
-        ("homes_claims_granted", Is(0.0)),
-        ("homes_claims_denied", Is(0.0)),
-        ("homes_moves", Is(0.0)),
-        ("forks", Is(0.0)),
-        ("homes_asked", Is(0.0)),
-        ("homes_holders_asked", Is(0.0)),
-        ("homes_groups_asked", Is(0.0)),
-        ("homes_groups_silent", Is(0.0)),
-        ("stray_objects", Is(0.0)),
-        ("settled_objects", Is(0.0)),
-        ("migrations", Is(0.0)),
-        ("adoptions", Is(0.0)),
-        ("adoptions_without_copy", Is(0.0)),
-        ("overlay_nodes", Is(members)),
-        ("overlay_held_objects", Is(0.0)),
-        ("overlay_held_bytes", Is(0.0)),
-        ("overlay_waiting_objects", Is(0.0)),
-        ("overlay_lag_seconds", Is(0.0)),
-        ("overlay_published", Is(0.0)),
-        ("overlay_publish_failures", Is(0.0)),
+        ("homes_in_hand", Exactly(0.0)),
+        ("homes_forwarded", Exactly(0.0)),
+        ("homes_ended_here", Exactly(0.0)),
+        ("homes_refused", Exactly(0.0)),
+        ("homes_look_ups", Exactly(0.0)),
+        ("homes_look_up_hops", Exactly(0.0)),
+        ("homes_look_up_seconds", Exactly(0.0)),
+        ("homes_redirects", Exactly(0.0)),
+        ("homes_claims_granted", Exactly(0.0)),
+        ("homes_claims_denied", Exactly(0.0)),
+        ("homes_moves", Exactly(0.0)),
+        ("forks", Exactly(0.0)),
+        ("homes_asked", Exactly(0.0)),
+        ("homes_holders_asked", Exactly(0.0)),
+        ("homes_groups_asked", Exactly(0.0)),
+        ("homes_groups_silent", Exactly(0.0)),
+        ("stray_objects", Exactly(0.0)),
+        ("settled_objects", Exactly(0.0)),
+        ("migrations", Exactly(0.0)),
+        ("adoptions", Exactly(0.0)),
+        ("adoptions_without_copy", Exactly(0.0)),
+        ("overlay_nodes", Exactly(members)),
+        ("overlay_held_objects", Exactly(0.0)),
+        ("overlay_held_bytes", Exactly(0.0)),
+        ("overlay_waiting_objects", Exactly(0.0)),
+        ("overlay_lag_seconds", Exactly(0.0)),
+        ("overlay_published", Exactly(0.0)),
+        ("overlay_publish_failures", Exactly(0.0)),
         (
             "overlay_handed_over",
-            By(PUBLISHER, "what_is_held_goes_to_the_node_that_replaces_one_that_has_gone"),
+            TestedBy(PUBLISHER, "records_are_handed_off_to_replacement_holder"),
         ),
-        (
-            "overlay_published_bytes",
-            By(PUBLISHER, "it_sends_no_more_bytes_than_it_may_and_says_once_that_it_lags"),
-        ),
-        ("overlay_asked", Is(0.0)),
-        ("overlay_served", Is(0.0)),
-        ("overlay_unserved", By(HOLDERS, "what_nobody_has_signed_is_refused_and_counted")),
-        ("overlay_false_words", By(HOLDERS, "what_does_not_count_is_counted_by_its_fault")),
-        ("overlay_received_bytes", Is(0.0)),
-        ("overlay_sent_bytes", Is(0.0)),
-        ("superseded", By("tests/it/starts.rs", "a_copy_of_a_member_takes_no_part")),
-        ("waits_for_notes", Is(0.0)),
+        ("overlay_published_bytes", TestedBy(PUBLISHER, "respects_bandwidth_and_reports_lag_once")),
+        ("overlay_asked", Exactly(0.0)),
+        ("overlay_served", Exactly(0.0)),
+        ("overlay_unserved", TestedBy(HOLDERS, "unsigned_claim_is_refused_and_counted")),
+        ("overlay_false_words", TestedBy(HOLDERS, "invalid_messages_are_counted_by_error")),
+        ("overlay_received_bytes", Exactly(0.0)),
+        ("overlay_sent_bytes", Exactly(0.0)),
+        ("superseded", TestedBy("tests/it/starts.rs", "cloned_member_is_fenced")),
+        ("waits_for_notes", Exactly(0.0)),
         (
             "clock_ahead_seconds",
-            By(
-                "tests/it/clocks.rs",
-                "a_clock_that_leaps_is_told_and_sets_no_deadlines_until_it_is_right",
-            ),
+            TestedBy("tests/it/clocks.rs", "clock_jump_is_reported_and_blocks_ttl_writes"),
         ),
-        ("outbox_entries", Is(0.0)),
-        ("outbox_bytes", Is(0.0)),
-        ("outbox_oldest_seconds", Is(0.0)),
-        ("outbox_merging", Is(0.0)),
-        ("outbox_drained", Is(fast)),
-        ("outbox_retried", By(OUTBOX, "a_merge_whose_worker_was_killed_is_tried_again")),
-        ("outbox_discarded", By(OUTBOX, "what_is_discarded_is_not_merged_any_more")),
+        ("outbox_entries", Exactly(0.0)),
+        ("outbox_bytes", Exactly(0.0)),
+        ("outbox_oldest_seconds", Exactly(0.0)),
+        ("outbox_merging", Exactly(0.0)),
+        ("outbox_drained", Exactly(fast)),
+        ("outbox_retried", TestedBy(OUTBOX, "merge_is_retried_after_worker_is_killed")),
+        ("outbox_discarded", TestedBy(OUTBOX, "discarded_entries_are_not_merged")),
         ("rounds_prepares", AtLeast(created)),
         ("rounds_accepts", AtLeast(safe + fast)),
-        (
-            "rounds_piggybacks",
-            By(SHARD, "a_safe_write_sends_two_messages_per_replica_and_the_next_one_sends_one"),
-        ),
-        ("rounds_baseless", By(SHARD, "a_move_sends_no_value")),
-        ("rounds_batched", By(SHARD, "a_hot_object_is_served_in_few_rounds")),
-        ("rounds_agreed", By(SHARD, "a_read_of_settled_objects_asks_once")),
-        ("rounds_conflicts", By(SHARD, "an_overtaken_write_is_told_what_became_of_it")),
-        ("rounds_resends", By(SHARD, "lost_messages_are_sent_again")),
-        ("rounds_rescans", By(SHARD, "a_rescan_begins_again_after_a_restart")),
+        ("rounds_piggybacks", TestedBy(SHARD, "consecutive_safe_write_skips_prepare")),
+        ("rounds_baseless", TestedBy(SHARD, "move_sends_no_value")),
+        ("rounds_batched", TestedBy(SHARD, "hot_object_requests_share_rounds")),
+        ("rounds_agreed", TestedBy(SHARD, "agreed_read_takes_one_round_trip")),
+        ("rounds_conflicts", TestedBy(SHARD, "preempted_write_learns_its_outcome")),
+        ("rounds_resends", TestedBy(SHARD, "lost_messages_are_resent")),
+        ("rounds_rescans", TestedBy(SHARD, "rescan_resumes_after_restart")),
         (
             "rounds_forced",
-            By("src/actors/replica_writer/gauge.rs", "what_was_counted_outlives_a_worker"),
+            TestedBy("src/actors/replica_writer/gauge.rs", "counters_survive_worker_restart"),
         ),
         (
             "rounds_declined",
-            By(
+            TestedBy(
                 "src/core/sim/registers/declines.rs",
-                "what_no_quorum_takes_is_not_offered_and_known_not_to_be_done",
+                "write_without_writable_quorum_is_declined_before_proposal",
             ),
         ),
-        ("rounds_busy", By(SHARD, "too_many_requests_for_one_object_are_refused")),
-        ("rounds_dropped", By(SHARD, "nonsense_from_other_nodes_changes_nothing")),
+        ("rounds_busy", TestedBy(SHARD, "full_object_queue_returns_busy")),
+        ("rounds_dropped", TestedBy(SHARD, "invalid_peer_messages_change_nothing")),
         (
             "rounds_changed_on_the_way",
-            By("tests/it/hostile.rs", "neither_a_stranger_nor_a_member_gone_bad_harms_a_group"),
+            TestedBy("tests/it/hostile.rs", "hostile_peer_or_member_cannot_harm_group"),
         ),
-        ("rounds_damaged", By(SHARD, "a_damaged_copy_is_mended_from_the_others")),
-        (
-            "rounds_ahead",
-            By(
-                "src/core/sim/registers/clocks.rs",
-                "a_version_from_the_future_is_as_if_it_had_not_come",
-            ),
-        ),
-        (
-            "unknown_outcomes",
-            By(SHARD, "a_deadline_before_the_second_phase_means_no_quorum_and_after_it_unknown"),
-        ),
-        (
-            "no_quorum",
-            By(SHARD, "a_deadline_before_the_second_phase_means_no_quorum_and_after_it_unknown"),
-        ),
+        ("rounds_damaged", TestedBy(SHARD, "corrupt_copy_is_repaired_from_other_replicas")),
+        ("rounds_ahead", TestedBy("src/core/sim/registers/clocks.rs", "future_version_is_ignored")),
+        ("unknown_outcomes", TestedBy(SHARD, "timeout_is_unknown_only_after_proposal")),
+        ("no_quorum", TestedBy(SHARD, "timeout_is_unknown_only_after_proposal")),
         ("read_hedges", AtLeast(0.0)),
-        ("ledger_keeps", Is(1.0)),
-        ("ledger_objects", Is(live)),
-        ("ledger_replicas", Is(live * members)),
-        ("ledger_notices", By(LEDGER, "without_a_loss_only_sums_are_compared")),
-        ("ledger_gaps", By(LEDGER, "without_a_loss_only_sums_are_compared")),
-        (
-            "ledger_corrected",
-            By(LEDGER, "what_was_lost_is_found_by_the_next_comparison_and_nothing_else_is_sent"),
-        ),
-        ("under_replicated_objects", Is(0.0)),
-        ("repair_left", Is(0.0)),
-        ("repair_oldest_seconds", Is(0.0)),
+        ("ledger_keeps", Exactly(1.0)),
+        ("ledger_objects", Exactly(live)),
+        ("ledger_replicas", Exactly(live * members)),
+        ("ledger_notices", TestedBy(LEDGER, "lossless_sync_needs_no_corrections")),
+        ("ledger_gaps", TestedBy(LEDGER, "lossless_sync_needs_no_corrections")),
+        ("ledger_corrected", TestedBy(LEDGER, "lost_notification_is_repaired_by_reconciliation")),
+        ("under_replicated_objects", Exactly(0.0)),
+        ("repair_left", Exactly(0.0)),
+        ("repair_oldest_seconds", Exactly(0.0)),
         (
             "repair_kept_tombstones",
-            By(REPAIR, "what_has_expired_becomes_a_tombstone_and_goes_when_all_have_promised"),
+            TestedBy(REPAIR, "expired_objects_are_purged_after_all_watermarks_pass"),
         ),
-        ("repair_comparisons", By(REPAIR, "equal_members_exchange_a_sum_and_run_no_round")),
-        ("repair_equal", By(REPAIR, "equal_members_exchange_a_sum_and_run_no_round")),
+        ("repair_comparisons", TestedBy(REPAIR, "equal_members_exchange_only_root_sum")),
+        ("repair_equal", TestedBy(REPAIR, "equal_members_exchange_only_root_sum")),
         (
             "repair_interrupted",
-            By(
+            TestedBy(
                 "src/actors/repair_sweeper/tests.rs",
-                "a_register_that_does_not_read_back_ends_no_comparison",
+                "empty_register_does_not_interrupt_anti_entropy",
             ),
         ),
         (
             "repair_differing",
-            By(
+            TestedBy(
                 "src/actors/repair_sweeper/tests.rs",
-                "a_register_that_does_not_read_back_ends_no_comparison",
+                "empty_register_does_not_interrupt_anti_entropy",
             ),
         ),
-        (
-            "repair_repaired",
-            By(REPAIR, "what_differs_is_repaired_once_and_nothing_else_is_touched"),
-        ),
-        ("repair_repaired_bytes", By(REPAIR, "repairs_keep_to_their_bytes_per_second")),
+        ("repair_repaired", TestedBy(REPAIR, "only_differing_objects_are_repaired")),
+        ("repair_repaired_bytes", TestedBy(REPAIR, "repairs_respect_byte_rate_limit")),
         (
             "repair_expired",
-            By(REPAIR, "what_has_expired_becomes_a_tombstone_and_goes_when_all_have_promised"),
+            TestedBy(REPAIR, "expired_objects_are_purged_after_all_watermarks_pass"),
         ),
         (
             "repair_cleared",
-            By(REPAIR, "what_has_expired_becomes_a_tombstone_and_goes_when_all_have_promised"),
+            TestedBy(REPAIR, "expired_objects_are_purged_after_all_watermarks_pass"),
         ),
-        ("repair_failed", Is(0.0)),
+        ("repair_failed", Exactly(0.0)),
         (
             "conflicts",
-            By(
+            TestedBy(
                 "tests/it/replicas_life.rs",
-                "what_two_groups_had_both_changed_is_kept_when_they_become_one",
+                "group_merge_records_concurrent_writes_as_conflicts",
             ),
         ),
-        ("conflicts_dropped", Is(0.0)),
+        ("conflicts_dropped", Exactly(0.0)),
     ]
 }
 
 /// Where each number of the status document comes from: the figure that it is, or what it is besides. Those of the members are places
 /// and times.
-const SHOWN: [(&str, &str); 46] = [
+const STATUS_FIELDS: [(&str, &str); 46] = [
     ("/epoch", "group_epoch"),
     ("/term", "group_term"),
     ("/tolerates", "group_tolerates"),
@@ -418,23 +368,23 @@ async fn samples(http: &Http) -> BTreeMap<String, f64> {
 }
 
 /// The figure that a sample belongs to.
-fn figure_of(sample: &str) -> &str {
+fn metric_name(sample: &str) -> &str {
     let name = sample.split('{').next().unwrap();
     let ends = ["_total", "_bucket", "_count", "_sum"];
     ends.iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name)
 }
 
 /// A figure, with all its labels together.
-fn figure(samples: &BTreeMap<String, f64>, name: &str) -> f64 {
-    samples.iter().filter(|(sample, _)| figure_of(sample) == name).map(|(_, value)| value).sum()
+fn metric_value(samples: &BTreeMap<String, f64>, name: &str) -> f64 {
+    samples.iter().filter(|(sample, _)| metric_name(sample) == name).map(|(_, value)| value).sum()
 }
 
 /// The paths of all numbers of a document but those of the members.
-fn numbers(value: &Value, path: &str, found: &mut BTreeSet<String>) {
+fn numeric_paths(value: &Value, path: &str, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(members) => {
             for (name, value) in members.iter().filter(|(name, _)| *name != "members") {
-                numbers(value, &format!("{path}/{name}"), found);
+                numeric_paths(value, &format!("{path}/{name}"), found);
             }
         }
         Value::Number(_) => {
@@ -445,61 +395,62 @@ fn numbers(value: &Value, path: &str, found: &mut BTreeSet<String>) {
 }
 
 /// What is wrong with the figures of a member, if anything is.
-async fn wrong(http: &Http) -> Vec<String> {
+async fn mismatches(http: &Http) -> Vec<String> {
     let samples = samples(http).await;
-    let mut wrong = Vec::new();
-    for (name, held) in rows() {
-        let value = figure(&samples, name);
-        let is_right = match held {
-            Is(number) => value == number,
+    let mut mismatches = Vec::new();
+    for (name, expectation) in rows() {
+        let value = metric_value(&samples, name);
+        let is_right = match expectation {
+            Exactly(number) => value == number,
             AtLeast(number) => value >= number,
-            By(..) => true,
+            TestedBy(..) => true,
         };
         if !is_right {
-            wrong.push(format!("{name} is {value}: {held:?}"));
+            mismatches.push(format!("{name} is {value}: {expectation:?}"));
         }
     }
-    for (method, mode, status, _) in ASKED {
-        let times = asked(|of, _, code| (of, code) == (method, status));
+    for (method, mode, status, _) in REQUESTS {
+        let times = request_count(|of, _, code| (of, code) == (method, status));
         let sample = format!(
             r#"requests_total{{edge="rest",operation="{method} /nomad/v1/objects/{{id}}",code="{status}"}}"#
         );
         if samples.get(&sample) != Some(&times) {
-            wrong.push(format!("{sample} is {:?}, not {times}", samples.get(&sample)));
+            mismatches.push(format!("{sample} is {:?}, not {times}", samples.get(&sample)));
         }
         let operation = if method == "GET" { "read" } else { "write" };
-        let times = asked(|of, in_mode, _| ((of == "GET") == (method == "GET")) && in_mode == mode);
+        let times =
+            request_count(|of, in_mode, _| ((of == "GET") == (method == "GET")) && in_mode == mode);
         let sample =
             format!(r#"operation_duration_seconds_count{{operation="{operation}",mode="{mode}"}}"#);
         if samples.get(&sample) != Some(&times) {
-            wrong.push(format!("{sample} is {:?}, not {times}", samples.get(&sample)));
+            mismatches.push(format!("{sample} is {:?}, not {times}", samples.get(&sample)));
         }
     }
     let status = http.get("/nomad/v1/status").await.ok();
-    for (path, figure_of_it) in SHOWN {
-        let shown = status.pointer(path).and_then(Value::as_f64);
-        if rows().iter().any(|(name, _)| *name == figure_of_it)
-            && shown.unwrap_or_default() != figure(&samples, figure_of_it)
+    for (path, source) in STATUS_FIELDS {
+        let reported = status.pointer(path).and_then(Value::as_f64);
+        if rows().iter().any(|(name, _)| *name == source)
+            && reported.unwrap_or_default() != metric_value(&samples, source)
         {
-            wrong.push(format!("{path} is {shown:?}, which is not {figure_of_it}"));
+            mismatches.push(format!("{path} is {reported:?}, which is not {source}"));
         }
     }
-    wrong
+    mismatches
 }
 
 #[tokio::test]
-async fn every_figure_says_what_has_happened() {
+async fn every_metric_matches_workload() {
     let mut cluster = Cluster::new();
     cluster.add_group(Role::SuperPeer, MEMBERS).await;
     for number in 0..MEMBERS {
-        ask(&cluster.node(number).http(), &unique("figures")).await;
+        send_requests(&cluster.node(number).http(), &unique("figures")).await;
     }
     for number in 0..MEMBERS {
         let http = cluster.node(number).http();
-        let (start, mut last) = (started(), Vec::new());
-        eventually("the figures", SETTLE * 2, async || {
-            last = wrong(&http).await;
-            (last.is_empty() || start.elapsed() > SETTLE).then_some(())
+        let (start, mut last) = (instant_now(), Vec::new());
+        eventually("the figures", CONVERGE_TIMEOUT * 2, async || {
+            last = mismatches(&http).await;
+            (last.is_empty() || start.elapsed() > CONVERGE_TIMEOUT).then_some(())
         })
         .await;
         assert!(last.is_empty(), "at member {number}: {last:#?}");
@@ -507,18 +458,20 @@ async fn every_figure_says_what_has_happened() {
 
     let http = cluster.node(0).http();
     let rows = rows();
-    let held: BTreeSet<_> = rows.iter().map(|(name, _)| *name).collect();
+    let expectation: BTreeSet<_> = rows.iter().map(|(name, _)| *name).collect();
     let of_this_test = ["requests", "request_duration_seconds", "operation_duration_seconds"];
     let samples = samples(&http).await;
-    let shown: BTreeSet<_> = samples.keys().map(|sample| figure_of(sample)).collect();
-    let shown = &shown - &of_this_test.into();
-    assert_eq!(shown, held, "each figure has a row here, and each row a figure");
+    let reported: BTreeSet<_> = samples.keys().map(|sample| metric_name(sample)).collect();
+    let reported = &reported - &of_this_test.into();
+    assert_eq!(reported, expectation, "each figure has a row here, and each row a figure");
     let mut found = BTreeSet::new();
-    numbers(&http.get("/nomad/v1/status").await.ok(), "", &mut found);
-    found.retain(|path| path != "/residentBytes" && !SHOWN.iter().any(|(known, _)| known == path));
+    numeric_paths(&http.get("/nomad/v1/status").await.ok(), "", &mut found);
+    found.retain(|path| {
+        path != "/residentBytes" && !STATUS_FIELDS.iter().any(|(known, _)| known == path)
+    });
     assert!(found.is_empty(), "numbers of the status that nothing holds: {found:?}");
-    for (name, held) in rows {
-        let By(file, test) = held else { continue };
+    for (name, expectation) in rows {
+        let TestedBy(file, test) = expectation else { continue };
         let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap();
         assert!(text.contains(&format!("fn {test}(")), "{name}: no {test} in {file}");
     }

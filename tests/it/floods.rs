@@ -6,9 +6,9 @@ use crate::support::{
     eventually,
     grpc::object,
     node::Node,
-    objects::resource,
-    raw::{RawGrpc, Wire, message},
-    say,
+    objects::resource_path,
+    raw::{RawGrpc, RawHttp, message},
+    report,
 };
 use futures::future::join_all;
 use nomad_proto::groupstorage::{GetObjectRequest, PutObjectRequest};
@@ -16,19 +16,19 @@ use serde_json::json;
 
 const GET: &str = "/grpc.groupstorage.GroupStorageService/get";
 const PUT: &str = "/grpc.groupstorage.GroupStorageService/put";
-const LIMIT: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 /// Where the greedy client is, when it is not on the address of all others.
-const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+const OTHER_CLIENT_IP: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// Goal: whoever opens connections takes no files from the store, and the log stays readable.
 /// Method: more idle connections than the process may have files, with writes all along.
 #[tokio::test]
-async fn idle_connections_leave_the_store_the_files_that_it_needs() {
-    let node = Node::builder().files(256).start();
+async fn idle_connections_do_not_exhaust_file_descriptors() {
+    let node = Node::builder().files_max(256).start();
     let mut idle = Vec::new();
     for _ in 0..9 {
         for _ in 0..40 {
-            idle.push(Wire::open(&node.rest).await);
+            idle.push(RawHttp::open(&node.rest).await);
         }
         node.assert_serves().await;
     }
@@ -45,7 +45,7 @@ async fn idle_connections_leave_the_store_the_files_that_it_needs() {
 
 /// Goal: one gRPC connection leaves permits to others, however many calls are begun on it.
 #[tokio::test]
-async fn calls_that_one_connection_does_not_go_on_with_leave_permits_to_others() {
+async fn stalled_calls_cannot_take_all_permits() {
     let node = Node::builder().env("LIMITS_REQUESTS", 64).start();
     let mut greedy = RawGrpc::open(&node.storage).await;
     let get = message(&GetObjectRequest { id: "absent".to_owned() });
@@ -65,7 +65,7 @@ async fn calls_that_one_connection_does_not_go_on_with_leave_permits_to_others()
 
 /// Goal: who opens no window for its answers gives the permits back after a while, and is sent away.
 #[tokio::test]
-async fn answers_that_nobody_takes_are_not_kept_for_ever() {
+async fn unread_responses_time_out() {
     let node = Node::builder().env("LIMITS_BODYTIMEOUT", "400ms").start();
     let put = PutObjectRequest { object: Some(object("there", "x".repeat(100_000))) };
     let mut good = RawGrpc::open(&node.storage).await;
@@ -79,9 +79,9 @@ async fn answers_that_nobody_takes_are_not_kept_for_ever() {
             call.body.send_data(get.into(), true).unwrap();
             calls.push(call);
         }
-        eventually("the end of the connection", LIMIT, async || greedy.is_closed().then_some(()))
+        eventually("the end of the connection", TIMEOUT, async || greedy.is_closed().then_some(()))
             .await;
-        eventually("all permits", LIMIT, async || {
+        eventually("all permits", TIMEOUT, async || {
             let metrics = node.http().get("/metrics").await.page(200).text();
             metrics.lines().any(|line| line == "nomad_requests_in_hand 0.0").then_some(())
         })
@@ -92,12 +92,12 @@ async fn answers_that_nobody_takes_are_not_kept_for_ever() {
 
 /// Goal: whoever sends the bodies of many requests slowly, each on its own connection, leaves permits and places to others.
 #[tokio::test]
-async fn slow_bodies_leave_permits_and_places_to_other_addresses() {
+async fn slow_bodies_do_not_starve_other_addresses() {
     for (name, max) in [("LIMITS_REQUESTS", 64), ("LIMITS_CONNECTIONS", 32)] {
         let node = Node::builder().env(name, max).start();
         let mut slow = Vec::new();
         for n in 0..80 {
-            let wire = Wire::open_from(ELSEWHERE, &node.rest).await;
+            let wire = RawHttp::open_from(OTHER_CLIENT_IP, &node.rest).await;
             let path = format!("/nomad/v1/objects/slow-{n}");
             slow.extend(wire.begin_upload(&node.rest, &path, 4).await);
         }
@@ -107,8 +107,8 @@ async fn slow_bodies_leave_permits_and_places_to_other_addresses() {
 }
 
 /// Asks for something whose answer is not read any further than its head.
-async fn ask_and_stop_reading(node: &Node, path: &str) -> (Wire, String) {
-    let mut wire = Wire::open(&node.rest).await;
+async fn request_and_stall(node: &Node, path: &str) -> (RawHttp, String) {
+    let mut wire = RawHttp::open(&node.rest).await;
     wire.write(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n")).await;
     let head = wire.read_head().await;
     (wire, head)
@@ -116,18 +116,19 @@ async fn ask_and_stop_reading(node: &Node, path: &str) -> (Wire, String) {
 
 /// Goal: there is one capture, and whoever looks at it takes no copy of it in memory.
 #[tokio::test]
-async fn many_who_look_at_a_capture_take_little_memory() {
-    const LOOKING: usize = 64;
+async fn concurrent_capture_readers_use_bounded_memory() {
+    const READERS: usize = 64;
     const GROWTH_BYTES_MAX: u64 = 48 << 20;
     let node = Node::builder().env("DEBUG_ALLOWCAPTURE", true).start();
     let (http, wanted) = (node.http(), json!({ "limit": 10_000 }));
-    let begun = join_all((0..LOOKING).map(|_| http.post("/nomad/debug/trace", &wanted))).await;
-    let (begun, refused): (Vec<_>, Vec<_>) = begun.iter().partition(|answer| answer.status == 202);
+    let begun = join_all((0..READERS).map(|_| http.post("/nomad/debug/trace", &wanted))).await;
+    let (begun, refused): (Vec<_>, Vec<_>) =
+        begun.iter().partition(|response| response.status == 202);
     assert_eq!(begun.len(), 1, "there is one at a time");
-    refused.iter().for_each(|answer| drop(answer.problem(412, "FAILED_PRECONDITION")));
+    refused.iter().for_each(|response| drop(response.problem(412, "FAILED_PRECONDITION")));
     let path = "/nomad/debug/trace/capture";
-    let whole = eventually("a full capture", LIMIT * 4, async || {
-        let ids = (0..200).map(|number| resource(&format!("captured:{number}")));
+    let whole = eventually("a full capture", TIMEOUT * 4, async || {
+        let ids = (0..200).map(|number| resource_path(&format!("captured:{number}")));
         join_all(ids.map(async |id| http.call("PUT", &id).body("x").send().await)).await;
         let capture = http.get(path).await.expect(200);
         (capture.json()["kept"] == 10_000).then_some(capture.body.len())
@@ -135,11 +136,11 @@ async fn many_who_look_at_a_capture_take_little_memory() {
     let whole = whole.await;
     assert!(whole > 1 << 20, "{whole} bytes");
     let before = node.resident_bytes();
-    let looking = join_all((0..LOOKING).map(|_| ask_and_stop_reading(&node, path))).await;
-    let seen = looking.iter().filter(|(_, head)| head.starts_with("HTTP/1.1 200")).count();
+    let readers = join_all((0..READERS).map(|_| request_and_stall(&node, path))).await;
+    let seen = readers.iter().filter(|(_, head)| head.starts_with("HTTP/1.1 200")).count();
     let grown = node.resident_bytes().saturating_sub(before);
-    say(&format!(
-        "{seen} of {LOOKING} look at {whole} bytes; the node grew by {} KiB",
+    report(&format!(
+        "{seen} of {READERS} look at {whole} bytes; the node grew by {} KiB",
         grown >> 10
     ));
     assert!(seen > 0 && grown < GROWTH_BYTES_MAX, "{grown} bytes more");

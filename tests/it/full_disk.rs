@@ -9,11 +9,11 @@ use std::{
 };
 
 use crate::support::{
-    cluster::{Cluster, Role, SETTLE},
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role},
     eventually,
     node::Node,
-    objects::{Answer, Client, Edge, Failed, Mode, When, resource},
-    say,
+    objects::{Client, Edge, Mode, Precondition, RequestError, WriteOutcome, resource_path},
+    report,
 };
 use tempfile::TempDir;
 
@@ -61,7 +61,7 @@ async fn group(min_free: &str) -> Option<(Cluster, Vec<SmallDisk>)> {
         .env("LIMITS_REQUESTTIMEOUT", "5s");
     let disk = |n| SmallDisk::at(&cluster.dir().join(format!("node-{n}")), 160);
     let Some(disks) = (0..3).map(disk).collect::<Option<Vec<_>>>() else {
-        say("skipped: this process may not mount a small file system");
+        report("skipped: this process may not mount a small file system");
         return None;
     };
     cluster.add_group(Role::SuperPeer, 3).await;
@@ -73,33 +73,35 @@ fn clients(cluster: &Cluster) -> Vec<Client> {
 }
 
 /// What a put was told: `Some` = it was not done, for this reason.
-async fn refused(client: &mut Client, mode: Mode, id: &str) -> Option<String> {
-    match client.write(Edge::Resource, mode, id, "x".into(), &When::Always).await {
+async fn refusal(client: &mut Client, mode: Mode, id: &str) -> Option<String> {
+    match client.write(Edge::Resource, mode, id, "x".into(), &Precondition::Always).await {
         Ok(_) => None,
-        Err(Failed::NotDone(why)) => Some(why),
-        Err(Failed::Unknown(why)) => panic!("{id} in mode {mode:?}: {why}"),
+        Err(RequestError::NotApplied(why)) => Some(why),
+        Err(RequestError::Unknown(why)) => panic!("{id} in mode {mode:?}: {why}"),
     }
 }
 
 /// Goal: with all disks full and no reserve, each write is refused with the reason, and none is told to be unknown. Reads go on, and
 /// room brings all back.
 #[tokio::test]
-async fn with_all_disks_full_every_write_is_known_not_to_be_done() {
+async fn writes_fail_definitely_when_all_disks_are_full() {
     let Some((cluster, disks)) = group("0").await else { return };
     let mut clients = clients(&cluster);
-    let before = clients[0].write(Edge::Resource, Mode::Safe, "before", "x".into(), &When::Absent);
-    assert_eq!(before.await.unwrap().answer, Answer::Created);
+    let before =
+        clients[0].write(Edge::Resource, Mode::Safe, "before", "x".into(), &Precondition::Absent);
+    assert_eq!(before.await.unwrap().outcome, WriteOutcome::Created);
     disks.iter().for_each(|disk| disk.fill(0));
     for round in 0..20 {
         for (number, client) in clients.iter_mut().enumerate() {
             for mode in [Mode::Safe, Mode::Fast] {
-                let why = refused(client, mode, &format!("full/{round}/{number}")).await;
+                let why = refusal(client, mode, &format!("full/{round}/{number}")).await;
                 let why = why.expect("there is no room");
                 assert!(why.contains("bytes are free"), "{why}");
             }
-            let gone = client.delete(Edge::Resource, Mode::Safe, "before", &When::Always).await;
+            let gone =
+                client.delete(Edge::Resource, Mode::Safe, "before", &Precondition::Always).await;
             assert!(
-                matches!(&gone, Err(Failed::NotDone(why)) if why.contains("make room")),
+                matches!(&gone, Err(RequestError::NotApplied(why)) if why.contains("make room")),
                 "{gone:?}"
             );
             let held = client.read(Edge::Resource, Mode::Fast, "before").await.unwrap();
@@ -110,8 +112,8 @@ async fn with_all_disks_full_every_write_is_known_not_to_be_done() {
     for (number, client) in clients.iter_mut().enumerate() {
         let after = format!("after/{number}");
         cluster
-            .eventually("writes after room was made", SETTLE, async || {
-                refused(client, Mode::Safe, &after).await.is_none().then_some(())
+            .eventually("writes after room was made", CONVERGE_TIMEOUT, async || {
+                refusal(client, Mode::Safe, &after).await.is_none().then_some(())
             })
             .await;
     }
@@ -119,64 +121,68 @@ async fn with_all_disks_full_every_write_is_known_not_to_be_done() {
 
 /// Goal: a member with room is told by the others that they have none, before it offers anything: so the outcome is known.
 #[tokio::test]
-async fn a_member_with_room_knows_that_the_others_have_none() {
+async fn write_fails_definitely_when_quorum_is_full() {
     let Some((cluster, disks)) = group("0").await else { return };
     let mut clients = clients(&cluster);
     disks[1..].iter().for_each(|disk| disk.fill(0));
     for round in 0..20 {
-        let why = refused(&mut clients[0], Mode::Safe, &format!("full/{round}")).await;
+        let why = refusal(&mut clients[0], Mode::Safe, &format!("full/{round}")).await;
         let why = why.expect("no quorum has room");
         assert!(why.contains("bytes are free"), "{why}");
     }
     disks[1..].iter().for_each(SmallDisk::empty);
     cluster
-        .eventually("writes after room was made", SETTLE, async || {
-            refused(&mut clients[0], Mode::Safe, "after").await.is_none().then_some(())
+        .eventually("writes after room was made", CONVERGE_TIMEOUT, async || {
+            refusal(&mut clients[0], Mode::Safe, "after").await.is_none().then_some(())
         })
         .await;
 }
 
 /// Goal: in the reserve, puts are refused, and deletions are done, at each member and again and again.
 #[tokio::test]
-async fn deletions_are_done_in_the_reserve() {
+async fn deletes_succeed_within_disk_reserve() {
     let Some((cluster, disks)) = group("64MiB").await else { return };
     let mut clients = clients(&cluster);
     for (number, client) in clients.iter_mut().enumerate() {
         for mode in [Mode::Safe, Mode::Fast] {
             let id = format!("{mode:?}/{number}");
-            let put = client.write(Edge::Resource, mode, &id, "x".into(), &When::Absent).await;
-            assert_eq!(put.unwrap().answer, Answer::Created);
+            let put =
+                client.write(Edge::Resource, mode, &id, "x".into(), &Precondition::Absent).await;
+            assert_eq!(put.unwrap().outcome, WriteOutcome::Created);
         }
     }
     disks.iter().for_each(|disk| disk.fill(24 << 20));
     for (number, client) in clients.iter_mut().enumerate() {
         for mode in [Mode::Safe, Mode::Fast] {
-            let why = refused(client, mode, &format!("more/{number}")).await;
+            let why = refusal(client, mode, &format!("more/{number}")).await;
             assert!(why.is_some_and(|why| why.contains("minFreeBytes")), "{mode:?}");
             let id = format!("{mode:?}/{number}");
-            let gone = client.delete(Edge::Resource, mode, &id, &When::Always).await;
-            assert_eq!(gone.unwrap().answer, Answer::Removed, "{id}");
+            let gone = client.delete(Edge::Resource, mode, &id, &Precondition::Always).await;
+            assert_eq!(gone.unwrap().outcome, WriteOutcome::Removed, "{id}");
         }
     }
 }
 
 /// Goal: a data directory that is removed under a running node counts as a failing disk, and does not come back as an empty one.
 #[tokio::test]
-async fn a_directory_that_is_removed_is_noticed() {
+async fn removed_data_dir_makes_store_read_only() {
     let dir = TempDir::new().unwrap();
     let data = dir.path().join("data");
     let builder = Node::builder().data_dir(&data).env("SCHEDULE_HEALTHCHECK", "1s");
     let node = builder.started().await;
     let http = node.http();
-    let put = async || http.call("PUT", &resource("a")).body("x").send().await;
-    eventually("the first write", SETTLE, async || (put().await.status < 300).then_some(())).await;
+    let put = async || http.call("PUT", &resource_path("a")).body("x").send().await;
+    eventually("the first write", CONVERGE_TIMEOUT, async || {
+        (put().await.status < 300).then_some(())
+    })
+    .await;
     fs::remove_dir_all(data.join("store")).unwrap();
     fs::create_dir(data.join("store")).unwrap();
-    let refused = eventually("writes are refused", Duration::from_secs(20), async || {
-        let answer = put().await;
-        (answer.status >= 500).then_some(answer)
+    let refusal = eventually("writes are refused", Duration::from_secs(20), async || {
+        let response = put().await;
+        (response.status >= 500).then_some(response)
     });
-    let why = refused.await.problem(503, "UNAVAILABLE");
+    let why = refusal.await.problem(503, "UNAVAILABLE");
     assert!(why.contains("is gone") && why.contains("while the node runs"), "{why}");
     let status = node.status().await;
     assert_eq!(status["store"]["state"], "read-only", "{status}");

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 
 use crate::support::{
     cli::nomad,
-    cluster::{Cluster, Role, SETTLE},
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role},
     eventually,
     json::{all, objects_named},
     node::Node,
-    say, soak,
+    report, soak,
 };
 
 /// Not killed here: actors without which the node ends, and actors that another test kills.
-const LEFT_OUT: [&str; 6] = ["node", "storage", "local_store", "writer", "rest", "grpc"];
+const EXCLUDED: [&str; 6] = ["node", "storage", "local_store", "writer", "rest", "grpc"];
 
 /// The names of the actors that live, without what tells several of a kind apart.
 async fn actors(node: &Node) -> BTreeSet<String> {
@@ -22,7 +22,7 @@ async fn actors(node: &Node) -> BTreeSet<String> {
     let names = names.filter_map(|name| name.as_str());
     let short = names.map(|name| name.rsplit('/').next().unwrap_or(name));
     let plain = short.filter_map(|name| name.split('@').next()).map(ToOwned::to_owned);
-    plain.filter(|name| !LEFT_OUT.contains(&name.as_str())).collect()
+    plain.filter(|name| !EXCLUDED.contains(&name.as_str())).collect()
 }
 
 async fn restarts(node: &Node, name: &str) -> u64 {
@@ -37,29 +37,31 @@ async fn restarts(node: &Node, name: &str) -> u64 {
 
 /// Goal: no actor of a super-peer or of a peer is the group's single point of failure.
 #[tokio::test]
-async fn a_group_survives_the_loss_of_every_actor_of_a_member() {
+async fn group_survives_kill_of_each_member_actor() {
     let mut cluster = Cluster::new().env("DEBUG_ALLOWKILL", true);
     cluster.add(Role::SuperPeer).await;
     cluster.add_many(Role::Peer, 2).await;
-    let before = cluster.agree(0..3, SETTLE).await;
+    let before = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     for number in if soak() { vec![0, 2, 1] } else { vec![0, 2] } {
         let names = actors(cluster.node(number)).await;
         for wanted in ["membership", "group_table", "peer_links", "overlay"] {
             assert!(names.contains(wanted), "no {wanted} among {names:?}");
         }
-        say(&format!("actors of node {number} that are killed: {names:?}"));
+        report(&format!("actors of node {number} that are killed: {names:?}"));
         for name in &names {
             let node = cluster.node(number);
             let was = restarts(node, name).await;
             let ran = nomad(["debug", "kill", name]).on(node).run().await;
-            assert!(ran.code == 0 || name == "edge", "{name}: {}", ran.everything());
-            eventually(&format!("the restart of {name} on node {number}"), SETTLE, async || {
-                (restarts(node, name).await > was).then_some(())
-            })
+            assert!(ran.code == 0 || name == "edge", "{name}: {}", ran.combined_output());
+            eventually(
+                &format!("the restart of {name} on node {number}"),
+                CONVERGE_TIMEOUT,
+                async || (restarts(node, name).await > was).then_some(()),
+            )
             .await;
-            let after = cluster.agree(0..3, SETTLE).await;
+            let after = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
             assert_eq!(after.group, before.group, "after the loss of {name} on node {number}");
         }
     }
-    say(&cluster.assert_one_history());
+    report(&cluster.assert_one_history());
 }

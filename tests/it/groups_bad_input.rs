@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use crate::support::{
-    cluster::{Cluster, Role, SETTLE},
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role},
     node::Node,
-    raw::{RawGrpc, Wire, frame},
-    say, seed,
+    raw::{RawGrpc, RawHttp, frame},
+    report, seed,
 };
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
@@ -17,7 +17,7 @@ const LINK: &str = "/nomad.link.v1.Link/Open";
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 /// host:port of the overlay listener.
-fn overlay_of(node: &Node) -> String {
+fn overlay_address(node: &Node) -> String {
     let overlay = node.overlay();
     let parts: Vec<_> = overlay.split('/').collect();
     let after = |name: &str| parts[parts.iter().position(|part| *part == name).unwrap() + 1];
@@ -36,30 +36,31 @@ async fn assert_group_not_disturbed_by(disturb: impl AsyncFn(&Node, &mut SmallRn
     cluster.add(Role::Peer).await;
     // The first configuration, the change that takes the other in, and the one that it ends with.
     let before = cluster
-        .eventually("the end of the change", SETTLE, async || {
-            Some(cluster.agree(0..2, SETTLE).await).filter(|view| view.epoch >= 3)
+        .eventually("the end of the change", CONVERGE_TIMEOUT, async || {
+            Some(cluster.wait_for_group(0..2, CONVERGE_TIMEOUT).await)
+                .filter(|view| view.epoch >= 3)
         })
         .await;
     let held = [0, 1].map(|number| cluster.node(number).resident_bytes());
     for number in [0, 1] {
         disturb(cluster.node(number), &mut rng).await;
     }
-    let after = cluster.agree(0..2, SETTLE).await;
+    let after = cluster.wait_for_group(0..2, CONVERGE_TIMEOUT).await;
     assert_eq!((&after.id, &after.group, after.epoch), (&before.id, &before.group, before.epoch));
     for (number, before) in held.into_iter().enumerate() {
         let (node, now) = (cluster.node(number), cluster.node(number).resident_bytes());
-        say(&format!("node {number} held {} KiB, then {} KiB", before >> 10, now >> 10));
+        report(&format!("node {number} held {} KiB, then {} KiB", before >> 10, now >> 10));
         assert!(now < before + GROWTH_BYTES_MAX, "{before} bytes, then {now}");
         assert!(!node.output().text().contains("panicked at"), "{}", node.output().text());
     }
     cluster.add(Role::Peer).await;
-    let joined = cluster.agree(0..3, SETTLE).await;
+    let joined = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     assert_eq!(joined.group, before.group);
     cluster.assert_one_history();
 }
 
 #[tokio::test]
-async fn garbage_on_the_peer_listener_is_refused() {
+async fn peer_listener_refuses_garbage() {
     assert_group_not_disturbed_by(async |node, rng| {
         let mut grpc = RawGrpc::open(&node.peer).await;
         for round in 0..200 {
@@ -83,7 +84,7 @@ async fn garbage_on_the_peer_listener_is_refused() {
 }
 
 #[tokio::test]
-async fn silence_on_the_peer_listener_costs_nothing() {
+async fn stalled_peer_connections_do_not_disturb_group() {
     assert_group_not_disturbed_by(async |node, _| {
         let mut held = Vec::new();
         for _ in 0..100 {
@@ -99,12 +100,12 @@ async fn silence_on_the_peer_listener_costs_nothing() {
 }
 
 #[tokio::test]
-async fn garbage_and_silence_on_the_overlay_listener_cost_nothing() {
+async fn overlay_garbage_and_stalls_do_not_disturb_group() {
     assert_group_not_disturbed_by(async |node, rng| {
-        let address = overlay_of(node);
+        let address = overlay_address(node);
         let mut silent = Vec::new();
         for round in 0..200 {
-            let mut wire = Wire::open(&address).await;
+            let mut wire = RawHttp::open(&address).await;
             match round % 4 {
                 0 => silent.push(wire),
                 1 => {

@@ -9,12 +9,13 @@ use std::{
 };
 
 use crate::support::{
-    ANSWER_LIMIT,
-    cluster::{SETTLE, View, status},
+    RESPONSE_TIMEOUT,
+    cluster::{CONVERGE_TIMEOUT, View, status},
     eventually,
     http::Http,
-    node::clean,
-    say, started, within,
+    instant_now,
+    node::clean_env,
+    report, within,
 };
 use rustix::process::{Pid, Signal, kill_process, test_kill_process_group};
 use tempfile::TempDir;
@@ -27,8 +28,8 @@ use tokio::{
 /// A running `nomad dev` and what it has said.
 struct Dev {
     child: Child,
-    said: Arc<Mutex<String>>,
-    shown: Arc<Mutex<String>>,
+    output: Arc<Mutex<String>>,
+    stdout: Arc<Mutex<String>>,
     _dir: TempDir,
 }
 
@@ -36,30 +37,30 @@ impl Dev {
     fn start(args: &[&str]) -> Self {
         let dir = TempDir::new().unwrap();
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_nomad"));
-        clean(&mut command).arg("dev").args(args).current_dir(dir.path());
+        clean_env(&mut command).arg("dev").args(args).current_dir(dir.path());
         // A group of its own, so that whatever it starts can be found.
         command.process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut command = Command::from(command);
         let mut child = command.kill_on_drop(true).spawn().unwrap();
-        let (said, shown) = <(Arc<Mutex<String>>, Arc<Mutex<String>>)>::default();
-        gather(child.stdout.take().unwrap(), vec![Arc::clone(&said), Arc::clone(&shown)]);
-        gather(child.stderr.take().unwrap(), vec![Arc::clone(&said)]);
-        Self { child, said, shown, _dir: dir }
+        let (output, stdout) = <(Arc<Mutex<String>>, Arc<Mutex<String>>)>::default();
+        capture(child.stdout.take().unwrap(), vec![Arc::clone(&output), Arc::clone(&stdout)]);
+        capture(child.stderr.take().unwrap(), vec![Arc::clone(&output)]);
+        Self { child, output, stdout, _dir: dir }
     }
 
-    fn said(&self) -> String {
-        self.said.lock().unwrap().clone()
+    fn output(&self) -> String {
+        self.output.lock().unwrap().clone()
     }
 
     /// Every loopback address in the table: lines that are no log lines.
     fn addresses(&self) -> BTreeSet<String> {
-        let shown = self.shown.lock().unwrap().clone();
-        let table = shown.lines().filter(|line| !line.starts_with('{'));
-        let words =
+        let stdout = self.stdout.lock().unwrap().clone();
+        let table = stdout.lines().filter(|line| !line.starts_with('{'));
+        let tokens =
             table.flat_map(|line| line.split(|c: char| !(c.is_ascii_digit() || ".:".contains(c))));
-        let found = words.filter(|word| word.starts_with("127.0.0.1:"));
-        found.map(|word| word.trim_end_matches([':', '.']).to_owned()).collect()
+        let found = tokens.filter(|token| token.starts_with("127.0.0.1:"));
+        found.map(|token| token.trim_end_matches([':', '.']).to_owned()).collect()
     }
 
     /// What the nodes say whose REST address stands in the table.
@@ -75,18 +76,19 @@ impl Dev {
 
     /// Waits until so many nodes are one group.
     async fn one_group(&self, count: usize) -> Vec<(String, View)> {
-        let settled = eventually("the nodes of the table in one group", SETTLE, async || {
-            let views = self.views().await;
-            let ids: BTreeSet<_> = views.iter().map(|(_, view)| view.id.clone()).collect();
-            let same = views.iter().all(|(_, view)| view.ready && view.ids() == ids);
-            (ids.len() == count && same).then_some(views)
-        });
-        settled.await
+        let converged =
+            eventually("the nodes of the table in one group", CONVERGE_TIMEOUT, async || {
+                let views = self.views().await;
+                let ids: BTreeSet<_> = views.iter().map(|(_, view)| view.id.clone()).collect();
+                let same = views.iter().all(|(_, view)| view.ready && view.ids() == ids);
+                (ids.len() == count && same).then_some(views)
+            });
+        converged.await
     }
 }
 
 /// Keeps what a process writes, as it comes.
-fn gather(from: impl AsyncRead + Unpin + Send + 'static, into: Vec<Arc<Mutex<String>>>) {
+fn capture(from: impl AsyncRead + Unpin + Send + 'static, into: Vec<Arc<Mutex<String>>>) {
     tokio::spawn(async move {
         let mut lines = BufReader::new(from).lines();
         while let Ok(Some(line)) = lines.next_line().await {
@@ -102,24 +104,24 @@ fn gather(from: impl AsyncRead + Unpin + Send + 'static, into: Vec<Arc<Mutex<Str
 impl Drop for Dev {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("--- nomad dev said ---\n{}---", self.said());
+            eprintln!("--- nomad dev said ---\n{}---", self.output());
         }
     }
 }
 
 /// Goal: one command gives a group of four in a moment, its addresses answer, and Ctrl-C ends all of it.
 #[tokio::test]
-async fn nomad_dev_is_a_group_of_four_until_ctrl_c() {
-    let start = started();
+async fn dev_runs_four_node_group_until_sigint() {
+    let start = instant_now();
     let mut dev = Dev::start(&[]);
     let views = dev.one_group(4).await;
     let took = start.elapsed();
-    say(&format!("nomad dev: a group of four in {took:?}"));
+    report(&format!("nomad dev: a group of four in {took:?}"));
     // Five seconds are the aim for a release build on a quiet machine.
     assert!(took < Duration::from_secs(15), "{took:?}");
     let leaders: Vec<_> = views.iter().filter(|(_, view)| view.leads()).collect();
     assert_eq!(leaders.len(), 1, "{leaders:?}");
-    assert!(leaders[0].1.permanent, "{}", leaders[0].1.line());
+    assert!(leaders[0].1.permanent, "{}", leaders[0].1.summary());
     // Whatever stands in the table answers, and each node can be used by it.
     let addresses = dev.addresses();
     assert!(addresses.len() >= 4 * 3, "REST, peer and storage of four nodes: {addresses:?}");
@@ -134,30 +136,32 @@ async fn nomad_dev_is_a_group_of_four_until_ctrl_c() {
     }
     let pid = Pid::from_raw(i32::try_from(dev.child.id().unwrap()).unwrap()).unwrap();
     kill_process(pid, Signal::INT).unwrap();
-    let exited = within("nomad dev after Ctrl-C", ANSWER_LIMIT, dev.child.wait()).await.unwrap();
-    assert_eq!(exited.code(), Some(0), "{}", dev.said());
+    let exited =
+        within("nomad dev after Ctrl-C", RESPONSE_TIMEOUT, dev.child.wait()).await.unwrap();
+    assert_eq!(exited.code(), Some(0), "{}", dev.output());
     assert!(test_kill_process_group(pid).is_err(), "a process is left");
     for address in &addresses {
         assert!(TcpStream::connect(address).await.is_err(), "{address} still answers");
     }
-    assert!(!dev.said().contains("panicked at"), "{}", dev.said());
+    assert!(!dev.output().contains("panicked at"), "{}", dev.output());
 }
 
 #[tokio::test]
-async fn nomad_dev_takes_other_numbers() {
+async fn dev_accepts_custom_node_counts() {
     let mut dev = Dev::start(&["--peers", "2", "--super-peers", "2"]);
-    let views = eventually("four nodes, each in a group", SETTLE, async || {
+    let views = eventually("four nodes, each in a group", CONVERGE_TIMEOUT, async || {
         let views = dev.views().await;
         let ids: BTreeSet<_> = views.iter().map(|(_, view)| view.id.clone()).collect();
-        let placed =
+        let joined =
             views.iter().all(|(_, view)| view.ready && view.members.contains_key(&view.id));
-        (ids.len() == 4 && placed).then_some(views)
+        (ids.len() == 4 && joined).then_some(views)
     })
     .await;
     let permanent = views.iter().filter(|(_, view)| view.permanent && view.leads()).count();
     assert_eq!(permanent, 2, "{views:?}");
     let pid = Pid::from_raw(i32::try_from(dev.child.id().unwrap()).unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
-    let exited = within("nomad dev after SIGTERM", ANSWER_LIMIT, dev.child.wait()).await.unwrap();
-    assert_eq!(exited.code(), Some(0), "{}", dev.said());
+    let exited =
+        within("nomad dev after SIGTERM", RESPONSE_TIMEOUT, dev.child.wait()).await.unwrap();
+    assert_eq!(exited.code(), Some(0), "{}", dev.output());
 }

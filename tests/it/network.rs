@@ -10,10 +10,10 @@ use futures::{
 use serde_json::{Value, json};
 
 use crate::support::{
-    cluster::{Cluster, Role, SETTLE, View},
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role, View},
     eventually,
-    http::{Answer, Http, segment},
-    say, started, unique,
+    http::{Http, HttpResponse, segment},
+    instant_now, report, unique,
 };
 
 pub const GROUPS: usize = 3;
@@ -21,39 +21,43 @@ pub const MEMBERS: usize = 2;
 
 /// Three groups of two, each of which knows of the others. Node `2 * n` and the one behind it are one group.
 pub async fn network() -> Cluster {
-    network_of(GROUPS, MEMBERS).await
+    start_network(GROUPS, MEMBERS).await
 }
 
 /// The same with so many groups of so many members.
-async fn network_of(groups: usize, members: usize) -> Cluster {
+async fn start_network(groups: usize, members: usize) -> Cluster {
     let mut cluster = Cluster::new().env("NODE_MAXPEERS", members);
     for _ in 0..groups {
         for _ in 0..members {
             cluster.add(Role::Peer).await;
         }
-        cluster.groups(SETTLE).await;
+        cluster.wait_for_groups(CONVERGE_TIMEOUT).await;
     }
     cluster
-        .eventually("each node knows all groups, and is in an open one", SETTLE, async || {
-            let views = cluster.views(cluster.running()).await;
-            let is_open = |view: &Option<View>| {
-                view.as_ref().is_some_and(|view| view.document["open"] == true)
-            };
-            views.iter().all(is_open).then_some(())
-        })
+        .eventually(
+            "each node knows all groups, and is in an open one",
+            CONVERGE_TIMEOUT,
+            async || {
+                let views = cluster.views(cluster.running()).await;
+                let is_federated = |view: &Option<View>| {
+                    view.as_ref().is_some_and(|view| view.document["open"] == true)
+                };
+                views.iter().all(is_federated).then_some(())
+            },
+        )
         .await;
     cluster
 }
 
 /// How long a request may be refused in a network that works: a group that exists on paper alone is passed over after half a minute.
-pub const PASSED_OVER: Duration = Duration::from_secs(90);
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// One client of each group.
 pub fn clients(cluster: &Cluster) -> Vec<Http> {
     (0..GROUPS).map(|group| cluster.node(group * MEMBERS).http()).collect()
 }
 
-pub fn at(id: &str) -> String {
+pub fn object_path(id: &str) -> String {
     format!("/nomad/v1/objects/{}", segment(id))
 }
 
@@ -64,9 +68,9 @@ pub async fn put(
     value: impl AsRef<[u8]>,
     mode: &str,
     condition: &[(&str, &str)],
-) -> Answer {
+) -> HttpResponse {
     let body = value.as_ref().to_vec();
-    let mut call = http.call("PUT", &at(id)).header("nomad-mode", mode).body(body);
+    let mut call = http.call("PUT", &object_path(id)).header("nomad-mode", mode).body(body);
     for (name, text) in condition {
         call = call.header(name, text);
     }
@@ -74,45 +78,45 @@ pub async fn put(
 }
 
 /// The same until it is known what has become of it: whoever was not told finds out by the same request.
-pub async fn put_surely(
+pub async fn put_with_retry(
     http: &Http,
     id: &str,
     value: impl AsRef<[u8]>,
     mode: &str,
     condition: (&str, &str),
-) -> Answer {
-    let name = format!("{:032x}", rand::random::<u128>() | 1);
-    let conditions = [condition, ("nomad-request-id", &name)];
-    eventually(&format!("{id} is written, or not"), PASSED_OVER, async || {
-        let answer = put(http, id, &value, mode, &conditions).await;
-        (![429, 503, 504].contains(&answer.status)).then_some(answer)
+) -> HttpResponse {
+    let idempotency_key = format!("{:032x}", rand::random::<u128>() | 1);
+    let conditions = [condition, ("nomad-request-id", &idempotency_key)];
+    eventually(&format!("{id} is written, or not"), RETRY_TIMEOUT, async || {
+        let response = put(http, id, &value, mode, &conditions).await;
+        (![429, 503, 504].contains(&response.status)).then_some(response)
     })
     .await
 }
 
-pub async fn get(http: &Http, id: &str, mode: &str) -> Answer {
-    http.call("GET", &at(id)).header("nomad-mode", mode).send().await
+pub async fn get(http: &Http, id: &str, mode: &str) -> HttpResponse {
+    http.call("GET", &object_path(id)).header("nomad-mode", mode).send().await
 }
 
 /// Waits until every group reads this value, or nothing, in both modes.
-pub async fn reads_everywhere(clients: &[Http], id: &str, value: Option<&str>) {
+pub async fn wait_until_read_everywhere(clients: &[Http], id: &str, value: Option<&str>) {
     for mode in ["safe", "fast"] {
-        eventually(&format!("{id} is {value:?} everywhere, {mode}"), PASSED_OVER, async || {
-            let said = join_all(clients.iter().map(|http| get(http, id, mode))).await;
-            let is_it = |answer: &Answer| match value {
-                Some(value) => answer.status == 200 && answer.body == value.as_bytes(),
-                None => answer.status == 404,
+        eventually(&format!("{id} is {value:?} everywhere, {mode}"), RETRY_TIMEOUT, async || {
+            let responses = join_all(clients.iter().map(|http| get(http, id, mode))).await;
+            let is_it = |response: &HttpResponse| match value {
+                Some(value) => response.status == 200 && response.body == value.as_bytes(),
+                None => response.status == 404,
             };
-            said.iter().all(is_it).then_some(())
+            responses.iter().all(is_it).then_some(())
         })
         .await;
     }
 }
 
 /// Waits until all five holders of an object have a copy.
-async fn published(http: &Http, id: &str) {
-    eventually("all five have a copy", SETTLE, async || {
-        let location = http.get(&format!("{}/location", at(id))).await.ok();
+async fn wait_until_published(http: &Http, id: &str) {
+    eventually("all five have a copy", CONVERGE_TIMEOUT, async || {
+        let location = http.get(&format!("{}/location", object_path(id))).await.ok();
         let holders = location["holders"].as_array()?;
         let has_copy = |holder: &Value| holder["record"].is_object();
         (holders.len() == 5 && holders.iter().all(has_copy)).then_some(())
@@ -130,7 +134,7 @@ async fn any_node_reads_and_writes_any_object() {
             let id = unique(&format!("life-{mode}"));
             let [a, b, c] = [0, 1, 2].map(|n| &clients[(first + n) % GROUPS]);
             put(a, &id, "one", mode, &[]).await.expect(201);
-            reads_everywhere(&clients, &id, Some("one")).await;
+            wait_until_read_everywhere(&clients, &id, Some("one")).await;
             let read = get(b, &id, "safe").await.expect(200);
             let home = read.header("nomad-home").to_owned();
             assert_eq!(read.header("nomad-source"), "home");
@@ -140,23 +144,24 @@ async fn any_node_reads_and_writes_any_object() {
             put(c, &id, "no", "safe", &[("if-none-match", "*")]).await.expect(412);
             put(b, &id, "two", "safe", &[("if-match", &version)]).await.expect(204);
             put(c, &id, "no", "safe", &[("if-match", &version)]).await.expect(412);
-            reads_everywhere(&clients, &id, Some("two")).await;
-            let deleted = c.call("DELETE", &at(&id)).header("nomad-mode", mode).send().await;
+            wait_until_read_everywhere(&clients, &id, Some("two")).await;
+            let deleted =
+                c.call("DELETE", &object_path(&id)).header("nomad-mode", mode).send().await;
             deleted.expect(204);
-            reads_everywhere(&clients, &id, None).await;
+            wait_until_read_everywhere(&clients, &id, None).await;
         }
     }
     // Whoever writes an object again and again looks for it once.
-    let (id, far) = (unique("again"), &clients[1]);
+    let (id, remote) = (unique("again"), &clients[1]);
     put(&clients[0], &id, "0", "safe", &[]).await.expect(201);
-    put(far, &id, "1", "fast", &[]).await.expect(204);
-    let asked = far.figure("nomad_overlay_asked_total").await;
+    put(remote, &id, "1", "fast", &[]).await.expect(204);
+    let requests = remote.metric("nomad_overlay_asked_total").await;
     for turn in 2..100 {
-        put(far, &id, turn.to_string(), "fast", &[]).await.expect(204);
+        put(remote, &id, turn.to_string(), "fast", &[]).await.expect(204);
     }
-    let asked = far.figure("nomad_overlay_asked_total").await - asked;
-    assert!(asked < 100, "holders were asked {asked} times");
-    reads_everywhere(&clients, &id, Some("99")).await;
+    let requests = remote.metric("nomad_overlay_asked_total").await - requests;
+    assert!(requests < 100, "holders were asked {requests} times");
+    wait_until_read_everywhere(&clients, &id, Some("99")).await;
     let missing = unique("missing");
     for http in &clients {
         get(http, &missing, "safe").await.expect(404);
@@ -166,37 +171,37 @@ async fn any_node_reads_and_writes_any_object() {
 
 /// Goal: of creates of one id through all groups at the same moment one succeeds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_id_is_unique_in_the_whole_network() {
+async fn concurrent_creates_across_groups_have_one_winner() {
     let cluster = network().await;
     let clients = clients(&cluster);
     let ids: Vec<_> = (0..50).map(|_| unique("claimed")).collect();
-    let start = started();
+    let start = instant_now();
     let all = ids.iter().map(async |id| {
         let puts = clients.iter().enumerate().map(async |(group, http)| {
             let value = group.to_string();
-            let answer = put_surely(http, id, &value, "safe", ("if-none-match", "*")).await;
-            match answer.status {
+            let response = put_with_retry(http, id, &value, "safe", ("if-none-match", "*")).await;
+            match response.status {
                 201 => Some(value),
                 412 => None,
-                _ => panic!("{id}: {}", answer.text()),
+                _ => panic!("{id}: {}", response.text()),
             }
         });
         let won: Vec<_> = join_all(puts).await.into_iter().flatten().collect();
         assert_eq!(won.len(), 1, "{id} was created {} times: {won:?}", won.len());
-        reads_everywhere(&clients, id, Some(&won[0])).await;
+        wait_until_read_everywhere(&clients, id, Some(&won[0])).await;
     });
     join_all(all).await;
-    say(&format!("50 ids through {GROUPS} groups in {:?}", start.elapsed()));
+    report(&format!("50 ids through {GROUPS} groups in {:?}", start.elapsed()));
 }
 
 /// Goal: a counter loses nothing while the object moves from group to group.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_counter_loses_nothing_while_its_object_moves() {
+async fn counter_loses_no_increment_during_transfers() {
     const TURNS: usize = 20;
     let cluster = network().await;
     let (clients, id) = (clients(&cluster), unique("counter"));
     put(&clients[0], &id, "0", "safe", &[]).await.expect(201);
-    let views = cluster.groups(SETTLE).await;
+    let views = cluster.wait_for_groups(CONVERGE_TIMEOUT).await;
     let names: Vec<_> = views.into_iter().map(|view| view.group).collect();
     let counting = clients.iter().map(async |http| {
         let mut done = 0;
@@ -209,11 +214,11 @@ async fn a_counter_loses_nothing_while_its_object_moves() {
             let next = read.text().parse::<usize>().unwrap() + 1;
             let version = read.header("etag").to_owned();
             let condition = ("if-match", version.as_str());
-            let answer = put_surely(http, &id, next.to_string(), "safe", condition).await;
-            match answer.status {
+            let response = put_with_retry(http, &id, next.to_string(), "safe", condition).await;
+            match response.status {
                 204 => done += 1,
                 412 => {}
-                _ => panic!("{}", answer.text()),
+                _ => panic!("{}", response.text()),
             }
         }
     });
@@ -221,9 +226,9 @@ async fn a_counter_loses_nothing_while_its_object_moves() {
         let mut homes = BTreeSet::new();
         for turn in 1.. {
             let to = &names[turn % names.len()];
-            let path = format!("{}/home", at(&id));
-            let answer = clients[turn % GROUPS].post(&path, &json!({ "group": to })).await;
-            if answer.status == 204 {
+            let path = format!("{}/home", object_path(&id));
+            let response = clients[turn % GROUPS].post(&path, &json!({ "group": to })).await;
+            if response.status == 204 {
                 homes.insert(to.clone());
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -236,9 +241,9 @@ async fn a_counter_loses_nothing_while_its_object_moves() {
     let (_, homes) = tokio::join!(join_all(counting), moving);
     assert_eq!(homes, GROUPS);
     let counted = (TURNS * GROUPS).to_string();
-    reads_everywhere(&clients, &id, Some(&counted)).await;
+    wait_until_read_everywhere(&clients, &id, Some(&counted)).await;
     for http in &clients {
-        let location = http.get(&format!("{}/location", at(&id))).await.ok();
+        let location = http.get(&format!("{}/location", object_path(&id))).await.ok();
         assert!(location["home"]["group"].is_string(), "{location}");
         // Whichever node is asked: those that keep it are members of its home.
         assert_eq!(location["replicas"].as_array().unwrap().len(), MEMBERS, "{location}");
@@ -247,38 +252,41 @@ async fn a_counter_loses_nothing_while_its_object_moves() {
 
 /// Goal: the metrics show the way of an object: its claim, a look-up, its move, and a request that follows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn claims_look_ups_moves_and_redirects_are_counted() {
+async fn claims_lookups_transfers_and_redirects_are_counted() {
     let cluster = network().await;
     let (clients, id) = (clients(&cluster), unique("counted"));
     let [first, reader, second] = [&clients[0], &clients[1], &clients[2]];
-    let count = async |http: &Http, name| http.figure(&format!("nomad_homes_{name}_total")).await;
+    let count = async |http: &Http, name| http.metric(&format!("nomad_homes_{name}_total")).await;
     let reaches = async |http: &Http, name, least| {
-        eventually(name, SETTLE, async || (count(http, name).await >= least).then_some(())).await;
+        eventually(name, CONVERGE_TIMEOUT, async || {
+            (count(http, name).await >= least).then_some(())
+        })
+        .await;
     };
-    put_surely(first, &id, "one", "safe", ("if-none-match", "*")).await.expect(201);
+    put_with_retry(first, &id, "one", "safe", ("if-none-match", "*")).await.expect(201);
     reaches(first, "claims_granted", 1).await;
-    reads_everywhere(&clients, &id, Some("one")).await;
+    wait_until_read_everywhere(&clients, &id, Some("one")).await;
     reaches(reader, "look_ups", 1).await;
     // The holders, then the home.
     reaches(reader, "look_up_hops", 2).await;
     assert_eq!((count(reader, "redirects").await, count(first, "moves").await), (0, 0));
     let to = json!({ "group": cluster.view(2 * MEMBERS).await.unwrap().group });
-    first.post(&format!("{}/home", at(&id)), &to).await.expect(204);
+    first.post(&format!("{}/home", object_path(&id)), &to).await.expect(204);
     reaches(first, "moves", 1).await;
-    reads_everywhere(&clients, &id, Some("one")).await;
+    wait_until_read_everywhere(&clients, &id, Some("one")).await;
     reaches(reader, "redirects", 1).await;
     assert_eq!((count(reader, "claims_granted").await, count(second, "moves").await), (0, 0));
 }
 
 /// Says that a group is lost, or asks what would be left of it.
-async fn adopt(http: &Http, group: &str, query: &str) -> Answer {
+async fn adopt(http: &Http, group: &str, query: &str) -> HttpResponse {
     http.call("POST", &format!("/nomad/v1/groups/{group}/adopt{query}")).send().await
 }
 
 /// Goal: the objects of a group that is lost for good are read at once, and changed again once an operator has said that it is lost. Its
 /// members, started again all the same, join anew and undo nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_group_is_taken_over_and_undoes_nothing_when_it_comes_back() {
+async fn lost_group_is_adopted_and_return_reverts_nothing() {
     let mut cluster = network().await;
     let clients = clients(&cluster);
     let [here, there, gone] = [&clients[0], &clients[1], &clients[2]];
@@ -286,7 +294,7 @@ async fn a_lost_group_is_taken_over_and_undoes_nothing_when_it_comes_back() {
     let [stays, changed, deleted, late] = ["stays", "changed", "deleted", "late"].map(unique);
     for id in [&stays, &changed, &deleted, &late] {
         put(gone, id, "one", "safe", &[]).await.expect(201);
-        eventually(&format!("{id} is published"), SETTLE, async || {
+        eventually(&format!("{id} is published"), CONVERGE_TIMEOUT, async || {
             let read = get(here, id, "fast").await;
             (read.status == 200 && read.header("nomad-source") == "overlay").then_some(())
         })
@@ -304,10 +312,10 @@ async fn a_lost_group_is_taken_over_and_undoes_nothing_when_it_comes_back() {
         }
     }
     // At first those who knew where the objects live are missing too.
-    let way_out = format!("nomad adopt {lost}");
-    eventually("a refusal names the way out", SETTLE, async || {
+    let hint = format!("nomad adopt {lost}");
+    eventually("a refusal names the way out", CONVERGE_TIMEOUT, async || {
         let refused = put(here, &changed, "no", "safe", &[("if-none-match", "*")]).await;
-        (refused.status == 503 && refused.text().contains(&way_out)).then_some(())
+        (refused.status == 503 && refused.text().contains(&hint)).then_some(())
     })
     .await;
 
@@ -323,7 +331,7 @@ async fn a_lost_group_is_taken_over_and_undoes_nothing_when_it_comes_back() {
     assert!(declared["lostSince"].is_u64(), "{declared}");
 
     let mut tries = 0;
-    eventually("an object is taken over and changed", SETTLE, async || {
+    eventually("an object is taken over and changed", CONVERGE_TIMEOUT, async || {
         tries += 1;
         let written = put(there, &changed, "two", "safe", &[]).await;
         if tries == 1 && written.status == 204 {
@@ -333,40 +341,45 @@ async fn a_lost_group_is_taken_over_and_undoes_nothing_when_it_comes_back() {
         (written.status == 204).then_some(())
     })
     .await;
-    eventually("one is deleted", SETTLE, async || {
-        let call = there.call("DELETE", &at(&deleted)).header("nomad-mode", "safe");
+    eventually("one is deleted", CONVERGE_TIMEOUT, async || {
+        let call = there.call("DELETE", &object_path(&deleted)).header("nomad-mode", "safe");
         [204, 404].contains(&call.send().await.status).then_some(())
     })
     .await;
     // What was heard of it last counts, and then changes.
-    let known = eventually("one is read", SETTLE, async || {
+    let known = eventually("one is read", CONVERGE_TIMEOUT, async || {
         let read = get(here, &late, "safe").await;
         (read.status == 200).then(|| read.text())
     })
     .await;
-    eventually("and changed", SETTLE, async || {
+    eventually("and changed", CONVERGE_TIMEOUT, async || {
         (put(here, &late, "three", "safe", &[]).await.status == 204).then_some(())
     })
     .await;
-    let adopted = here.figure("nomad_adoptions_total").await;
-    let adopted = adopted + there.figure("nomad_adoptions_total").await;
+    let adopted = here.metric("nomad_adoptions_total").await;
+    let adopted = adopted + there.metric("nomad_adoptions_total").await;
     assert!(adopted >= 3, "{adopted}");
 
     cluster.start(2 * MEMBERS..3 * MEMBERS).await;
     let back = cluster.node(2 * MEMBERS).http();
     cluster
-        .eventually("the members of the lost group are in another one", SETTLE, async || {
-            let views = cluster.views(2 * MEMBERS..3 * MEMBERS).await;
-            let is_back = |view: &Option<View>| {
-                view.as_ref()
-                    .is_some_and(|view| view.ready && !view.group.is_empty() && view.group != lost)
-            };
-            views.iter().all(is_back).then_some(())
-        })
+        .eventually(
+            "the members of the lost group are in another one",
+            CONVERGE_TIMEOUT,
+            async || {
+                let views = cluster.views(2 * MEMBERS..3 * MEMBERS).await;
+                let is_back = |view: &Option<View>| {
+                    view.as_ref().is_some_and(|view| {
+                        view.ready && !view.group.is_empty() && view.group != lost
+                    })
+                };
+                views.iter().all(is_back).then_some(())
+            },
+        )
         .await;
     if known == "one" {
         // Nobody knew of the last change. It is kept for whoever misses it.
-        eventually("what had to go is in the lost-and-found", SETTLE, async || {
+        eventually("what had to go is in the lost-and-found", CONVERGE_TIMEOUT, async || {
             let all = back.get("/nomad/v1/lost").await.ok();
             let items = all["items"].as_array().unwrap().clone();
             items.iter().any(|item| item["id"] == late.as_str()).then_some(())
@@ -374,16 +387,16 @@ async fn a_lost_group_is_taken_over_and_undoes_nothing_when_it_comes_back() {
         .await;
     }
     let all = [here.clone(), there.clone(), back];
-    reads_everywhere(&all, &changed, Some("two")).await;
-    reads_everywhere(&all, &deleted, None).await;
-    reads_everywhere(&all, &late, Some("three")).await;
-    reads_everywhere(&all, &stays, Some("one")).await;
+    wait_until_read_everywhere(&all, &changed, Some("two")).await;
+    wait_until_read_everywhere(&all, &deleted, None).await;
+    wait_until_read_everywhere(&all, &late, Some("three")).await;
+    wait_until_read_everywhere(&all, &stays, Some("one")).await;
 }
 
 /// Goal: when most of the network has gone at once, all that lived there is still read in mode fast, at once. Of the five nodes that have
 /// copies of an object, one or two are left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_lived_in_most_of_the_network_is_read_at_once_when_that_has_gone() {
+async fn fast_reads_survive_loss_of_most_nodes() {
     const OBJECTS: usize = 40;
     /// Long for a read, and short for a time-out of a home.
     const LIMIT: Duration = Duration::from_secs(2);
@@ -394,39 +407,43 @@ async fn what_lived_in_most_of_the_network_is_read_at_once_when_that_has_gone() 
     for (id, http) in ids.iter().zip(gone.iter().cycle()) {
         put(http, id, id, "safe", &[]).await.expect(201);
     }
-    join_all(ids.iter().map(|id| published(left, id))).await;
+    join_all(ids.iter().map(|id| wait_until_published(left, id))).await;
     for number in MEMBERS..GROUPS * MEMBERS {
         cluster.kill_9(number);
     }
     let mut longest = Duration::ZERO;
-    for door in 0..MEMBERS {
-        let http = cluster.node(door).http();
+    for reader in 0..MEMBERS {
+        let http = cluster.node(reader).http();
         for id in &ids {
-            let start = started();
+            let start = instant_now();
             assert_eq!(get(&http, id, "fast").await.expect(200).text(), *id);
             longest = longest.max(start.elapsed());
         }
         // Silence does not say that there is nothing.
         get(&http, &unique("missing"), "fast").await.expect(503);
     }
-    say(&format!("{OBJECTS} objects are read by two nodes; the slowest read took {longest:?}"));
+    report(&format!("{OBJECTS} objects are read by two nodes; the slowest read took {longest:?}"));
     assert!(longest < LIMIT, "{longest:?}");
 }
 
 /// Goal: other groups hear of a change though the member that made it is killed before it has published it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_changes_of_a_killed_member_are_published() {
-    let mut cluster = network_of(2, 3).await;
+async fn last_changes_of_killed_member_are_published() {
+    let mut cluster = start_network(2, 3).await;
     let (here, there) = (cluster.node(1).http(), cluster.node(3).http());
     let [changed, deleted] = ["changed", "deleted"].map(unique);
     for id in [&changed, &deleted] {
-        put_surely(&here, id, "one", "safe", ("if-none-match", "*")).await.expect(201);
-        published(&there, id).await;
+        put_with_retry(&here, id, "one", "safe", ("if-none-match", "*")).await.expect(201);
+        wait_until_published(&there, id).await;
     }
-    put_surely(&here, &changed, "two", "safe", ("if-match", "*")).await.expect(204);
-    here.call("DELETE", &at(&deleted)).header("nomad-mode", "safe").send().await.expect(204);
+    put_with_retry(&here, &changed, "two", "safe", ("if-match", "*")).await.expect(204);
+    here.call("DELETE", &object_path(&deleted))
+        .header("nomad-mode", "safe")
+        .send()
+        .await
+        .expect(204);
     cluster.kill_9(1);
-    eventually("the copies say what was done last", SETTLE, async || {
+    eventually("the copies say what was done last", CONVERGE_TIMEOUT, async || {
         let is_changed = get(&there, &changed, "fast").await.body == "two";
         (is_changed && get(&there, &deleted, "fast").await.status == 404).then_some(())
     })
@@ -435,7 +452,7 @@ async fn the_last_changes_of_a_killed_member_are_published() {
 
 /// Goal: a move ends though the node that carries it is killed in the middle, and nobody asks for the object.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_ends_though_its_mover_is_killed() {
+async fn transfer_completes_after_coordinator_is_killed() {
     const OBJECTS: usize = 300;
     /// What `actors.md` says is ten minutes; after a start it is seconds.
     const LIMIT: Duration = Duration::from_secs(30);
@@ -445,14 +462,14 @@ async fn a_move_ends_though_its_mover_is_killed() {
     let ids: Vec<_> = (0..OBJECTS).map(|_| unique("moving")).collect();
     let puts = stream::iter(&ids).map(async |id| {
         let put = || put(&first, id, "x", "safe", &[]);
-        eventually("an object is created", SETTLE, async || {
+        eventually("an object is created", CONVERGE_TIMEOUT, async || {
             (put().await.status < 300).then_some(())
         })
         .await;
     });
     puts.buffer_unordered(8).collect::<Vec<_>>().await;
     let moves = ids.iter().map(|id| {
-        let call = first.call("POST", &format!("{}/home", at(id)));
+        let call = first.call("POST", &format!("{}/home", object_path(id)));
         call.json(&json!({ "group": to })).try_send()
     });
     // All are under way at the same time, so that some are between two groups when the node is killed.
@@ -464,36 +481,37 @@ async fn a_move_ends_though_its_mover_is_killed() {
     drop(moves);
     cluster.start([0]).await;
     // The other member looks at its own register alone: no group is asked that has the object on its way.
-    let is_settled = async |id: &String| {
-        let location = second.get(&format!("{}/location", at(id))).await;
+    let has_home = async |id: &String| {
+        let location = second.get(&format!("{}/location", object_path(id))).await;
         location.status == 200 && {
             let location = location.json();
             location["home"].is_object() && location["onItsWay"].is_null()
         }
     };
-    let start = started();
+    let start = instant_now();
     let what = format!("{OBJECTS} objects live somewhere");
-    let settled = cluster.eventually(&what, LIMIT, async || {
-        let settled = join_all(ids.iter().map(is_settled)).await;
-        settled.into_iter().all(|is_settled| is_settled).then_some(())
+    let housed = cluster.eventually(&what, LIMIT, async || {
+        let housed = join_all(ids.iter().map(has_home)).await;
+        housed.into_iter().all(|has_home| has_home).then_some(())
     });
-    settled.await;
-    say(&format!("settled in {:?}", start.elapsed()));
+    housed.await;
+    report(&format!("settled in {:?}", start.elapsed()));
     let clients = clients(&cluster);
-    join_all(ids.iter().take(20).map(|id| reads_everywhere(&clients, id, Some("x")))).await;
+    join_all(ids.iter().take(20).map(|id| wait_until_read_everywhere(&clients, id, Some("x"))))
+        .await;
 }
 
 /// Goal: who is near is told by any node, wherever the objects live; and a move through any node shows everywhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_node_tells_who_is_near() {
+async fn any_node_serves_nearby_across_groups() {
     let cluster = network().await;
     let clients = clients(&cluster);
     let prefix = unique("walker");
     let ids: Vec<_> = (0..6).map(|number| format!("{prefix}:{number}")).collect();
     for (number, id) in ids.iter().enumerate() {
         let (http, mode) = (&clients[number % GROUPS], ["safe", "fast"][number % 2]);
-        let at = format!("{number},1");
-        put(http, id, "here", mode, &[("nomad-position", &at)]).await.expect(201);
+        let position = format!("{number},1");
+        put(http, id, "here", mode, &[("nomad-position", &position)]).await.expect(201);
     }
     let near = async |http: &Http, mode: &str| {
         let path = format!("/nomad/v1/nearby?x=0&y=1&limit=9&prefix={prefix}");
@@ -505,7 +523,7 @@ async fn any_node_tells_who_is_near() {
     };
     let all_say = async |what: &str, wanted: &[&String]| {
         let wanted: Vec<_> = wanted.iter().map(|id| json!(id).to_string()).collect();
-        eventually(what, SETTLE, async || {
+        eventually(what, CONVERGE_TIMEOUT, async || {
             for http in &clients {
                 for mode in ["safe", "fast"] {
                     if near(http, mode).await.as_ref() != Some(&wanted) {
@@ -521,7 +539,8 @@ async fn any_node_tells_who_is_near() {
     // Each is moved through another group than the one that it was put through.
     for (number, id) in ids.iter().enumerate() {
         let (http, mode) = (&clients[(number + 1) % GROUPS], ["safe", "fast"][number % 2]);
-        let call = http.call("PUT", &format!("{}/position", at(id))).header("nomad-mode", mode);
+        let call =
+            http.call("PUT", &format!("{}/position", object_path(id))).header("nomad-mode", mode);
         let to = json!({ "x": 9 - number, "y": 1 }).to_string();
         call.body(to).send().await.expect(204);
     }
@@ -530,17 +549,17 @@ async fn any_node_tells_who_is_near() {
 
 /// Goal: a group that ends gives its objects away, and leaves nothing behind that keeps an id from being used again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_ends_gives_its_objects_away() {
+async fn draining_group_transfers_its_objects() {
     const OBJECTS: usize = 40;
     let mut cluster = Cluster::new().env("NODE_MAXPEERS", MEMBERS);
     for _ in 0..=MEMBERS {
         cluster.add(Role::Peer).await;
     }
-    let is_open = async || {
+    let is_federated = async || {
         let views: Option<Vec<_>> = cluster.views(0..=MEMBERS).await.into_iter().collect();
         views?.iter().all(|view| view.document["open"] == true).then_some(())
     };
-    cluster.eventually("two groups that know of each other", SETTLE, is_open).await;
+    cluster.eventually("two groups that know of each other", CONVERGE_TIMEOUT, is_federated).await;
     // The node that is in a group by itself, and one of the others.
     let views: Vec<_> = cluster.views(0..=MEMBERS).await.into_iter().flatten().collect();
     let last = views.iter().position(|view| view.members.len() == 1).unwrap();
@@ -549,23 +568,28 @@ async fn a_group_that_ends_gives_its_objects_away() {
     let ids: Vec<_> = (0..OBJECTS).map(|_| unique("left")).collect();
     for id in &ids {
         let made = async || (put(&leaver, id, "x", "safe", &[]).await.status < 300).then_some(());
-        eventually("an object is created", SETTLE, made).await;
+        eventually("an object is created", CONVERGE_TIMEOUT, made).await;
     }
-    let (deleted, kept) = ids.split_at(OBJECTS / 4);
+    let (deleted, live) = ids.split_at(OBJECTS / 4);
     for id in deleted {
-        leaver.call("DELETE", &at(id)).header("nomad-mode", "safe").send().await.expect(204);
+        leaver
+            .call("DELETE", &object_path(id))
+            .header("nomad-mode", "safe")
+            .send()
+            .await
+            .expect(204);
     }
     let home = views[(last + 1) % views.len()].group.clone();
     leaver.call("POST", "/nomad/v1/leave").send().await;
-    for id in kept {
+    for id in live {
         let moved = async || {
             let read = get(&other, id, "safe").await;
             (read.status == 200 && read.header("nomad-home") == home).then_some(())
         };
-        eventually(&format!("{id} lives in the other group"), SETTLE, moved).await;
+        eventually(&format!("{id} lives in the other group"), CONVERGE_TIMEOUT, moved).await;
     }
     cluster
-        .eventually("the node is in no group", SETTLE, async || {
+        .eventually("the node is in no group", CONVERGE_TIMEOUT, async || {
             cluster.view(last).await.filter(|view| view.group.is_empty()).map(drop)
         })
         .await;
@@ -578,7 +602,7 @@ async fn a_group_that_ends_gives_its_objects_away() {
 /// Goal: where two groups that did not know of each other have the same id, one object stays, for both, and the other one is kept in the
 /// lost-and-found.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_objects_with_one_id_one_stays_when_their_groups_meet() {
+async fn fork_resolves_to_one_object_when_groups_meet() {
     let mut cluster = Cluster::new().env("NODE_MAXPEERS", 1);
     let apart = [cluster.builder_without_bootstrap(), cluster.builder_without_bootstrap()];
     cluster.add_all(apart).await;
@@ -592,16 +616,18 @@ async fn of_two_objects_with_one_id_one_stays_when_their_groups_meet() {
     let third = cluster.builder_without_bootstrap();
     let [first, second] = [0, 1].map(|node| cluster.node(node).overlay());
     cluster.add_all([third.arg("--bootstrap").arg(&first).arg("--bootstrap").arg(&second)]).await;
-    let (value, home) = eventually("both read the same object", SETTLE * 2, async || {
-        let said = join_all(clients.iter().map(|http| get(http, &both, "safe"))).await;
-        let is_one = said.iter().all(|answer| answer.status == 200 && answer.body == said[0].body);
-        is_one.then(|| (said[0].text(), said[0].header("nomad-home").to_owned()))
+    let (value, home) = eventually("both read the same object", CONVERGE_TIMEOUT * 2, async || {
+        let responses = join_all(clients.iter().map(|http| get(http, &both, "safe"))).await;
+        let is_one = responses
+            .iter()
+            .all(|response| response.status == 200 && response.body == responses[0].body);
+        is_one.then(|| (responses[0].text(), responses[0].header("nomad-home").to_owned()))
     })
     .await;
-    reads_everywhere(&clients, &alike, Some("same")).await;
-    let lost = eventually("the other one is kept", SETTLE, async || {
+    wait_until_read_everywhere(&clients, &alike, Some("same")).await;
+    let lost = eventually("the other one is kept", CONVERGE_TIMEOUT, async || {
         let lists = clients.iter().map(|http| http.call("GET", "/nomad/v1/lost").send());
-        let lists: Vec<_> = join_all(lists).await.iter().map(Answer::json).collect();
+        let lists: Vec<_> = join_all(lists).await.iter().map(HttpResponse::json).collect();
         let items: Vec<_> =
             lists.iter().filter_map(|list| list["items"].as_array()).flatten().cloned().collect();
         (!items.is_empty()).then_some(items)

@@ -4,36 +4,37 @@ use futures::future::join_all;
 
 use crate::{
     network::{
-        GROUPS, MEMBERS, PASSED_OVER, at, clients, get, network, put_surely, reads_everywhere,
+        GROUPS, MEMBERS, RETRY_TIMEOUT, clients, get, network, object_path, put_with_retry,
+        wait_until_read_everywhere,
     },
     support::{
-        cluster::SETTLE,
+        cluster::CONVERGE_TIMEOUT,
         eventually,
         http::Http,
-        liar::{LIE, Liar, Lie},
-        say, unique,
+        liar::{ByzantineHolder, LIE, Lie},
+        report, unique,
     },
 };
 
 const OBJECTS: usize = 6;
 
 /// How often all nodes together have found this fault in requests or answers of others.
-async fn found(nodes: &[Http], word: &str, fault: &str) -> u64 {
-    let name = format!("nomad_overlay_false_words_total{{word=\"{word}\",fault=\"{fault}\"}}");
-    join_all(nodes.iter().map(|http| http.figure(&name))).await.into_iter().sum()
+async fn fault_count(nodes: &[Http], kind: &str, fault: &str) -> u64 {
+    let name = format!("nomad_overlay_false_words_total{{word=\"{kind}\",fault=\"{fault}\"}}");
+    join_all(nodes.iter().map(|http| http.metric(&name))).await.into_iter().sum()
 }
 
 /// Goal: one holder that lies changes no answer, makes no second home, and what it says is counted by what is wrong with it. Method: a node
 /// that speaks by hand holds most objects of a network of seven, and lies in each way in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_holder_that_lies_changes_nothing_and_is_counted() {
+async fn byzantine_holder_is_tolerated_and_counted() {
     let cluster = network().await;
     let clients = clients(&cluster);
     let nodes: Vec<_> = cluster.running().into_iter().map(|n| cluster.node(n).http()).collect();
     let known: Vec<_> = cluster.running().into_iter().map(|n| cluster.node(n).overlay()).collect();
-    let liar = Liar::start(cluster.network(), &known);
-    eventually("all nodes take the liar for one of theirs", SETTLE, async || {
-        let known = join_all(nodes.iter().map(|http| http.figure("nomad_overlay_nodes"))).await;
+    let liar = ByzantineHolder::start(cluster.network(), &known);
+    eventually("all nodes take the liar for one of theirs", CONVERGE_TIMEOUT, async || {
+        let known = join_all(nodes.iter().map(|http| http.metric("nomad_overlay_nodes"))).await;
         known.iter().all(|count| *count == (GROUPS * MEMBERS) as u64 + 1).then_some(())
     })
     .await;
@@ -42,18 +43,23 @@ async fn one_holder_that_lies_changes_nothing_and_is_counted() {
     let gone: Vec<_> = (0..OBJECTS).map(|_| unique("gone")).collect();
     for (number, id) in ids.iter().chain(&gone).enumerate() {
         let http = &clients[number % GROUPS];
-        put_surely(http, id, "0", "safe", ("if-none-match", "*")).await.expect(201);
+        put_with_retry(http, id, "0", "safe", ("if-none-match", "*")).await.expect(201);
     }
     // So that the liar has them.
-    join_all(ids.iter().map(|id| reads_everywhere(&clients, id, Some("0")))).await;
+    join_all(ids.iter().map(|id| wait_until_read_everywhere(&clients, id, Some("0")))).await;
     for id in &gone {
-        clients[0].call("DELETE", &at(id)).header("nomad-mode", "safe").send().await.expect(204);
+        clients[0]
+            .call("DELETE", &object_path(id))
+            .header("nomad-mode", "safe")
+            .send()
+            .await
+            .expect(204);
     }
-    join_all(gone.iter().map(|id| reads_everywhere(&clients, id, None))).await;
+    join_all(gone.iter().map(|id| wait_until_read_everywhere(&clients, id, None))).await;
 
     for (turn, (name, lie)) in Lie::ALL.into_iter().enumerate() {
-        say(name);
-        liar.say(lie).await;
+        report(name);
+        liar.set_lie(lie).await;
         let (last, next) = (turn.to_string(), (turn + 1).to_string());
         let changed = ids.iter().enumerate().map(async |(number, id)| {
             for http in &clients {
@@ -61,7 +67,7 @@ async fn one_holder_that_lies_changes_nothing_and_is_counted() {
                 assert!(near.status != 200 || near.text() != LIE, "{name}: {id} is a lie");
             }
             let http = &clients[(number + turn) % GROUPS];
-            let read = eventually(&format!("{name}: {id} is read"), PASSED_OVER, async || {
+            let read = eventually(&format!("{name}: {id} is read"), RETRY_TIMEOUT, async || {
                 let read = get(http, id, "safe").await;
                 (![429, 503, 504].contains(&read.status)).then_some(read)
             })
@@ -69,15 +75,15 @@ async fn one_holder_that_lies_changes_nothing_and_is_counted() {
             .expect(200);
             assert_eq!(read.text(), last, "{name}: {id}");
             let version = read.header("etag").to_owned();
-            put_surely(http, id, &next, "safe", ("if-match", &version)).await.expect(204);
-            reads_everywhere(&clients, id, Some(&next)).await;
+            put_with_retry(http, id, &next, "safe", ("if-match", &version)).await.expect(204);
+            wait_until_read_everywhere(&clients, id, Some(&next)).await;
         });
         join_all(changed).await;
-        join_all(gone.iter().map(|id| reads_everywhere(&clients, id, None))).await;
+        join_all(gone.iter().map(|id| wait_until_read_everywhere(&clients, id, None))).await;
         let created = (0..OBJECTS).map(async |_| {
             let id = unique("new");
             let puts = clients.iter().map(async |http| {
-                put_surely(http, &id, "new", "safe", ("if-none-match", "*")).await.status == 201
+                put_with_retry(http, &id, "new", "safe", ("if-none-match", "*")).await.status == 201
             });
             let won = join_all(puts).await.into_iter().filter(|won| *won).count();
             assert_eq!(won, 1, "{name}: {id} has {won} homes");
@@ -85,7 +91,7 @@ async fn one_holder_that_lies_changes_nothing_and_is_counted() {
         join_all(created).await;
     }
 
-    for (word, fault) in [
+    for (kind, fault) in [
         ("request", "malformed"),
         ("request", "oversized"),
         ("request", "unsigned"),
@@ -96,7 +102,7 @@ async fn one_holder_that_lies_changes_nothing_and_is_counted() {
         ("answer", "unsigned"),
         ("answer", "early"),
     ] {
-        let count = found(&nodes, word, fault).await;
-        assert!(count > 0, "no {fault} {word} was counted");
+        let count = fault_count(&nodes, kind, fault).await;
+        assert!(count > 0, "no {fault} {kind} was counted");
     }
 }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 
 use crate::{
-    network::{at, clients, get, network, put_surely},
-    support::{cluster::SETTLE, eventually, unique},
+    network::{clients, get, network, object_path, put_with_retry},
+    support::{cluster::CONVERGE_TIMEOUT, eventually, unique},
 };
 
 /// `overlay.inlineBytes` and `node.storage.maxObjectBytes`, as they are if nobody says otherwise.
@@ -21,7 +21,7 @@ fn value(size: usize) -> Bytes {
 
 /// Goal: a value of any length that a node takes is read and changed through another group as at home.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn objects_of_every_length_go_between_groups_in_each_mode() {
+async fn all_value_sizes_work_across_groups() {
     let cluster = network().await;
     let clients = clients(&cluster);
     let (here, there) = (&clients[0], &clients[1]);
@@ -29,7 +29,7 @@ async fn objects_of_every_length_go_between_groups_in_each_mode() {
         for http in [here, there] {
             for mode in ["safe", "fast", "parallel"] {
                 let what = format!("{id} is read, {mode}");
-                eventually(&what, SETTLE, async || {
+                eventually(&what, CONVERGE_TIMEOUT, async || {
                     let read = get(http, id, mode).await;
                     // A copy may be older, but never cut.
                     assert!(read.status != 200 || [1, size].contains(&read.body.len()), "{what}");
@@ -43,19 +43,20 @@ async fn objects_of_every_length_go_between_groups_in_each_mode() {
         let all = SIZES.map(async |size| {
             let id = unique(&format!("size-{size}-{mode}"));
             let (first, second) = (value(size), value(size));
-            put_surely(here, &id, &first, mode, ("if-none-match", "*")).await.expect(201);
+            put_with_retry(here, &id, &first, mode, ("if-none-match", "*")).await.expect(201);
             reads(&id, &first, size).await;
-            put_surely(there, &id, &second, mode, ("if-match", "*")).await.expect(204);
+            put_with_retry(there, &id, &second, mode, ("if-match", "*")).await.expect(204);
             reads(&id, &second, size).await;
             // From long to short, and back.
-            put_surely(there, &id, b"x", mode, ("if-match", "*")).await.expect(204);
+            put_with_retry(there, &id, b"x", mode, ("if-match", "*")).await.expect(204);
             reads(&id, &Bytes::from_static(b"x"), size).await;
-            put_surely(there, &id, &first, mode, ("if-match", "*")).await.expect(204);
+            put_with_retry(there, &id, &first, mode, ("if-match", "*")).await.expect(204);
             reads(&id, &first, size).await;
         });
         join_all(all).await;
         let id = unique("too-long");
-        let refused = there.call("PUT", &at(&id)).header("nomad-mode", mode).body(value(MAX + 1));
+        let refused =
+            there.call("PUT", &object_path(&id)).header("nomad-mode", mode).body(value(MAX + 1));
         refused.send().await.expect(413);
     }
 }

@@ -6,19 +6,18 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::support::{
-    ANSWER_LIMIT, assert_says,
+    RESPONSE_TIMEOUT, assert_mentions,
     cli::nomad,
     cluster::free_port,
-    eventually,
+    eventually, instant_now,
     node::{Builder, Node},
-    raw::Wire,
-    started,
+    raw::RawHttp,
 };
 
 /// Goal: an IPv6 address is advertised as a Kubernetes downward API gives it, without brackets and port, or with brackets; others
 /// join there.
 #[tokio::test]
-async fn nodes_that_advertise_an_ipv6_address_form_a_group() {
+async fn nodes_advertising_ipv6_form_group() {
     for host in ["::1", "[::1]"] {
         let builder = ["PEERSERVER", "SUPERPEERSERVER", "OVERLAYHOSTNAME", "GROUPSTORAGESERVER"]
             .iter()
@@ -41,10 +40,10 @@ async fn nodes_that_advertise_an_ipv6_address_form_a_group() {
 /// Goal: a node whose addresses to start from do not answer says so, and goes on saying so. It founds no group before each was
 /// tried for the whole window.
 #[tokio::test]
-async fn addresses_to_start_from_that_do_not_answer_are_named() {
+async fn unreachable_bootstrap_addresses_are_reported() {
     let window = Duration::from_secs(1);
     let silent = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
-    let start = started();
+    let start = instant_now();
     let builder = Node::builder().env("BOOTSTRAP_DISCOVERYWINDOW", "1s");
     let node =
         builder.arg("--bootstrap").arg(&silent[0]).arg("--bootstrap").arg(&silent[1]).start();
@@ -53,17 +52,17 @@ async fn addresses_to_start_from_that_do_not_answer_are_named() {
     let warnings: Vec<_> = lines.iter().filter(|line| line["places"].is_string()).collect();
     assert!(matches!(&warnings[..], [one] if one["level"] == "WARN"), "{warnings:?}");
     for address in &silent {
-        assert_says(&warnings[0].to_string(), address);
+        assert_mentions(&warnings[0].to_string(), address);
     }
     let named = node.status().await["silentBootstrap"].clone();
     assert_eq!(named.as_array().unwrap().len(), 2, "{named}");
     let page = nomad(["status"]).on(&node).ok().await.text();
-    assert_says(&page, &format!("no node answers at {}", silent[0]));
-    assert_says(&page, "connection refused");
+    assert_mentions(&page, &format!("no node answers at {}", silent[0]));
+    assert_mentions(&page, "connection refused");
     // It is found as soon as it is there.
     let port = silent[0].rsplit(':').next().unwrap();
-    let late = builder_at(port).started().await;
-    eventually("the late one to be found", ANSWER_LIMIT, async || {
+    let late = builder_with_overlay_port(port).started().await;
+    eventually("the late one to be found", RESPONSE_TIMEOUT, async || {
         let named = node.status().await["silentBootstrap"].clone();
         (named.as_array().unwrap().len() == 1).then_some(())
     })
@@ -71,29 +70,29 @@ async fn addresses_to_start_from_that_do_not_answer_are_named() {
     drop(late);
 }
 
-fn builder_at(overlay_port: &str) -> Builder {
+fn builder_with_overlay_port(overlay_port: &str) -> Builder {
     Node::builder().env("NODE_PORTS_OVERLAY", overlay_port)
 }
 
 /// Goal: whoever sends requests can see that a node stops before it takes none any more.
 #[tokio::test]
-async fn a_node_that_stops_says_so_and_goes_on_serving_for_a_while() {
+async fn stopping_node_serves_during_lame_duck() {
     let mut node = Node::builder().env("LIMITS_LAMEDUCK", "2s").start();
-    let start = started();
+    let start = instant_now();
     node.signal(Signal::TERM);
-    eventually("readiness to end", ANSWER_LIMIT, async || {
+    eventually("readiness to end", RESPONSE_TIMEOUT, async || {
         (node.http().get("/readyz").await.status == 503).then_some(())
     })
     .await;
     node.assert_serves().await;
     assert!(!node.has_exited());
-    assert_eq!(node.exited(ANSWER_LIMIT).await.code(), Some(0));
+    assert_eq!(node.exited(RESPONSE_TIMEOUT).await.code(), Some(0));
     assert!(start.elapsed() >= Duration::from_secs(2), "after {:?}", start.elapsed());
 }
 
 /// Goal: no signal but those that end a node ends it, and the log level can be changed by one and by a client.
 #[tokio::test]
-async fn the_log_level_changes_while_the_node_runs() {
+async fn log_level_changes_at_runtime() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("nomad.yaml");
     fs::write(&file, "log: { level: info }\n").unwrap();
@@ -107,20 +106,20 @@ async fn the_log_level_changes_while_the_node_runs() {
     };
     assert_eq!(level(&[]).await, "info\n");
     assert_eq!(level(&["info,nomad_api=debug"]).await, "info,nomad_api=debug\n");
-    assert_says(&nomad(["log-level", "loud"]).on(&node).fails(1).await, "loud");
+    assert_mentions(&nomad(["log-level", "loud"]).on(&node).fails(1).await, "loud");
     assert_eq!(level(&[]).await, "info,nomad_api=debug\n");
     fs::write(&file, "log: { level: 'info,nomad_node=debug' }\n").unwrap();
     node.signal(Signal::HUP);
-    eventually("the level of the file", ANSWER_LIMIT, async || {
+    eventually("the level of the file", RESPONSE_TIMEOUT, async || {
         (level(&[]).await == "info,nomad_node=debug\n").then_some(())
     })
     .await;
     // What cannot be read changes nothing.
     fs::write(&file, "log: { level: loud }\n").unwrap();
     node.signal(Signal::HUP);
-    let said = "log.level cannot be read again, and stays";
-    let warned = node.output().wait_for_msg(said, ANSWER_LIMIT).expect("a warning");
-    assert_says(&warned.to_string(), "loud");
+    let message = "log.level cannot be read again, and stays";
+    let warned = node.output().wait_for_msg(message, RESPONSE_TIMEOUT).expect("a warning");
+    assert_mentions(&warned.to_string(), "loud");
     assert_eq!(level(&[]).await, "info,nomad_node=debug\n");
     assert!(!node.has_exited());
     node.stop().await;
@@ -128,22 +127,22 @@ async fn the_log_level_changes_while_the_node_runs() {
 
 /// Goal: reading the configuration again cuts no request.
 #[tokio::test]
-async fn a_request_under_way_outlives_a_hangup() {
+async fn in_flight_request_survives_sighup() {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("nomad.yaml");
     fs::write(&file, "log: { level: info }\n").unwrap();
     let node = Node::builder().arg("--config").arg(file.to_str().unwrap()).start();
     let path = "/nomad/v1/objects/under-way";
-    let mut upload = Wire::slow_upload(&node.rest, path, 4).await.unwrap();
+    let mut upload = RawHttp::slow_upload(&node.rest, path, 4).await.unwrap();
     upload.write("bo").await;
     fs::write(&file, "log: { level: warn }\n").unwrap();
     node.signal(Signal::HUP);
-    eventually("the level of the file", ANSWER_LIMIT, async || {
+    eventually("the level of the file", RESPONSE_TIMEOUT, async || {
         (nomad(["log-level"]).on(&node).ok().await.text() == "warn\n").then_some(())
     })
     .await;
     upload.write("dy").await;
-    upload.answer().await.expect(201);
+    upload.read_response().await.expect(201);
     assert_eq!(node.http().get(path).await.expect(200).text(), "body");
 }
 
@@ -157,7 +156,7 @@ fn complaints(node: &Node) -> Vec<String> {
 /// Goal: nothing in a healthy life is worth a warning, so that a warning is worth a look. Method: a node alone, and a group of
 /// three, are started, written to, stopped and started again, twice.
 #[tokio::test]
-async fn a_healthy_life_has_no_warning() {
+async fn healthy_node_logs_no_warnings() {
     for count in [1, 3] {
         let dir = TempDir::new().unwrap();
         let port = free_port();
@@ -173,7 +172,7 @@ async fn a_healthy_life_has_no_warning() {
                     .arg(&format!("127.0.0.1:{port}")),
             }
         };
-        for life in 1..=3 {
+        for run in 1..=3 {
             let builders: Vec<_> = (0..count).map(builder).collect();
             let nodes = builders.iter().map(Builder::started);
             let mut nodes = futures::future::join_all(nodes).await;
@@ -182,9 +181,9 @@ async fn a_healthy_life_has_no_warning() {
             }
             nodes.iter().for_each(|node| node.signal(Signal::TERM));
             for node in &mut nodes {
-                assert_eq!(node.exited(ANSWER_LIMIT).await.code(), Some(0));
+                assert_eq!(node.exited(RESPONSE_TIMEOUT).await.code(), Some(0));
                 let complaints = complaints(node);
-                assert!(complaints.is_empty(), "life {life} of {count}: {complaints:#?}");
+                assert!(complaints.is_empty(), "life {run} of {count}: {complaints:#?}");
             }
         }
     }
@@ -192,7 +191,7 @@ async fn a_healthy_life_has_no_warning() {
 
 /// Goal: `nomad status` says what an operator asks first, and a repair can be had at once.
 #[tokio::test]
-async fn a_group_of_named_nodes_shows_its_majority_and_can_be_repaired() {
+async fn status_shows_names_and_majority_and_repair_runs() {
     let first = Node::builder().env("NODE_NAME", "edge-1").start();
     let overlay = first.overlay();
     let second = Node::builder().env("NODE_NAME", "edge-2").arg("--bootstrap").arg(&overlay);
@@ -200,12 +199,12 @@ async fn a_group_of_named_nodes_shows_its_majority_and_can_be_repaired() {
     nomad(["put", "a", "x", "--mode", "safe"]).on(&second).ok().await;
     let page = nomad(["status"]).on(&second).ok().await.text();
     for part in ["edge-1 12D3", "edge-2 12D3", "voters are up"] {
-        assert_says(&page, part);
+        assert_mentions(&page, part);
     }
-    assert_says(&second.http().get("/metrics").await.text(), r#"name="edge-2""#);
+    assert_mentions(&second.http().get("/metrics").await.text(), r#"name="edge-2""#);
     assert_eq!(second.running["nodeName"], "edge-2");
     let disk = second.status().await["store"]["diskBytes"].as_u64().unwrap();
     assert!((1..16 << 20).contains(&disk), "{disk} bytes on disk");
     let repaired = nomad(["repair"]).on(&second).ok().await.text();
-    assert_says(&repaired, "compared with 1 members");
+    assert_mentions(&repaired, "compared with 1 members");
 }

@@ -25,7 +25,7 @@ impl TraceService for Collector {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_spans_of_a_request_reach_the_collector_under_its_id() {
+async fn request_spans_are_exported_with_request_id() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let (spans, mut exported) = mpsc::channel(100);
@@ -35,8 +35,8 @@ async fn the_spans_of_a_request_reach_the_collector_under_its_id() {
     let collector = tokio::spawn(collector);
 
     let node = Node::builder().env("OTLP_ENDPOINT", endpoint).start();
-    let answer = node.http().call("PUT", "/nomad/v1/objects/traced").body("x").send().await;
-    let request = answer.request_id().to_owned();
+    let response = node.http().call("PUT", "/nomad/v1/objects/traced").body("x").send().await;
+    let request = response.request_id().to_owned();
     let found = async {
         while let Some(export) = exported.recv().await {
             let spans = export.resource_spans.iter().flat_map(|r| &r.scope_spans);

@@ -7,13 +7,15 @@ use std::{
 };
 
 use crate::support::{
-    assert_says, cli,
-    cluster::{Cluster, Role, SETTLE, short},
+    assert_mentions, cli,
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role, short},
     eventually,
-    grpc::{self, peer, refused, super_peer},
+    grpc::{self, assert_status, peer, super_peer},
     json::{all, base64, int_of},
-    load::{holders, ledger, listed},
-    objects::{Answer, Client, Edge, Failed, Held, Mode, When, resource},
+    load::{ledger, ledger_replicas, listed},
+    objects::{
+        Client, Edge, Mode, Precondition, ReadValue, RequestError, WriteOutcome, resource_path,
+    },
     shared::SharedCluster,
     unique, unix_now,
 };
@@ -52,7 +54,7 @@ fn clients() -> Vec<Client> {
 }
 
 /// What one member says of an object, over every edge.
-async fn read_at(client: &mut Client, mode: Mode, id: &str) -> Vec<Option<Held>> {
+async fn read_at(client: &mut Client, mode: Mode, id: &str) -> Vec<Option<ReadValue>> {
     let mut found = Vec::new();
     for edge in Edge::ALL {
         let read = client.read(edge, mode, id).await;
@@ -62,14 +64,14 @@ async fn read_at(client: &mut Client, mode: Mode, id: &str) -> Vec<Option<Held>>
 }
 
 /// What every member says of an object, over every edge.
-async fn read_all(clients: &mut [Client], mode: Mode, id: &str) -> Vec<Option<Held>> {
+async fn read_all(clients: &mut [Client], mode: Mode, id: &str) -> Vec<Option<ReadValue>> {
     let reads = clients.iter_mut().map(|client| read_at(client, mode, id));
     join_all(reads).await.into_iter().flatten().collect()
 }
 
 /// The one thing that all say, if it is one.
-fn agreed(said: Vec<Option<Held>>) -> Option<Option<Held>> {
-    let mut distinct = said;
+fn agreed(results: Vec<Option<ReadValue>>) -> Option<Option<ReadValue>> {
+    let mut distinct = results;
     distinct.dedup();
     (distinct.len() == 1).then(|| distinct.remove(0))
 }
@@ -82,19 +84,20 @@ async fn assert_at_all_members(
     id: &str,
     value: Option<&str>,
 ) -> Option<String> {
-    let is_it =
-        |held: &Option<Held>| held.as_ref().map(|held| &held.value[..]) == value.map(str::as_bytes);
+    let is_it = |held: &Option<ReadValue>| {
+        held.as_ref().map(|held| &held.value[..]) == value.map(str::as_bytes)
+    };
     if written == Mode::Safe {
-        let said = read_all(clients, Mode::Safe, id).await;
-        assert!(said.iter().all(is_it), "{id}, safe after safe: not {value:?} but {said:?}");
-        agreed(said).unwrap_or_else(|| panic!("{id}: versions differ"));
+        let results = read_all(clients, Mode::Safe, id).await;
+        assert!(results.iter().all(is_it), "{id}, safe after safe: not {value:?} but {results:?}");
+        agreed(results).unwrap_or_else(|| panic!("{id}: versions differ"));
     }
     let mut found = None;
     for mode in Mode::ALL {
         let what = format!("{id} is {value:?} at all members, read in mode {mode:?}");
-        let held = eventually(&what, SETTLE, async || {
-            let said = read_all(clients, mode, id).await;
-            agreed(said).filter(is_it)
+        let held = eventually(&what, CONVERGE_TIMEOUT, async || {
+            let results = read_all(clients, mode, id).await;
+            agreed(results).filter(is_it)
         })
         .await;
         let version = held.map(|held| held.version);
@@ -104,21 +107,21 @@ async fn assert_at_all_members(
 }
 
 /// Create, update and delete one object, each at another member.
-async fn full_life_cycle(edge: Edge, mode: Mode) {
+async fn full_lifecycle(edge: Edge, mode: Mode) {
     let mut clients = clients();
     for first in 0..MEMBERS {
         let id = unique(&format!("life-{edge:?}-{}", mode.name()));
         let turn = |n: usize| (first + n) % MEMBERS;
-        let write = async |client: &mut Client, value: &'static str, when: When| {
+        let write = async |client: &mut Client, value: &'static str, when: Precondition| {
             let done = client.write(edge, mode, &id, Bytes::from(value), &when).await;
             let done =
                 done.unwrap_or_else(|failed| panic!("{edge:?} {mode:?} {when:?}: {failed:?}"));
-            let has_effect = matches!(done.answer, Answer::Created | Answer::Replaced);
+            let has_effect = matches!(done.outcome, WriteOutcome::Created | WriteOutcome::Replaced);
             assert!(!has_effect || done.durability == mode.durability(), "{done:?}");
             done
         };
-        let created = write(&mut clients[turn(0)], "one", When::Absent).await;
-        assert_eq!(created.answer, Answer::Created);
+        let created = write(&mut clients[turn(0)], "one", Precondition::Absent).await;
+        assert_eq!(created.outcome, WriteOutcome::Created);
         // The member that took a write returns it at once, in every mode that asks no other member.
         let own = read_at(&mut clients[turn(0)], Mode::Fast, &id).await;
         assert!(own.iter().flatten().all(|held| held.value == "one"), "{own:?}");
@@ -126,74 +129,84 @@ async fn full_life_cycle(edge: Edge, mode: Mode) {
         let one = assert_at_all_members(&mut clients, mode, &id, Some("one")).await.unwrap();
         assert!(created.version.is_none_or(|version| version == one), "{id}");
         for other in 1..MEMBERS {
-            let again = write(&mut clients[turn(other)], "other", When::Absent).await;
-            assert_eq!(again.answer, Answer::Exists, "{id}, created again at {other}");
+            let again = write(&mut clients[turn(other)], "other", Precondition::Absent).await;
+            assert_eq!(again.outcome, WriteOutcome::Exists, "{id}, created again at {other}");
         }
-        let replaced = write(&mut clients[turn(1)], "two", When::Present).await;
-        assert_eq!(replaced.answer, Answer::Replaced);
+        let replaced = write(&mut clients[turn(1)], "two", Precondition::Present).await;
+        assert_eq!(replaced.outcome, WriteOutcome::Replaced);
         let two = assert_at_all_members(&mut clients, mode, &id, Some("two")).await.unwrap();
         assert!(two > one, "{id}: version {two} after {one}");
-        let swapped = write(&mut clients[turn(2)], "three", When::Version(two.clone())).await;
-        assert_eq!(swapped.answer, Answer::Replaced);
+        let swapped =
+            write(&mut clients[turn(2)], "three", Precondition::Version(two.clone())).await;
+        assert_eq!(swapped.outcome, WriteOutcome::Replaced);
         let three = assert_at_all_members(&mut clients, mode, &id, Some("three")).await.unwrap();
         assert!(three > two, "{id}: version {three} after {two}");
-        let stale = write(&mut clients[turn(3)], "four", When::Version(two.clone())).await;
-        assert!(matches!(stale.answer, Answer::Other | Answer::Unmet), "{id}: {stale:?}");
-        let gone = clients[turn(4)].delete(edge, mode, &id, &When::Always).await.unwrap();
-        assert_eq!((gone.answer, gone.durability.as_str()), (Answer::Removed, mode.durability()));
+        let stale = write(&mut clients[turn(3)], "four", Precondition::Version(two.clone())).await;
+        assert!(
+            matches!(stale.outcome, WriteOutcome::VersionMismatch | WriteOutcome::Unmet),
+            "{id}: {stale:?}"
+        );
+        let gone = clients[turn(4)].delete(edge, mode, &id, &Precondition::Always).await.unwrap();
+        assert_eq!(
+            (gone.outcome, gone.durability.as_str()),
+            (WriteOutcome::Removed, mode.durability())
+        );
         assert_at_all_members(&mut clients, mode, &id, None).await;
         for (other, client) in clients.iter_mut().enumerate() {
-            let again = client.delete(edge, mode, &id, &When::Always).await.unwrap();
-            assert_eq!(again.answer, Answer::Missing, "{id}, deleted again at {other}");
-            let update = write(client, "no", When::Present).await;
-            assert_eq!(update.answer, Answer::Missing, "{id}, updated at {other}");
-            let swap = write(client, "no", When::Version(three.clone())).await;
-            assert!(matches!(swap.answer, Answer::Missing | Answer::Unmet), "{id}: {swap:?}");
+            let again = client.delete(edge, mode, &id, &Precondition::Always).await.unwrap();
+            assert_eq!(again.outcome, WriteOutcome::Missing, "{id}, deleted again at {other}");
+            let update = write(client, "no", Precondition::Present).await;
+            assert_eq!(update.outcome, WriteOutcome::Missing, "{id}, updated at {other}");
+            let swap = write(client, "no", Precondition::Version(three.clone())).await;
+            assert!(
+                matches!(swap.outcome, WriteOutcome::Missing | WriteOutcome::Unmet),
+                "{id}: {swap:?}"
+            );
         }
-        let anew = write(&mut clients[turn(3)], "anew", When::Absent).await;
-        assert_eq!(anew.answer, Answer::Created, "{id}, after its delete");
+        let anew = write(&mut clients[turn(3)], "anew", Precondition::Absent).await;
+        assert_eq!(anew.outcome, WriteOutcome::Created, "{id}, after its delete");
         let four = assert_at_all_members(&mut clients, mode, &id, Some("anew")).await.unwrap();
         assert!(four > three, "{id}: version {four} after {three} and a delete");
     }
 }
 
 #[tokio::test]
-async fn safe_over_the_resource_api_from_every_member() {
-    full_life_cycle(Edge::Resource, Mode::Safe).await;
+async fn safe_lifecycle_via_resource_api() {
+    full_lifecycle(Edge::Resource, Mode::Safe).await;
 }
 
 #[tokio::test]
-async fn safe_over_the_older_paths_from_every_member() {
-    full_life_cycle(Edge::Older, Mode::Safe).await;
+async fn safe_lifecycle_via_legacy_api() {
+    full_lifecycle(Edge::Legacy, Mode::Safe).await;
 }
 
 #[tokio::test]
-async fn safe_over_grpc_from_every_member() {
-    full_life_cycle(Edge::Grpc, Mode::Safe).await;
+async fn safe_lifecycle_via_grpc() {
+    full_lifecycle(Edge::Grpc, Mode::Safe).await;
 }
 
 #[tokio::test]
-async fn fast_over_the_resource_api_from_every_member() {
-    full_life_cycle(Edge::Resource, Mode::Fast).await;
+async fn fast_lifecycle_via_resource_api() {
+    full_lifecycle(Edge::Resource, Mode::Fast).await;
 }
 
 #[tokio::test]
-async fn fast_over_the_older_paths_from_every_member() {
-    full_life_cycle(Edge::Older, Mode::Fast).await;
+async fn fast_lifecycle_via_legacy_api() {
+    full_lifecycle(Edge::Legacy, Mode::Fast).await;
 }
 
 #[tokio::test]
-async fn fast_over_grpc_from_every_member() {
-    full_life_cycle(Edge::Grpc, Mode::Fast).await;
+async fn fast_lifecycle_via_grpc() {
+    full_lifecycle(Edge::Grpc, Mode::Fast).await;
 }
 
 /// HEAD, ranges, 304, media type, expiry and the rest of the resource API do not depend on who is asked.
 #[tokio::test]
-async fn the_resource_api_says_the_same_at_every_member() {
+async fn resource_api_is_consistent_across_members() {
     let cluster = group();
     for writer in 0..MEMBERS {
         let id = unique("resource");
-        let path = resource(&id);
+        let path = resource_path(&id);
         let there = cluster.node(writer).http();
         let call = there.call("PUT", &path).header("content-type", "text/plain");
         let call = call.header("nomad-ttl", "500").header("nomad-mode", "safe").body("0123456789");
@@ -204,27 +217,27 @@ async fn the_resource_api_says_the_same_at_every_member() {
         assert!((unix_now() + 400..=unix_now() + 501).contains(&expires), "{expires}");
         for reader in 0..MEMBERS {
             let http = cluster.node(reader).http();
-            let ask = |method, name, value: &str| {
+            let send = |method, name, value: &str| {
                 http.call(method, &path).header("nomad-mode", "safe").header(name, value).send()
             };
-            let whole = ask("GET", "accept", "*/*").await.expect(200);
+            let whole = send("GET", "accept", "*/*").await.expect(200);
             assert_eq!(whole.body, "0123456789");
-            let head = ask("HEAD", "accept", "*/*").await.expect(200);
+            let head = send("HEAD", "accept", "*/*").await.expect(200);
             assert!(head.body.is_empty() && head.header("content-length") == "10", "{head:?}");
-            for answer in [&whole, &head] {
-                assert_eq!(answer.header("etag"), tag);
-                assert_eq!(answer.header("content-type"), "text/plain");
-                assert_eq!(answer.header("nomad-expires"), expires.to_string());
-                assert_eq!(answer.header("last-modified"), whole.header("last-modified"));
-                let durability = answer.header("nomad-durability");
+            for response in [&whole, &head] {
+                assert_eq!(response.header("etag"), tag);
+                assert_eq!(response.header("content-type"), "text/plain");
+                assert_eq!(response.header("nomad-expires"), expires.to_string());
+                assert_eq!(response.header("last-modified"), whole.header("last-modified"));
+                let durability = response.header("nomad-durability");
                 assert!(["local", "quorum"].contains(&durability), "{durability}");
             }
-            let part = ask("GET", "range", "bytes=2-4").await.expect(206);
+            let part = send("GET", "range", "bytes=2-4").await.expect(206);
             assert_eq!((&part.body[..], part.header("etag")), (&b"234"[..], tag.as_str()));
             assert_eq!(part.header("content-range"), "bytes 2-4/10");
-            ask("GET", "range", "bytes=10-").await.problem(416, "RANGE_NOT_SATISFIABLE");
+            send("GET", "range", "bytes=10-").await.problem(416, "RANGE_NOT_SATISFIABLE");
             for method in ["GET", "HEAD"] {
-                let same = ask(method, "if-none-match", &tag).await.expect(304);
+                let same = send(method, "if-none-match", &tag).await.expect(304);
                 assert!(same.body.is_empty() && same.header("etag") == tag);
             }
         }
@@ -244,25 +257,26 @@ async fn the_resource_api_says_the_same_at_every_member() {
 
 /// A request that is tried again under its name is carried out once, at whichever member, and told what it did.
 #[tokio::test]
-async fn a_request_that_is_tried_again_is_carried_out_once() {
+async fn retry_with_idempotency_key_executes_once() {
     let cluster = group();
     let name = |n: u64| format!("{n:032x}");
     for (number, mode) in [(1, "safe"), (2, "fast")] {
-        let (path, name) = (resource(&unique("again")), name(number * 1_000 + unix_now() as u64));
+        let (path, name) =
+            (resource_path(&unique("again")), name(number * 1_000 + unix_now() as u64));
         // A fast one is known where it came to.
-        let places = if mode == "safe" { [0, 1, 4] } else { [3, 3, 3] };
-        let mut told = BTreeSet::new();
-        for place in places {
-            let http = cluster.node(place).http();
+        let members = if mode == "safe" { [0, 1, 4] } else { [3, 3, 3] };
+        let mut etags = BTreeSet::new();
+        for member in members {
+            let http = cluster.node(member).http();
             let call =
                 http.call("PUT", &path).header("nomad-mode", mode).header("if-none-match", "*");
-            let answer =
+            let response =
                 call.header("nomad-request-id", &name).body("one").send().await.expect(201);
-            assert_eq!(answer.request_id(), name);
-            told.insert(answer.header("etag").to_owned());
+            assert_eq!(response.request_id(), name);
+            etags.insert(response.header("etag").to_owned());
         }
-        assert_eq!(told.len(), 1, "{told:?}");
-        let http = cluster.node(places[0]).http();
+        assert_eq!(etags.len(), 1, "{etags:?}");
+        let http = cluster.node(members[0]).http();
         let call = http.call("PUT", &path).header("nomad-mode", mode).header("if-none-match", "*");
         call.body("two").send().await.problem(412, "FAILED_PRECONDITION");
         // Another write under the name is refused, and told when the name was first used.
@@ -273,13 +287,14 @@ async fn a_request_that_is_tried_again_is_carried_out_once() {
         assert!(detail.contains("came at 20"), "{detail}");
     }
     let http = cluster.node(0).http();
-    let call = http.call("PUT", &resource("never")).header("nomad-request-id", "mine").body("x");
+    let call =
+        http.call("PUT", &resource_path("never")).header("nomad-request-id", "mine").body("x");
     call.send().await.problem(400, "INVALID_ARGUMENT");
 }
 
 /// The older documents carry the same fields wherever they are read.
 #[tokio::test]
-async fn the_older_document_is_the_same_at_every_member() {
+async fn legacy_document_is_consistent_across_members() {
     let cluster = group();
     let id = unique("document");
     let body = json!({
@@ -300,7 +315,7 @@ async fn the_older_document_is_the_same_at_every_member() {
 
 /// The mode that a node is set to is that of the requests that name none, and of no others.
 #[tokio::test]
-async fn the_configured_modes_are_only_defaults() {
+async fn configured_modes_are_only_defaults() {
     let http = group().node(4).http();
     let set = async |what: &str, mode: &str| {
         http.post(&format!("/nomad/config/{what}"), &json!({ "mode": mode })).await.ok()
@@ -309,21 +324,21 @@ async fn the_configured_modes_are_only_defaults() {
     for (mode, durability) in [("safe", "quorum"), ("fast", "local")] {
         assert_eq!(set("storage", mode).await["storageMode"], mode);
         let id = unique("default");
-        let answer = http.post("/nomad/storage/put", &put(&id)).await;
-        answer.durability(durability).ok();
-        let path = resource(&unique("default"));
+        let response = http.post("/nomad/storage/put", &put(&id)).await;
+        response.durability(durability).ok();
+        let path = resource_path(&unique("default"));
         http.call("PUT", &path).body("x").send().await.expect(201).durability(durability);
         for (named, durability) in [("safe", "quorum"), ("fast", "local")] {
             // A safe write may come before the fast one is at the replicas. Then it creates the object.
             let call = http.call("PUT", &path).header("nomad-mode", named).body("y");
-            let answer = call.send().await;
-            assert!([201, 204].contains(&answer.status), "{answer:?}");
-            answer.durability(durability);
+            let response = call.send().await;
+            assert!([201, 204].contains(&response.status), "{response:?}");
+            response.durability(durability);
         }
-        let answer = http.post("/nomad/group-storage/fast-put", &put(&unique("default"))).await;
-        answer.durability("local").ok();
-        let answer = http.post("/nomad/group-storage/safe-put", &put(&unique("default"))).await;
-        answer.durability("quorum").ok();
+        let response = http.post("/nomad/group-storage/fast-put", &put(&unique("default"))).await;
+        response.durability("local").ok();
+        let response = http.post("/nomad/group-storage/safe-put", &put(&unique("default"))).await;
+        response.durability("quorum").ok();
     }
     for mode in ["safe", "parallel", "fast"] {
         assert_eq!(set("retrieval", mode).await["retrievalMode"], mode);
@@ -335,21 +350,26 @@ async fn the_configured_modes_are_only_defaults() {
 
 /// A value of the largest size, and an empty one, reach everybody whole.
 #[tokio::test]
-async fn values_of_every_size_reach_every_member() {
+async fn all_value_sizes_reach_every_member() {
     let mut clients = clients();
     for (number, size) in [0, 1, 70_000, 1 << 20, 4 << 20].into_iter().enumerate() {
         let value: Bytes = (0..size).map(|at: usize| (at % 251) as u8).collect();
-        for mode in Mode::OF_WRITES {
+        for mode in Mode::WRITE_MODES {
             let id = unique(&format!("size-{size}-{}", mode.name()));
             let edge = Edge::ALL[number % 3];
-            let done = clients[number].write(edge, mode, &id, value.clone(), &When::Absent).await;
-            assert_eq!(done.unwrap().answer, Answer::Created, "{id}");
+            let done =
+                clients[number].write(edge, mode, &id, value.clone(), &Precondition::Absent).await;
+            assert_eq!(done.unwrap().outcome, WriteOutcome::Created, "{id}");
             for client in &mut clients {
-                eventually(&format!("{id} at {}", short(&client.member.id)), SETTLE, async || {
-                    // A machine that is busy may not move four megabytes within the time of one read.
-                    let held = client.read(Edge::Grpc, mode, &id).await.ok().flatten();
-                    held.filter(|held| held.value == value)
-                })
+                eventually(
+                    &format!("{id} at {}", short(&client.member.id)),
+                    CONVERGE_TIMEOUT,
+                    async || {
+                        // A machine that is busy may not move four megabytes within the time of one read.
+                        let held = client.read(Edge::Grpc, mode, &id).await.ok().flatten();
+                        held.filter(|held| held.value == value)
+                    },
+                )
                 .await;
             }
         }
@@ -357,31 +377,32 @@ async fn values_of_every_size_reach_every_member() {
 }
 
 #[tokio::test]
-async fn any_valid_id_works_from_member_to_member() {
-    let (mut clients, mark) = (clients(), unique("odd"));
+async fn any_valid_id_works_across_members() {
+    let (mut clients, suffix) = (clients(), unique("odd"));
     let odd = ["a/b", "a b", "ü", "日本語", "🦀", "100%", "%2F", "?x=1#y", ".", "..", "a\"b"];
     let fixed = ["health", "peer-ledger", "object-ledger"].map(str::to_owned);
     let long = ["é".repeat(512), "x".repeat(1024)];
-    for id in odd.iter().map(|id| format!("{id}{mark}")).chain(fixed).chain(long) {
+    for id in odd.iter().map(|id| format!("{id}{suffix}")).chain(fixed).chain(long) {
         let value = Bytes::from(id.clone());
-        let done = clients[1].write(Edge::Resource, Mode::Safe, &id, value, &When::Absent).await;
-        assert_eq!(done.unwrap().answer, Answer::Created, "{id}");
+        let done =
+            clients[1].write(Edge::Resource, Mode::Safe, &id, value, &Precondition::Absent).await;
+        assert_eq!(done.unwrap().outcome, WriteOutcome::Created, "{id}");
         for edge in [Edge::Resource, Edge::Grpc] {
             let held = clients[3].read(edge, Mode::Safe, &id).await.unwrap().unwrap();
             assert_eq!(held.value, id.as_bytes());
         }
-        let done = clients[4].delete(Edge::Resource, Mode::Safe, &id, &When::Always).await;
-        assert_eq!(done.unwrap().answer, Answer::Removed, "{id}");
+        let done = clients[4].delete(Edge::Resource, Mode::Safe, &id, &Precondition::Always).await;
+        assert_eq!(done.unwrap().outcome, WriteOutcome::Removed, "{id}");
     }
 }
 
 /// Of writes that exclude each other, made at all members at once, one wins, and everybody then says which.
 #[tokio::test]
-async fn of_conditional_writes_at_all_members_one_wins() {
+async fn concurrent_conditional_writes_have_one_winner() {
     let mut clients = clients();
     for edge in Edge::ALL {
         let id = unique("race");
-        let race = async |clients: &mut [Client], round: &str, when: When| {
+        let race = async |clients: &mut [Client], round: &str, when: Precondition| {
             // A clone of a client is a client of its own: all of them write at the same time.
             let mut racers: Vec<Client> = clients.iter().cycle().take(20).cloned().collect();
             let writes = racers.iter_mut().enumerate().map(|(number, client)| {
@@ -389,14 +410,16 @@ async fn of_conditional_writes_at_all_members_one_wins() {
                 let (id, when) = (id.clone(), when.clone());
                 async move {
                     match client.write(edge, Mode::Safe, &id, value.clone(), &when).await {
-                        Ok(done) => matches!(done.answer, Answer::Created | Answer::Replaced),
+                        Ok(done) => {
+                            matches!(done.outcome, WriteOutcome::Created | WriteOutcome::Replaced)
+                        }
                         // Nothing was changed.
-                        Err(Failed::NotDone(_)) => false,
+                        Err(RequestError::NotApplied(_)) => false,
                         // Not every round of so many on one object ends in time. A safe read says what became of it.
-                        Err(Failed::Unknown(_)) => {
+                        Err(RequestError::Unknown(_)) => {
                             let what = format!("{id} is read");
                             let read = async || client.read(edge, Mode::Safe, &id).await.ok();
-                            eventually(&what, SETTLE, read)
+                            eventually(&what, CONVERGE_TIMEOUT, read)
                                 .await
                                 .is_some_and(|held| held.value == value)
                         }
@@ -409,48 +432,51 @@ async fn of_conditional_writes_at_all_members_one_wins() {
             let value = format!("{round} {}", winners[0]);
             assert_at_all_members(clients, Mode::Safe, &id, Some(&value)).await.unwrap()
         };
-        let version = race(&mut clients, "create", When::Absent).await;
-        let version = race(&mut clients, "swap", When::Version(version)).await;
-        race(&mut clients, "swap again", When::Version(version)).await;
+        let version = race(&mut clients, "create", Precondition::Absent).await;
+        let version = race(&mut clients, "swap", Precondition::Version(version)).await;
+        race(&mut clients, "swap again", Precondition::Version(version)).await;
     }
 }
 
 /// From the moment of its expiry an object is absent everywhere, in every mode, and its id is free.
 #[tokio::test]
-async fn an_expired_object_is_absent_at_every_member() {
+async fn expired_object_is_absent_at_every_member() {
     let (cluster, mut clients) = (group(), clients());
     let mut ids = Vec::new();
-    for (number, mode) in (0..MEMBERS).zip(Mode::OF_WRITES.into_iter().cycle()) {
+    for (number, mode) in (0..MEMBERS).zip(Mode::WRITE_MODES.into_iter().cycle()) {
         let id = unique("expiring");
         let http = cluster.node(number).http();
-        let call = http.call("PUT", &resource(&id)).header("nomad-ttl", "3");
+        let call = http.call("PUT", &resource_path(&id)).header("nomad-ttl", "3");
         call.header("nomad-mode", mode.name()).body("snow").send().await.expect(201);
         ids.push(id);
     }
     let over = unix_now() + 4;
-    eventually("the time of expiry", SETTLE, async || (unix_now() > over).then_some(())).await;
+    eventually("the time of expiry", CONVERGE_TIMEOUT, async || (unix_now() > over).then_some(()))
+        .await;
     for id in &ids {
         for mode in Mode::ALL {
-            let said = read_all(&mut clients, mode, id).await;
-            assert!(said.iter().all(Option::is_none), "{id} in mode {mode:?}: {said:?}");
+            let results = read_all(&mut clients, mode, id).await;
+            assert!(results.iter().all(Option::is_none), "{id} in mode {mode:?}: {results:?}");
         }
     }
     for number in 0..MEMBERS {
         let http = cluster.node(number).http();
         let listed = listed(&http, "expiring", 100).await;
         assert!(ids.iter().all(|id| !listed.contains(id)), "listed at {number}: {listed:?}");
-        eventually("the ledger forgets it", SETTLE, async || {
-            let held = holders(&http, &ids).await;
+        eventually("the ledger forgets it", CONVERGE_TIMEOUT, async || {
+            let held = ledger_replicas(&http, &ids).await;
             held.values().all(BTreeSet::is_empty).then_some(())
         })
         .await;
     }
     for (number, id) in ids.iter().enumerate() {
         let client = &mut clients[(number + 1) % MEMBERS];
-        let update = client.write(Edge::Older, Mode::Safe, id, "x".into(), &When::Present).await;
-        assert_eq!(update.unwrap().answer, Answer::Missing, "{id}");
-        let create = client.write(Edge::Grpc, Mode::Safe, id, "x".into(), &When::Absent).await;
-        assert_eq!(create.unwrap().answer, Answer::Created, "{id}");
+        let update =
+            client.write(Edge::Legacy, Mode::Safe, id, "x".into(), &Precondition::Present).await;
+        assert_eq!(update.unwrap().outcome, WriteOutcome::Missing, "{id}");
+        let create =
+            client.write(Edge::Grpc, Mode::Safe, id, "x".into(), &Precondition::Absent).await;
+        assert_eq!(create.unwrap().outcome, WriteOutcome::Created, "{id}");
         assert_at_all_members(&mut clients, Mode::Safe, id, Some("x")).await;
     }
 }
@@ -460,22 +486,23 @@ async fn put_objects(clients: &mut [Client], prefix: &str, count: usize) -> Vec<
     let ids: Vec<_> = (0..count).map(|n| format!("{prefix}/{n:03}")).collect();
     for (number, id) in ids.iter().enumerate() {
         let client = &mut clients[number % MEMBERS];
-        let done = client.write(Edge::Grpc, Mode::Safe, id, "held".into(), &When::Absent).await;
-        assert_eq!(done.unwrap().answer, Answer::Created);
+        let done =
+            client.write(Edge::Grpc, Mode::Safe, id, "held".into(), &Precondition::Absent).await;
+        assert_eq!(done.unwrap().outcome, WriteOutcome::Created);
     }
     ids
 }
 
 /// Every member lists the objects of the group, not only those that it holds itself.
 #[tokio::test]
-async fn every_member_lists_every_object_of_the_group_once() {
+async fn every_member_lists_each_object_once() {
     let (cluster, mut clients, prefix) = (group(), clients(), unique("listed"));
     let ids: BTreeSet<_> = put_objects(&mut clients, &prefix, 40).await.into_iter().collect();
     for (number, client) in clients.iter_mut().enumerate() {
         let http = cluster.node(number).http();
         for limit in [1, 7, 40, 100] {
             let what = format!("all of them at node {number} in pages of {limit}");
-            eventually(&what, SETTLE, async || {
+            eventually(&what, CONVERGE_TIMEOUT, async || {
                 (listed(&http, &format!("{prefix}/"), limit).await == ids).then_some(())
             })
             .await;
@@ -490,7 +517,7 @@ async fn every_member_lists_every_object_of_the_group_once() {
 
 /// Every member's ledgers show exactly the replicas of each object, and the two are the same thing from both sides.
 #[tokio::test]
-async fn the_ledgers_show_every_replica_at_every_member() {
+async fn ledgers_show_all_replicas_at_every_member() {
     let (cluster, mut clients, prefix) = (group(), clients(), unique("ledger"));
     let ids = put_objects(&mut clients, &prefix, 30).await;
     let members = cluster.ids(0..MEMBERS);
@@ -498,15 +525,15 @@ async fn the_ledgers_show_every_replica_at_every_member() {
     for number in 0..MEMBERS {
         let http = cluster.node(number).http();
         let what = format!("{REPLICAS} holders of each object in the ledger of node {number}");
-        let held = eventually(&what, SETTLE, async || {
-            let held = holders(&http, &ids).await;
+        let held = eventually(&what, CONVERGE_TIMEOUT, async || {
+            let held = ledger_replicas(&http, &ids).await;
             held.values().all(|holders| holders.len() == REPLICAS).then_some(held)
         })
         .await;
         assert!(held.values().all(|holders| holders.is_subset(&members)), "{held:?}");
         let by_object = seen.get_or_insert_with(|| held.clone());
         assert_eq!(*by_object, held, "node {number} knows other holders than the node before");
-        let by_peer = eventually("the same from the other side", SETTLE, async || {
+        let by_peer = eventually("the same from the other side", CONVERGE_TIMEOUT, async || {
             let by_peer = ledger(&http, "peer-ledger", 10_000).await;
             let mut turned: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
             for (peer, objects) in &by_peer {
@@ -525,7 +552,7 @@ async fn the_ledgers_show_every_replica_at_every_member() {
     assert!(spread.len() > 3, "30 objects on {} sets of members: {spread:?}", spread.len());
     // In small pages it is the same ledger.
     let http = cluster.node(1).http();
-    let paged = eventually("the same in pages", SETTLE, async || {
+    let paged = eventually("the same in pages", CONVERGE_TIMEOUT, async || {
         let mut paged = ledger(&http, "object-ledger", 7).await;
         paged.retain(|id, _| ids.contains(id));
         (paged == seen).then_some(paged)
@@ -536,15 +563,15 @@ async fn the_ledgers_show_every_replica_at_every_member() {
 
 /// The ledger says until when a replica is kept.
 #[tokio::test]
-async fn the_ledger_says_when_a_replica_expires() {
+async fn ledger_shows_replica_expiry() {
     let cluster = group();
     let (id, at) = (unique("until"), unix_now() + 5_000);
     let http = cluster.node(3).http();
-    let call = http.call("PUT", &resource(&id)).header("nomad-expires", at.to_string());
+    let call = http.call("PUT", &resource_path(&id)).header("nomad-expires", at.to_string());
     call.header("nomad-mode", "safe").body("x").send().await.expect(201);
     for number in 0..MEMBERS {
         let http = cluster.node(number).http();
-        eventually("its entries in the ledger", SETTLE, async || {
+        eventually("its entries in the ledger", CONVERGE_TIMEOUT, async || {
             let ledger = http.get("/nomad/storage/get/object-ledger").await.ok();
             let entries = ledger[&id].as_array()?.clone();
             let right = entries.iter().all(|entry| entry["ttl"] == at);
@@ -557,21 +584,22 @@ async fn the_ledger_says_when_a_replica_expires() {
 /// The ledger calls of both gRPC services, at every member: a real holder is a duplicate, a node that does not hold the object
 /// is not entered, and a member that is alive is not forgotten.
 #[tokio::test]
-async fn the_ledger_calls_work_at_every_member() {
+async fn ledger_rpcs_work_at_every_member() {
     let (cluster, mut clients, prefix) = (group(), clients(), unique("referred"));
     let ids = put_objects(&mut clients, &prefix, 1).await;
     let members = cluster.ids(0..MEMBERS);
-    let stranger = libp2p_identity::Keypair::generate_ed25519().public().to_peer_id().to_string();
+    let unknown_peer =
+        libp2p_identity::Keypair::generate_ed25519().public().to_peer_id().to_string();
     for number in 0..MEMBERS {
         let node = cluster.node(number);
         let (http, what) = (node.http(), format!("the holders at node {number}"));
-        let held = eventually(&what, SETTLE, async || {
-            let held = holders(&http, &ids).await.remove(&ids[0])?;
+        let held = eventually(&what, CONVERGE_TIMEOUT, async || {
+            let held = ledger_replicas(&http, &ids).await.remove(&ids[0])?;
             (held.len() == REPLICAS).then_some(held)
         })
         .await;
         let (mut storage, mut super_peer) = (grpc::group(node).await, super_peer(node).await);
-        for id in members.iter().chain([&stranger]) {
+        for id in members.iter().chain([&unknown_peer]) {
             let (object_id, peer_id) = (ids[0].clone(), id.clone());
             let added = AddToGroupLedgerRequest { object_id, peer_id, ttl: 0 };
             let added = storage.add_to_group_ledger(added).await;
@@ -582,29 +610,29 @@ async fn the_ledger_calls_work_at_every_member() {
                 assert!(!added.unwrap().into_inner().result, "node {number} did not know {id}");
                 assert!(!referred.unwrap().into_inner().succeed, "node {number}");
             } else {
-                refused(added, Code::FailedPrecondition, id);
-                refused(referred, Code::FailedPrecondition, id);
+                assert_status(added, Code::FailedPrecondition, id);
+                assert_status(referred, Code::FailedPrecondition, id);
             }
             let forgotten =
                 storage.remove_peer_group_ledger(ForgetPeer { peer_id: id.clone() }).await;
             let of = SuperPeerForgetPeer { peer_id: id.clone() };
             let other = super_peer.remove_peer_group_ledger(of).await;
-            if *id == stranger {
+            if *id == unknown_peer {
                 assert!(!forgotten.unwrap().into_inner().result, "node {number}");
                 assert!(!other.unwrap().into_inner().result, "node {number}");
             } else {
-                refused(forgotten, Code::FailedPrecondition, id);
-                refused(other, Code::FailedPrecondition, id);
+                assert_status(forgotten, Code::FailedPrecondition, id);
+                assert_status(other, Code::FailedPrecondition, id);
             }
         }
-        assert_eq!(holders(&http, &ids).await[&ids[0]], held, "node {number}");
+        assert_eq!(ledger_replicas(&http, &ids).await[&ids[0]], held, "node {number}");
     }
 }
 
 /// The repair calls of the contract, at every member: true when every named object has its replicas, false when there
 /// is no such object.
 #[tokio::test]
-async fn the_repair_calls_work_at_every_member() {
+async fn repair_rpcs_work_at_every_member() {
     let (cluster, mut clients, prefix) = (group(), clients(), unique("repaired"));
     let ids = put_objects(&mut clients, &prefix, 10).await;
     for number in 0..MEMBERS {
@@ -627,14 +655,14 @@ async fn the_repair_calls_work_at_every_member() {
 
 /// One command shows a safe put from the edge through the worker, the links, and the others' workers and stores.
 #[tokio::test]
-async fn a_trace_of_a_safe_put_crosses_the_nodes() {
+async fn safe_put_trace_spans_nodes() {
     let cluster = group();
     for number in [0, 3] {
         let node = cluster.node(number);
         let http = node.http();
-        let call = http.call("PUT", &resource(&unique("traced"))).header("nomad-mode", "safe");
-        let answer = call.body("x").send().await.expect(201);
-        let request = answer.request_id().to_owned();
+        let call = http.call("PUT", &resource_path(&unique("traced"))).header("nomad-mode", "safe");
+        let response = call.body("x").send().await.expect(201);
+        let request = response.request_id().to_owned();
         let others: Vec<_> = (0..MEMBERS).filter(|n| *n != number).map(|n| cluster.id(n)).collect();
         let shown = eventually("the whole trace", Duration::from_secs(15), async || {
             let ran = cli::nomad(["trace", "--request", &request]).on(node).ok().await;
@@ -645,7 +673,7 @@ async fn a_trace_of_a_safe_put_crosses_the_nodes() {
         });
         let shown = shown.await;
         for part in ["rest", "replica_writer", "link", "writer", "µs"] {
-            assert_says(&shown, part);
+            assert_mentions(&shown, part);
         }
     }
 }
@@ -653,22 +681,22 @@ async fn a_trace_of_a_safe_put_crosses_the_nodes() {
 /// The figures that the objects of a group add: each is in the metrics of every member, and in the status what people
 /// ask for first.
 #[tokio::test]
-async fn status_and_metrics_tell_of_replicas_and_repair() {
+async fn status_and_metrics_report_replication_and_repair() {
     let (cluster, mut clients) = (group(), clients());
     put_objects(&mut clients, &unique("figures"), 10).await;
     for number in 0..MEMBERS {
         let http = cluster.node(number).http();
         let metrics = http.get("/metrics").await.page(200).text();
-        for word in ["outbox", "under_replicated", "round", "conflict", "hedge", "repair"] {
+        for fragment in ["outbox", "under_replicated", "round", "conflict", "hedge", "repair"] {
             let mut samples = metrics.lines().filter(|line| !line.starts_with('#'));
-            let named =
-                samples.any(|line| line.split(['{', ' ']).next().is_some_and(|n| n.contains(word)));
-            assert!(named, "no metric of {word} at node {number}:\n{metrics}");
+            let named = samples
+                .any(|line| line.split(['{', ' ']).next().is_some_and(|n| n.contains(fragment)));
+            assert!(named, "no metric of {fragment} at node {number}:\n{metrics}");
         }
         let status = http.get("/nomad/v1/status").await.ok();
-        assert_says(&status.to_string(), "outbox");
+        assert_mentions(&status.to_string(), "outbox");
         // Other tests write to the same group: nothing is missing for long.
-        eventually("no object is under-replicated", SETTLE, async || {
+        eventually("no object is under-replicated", CONVERGE_TIMEOUT, async || {
             let status = http.get("/nomad/v1/status").await.ok();
             let missing = under_replicated(&status);
             assert!(!missing.is_empty(), "no number of under-replicated objects in {status}");

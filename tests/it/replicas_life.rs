@@ -8,11 +8,11 @@ use std::{
 
 use crate::support::{
     cli,
-    cluster::{Cluster, Role, SETTLE, logged},
-    eventually, grpc,
-    load::{Tally, holders, listed},
-    objects::{Answer, Client, Edge, Failed, Mode, When, resource},
-    say, started, unix_now,
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role, wait_for_log},
+    eventually, grpc, instant_now,
+    load::{AckCounter, ledger_replicas, listed},
+    objects::{Client, Edge, Mode, Precondition, RequestError, WriteOutcome, resource_path},
+    report, unix_now,
 };
 use bytes::Bytes;
 use futures::future::join_all;
@@ -24,7 +24,7 @@ use nomad_proto::peerservice::RepairObjectRequest as RepairObjects;
 use serde_json::json;
 
 /// A group whose members remove the dead, repair and clean up within seconds.
-async fn group_of(members: usize, cluster: Cluster) -> Cluster {
+async fn start_group(members: usize, cluster: Cluster) -> Cluster {
     let mut cluster = cluster
         .env("NODE_MAXPEERS", 7)
         .env("SCHEDULE_DBCLEANUP", "1s")
@@ -51,8 +51,9 @@ async fn fill(cluster: &Cluster, prefix: &str, count: usize, mode: Mode) -> Obje
         for number in (first..count).step_by(share) {
             let id = format!("{prefix}/{number:03}");
             let value = Bytes::from(format!("{id} as it was put"));
-            let done = client.write(Edge::Grpc, mode, &id, value.clone(), &When::Absent).await;
-            assert_eq!(done.unwrap().answer, Answer::Created, "{id}");
+            let done =
+                client.write(Edge::Grpc, mode, &id, value.clone(), &Precondition::Absent).await;
+            assert_eq!(done.unwrap().outcome, WriteOutcome::Created, "{id}");
             put.insert(id, value);
         }
         put
@@ -67,7 +68,7 @@ async fn wait_until_readable(cluster: &Cluster, objects: &Objects) {
             let mut left: Vec<_> = objects.iter().collect();
             let what = format!("{} objects at node {number} in mode {mode:?}", objects.len());
             cluster
-                .eventually(&what, SETTLE * 2, async || {
+                .eventually(&what, CONVERGE_TIMEOUT * 2, async || {
                     while let Some((id, value)) = left.last() {
                         let held = client.read(Edge::Grpc, mode, id).await.ok()??;
                         if held.value != *value {
@@ -87,14 +88,18 @@ async fn wait_until_gone(cluster: &Cluster, prefix: &str, ids: &[String]) {
     for (number, mut client) in clients(cluster) {
         for mode in Mode::ALL {
             cluster
-                .eventually(&format!("nothing at node {number} in {mode:?}"), SETTLE, async || {
-                    for id in ids {
-                        if client.read(Edge::Grpc, mode, id).await.ok()?.is_some() {
-                            return None;
+                .eventually(
+                    &format!("nothing at node {number} in {mode:?}"),
+                    CONVERGE_TIMEOUT,
+                    async || {
+                        for id in ids {
+                            if client.read(Edge::Grpc, mode, id).await.ok()?.is_some() {
+                                return None;
+                            }
                         }
-                    }
-                    Some(())
-                })
+                        Some(())
+                    },
+                )
                 .await;
         }
         let listed = listed(client.http(), prefix, 100).await;
@@ -104,7 +109,7 @@ async fn wait_until_gone(cluster: &Cluster, prefix: &str, ids: &[String]) {
 
 /// Waits until the ledger of this node shows every object at exactly so many holders of these nodes: at those where the
 /// protocol places it, and nowhere else.
-async fn wait_for_holders(
+async fn wait_for_replicas(
     cluster: &Cluster,
     at: usize,
     objects: &Objects,
@@ -113,22 +118,23 @@ async fn wait_for_holders(
 ) -> BTreeMap<String, BTreeSet<String>> {
     let http = cluster.node(at).http();
     let nodes: BTreeSet<NodeId> = among.iter().map(|id| id.parse().unwrap()).collect();
-    let place = |id: &String| -> BTreeSet<String> {
-        let places = replicas(&ObjectId::parse(id).unwrap(), &nodes, count as u32);
-        places.into_iter().map(|node| node.to_string()).collect()
+    let replica_ids = |id: &String| -> BTreeSet<String> {
+        let replica_set = replicas(&ObjectId::parse(id).unwrap(), &nodes, count as u32);
+        replica_set.into_iter().map(|node| node.to_string()).collect()
     };
-    let placed: BTreeMap<_, _> = objects.keys().map(|id| (id.clone(), place(id))).collect();
+    let placement: BTreeMap<_, _> =
+        objects.keys().map(|id| (id.clone(), replica_ids(id))).collect();
     let what = format!("{count} replicas of every object in the ledger of node {at}");
     cluster
-        .eventually(&what, SETTLE * 2, async || {
-            (holders(&http, objects.keys()).await == placed).then_some(())
+        .eventually(&what, CONVERGE_TIMEOUT * 2, async || {
+            (ledger_replicas(&http, objects.keys()).await == placement).then_some(())
         })
         .await;
-    placed
+    placement
 }
 
 /// Safe updates of an object of their own, at every running node, until told to stop. Gives how many there were.
-async fn keep_updating(cluster: &Cluster, tally: Tally) -> tokio::task::JoinHandle<Objects> {
+async fn spawn_updater(cluster: &Cluster, tally: AckCounter) -> tokio::task::JoinHandle<Objects> {
     let mut clients: Vec<_> = clients(cluster).into_values().collect();
     let count = clients.len();
     tokio::spawn(async move {
@@ -140,15 +146,16 @@ async fn keep_updating(cluster: &Cluster, tally: Tally) -> tokio::task::JoinHand
             let (id, value) =
                 (format!("meanwhile/{}", number % 10), Bytes::from(format!("{number}")));
             let client = &mut clients[number % count];
-            let written =
-                client.write(Edge::Resource, Mode::Safe, &id, value.clone(), &When::Always).await;
+            let written = client
+                .write(Edge::Resource, Mode::Safe, &id, value.clone(), &Precondition::Always)
+                .await;
             match written {
                 Ok(_) => {
                     last.insert(id, value);
                     tally.ack();
                 }
                 // The next one is a new value of the same object, whatever became of this one.
-                Err(Failed::NotDone(_) | Failed::Unknown(_)) => {
+                Err(RequestError::NotApplied(_) | RequestError::Unknown(_)) => {
                     last.remove(&id);
                 }
             }
@@ -159,26 +166,30 @@ async fn keep_updating(cluster: &Cluster, tally: Tally) -> tokio::task::JoinHand
 
 /// From three to five, then to two: the ledger follows, every object stays readable in every mode, writers go on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_replication_factor_changes_with_data() {
-    let cluster = group_of(5, Cluster::new()).await;
+async fn replication_factor_change_preserves_objects() {
+    let cluster = start_group(5, Cluster::new()).await;
     let objects = fill(&cluster, "factor", 60, Mode::Safe).await;
     let members = cluster.ids(0..5);
-    wait_for_holders(&cluster, 0, &objects, 3, &members).await;
-    let tally = Tally::new();
-    let meanwhile = keep_updating(&cluster, tally.clone()).await;
-    for (asked, factor) in [(2, 5), (4, 2), (0, 3)] {
-        let (before, start) = (cluster.view(0).await.unwrap().epoch, started());
+    wait_for_replicas(&cluster, 0, &objects, 3, &members).await;
+    let tally = AckCounter::new();
+    let meanwhile = spawn_updater(&cluster, tally.clone()).await;
+    for (target, factor) in [(2, 5), (4, 2), (0, 3)] {
+        let (before, start) = (cluster.view(0).await.unwrap().epoch, instant_now());
         let body = json!({ "replicationFactor": factor });
-        let http = cluster.node(asked).http();
-        let said = http.post("/nomad/config/groups/replication-factor", &body).await.ok();
-        assert_eq!(said["replicationFactor"], factor, "{said}");
+        let http = cluster.node(target).http();
+        let reply = http.post("/nomad/config/groups/replication-factor", &body).await.ok();
+        assert_eq!(reply["replicationFactor"], factor, "{reply}");
         for at in [0, 3] {
-            wait_for_holders(&cluster, at, &objects, factor, &members).await;
+            wait_for_replicas(&cluster, at, &objects, factor, &members).await;
         }
-        let after = cluster.agree(0..5, SETTLE).await;
-        assert!(after.epoch > before, "changing the factor is an epoch change: {}", after.line());
-        say(&format!("{factor} replicas of every object after {:?}", start.elapsed()));
-        tally.more(20).await;
+        let after = cluster.wait_for_group(0..5, CONVERGE_TIMEOUT).await;
+        assert!(
+            after.epoch > before,
+            "changing the factor is an epoch change: {}",
+            after.summary()
+        );
+        report(&format!("{factor} replicas of every object after {:?}", start.elapsed()));
+        tally.wait_for_more(20).await;
         wait_until_readable(&cluster, &objects).await;
     }
     tally.stop();
@@ -186,72 +197,72 @@ async fn the_replication_factor_changes_with_data() {
     for factor in [0, 65] {
         let body = json!({ "replicationFactor": factor });
         let http = cluster.node(1).http();
-        let said = http.post("/nomad/config/groups/replication-factor", &body).await;
-        said.problem(400, "INVALID_ARGUMENT");
+        let reply = http.post("/nomad/config/groups/replication-factor", &body).await;
+        reply.problem(400, "INVALID_ARGUMENT");
     }
-    say(&cluster.assert_one_history());
+    report(&cluster.assert_one_history());
 }
 
 /// A group that grows takes its objects along: each is on as many members as before, new ones among them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_grows_spreads_its_objects() {
-    let mut cluster = group_of(2, Cluster::new()).await;
+async fn growing_group_rebalances_replicas() {
+    let mut cluster = start_group(2, Cluster::new()).await;
     let mut objects = Objects::new();
     for members in 3..=5 {
         objects.extend(fill(&cluster, &format!("grow-{members}"), 20, Mode::Safe).await);
         cluster.add(Role::Peer).await;
-        cluster.agree(0..members, SETTLE * 2).await;
+        cluster.wait_for_group(0..members, CONVERGE_TIMEOUT * 2).await;
         let ids = cluster.ids(0..members);
-        let held = wait_for_holders(&cluster, members - 1, &objects, members.min(3), &ids).await;
+        let held = wait_for_replicas(&cluster, members - 1, &objects, members.min(3), &ids).await;
         let new = cluster.id(members - 1);
         assert!(held.values().any(|by| by.contains(new)), "the new member holds nothing");
         wait_until_readable(&cluster, &objects).await;
     }
-    say(&cluster.assert_one_history());
+    report(&cluster.assert_one_history());
 }
 
 /// `nomad leave` moves the replicas first: from the moment that it is through, the node is not needed for anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_leaves_moves_its_replicas_first() {
-    let mut cluster = group_of(5, Cluster::new()).await;
+async fn leaving_member_transfers_replicas_first() {
+    let mut cluster = start_group(5, Cluster::new()).await;
     let objects = fill(&cluster, "leave", 60, Mode::Safe).await;
     let mut left = cluster.ids(0..5);
-    wait_for_holders(&cluster, 0, &objects, 3, &left).await;
+    wait_for_replicas(&cluster, 0, &objects, 3, &left).await;
     for leaver in [4, 3] {
         cli::nomad(["leave"]).on(cluster.node(leaver)).ok().await;
         cluster.kill_9(leaver);
         left.remove(cluster.id(leaver));
-        cluster.agree(0..leaver, SETTLE).await;
-        wait_for_holders(&cluster, 1, &objects, 3, &left).await;
+        cluster.wait_for_group(0..leaver, CONVERGE_TIMEOUT).await;
+        wait_for_replicas(&cluster, 1, &objects, 3, &left).await;
         wait_until_readable(&cluster, &objects).await;
     }
-    say(&cluster.assert_one_history());
+    report(&cluster.assert_one_history());
 }
 
 /// A disk that is lost is replaced by a new member, and every object has all its replicas again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_lost_its_disk_joins_as_new_and_is_filled() {
-    let mut cluster = group_of(5, Cluster::new().env("GROUP_REMOVEAFTER", "3s")).await;
+async fn wiped_member_rejoins_and_receives_replicas() {
+    let mut cluster = start_group(5, Cluster::new().env("GROUP_REMOVEAFTER", "3s")).await;
     let mut objects = fill(&cluster, "disk", 60, Mode::Safe).await;
-    wait_for_holders(&cluster, 0, &objects, 3, &cluster.ids(0..5)).await;
+    wait_for_replicas(&cluster, 0, &objects, 3, &cluster.ids(0..5)).await;
     for lost in [2, 0] {
-        let (old, start) = (cluster.id(lost).to_owned(), started());
+        let (old, start) = (cluster.id(lost).to_owned(), instant_now());
         cluster.kill_9(lost);
         cluster.wipe(lost);
         objects.extend(fill(&cluster, &format!("disk-{lost}"), 10, Mode::Fast).await);
         cluster.start([lost]).await;
         assert_ne!(cluster.id(lost), old, "who lost everything is somebody else");
-        cluster.agree(0..5, SETTLE * 2).await;
-        let held = wait_for_holders(&cluster, lost, &objects, 3, &cluster.ids(0..5)).await;
+        cluster.wait_for_group(0..5, CONVERGE_TIMEOUT * 2).await;
+        let held = wait_for_replicas(&cluster, lost, &objects, 3, &cluster.ids(0..5)).await;
         assert!(held.values().any(|by| by.contains(cluster.id(lost))), "the new one holds nothing");
-        say(&format!("a lost disk is made up for after {:?}", start.elapsed()));
+        report(&format!("a lost disk is made up for after {:?}", start.elapsed()));
         wait_until_readable(&cluster, &objects).await;
     }
-    say(&cluster.assert_one_history());
+    report(&cluster.assert_one_history());
 }
 
 /// Changes the last byte of every object that a stopped node has on its disk.
-fn damage_objects(cluster: &Cluster, number: usize) {
+fn corrupt_objects(cluster: &Cluster, number: usize) {
     let store = cluster.dir().join(format!("node-{number}/store"));
     let db = fjall::Database::builder(store).open().unwrap();
     let records = db.keyspace("nomad", fjall::KeyspaceCreateOptions::default).unwrap();
@@ -266,13 +277,13 @@ fn damage_objects(cluster: &Cluster, number: usize) {
 
 /// The disk of one member gives back other bytes than were written: no client sees them, and they are written anew.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_disk_has_changed_is_never_served_and_is_mended() {
-    let mut cluster = group_of(3, Cluster::new()).await;
+async fn corrupt_copy_is_never_served_and_is_repaired() {
+    let mut cluster = start_group(3, Cluster::new()).await;
     let objects = fill(&cluster, "bytes", 30, Mode::Safe).await;
     cluster.stop(1).await;
-    damage_objects(&cluster, 1);
+    corrupt_objects(&cluster, 1);
     cluster.start([1]).await;
-    cluster.agree(0..3, SETTLE).await;
+    cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     let mut client = clients(&cluster).remove(&1).unwrap();
     for (id, value) in &objects {
         for mode in Mode::ALL {
@@ -282,18 +293,18 @@ async fn what_a_disk_has_changed_is_never_served_and_is_mended() {
     }
     let http = cluster.node(1).http();
     cluster
-        .eventually("all copies are whole again", SETTLE, async || {
+        .eventually("all copies are whole again", CONVERGE_TIMEOUT, async || {
             let metrics = http.get("/metrics").await.page(200).text();
-            let figure = |name: &str| {
-                let told = metrics.lines().find_map(|line| line.strip_prefix(name));
-                told.and_then(|told| told.trim().parse::<f64>().ok())
+            let metric = |name: &str| {
+                let reported = metrics.lines().find_map(|line| line.strip_prefix(name));
+                reported.and_then(|reported| reported.trim().parse::<f64>().ok())
             };
-            let found = figure("nomad_store_damaged_total ") == Some(30.0);
-            (found && figure("nomad_store_damaged_left ") == Some(0.0)).then_some(())
+            let found = metric("nomad_store_damaged_total ") == Some(30.0);
+            (found && metric("nomad_store_damaged_left ") == Some(0.0)).then_some(())
         })
         .await;
-    logged(cluster.node(1), "the damage", |line| {
-        line["msg"].as_str().is_some_and(|told| told.contains("does not read back"))
+    wait_for_log(cluster.node(1), "the damage", |line| {
+        line["msg"].as_str().is_some_and(|reported| reported.contains("does not read back"))
     })
     .await;
 }
@@ -301,8 +312,8 @@ async fn what_a_disk_has_changed_is_never_served_and_is_mended() {
 /// A member that missed much catches up: what it says in fast mode is then what the others say, and nothing that was
 /// deleted meanwhile comes back with it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_away_catches_up_and_brings_nothing_back() {
-    let mut cluster = group_of(4, Cluster::new()).await;
+async fn returning_member_catches_up_without_resurrection() {
+    let mut cluster = start_group(4, Cluster::new()).await;
     let mut objects = fill(&cluster, "away", 40, Mode::Safe).await;
     let gone = fill(&cluster, "gone", 40, Mode::Safe).await;
     let gone: Vec<_> = gone.into_keys().collect();
@@ -315,37 +326,40 @@ async fn a_member_that_was_away_catches_up_and_brings_nothing_back() {
         let mut others: Vec<_> = clients(&cluster).into_values().collect();
         for (number, (id, value)) in objects.iter_mut().enumerate() {
             *value = Bytes::from(format!("changed in round {round}"));
-            let (client, mode) = (&mut others[number % 3], Mode::OF_WRITES[number % 2]);
-            let done = client.write(Edge::Grpc, mode, id, value.clone(), &When::Present).await;
-            assert_eq!(done.unwrap().answer, Answer::Replaced, "{id}");
+            let (client, mode) = (&mut others[number % 3], Mode::WRITE_MODES[number % 2]);
+            let done =
+                client.write(Edge::Grpc, mode, id, value.clone(), &Precondition::Present).await;
+            assert_eq!(done.unwrap().outcome, WriteOutcome::Replaced, "{id}");
         }
         if round == 0 {
             for (number, id) in gone.iter().enumerate() {
-                let (client, mode) = (&mut others[number % 3], Mode::OF_WRITES[number % 2]);
-                let done = client.delete(Edge::Grpc, mode, id, &When::Always).await;
-                assert_eq!(done.unwrap().answer, Answer::Removed, "{id}");
+                let (client, mode) = (&mut others[number % 3], Mode::WRITE_MODES[number % 2]);
+                let done = client.delete(Edge::Grpc, mode, id, &Precondition::Always).await;
+                assert_eq!(done.unwrap().outcome, WriteOutcome::Removed, "{id}");
             }
         }
         // The others go about removing what is left of the deleted ones, as far as they may without it.
         let over = unix_now() + 5;
-        eventually("a repair and a clean-up", SETTLE, async || (unix_now() > over).then_some(()))
-            .await;
+        eventually("a repair and a clean-up", CONVERGE_TIMEOUT, async || {
+            (unix_now() > over).then_some(())
+        })
+        .await;
         cluster.start([away]).await;
-        cluster.agree(0..4, SETTLE).await;
+        cluster.wait_for_group(0..4, CONVERGE_TIMEOUT).await;
         wait_until_readable(&cluster, &objects).await;
         wait_until_gone(&cluster, "gone", &gone).await;
     }
     // And not later either, when repairs and clean-ups have passed over it.
     let over = unix_now() + 8;
-    eventually("some repairs", SETTLE, async || (unix_now() > over).then_some(())).await;
+    eventually("some repairs", CONVERGE_TIMEOUT, async || (unix_now() > over).then_some(())).await;
     wait_until_gone(&cluster, "gone", &gone).await;
-    say(&cluster.assert_one_history());
+    report(&cluster.assert_one_history());
 }
 
 /// All stop and all start again, in either order, in order or killed: the group has every object.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_stop_and_start_keeps_every_object() {
-    let mut cluster = group_of(4, Cluster::new()).await;
+async fn full_restart_preserves_every_object() {
+    let mut cluster = start_group(4, Cluster::new()).await;
     let mut objects = fill(&cluster, "safe", 30, Mode::Safe).await;
     for round in 0..2 {
         // Just acknowledged: some of it is in outboxes when the nodes go.
@@ -356,26 +370,26 @@ async fn a_full_stop_and_start_keeps_every_object() {
             (0..4).for_each(|number| cluster.kill_9(number));
         }
         let order = if round == 0 { [0, 1, 2, 3] } else { [3, 2, 1, 0] };
-        cluster.start_in_turn(&order, Duration::from_millis(500)).await;
-        cluster.agree(0..4, SETTLE * 2).await;
+        cluster.start_staggered(&order, Duration::from_millis(500)).await;
+        cluster.wait_for_group(0..4, CONVERGE_TIMEOUT * 2).await;
         wait_until_readable(&cluster, &objects).await;
     }
-    say(&cluster.assert_one_history());
+    report(&cluster.assert_one_history());
 }
 
 /// Two of three members do not come back in time. The survivor ends the group, founds another one and takes its objects with it.
 /// When the two start again, they join it, with their objects.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_survivor_of_a_dissolved_group_carries_its_objects_over() {
+async fn survivor_of_dissolved_group_salvages_objects() {
     let cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "4s").env("GROUP_REMOVEAFTER", "60s");
-    let mut cluster = group_of(3, cluster).await;
+    let mut cluster = start_group(3, cluster).await;
     let mut objects = fill(&cluster, "survivor", 30, Mode::Safe).await;
-    wait_for_holders(&cluster, 2, &objects, 3, &cluster.ids(0..3)).await;
+    wait_for_replicas(&cluster, 2, &objects, 3, &cluster.ids(0..3)).await;
     let old = cluster.view(2).await.unwrap().group;
     cluster.kill_9(0);
     cluster.kill_9(1);
     cluster
-        .eventually("another group of the survivor alone", SETTLE * 2, async || {
+        .eventually("another group of the survivor alone", CONVERGE_TIMEOUT * 2, async || {
             let view = cluster.view(2).await?;
             (view.ready && view.group != old && !view.group.is_empty()).then_some(())
         })
@@ -383,14 +397,14 @@ async fn the_survivor_of_a_dissolved_group_carries_its_objects_over() {
     wait_until_readable(&cluster, &objects).await;
     objects.extend(fill(&cluster, "alone", 10, Mode::Safe).await);
     cluster.start([0, 1]).await;
-    cluster.agree(0..3, SETTLE * 3).await;
+    cluster.wait_for_group(0..3, CONVERGE_TIMEOUT * 3).await;
     wait_until_readable(&cluster, &objects).await;
 }
 
 /// Two groups that come from one each change objects. Once they are one again the newer versions have stayed, and what both had
 /// changed is told of, with the value that has lost. What one of them alone had changed is no conflict.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_two_groups_had_both_changed_is_kept_when_they_become_one() {
+async fn group_merge_records_concurrent_writes_as_conflicts() {
     let cluster = Cluster::new().env("GROUP_QUORUMLOSSGRACE", "5s").env("GROUP_REMOVEAFTER", "60s");
     let mut cluster = cluster.env("LIMITS_REQUESTTIMEOUT", "5s");
     cluster.add_group(Role::SuperPeer, 3).await;
@@ -403,13 +417,13 @@ async fn what_two_groups_had_both_changed_is_kept_when_they_become_one() {
             let call = || http.call("PUT", &path).header("nomad-mode", "safe");
             let call = || call().header("nomad-position", "1,2");
             let put = async || call().body(value.to_owned()).send().await.status < 300;
-            cluster.eventually(&what, SETTLE, async || put().await.then_some(())).await;
+            cluster.eventually(&what, CONVERGE_TIMEOUT, async || put().await.then_some(())).await;
         }
     };
     let all = ["older", "newer", "gone", "here", "there", "same"];
     put(&cluster, 0, &all, "first").await;
     let whole = all.map(|id| (id.to_owned(), Bytes::from("first"))).into();
-    wait_for_holders(&cluster, 0, &whole, 3, &cluster.ids(0..3)).await;
+    wait_for_replicas(&cluster, 0, &whole, 3, &cluster.ids(0..3)).await;
     let old = cluster.view(0).await.unwrap().group;
 
     cluster.kill_9(2);
@@ -417,8 +431,8 @@ async fn what_two_groups_had_both_changed_is_kept_when_they_become_one() {
     cluster.kill_9(0);
     cluster.kill_9(1);
     cluster.start([2]).await;
-    let alone = cluster
-        .eventually("another group of the third alone", SETTLE * 2, async || {
+    let survivor_group = cluster
+        .eventually("another group of the third alone", CONVERGE_TIMEOUT * 2, async || {
             let view = cluster.view(2).await?;
             (view.ready && view.group != old && !view.group.is_empty()).then_some(view.group)
         })
@@ -431,24 +445,24 @@ async fn what_two_groups_had_both_changed_is_kept_when_they_become_one() {
     cluster.start([0, 1]).await;
     put(&cluster, 1, &["newer"], "of the two").await;
     cluster.start([2]).await;
-    let whole = cluster.agree(0..3, SETTLE * 3).await;
+    let whole = cluster.wait_for_group(0..3, CONVERGE_TIMEOUT * 3).await;
 
     let mut last = Vec::new();
     let page = cluster
-        .eventually("all conflicts at every member", SETTLE, async || {
+        .eventually("all conflicts at every member", CONVERGE_TIMEOUT, async || {
             let pages = join_all((0..3).map(async |number| {
                 cluster.node(number).http().get("/nomad/v1/conflicts").await.ok()
             }));
             let pages = pages.await;
-            let told = pages.iter().map(|page| page["items"].as_array().unwrap());
-            let told: Vec<Vec<_>> = told
+            let reported = pages.iter().map(|page| page["items"].as_array().unwrap());
+            let reported: Vec<Vec<_>> = reported
                 .map(|items| items.iter().map(|item| item["id"].to_string()).collect())
                 .collect();
-            if last != told {
-                eprintln!("conflicts at the members: {told:?}");
-                last.clone_from(&told);
+            if last != reported {
+                eprintln!("conflicts at the members: {reported:?}");
+                last.clone_from(&reported);
             }
-            let is_whole = told.iter().all(|ids| ids.len() == 3);
+            let is_whole = reported.iter().all(|ids| ids.len() == 3);
             is_whole.then(|| pages[0].clone())
         })
         .await;
@@ -465,7 +479,7 @@ async fn what_two_groups_had_both_changed_is_kept_when_they_become_one() {
         ("gone", "", Some("of the two")),
     ] {
         let item = items[id];
-        let groups = [&old, &alone];
+        let groups = [&old, &survivor_group];
         let of = |side: &str| item[side]["group"].as_str().unwrap().to_owned();
         assert!(of("lost") != of("stayed") && groups.contains(&&of("lost")), "{item} in {whole:?}");
         assert!(item["lost"]["version"].as_str() < item["stayed"]["version"].as_str(), "{item}");
@@ -490,10 +504,10 @@ async fn what_two_groups_had_both_changed_is_kept_when_they_become_one() {
 /// Without a majority of an object's replica set safe operations on it are refused, soon and with the reason; fast ones
 /// go on. When the members are back, so is everything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_of_replicas_safe_refuses_and_fast_goes_on() {
-    let mut cluster = group_of(5, Cluster::new()).await;
+async fn quorum_loss_fails_safe_but_not_fast_operations() {
+    let mut cluster = start_group(5, Cluster::new()).await;
     let objects = fill(&cluster, "majority", 20, Mode::Safe).await;
-    let held = wait_for_holders(&cluster, 0, &objects, 3, &cluster.ids(0..5)).await;
+    let held = wait_for_replicas(&cluster, 0, &objects, 3, &cluster.ids(0..5)).await;
     let down = [3, 4];
     let dead = cluster.ids(down);
     for number in down {
@@ -503,12 +517,12 @@ async fn without_a_majority_of_replicas_safe_refuses_and_fast_goes_on() {
     let (mut slowest, mut refused) = (Duration::ZERO, 0);
     for (number, mut client) in clients(&cluster) {
         for (id, value) in &objects {
-            let start = started();
+            let start = instant_now();
             let read = client.read(Edge::ALL[number % 3], Mode::Safe, id).await;
             slowest = slowest.max(start.elapsed());
             match (read, alive(id)) {
                 (Ok(Some(read)), 2..) => assert_eq!(read.value, *value),
-                (Err(Failed::NotDone(why)), 0..2) => {
+                (Err(RequestError::NotApplied(why)), 0..2) => {
                     refused += 1;
                     assert!(why.len() > 20, "a reason: {why}");
                 }
@@ -519,18 +533,19 @@ async fn without_a_majority_of_replicas_safe_refuses_and_fast_goes_on() {
         }
     }
     assert!(refused > 0, "no object lost its majority: {held:?}");
-    say(&format!("two of five down: the slowest safe read was answered after {slowest:?}"));
+    report(&format!("two of five down: the slowest safe read was answered after {slowest:?}"));
     assert!(slowest < Duration::from_secs(5), "{slowest:?}");
     // Writes: those that cannot be safe are refused, and change nothing.
     let mut after = objects.clone();
     let mut client = Client::of(&cluster.member(1));
     for (id, value) in &mut after {
-        let (new, start) = (Bytes::from(format!("{id} later")), started());
-        let written = client.write(Edge::Grpc, Mode::Safe, id, new.clone(), &When::Present).await;
+        let (new, start) = (Bytes::from(format!("{id} later")), instant_now());
+        let written =
+            client.write(Edge::Grpc, Mode::Safe, id, new.clone(), &Precondition::Present).await;
         let took = start.elapsed();
         match (written, alive(id)) {
-            (Ok(done), 2..) => assert_eq!(done.answer, Answer::Replaced, "{id}"),
-            (Err(Failed::NotDone(_)), 0..2) => {
+            (Ok(done), 2..) => assert_eq!(done.outcome, WriteOutcome::Replaced, "{id}"),
+            (Err(RequestError::NotApplied(_)), 0..2) => {
                 assert!(took < Duration::from_secs(5), "{id} was refused after {took:?}");
                 continue;
             }
@@ -540,18 +555,18 @@ async fn without_a_majority_of_replicas_safe_refuses_and_fast_goes_on() {
     }
     let fast = fill(&cluster, "meanwhile", 30, Mode::Fast).await;
     cluster.start(down).await;
-    cluster.agree(0..5, SETTLE).await;
+    cluster.wait_for_group(0..5, CONVERGE_TIMEOUT).await;
     wait_until_readable(&cluster, &after).await;
     wait_until_readable(&cluster, &fast).await;
-    wait_for_holders(&cluster, 0, &fast, 3, &cluster.ids(0..5)).await;
-    say(&cluster.assert_one_history());
+    wait_for_replicas(&cluster, 0, &fast, 3, &cluster.ids(0..5)).await;
+    report(&cluster.assert_one_history());
 }
 
 /// Fast writes that could not reach other replicas are replicated when members are back, without any action by a client, also
 /// when their node was killed in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outbox_survives_and_is_drained_when_the_others_are_back() {
-    let mut cluster = group_of(3, Cluster::new()).await;
+async fn outbox_survives_crash_and_drains() {
+    let mut cluster = start_group(3, Cluster::new()).await;
     let base = fill(&cluster, "before", 10, Mode::Safe).await;
     cluster.kill_9(1);
     cluster.kill_9(2);
@@ -559,44 +574,46 @@ async fn an_outbox_survives_and_is_drained_when_the_others_are_back() {
     let mut client = Client::of(&cluster.member(0));
     for (id, value) in objects.iter_mut().take(20) {
         *value = Bytes::from(format!("{id} again"));
-        let done = client.write(Edge::Older, Mode::Fast, id, value.clone(), &When::Present).await;
-        assert_eq!(done.unwrap().answer, Answer::Replaced);
+        let done =
+            client.write(Edge::Legacy, Mode::Fast, id, value.clone(), &Precondition::Present).await;
+        assert_eq!(done.unwrap().outcome, WriteOutcome::Replaced);
     }
     let deleted: Vec<_> = base.keys().take(5).cloned().collect();
     for id in &deleted {
-        let done = client.delete(Edge::Resource, Mode::Fast, id, &When::Always).await.unwrap();
-        assert_eq!(done.answer, Answer::Removed, "{id}");
+        let done =
+            client.delete(Edge::Resource, Mode::Fast, id, &Precondition::Always).await.unwrap();
+        assert_eq!(done.outcome, WriteOutcome::Removed, "{id}");
     }
     cluster.kill_9(0);
     cluster.start([0, 1, 2]).await;
-    cluster.agree(0..3, SETTLE * 2).await;
+    cluster.wait_for_group(0..3, CONVERGE_TIMEOUT * 2).await;
     wait_until_readable(&cluster, &objects).await;
     wait_until_gone(&cluster, "before", &deleted).await;
-    wait_for_holders(&cluster, 2, &objects, 3, &cluster.ids(0..3)).await;
-    say(&cluster.assert_one_history());
+    wait_for_replicas(&cluster, 2, &objects, 3, &cluster.ids(0..3)).await;
+    report(&cluster.assert_one_history());
 }
 
 /// A repair that is asked for does its work at once, long before the periodic one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repair_that_is_asked_for_needs_no_schedule() {
+async fn on_demand_repair_runs_immediately() {
     let mut cluster = Cluster::new();
     cluster.add_group(Role::SuperPeer, 3).await;
     // One of three misses the writes; nothing tells it of them when it is back but a repair.
     cluster.kill_9(2);
     let objects = fill(&cluster, "missed", 30, Mode::Safe).await;
     cluster.start([2]).await;
-    cluster.agree(0..3, SETTLE).await;
-    let ask = RepairObjects { object_ids: objects.keys().cloned().collect() };
-    let answer = grpc::peer(cluster.node(1)).await.repair_objects(ask).await.unwrap();
-    assert!(answer.into_inner().response);
+    cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
+    let request = RepairObjects { object_ids: objects.keys().cloned().collect() };
+    let response = grpc::peer(cluster.node(1)).await.repair_objects(request).await.unwrap();
+    assert!(response.into_inner().response);
     let there = cluster.ids(0..3);
-    wait_for_holders(&cluster, 1, &objects, 3, &there).await;
+    wait_for_replicas(&cluster, 1, &objects, 3, &there).await;
     // It alone is left to read from.
     cluster.kill_9(0);
     cluster.kill_9(1);
     let http = cluster.node(2).http();
     for (id, value) in &objects {
-        let call = http.call("GET", &resource(id)).header("nomad-mode", "fast");
+        let call = http.call("GET", &resource_path(id)).header("nomad-mode", "fast");
         assert_eq!(call.send().await.expect(200).body, *value, "{id}");
     }
 }

@@ -5,7 +5,9 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::SeqCst},
 };
 
-use crate::support::{ANSWER_LIMIT, assert_says, cli::nomad, eventually, http::Http, node::Node};
+use crate::support::{
+    RESPONSE_TIMEOUT, assert_mentions, cli::nomad, eventually, http::Http, node::Node,
+};
 
 const OBJECTS: u64 = 200;
 
@@ -14,20 +16,20 @@ fn path(number: u64) -> String {
 }
 
 /// Replaces all objects again and again, and counts the rounds that were acknowledged as a whole.
-async fn write_on(http: Http, rounds: Arc<AtomicU64>) {
+async fn write_forever(http: Http, rounds: Arc<AtomicU64>) {
     for round in 1_u64.. {
         for number in 0..OBJECTS {
             let mode = if number % 2 == 0 { "fast" } else { "safe" };
             let put = http.call("PUT", &path(number)).header("Nomad-Mode", mode);
-            let answer = put.body(round.to_string()).send().await;
-            assert!([201, 204].contains(&answer.status), "{answer:?}");
+            let response = put.body(round.to_string()).send().await;
+            assert!([201, 204].contains(&response.status), "{response:?}");
         }
         rounds.store(round, SeqCst);
     }
 }
 
 #[tokio::test]
-async fn a_snapshot_under_load_has_all_that_was_acknowledged_before_it() {
+async fn snapshot_under_load_contains_all_acknowledged_writes() {
     let (from, to) = (Node::start(), Node::start());
     let expires = "4000000000";
     let http = from.http();
@@ -35,8 +37,8 @@ async fn a_snapshot_under_load_has_all_that_was_acknowledged_before_it() {
     let typed = typed.header("Content-Type", "text/x-map").header("Nomad-Expires", expires);
     typed.send().await.expect(201);
     let rounds = Arc::new(AtomicU64::new(0));
-    let load = tokio::spawn(write_on(from.http(), Arc::clone(&rounds)));
-    let before = eventually("a round of writes", ANSWER_LIMIT, async || {
+    let load = tokio::spawn(write_forever(from.http(), Arc::clone(&rounds)));
+    let before = eventually("a round of writes", RESPONSE_TIMEOUT, async || {
         Some(rounds.load(SeqCst)).filter(|rounds| *rounds > 0)
     });
     let before = before.await;
@@ -44,8 +46,8 @@ async fn a_snapshot_under_load_has_all_that_was_acknowledged_before_it() {
     assert!(!load.is_finished(), "{:?}", load.await);
     load.abort();
 
-    let said = nomad(["restore"]).on(&to).stdin(saved.clone()).ok().await.text();
-    assert_says(&said, &format!("{} objects restored", OBJECTS + 1));
+    let output = nomad(["restore"]).on(&to).stdin(saved.clone()).ok().await.text();
+    assert_mentions(&output, &format!("{} objects restored", OBJECTS + 1));
     for number in 0..OBJECTS {
         let held: u64 = to.http().get(&path(number)).await.page(200).text().parse().unwrap();
         assert!(held >= before, "item:{number} was written in round {before}, and is of {held}");
@@ -56,9 +58,9 @@ async fn a_snapshot_under_load_has_all_that_was_acknowledged_before_it() {
 
     // What is there stays, and a part of a file is known as such.
     to.http().call("PUT", &path(0)).body("newer").send().await.expect(204);
-    let said = nomad(["restore"]).on(&to).stdin(saved.clone()).ok().await.text();
-    assert_says(&said, &format!("{} were there already", OBJECTS + 1));
+    let output = nomad(["restore"]).on(&to).stdin(saved.clone()).ok().await.text();
+    assert_mentions(&output, &format!("{} were there already", OBJECTS + 1));
     assert_eq!(to.http().get(&path(0)).await.text(), "newer");
     let part = saved.get(..saved.len() / 2).unwrap().to_vec();
-    assert_says(&nomad(["restore"]).on(&to).stdin(part).fails(1).await, "the snapshot");
+    assert_mentions(&nomad(["restore"]).on(&to).stdin(part).fails(1).await, "the snapshot");
 }

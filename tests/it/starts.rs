@@ -6,16 +6,16 @@ use std::{fs, path::Path};
 use futures::future::join_all;
 
 use crate::support::{
-    assert_says,
-    cluster::{Cluster, Role, SETTLE, logged},
-    copies::{copy, dir_of, elsewhere, forget_witnesses},
+    assert_mentions,
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role, wait_for_log},
+    copies::{builder_on_other_host, copy, node_data_dir, remove_boot_markers},
     eventually,
     node::Node,
-    objects::{Answer, Client, Edge, Member, Mode, When},
-    say, within,
+    objects::{Client, Edge, Member, Mode, Precondition, WriteOutcome},
+    report, within,
 };
 
-async fn group_of(members: usize) -> Cluster {
+async fn start_group(members: usize) -> Cluster {
     let mut cluster = Cluster::new();
     cluster.add_group(Role::SuperPeer, members).await;
     cluster
@@ -28,31 +28,32 @@ async fn create(cluster: &Cluster, at: &[usize], prefix: &str, count: usize) -> 
     let mut ids = Vec::new();
     for number in 0..count {
         let (client, id) = (&mut clients[number % share], format!("{prefix}/{number:02}"));
-        let done = client.write(Edge::Resource, Mode::Safe, &id, "x".into(), &When::Absent).await;
-        assert_eq!(done.unwrap().answer, Answer::Created, "{id}");
+        let done =
+            client.write(Edge::Resource, Mode::Safe, &id, "x".into(), &Precondition::Absent).await;
+        assert_eq!(done.unwrap().outcome, WriteOutcome::Created, "{id}");
         ids.push(id);
     }
     ids
 }
 
 /// Asserts that none of these can be created again, at any running node.
-async fn assert_kept(cluster: &Cluster, ids: &[String]) {
+async fn assert_preserved(cluster: &Cluster, ids: &[String]) {
     for (number, member) in cluster.members() {
         let mut client = Client::of(&member);
         for id in ids {
             // Nobody may be there who answers, at first.
             let what = format!("{id} at node {number}");
-            let again = cluster.eventually(&what, SETTLE, async || {
-                let (value, when) = ("y".into(), When::Absent);
+            let again = cluster.eventually(&what, CONVERGE_TIMEOUT, async || {
+                let (value, when) = ("y".into(), Precondition::Absent);
                 client.write(Edge::Resource, Mode::Safe, id, value, &when).await.ok()
             });
-            assert_eq!(again.await.answer, Answer::Exists, "{what}");
+            assert_eq!(again.await.outcome, WriteOutcome::Exists, "{what}");
         }
     }
 }
 
 /// The names of objects to race for.
-fn raced(round: &str) -> Vec<String> {
+fn race_ids(round: &str) -> Vec<String> {
     (0..20).map(|number| format!("raced/{round}/{number}")).collect()
 }
 
@@ -61,8 +62,9 @@ async fn winners(members: &[Member], ids: &[String]) -> Vec<usize> {
     let racing = ids.iter().map(async |id| {
         let puts = members.iter().map(async |member| {
             let mut client = Client::of(member);
-            let put = client.write(Edge::Resource, Mode::Safe, id, "y".into(), &When::Absent);
-            put.await.is_ok_and(|done| done.answer == Answer::Created)
+            let put =
+                client.write(Edge::Resource, Mode::Safe, id, "y".into(), &Precondition::Absent);
+            put.await.is_ok_and(|done| done.outcome == WriteOutcome::Created)
         });
         join_all(puts).await.into_iter().filter(|won| *won).count()
     });
@@ -73,7 +75,7 @@ async fn winners(members: &[Member], ids: &[String]) -> Vec<usize> {
 async fn race_until(
     is_over: impl AsyncFn() -> bool,
     (cluster, node): (&Cluster, &Node),
-    most: usize,
+    winners_max: usize,
     ids: impl Fn(usize) -> Vec<String>,
 ) {
     let members: Vec<_> = cluster.members().into_values().chain([Member::of("", node)]).collect();
@@ -81,18 +83,23 @@ async fn race_until(
         for round in 0.. {
             let is_last = is_over().await;
             let won = winners(&members, &ids(round)).await;
-            assert!(won.iter().all(|won| *won <= most), "winners of round {round}: {won:?}");
+            assert!(won.iter().all(|won| *won <= winners_max), "winners of round {round}: {won:?}");
             if is_last {
                 break;
             }
         }
     };
-    within("the end of the race", SETTLE * 2, racing).await;
+    within("the end of the race", CONVERGE_TIMEOUT * 2, racing).await;
 }
 
 /// The same, until the node has said that it takes no part.
-async fn race(cluster: &Cluster, node: &Node, most: usize, ids: impl Fn(usize) -> Vec<String>) {
-    race_until(async || node.takes_no_part(), (cluster, node), most, ids).await;
+async fn race(
+    cluster: &Cluster,
+    node: &Node,
+    winners_max: usize,
+    ids: impl Fn(usize) -> Vec<String>,
+) {
+    race_until(async || node.is_fenced(), (cluster, node), winners_max, ids).await;
 }
 
 /// Whether a node says that it waits for this one.
@@ -101,7 +108,7 @@ async fn waits_for(node: &Node, id: &str) -> bool {
 }
 
 /// Cuts off the later half of what the journal of a store has.
-fn cut_journal(data_dir: &Path) {
+fn truncate_journal(data_dir: &Path) {
     let journals = fs::read_dir(data_dir.join("store")).unwrap();
     let journals = journals.map(|entry| entry.unwrap().path());
     let journal = journals.filter(|path| path.extension().is_some_and(|kind| kind == "jnl")).max();
@@ -112,11 +119,11 @@ fn cut_journal(data_dir: &Path) {
 }
 
 /// Asserts that a node takes no part, and says so wherever somebody may look.
-async fn assert_refused(node: &Node) {
+async fn assert_fenced(node: &Node) {
     let http = node.http();
     let reason = http.get("/readyz").await.problem(503, "UNAVAILABLE");
-    assert_says(&reason, "superseded");
-    assert_says(&reason, "--rejoin-as-new");
+    assert_mentions(&reason, "superseded");
+    assert_mentions(&reason, "--rejoin-as-new");
     let status = node.status().await;
     assert_eq!((&status["state"], &status["ready"]), (&"superseded".into(), &false.into()));
     assert_eq!(status["reason"], reason);
@@ -128,38 +135,39 @@ async fn assert_refused(node: &Node) {
 
 /// Goal: of a directory that is copied, one node goes on. The copy becomes a new member when it is told to, and keeps what it had.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_a_member_takes_no_part() {
-    let mut cluster = group_of(3).await;
+async fn cloned_member_is_fenced() {
+    let mut cluster = start_group(3).await;
     let before = create(&cluster, &[0, 1, 2], "before", 6).await;
     cluster.kill_9(2);
     let dir = cluster.dir().join("copy");
-    copy(&dir_of(&cluster, 2), &dir);
+    copy(&node_data_dir(&cluster, 2), &dir);
     cluster.start([2]).await;
-    cluster.agree(0..3, SETTLE).await;
+    cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
 
     // The lock in memory tells on the same machine, the other members on any other.
-    let beside = cluster.builder(Role::Peer).data_dir(&dir).refused().await;
-    assert_refused(&beside).await;
+    let beside = cluster.builder(Role::Peer).data_dir(&dir).start_fenced().await;
+    assert_fenced(&beside).await;
     drop(beside);
-    let far = elsewhere(&cluster, &dir);
-    let copied = far.listening().await;
-    race(&cluster, &copied, 1, |round| raced(&round.to_string())).await;
-    assert_refused(&copied).await;
+    let remote = builder_on_other_host(&cluster, &dir);
+    let copied = remote.listening().await;
+    race(&cluster, &copied, 1, |round| race_ids(&round.to_string())).await;
+    assert_fenced(&copied).await;
     let id = cluster.id(2).to_owned();
-    let tells = |line: &serde_json::Value| {
+    let matches_line = |line: &serde_json::Value| {
         let text = line["msg"].as_str().unwrap_or_default();
         line["level"] == "ERROR" && text.contains(&id) && text.contains("--rejoin-as-new")
     };
-    let by = [0, 1].map(|number| Box::pin(logged(cluster.node(number), "of the copy", tells)));
+    let by = [0, 1]
+        .map(|number| Box::pin(wait_for_log(cluster.node(number), "of the copy", matches_line)));
     futures::future::select_all(by).await;
     let members: Vec<_> =
         cluster.members().into_values().chain([Member::of("copy", &copied)]).collect();
-    assert_eq!(winners(&members, &raced("after")).await, [1; 20], "winners of creates");
-    cluster.agree(0..3, SETTLE).await;
-    assert_kept(&cluster, &before).await;
+    assert_eq!(winners(&members, &race_ids("after")).await, [1; 20], "winners of creates");
+    cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
+    assert_preserved(&cluster, &before).await;
     drop(copied);
 
-    let new = far.arg("--rejoin-as-new").started().await;
+    let new = remote.arg("--rejoin-as-new").started().await;
     assert_ne!(new.id().await, id);
     assert!(dir.join("set-aside-1/store").is_dir(), "what it had is still there");
     new.assert_serves().await;
@@ -168,89 +176,91 @@ async fn a_copy_of_a_member_takes_no_part() {
 /// Goal: a lone super-peer whose directory is copied leads its group once. No member has met both, but a third node of the network
 /// hears what each offers. The one that ran first goes on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_of_a_lone_super_peer_takes_no_part() {
+async fn cloned_single_super_peer_is_fenced() {
     let mut cluster = Cluster::new();
     cluster.add(Role::SuperPeer).await;
     let lone = cluster.add(Role::SuperPeer).await;
-    let view = cluster.apart(lone, 0, SETTLE).await;
+    let view = cluster.wait_until_separated(lone, 0, CONVERGE_TIMEOUT).await;
     let before = create(&cluster, &[lone], "before", 6).await;
     cluster.kill_9(lone);
     let dir = cluster.dir().join("copy");
-    copy(&dir_of(&cluster, lone), &dir);
+    copy(&node_data_dir(&cluster, lone), &dir);
     cluster.start([lone]).await;
-    cluster.apart(lone, 0, SETTLE).await;
+    cluster.wait_until_separated(lone, 0, CONVERGE_TIMEOUT).await;
 
-    let far = elsewhere(&cluster, &dir).arg("--type").arg("super-peer");
-    let copied = far.refused().await;
-    assert_refused(&copied).await;
-    let tells = |line: &serde_json::Value| {
+    let remote = builder_on_other_host(&cluster, &dir).arg("--type").arg("super-peer");
+    let copied = remote.start_fenced().await;
+    assert_fenced(&copied).await;
+    let matches_line = |line: &serde_json::Value| {
         let text = line["msg"].as_str().unwrap_or_default();
         line["level"] == "ERROR" && text.contains(&view.id) && text.contains("--rejoin-as-new")
     };
-    logged(cluster.node(lone), "of the copy", tells).await;
-    let now = cluster.apart(lone, 0, SETTLE).await;
-    assert_eq!((&now.group, now.leads()), (&view.group, true), "{}", now.line());
+    wait_for_log(cluster.node(lone), "of the copy", matches_line).await;
+    let now = cluster.wait_until_separated(lone, 0, CONVERGE_TIMEOUT).await;
+    assert_eq!((&now.group, now.leads()), (&view.group, true), "{}", now.summary());
     let mut client = Client::of(&cluster.member(lone));
     for id in &before {
-        let again = client.write(Edge::Resource, Mode::Safe, id, "y".into(), &When::Absent).await;
-        assert_eq!(again.unwrap().answer, Answer::Exists, "{id}");
+        let again =
+            client.write(Edge::Resource, Mode::Safe, id, "y".into(), &Precondition::Absent).await;
+        assert_eq!(again.unwrap().outcome, WriteOutcome::Exists, "{id}");
     }
 }
 
 /// Goal: a member that was put back has forgotten what it acknowledged, and decides none of it a second time with a member that
 /// was away then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_put_back_takes_no_part() {
-    let mut cluster = group_of(3).await;
+async fn rolled_back_member_is_fenced() {
+    let mut cluster = start_group(3).await;
     let mut ids = create(&cluster, &[0, 1, 2], "first", 6).await;
     cluster.stop(2).await;
     let old = cluster.dir().join("old");
-    copy(&dir_of(&cluster, 2), &old);
+    copy(&node_data_dir(&cluster, 2), &old);
     cluster.start([2]).await;
-    cluster.agree(0..3, SETTLE).await;
+    cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     cluster.kill_9(1);
     ids.extend(create(&cluster, &[0, 2], "second", 30).await);
     cluster.kill_9(2);
-    copy(&old, &dir_of(&cluster, 2));
+    copy(&old, &node_data_dir(&cluster, 2));
     cluster.kill_9(0);
 
     cluster.start([1]).await;
-    let put_back = cluster.builder(Role::Peer).data_dir(&dir_of(&cluster, 2)).listening().await;
-    let is_waiting = async || waits_for(&put_back, cluster.id(0)).await;
-    race_until(is_waiting, (&cluster, &put_back), 0, |_| ids.clone()).await;
+    let restored =
+        cluster.builder(Role::Peer).data_dir(&node_data_dir(&cluster, 2)).listening().await;
+    let is_waiting = async || waits_for(&restored, cluster.id(0)).await;
+    race_until(is_waiting, (&cluster, &restored), 0, |_| ids.clone()).await;
     cluster.start([0]).await;
-    race(&cluster, &put_back, 0, |_| ids.clone()).await;
-    assert_refused(&put_back).await;
-    assert_kept(&cluster, &ids).await;
+    race(&cluster, &restored, 0, |_| ids.clone()).await;
+    assert_fenced(&restored).await;
+    assert_preserved(&cluster, &ids).await;
 }
 
 /// Goal: a member that was put back on a machine that remembers nothing decides nothing alone, and nothing with one that was away
 /// when the others went on. It waits for the one that knows better.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_put_back_waits_for_all_who_could_know_better() {
-    let mut cluster = group_of(3).await;
+async fn rolled_back_member_waits_for_all_acknowledgements() {
+    let mut cluster = start_group(3).await;
     let mut ids = create(&cluster, &[0, 1, 2], "first", 6).await;
     cluster.kill_9(1);
     cluster.stop(2).await;
     let old = cluster.dir().join("old");
-    copy(&dir_of(&cluster, 2), &old);
+    copy(&node_data_dir(&cluster, 2), &old);
     cluster.start([2]).await;
     let ready = async || cluster.view(2).await.filter(|view| view.ready);
-    cluster.eventually("it is back", SETTLE, ready).await;
+    cluster.eventually("it is back", CONVERGE_TIMEOUT, ready).await;
     ids.extend(create(&cluster, &[0, 2], "second", 30).await);
     cluster.kill_9(2);
     cluster.kill_9(0);
 
-    let put_back = elsewhere(&cluster, &old).listening().await;
+    let restored = builder_on_other_host(&cluster, &old).listening().await;
     let waits_for = async |cluster: &Cluster, missing: &[usize]| {
         let what = format!("it waits for {missing:?}");
-        let seen = eventually(&what, SETTLE, async || {
-            let reason = put_back.http().get("/readyz").await.text();
+        let seen = eventually(&what, CONVERGE_TIMEOUT, async || {
+            let reason = restored.http().get("/readyz").await.text();
             let is_named = |number| reason.contains(cluster.id(number));
             (0..2).all(|number| is_named(number) == missing.contains(&number)).then_some(())
         });
         seen.await;
-        let members = cluster.members().into_values().chain([Member::of("", &put_back)]);
+        let members = cluster.members().into_values().chain([Member::of("", &restored)]);
         let won = winners(&members.collect::<Vec<_>>(), &ids).await;
         assert!(won.iter().all(|won| *won == 0), "{what}, and has created again: {won:?}");
     };
@@ -258,39 +268,41 @@ async fn a_member_that_was_put_back_waits_for_all_who_could_know_better() {
     cluster.start([1]).await;
     waits_for(&cluster, &[0]).await;
     cluster.start([0]).await;
-    race(&cluster, &put_back, 0, |_| ids.clone()).await;
-    assert_refused(&put_back).await;
-    assert_kept(&cluster, &ids).await;
+    race(&cluster, &restored, 0, |_| ids.clone()).await;
+    assert_fenced(&restored).await;
+    assert_preserved(&cluster, &ids).await;
 }
 
 /// Goal: a member that was removed while it was away has no say with an older copy of its directory either, and brings back nothing
 /// that was deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_put_back_after_its_removal_brings_nothing_back() {
+async fn rolled_back_removed_member_resurrects_nothing() {
     let mut cluster = Cluster::new().env("GROUP_REMOVEAFTER", "3s");
     cluster.add_group(Role::SuperPeer, 4).await;
     let deleted = create(&cluster, &[0, 1, 2, 3], "deleted", 8).await;
     cluster.stop(3).await;
     let old = cluster.dir().join("old");
-    copy(&dir_of(&cluster, 3), &old);
+    copy(&node_data_dir(&cluster, 3), &old);
     cluster.start([3]).await;
-    cluster.agree(0..4, SETTLE).await;
+    cluster.wait_for_group(0..4, CONVERGE_TIMEOUT).await;
     let ids = create(&cluster, &[0, 3], "kept", 20).await;
     cluster.kill_9(3);
-    cluster.agree(0..3, SETTLE).await;
+    cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     let mut client = Client::of(&cluster.member(0));
     for id in &deleted {
-        let done = client.delete(Edge::Resource, Mode::Safe, id, &When::Always).await.unwrap();
-        assert_eq!(done.answer, Answer::Removed, "{id}");
+        let done =
+            client.delete(Edge::Resource, Mode::Safe, id, &Precondition::Always).await.unwrap();
+        assert_eq!(done.outcome, WriteOutcome::Removed, "{id}");
     }
 
-    copy(&old, &dir_of(&cluster, 3));
-    let put_back = cluster.builder(Role::Peer).data_dir(&dir_of(&cluster, 3)).listening().await;
-    let has_a_place =
-        async || put_back.takes_no_part() || put_back.http().get("/readyz").await.status == 200;
-    race_until(has_a_place, (&cluster, &put_back), 0, |_| ids.clone()).await;
-    say(&format!("it takes no part: {}", put_back.takes_no_part()));
-    assert_kept(&cluster, &ids).await;
+    copy(&old, &node_data_dir(&cluster, 3));
+    let restored =
+        cluster.builder(Role::Peer).data_dir(&node_data_dir(&cluster, 3)).listening().await;
+    let is_decided =
+        async || restored.is_fenced() || restored.http().get("/readyz").await.status == 200;
+    race_until(is_decided, (&cluster, &restored), 0, |_| ids.clone()).await;
+    report(&format!("it takes no part: {}", restored.is_fenced()));
+    assert_preserved(&cluster, &ids).await;
     for (_, member) in cluster.members() {
         let mut client = Client::of(&member);
         for id in &deleted {
@@ -302,26 +314,26 @@ async fn a_member_that_was_put_back_after_its_removal_brings_nothing_back() {
 
 /// Goal: a super-peer that is put back and started within a second does not lead on with its old log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_super_peer_that_was_put_back_does_not_lead() {
-    let mut cluster = group_of(3).await;
+async fn rolled_back_super_peer_does_not_lead() {
+    let mut cluster = start_group(3).await;
     let mut ids = create(&cluster, &[0, 1, 2], "first", 6).await;
     cluster.stop_all().await;
     let old = cluster.dir().join("old");
     fs::create_dir(&old).unwrap();
-    (0..3).for_each(|n| copy(&dir_of(&cluster, n), &old.join(n.to_string())));
+    (0..3).for_each(|n| copy(&node_data_dir(&cluster, n), &old.join(n.to_string())));
     cluster.start(0..3).await;
-    let leader = cluster.number(&cluster.agree(0..3, SETTLE).await.id);
+    let leader = cluster.number(&cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await.id);
     ids.extend(create(&cluster, &[0, 1, 2], "second", 12).await);
 
     cluster.kill_9(leader);
-    copy(&old.join(leader.to_string()), &dir_of(&cluster, leader));
-    let back = cluster.builder(Role::SuperPeer).data_dir(&dir_of(&cluster, leader));
+    copy(&old.join(leader.to_string()), &node_data_dir(&cluster, leader));
+    let back = cluster.builder(Role::SuperPeer).data_dir(&node_data_dir(&cluster, leader));
     let back = back.listening().await;
     race(&cluster, &back, 0, |_| ids.clone()).await;
-    assert_refused(&back).await;
-    assert_kept(&cluster, &ids).await;
+    assert_fenced(&back).await;
+    assert_preserved(&cluster, &ids).await;
     let others = cluster.running();
-    let led = cluster.eventually("another super-peer", SETTLE, async || {
+    let led = cluster.eventually("another super-peer", CONVERGE_TIMEOUT, async || {
         let views: Vec<_> = cluster.views(others.iter().copied()).await;
         views.into_iter().flatten().find(|view| view.leads() && view.id != cluster.id(leader))
     });
@@ -331,46 +343,46 @@ async fn a_super_peer_that_was_put_back_does_not_lead() {
 /// Goal: a journal that ends too early reads back well, and is found out all the same, also where nobody is up who has what was cut
 /// off.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_a_cut_journal_takes_no_part() {
-    let mut cluster = group_of(3).await;
+async fn member_with_truncated_journal_is_fenced() {
+    let mut cluster = start_group(3).await;
     let mut ids = create(&cluster, &[0, 1, 2], "first", 6).await;
     cluster.kill_9(1);
     ids.extend(create(&cluster, &[0, 2], "second", 40).await);
     cluster.kill_9(2);
-    cut_journal(&dir_of(&cluster, 2));
+    truncate_journal(&node_data_dir(&cluster, 2));
     cluster.kill_9(0);
 
     cluster.start([1]).await;
-    let cut = cluster.builder(Role::Peer).data_dir(&dir_of(&cluster, 2)).listening().await;
+    let cut = cluster.builder(Role::Peer).data_dir(&node_data_dir(&cluster, 2)).listening().await;
     let is_waiting = async || waits_for(&cut, cluster.id(0)).await;
     race_until(is_waiting, (&cluster, &cut), 0, |_| ids.clone()).await;
     cluster.start([0]).await;
     race(&cluster, &cut, 0, |_| ids.clone()).await;
-    assert_refused(&cut).await;
-    assert_kept(&cluster, &ids).await;
+    assert_fenced(&cut).await;
+    assert_preserved(&cluster, &ids).await;
 }
 
 /// Goal: a whole group that is put back from one backup comes up by itself, as it was then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_is_put_back_whole_comes_up() {
-    let mut cluster = group_of(3).await;
-    let kept = create(&cluster, &[0, 1, 2], "kept", 6).await;
+async fn group_restored_from_one_backup_starts() {
+    let mut cluster = start_group(3).await;
+    let preserved = create(&cluster, &[0, 1, 2], "kept", 6).await;
     cluster.stop_all().await;
     let backup = cluster.dir().join("backup");
     fs::create_dir(&backup).unwrap();
-    (0..3).for_each(|n| copy(&dir_of(&cluster, n), &backup.join(n.to_string())));
+    (0..3).for_each(|n| copy(&node_data_dir(&cluster, n), &backup.join(n.to_string())));
     cluster.start(0..3).await;
-    cluster.agree(0..3, SETTLE).await;
+    cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
     let lost = create(&cluster, &[0, 1, 2], "lost", 6).await;
     cluster.stop_all().await;
     for is_rebooted in [false, true] {
-        (0..3).for_each(|n| copy(&backup.join(n.to_string()), &dir_of(&cluster, n)));
+        (0..3).for_each(|n| copy(&backup.join(n.to_string()), &node_data_dir(&cluster, n)));
         if is_rebooted {
-            forget_witnesses(&cluster);
+            remove_boot_markers(&cluster);
         }
         cluster.start(0..3).await;
-        cluster.agree(0..3, SETTLE).await;
-        assert_kept(&cluster, &kept).await;
+        cluster.wait_for_group(0..3, CONVERGE_TIMEOUT).await;
+        assert_preserved(&cluster, &preserved).await;
         let mut client = Client::of(&cluster.member(0));
         let read = client.read(Edge::Resource, Mode::Safe, &lost[0]).await;
         assert_eq!(read.unwrap(), None, "what is younger than the backup");

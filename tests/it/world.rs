@@ -4,21 +4,21 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    assert_says,
-    cluster::{Cluster, Role, SETTLE, status},
+    assert_mentions,
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role, status},
     node::Builder,
-    say,
+    report,
 };
 
-fn at(builder: Builder, x: f64) -> Builder {
+fn with_position(builder: Builder, x: f64) -> Builder {
     builder.env("NODE_POSITION_X", x).env("NODE_POSITION_Y", 5)
 }
 
 /// Has a node stand at (x, 5).
-async fn walk(cluster: &Cluster, number: usize, x: f64) {
-    let place = json!({ "x": x, "y": 5.0 });
-    let stands = cluster.node(number).http().put("/nomad/v1/position", &place).await.ok();
-    assert_eq!(stands, place);
+async fn set_position(cluster: &Cluster, number: usize, x: f64) {
+    let position = json!({ "x": x, "y": 5.0 });
+    let reported = cluster.node(number).http().put("/nomad/v1/position", &position).await.ok();
+    assert_eq!(reported, position);
 }
 
 /// What a node says of the cell of a group.
@@ -29,27 +29,27 @@ async fn cell(cluster: &Cluster, number: usize, group: &str) -> Value {
 }
 
 #[tokio::test]
-async fn nodes_walk_from_the_group_of_one_cell_to_that_of_another() {
+async fn nodes_migrate_to_group_of_their_cell() {
     let mut cluster = Cluster::new()
         .env("NODE_GROUP_VORONOIGROUPING", true)
         .env("NODE_GROUP_MIGRATION", true)
         .env("SCHEDULE_UPDATEPOSITION", "200ms")
         .env("GROUP_MIGRATIONCOOLDOWN", "1s")
         .env("NODE_MAXPEERS", 3);
-    cluster.add_all([at(cluster.builder(Role::SuperPeer), 1.0)]).await;
-    cluster.add_all([at(cluster.builder(Role::SuperPeer), 9.0)]).await;
-    let peers = [2.0, 3.0, 8.0].map(|x| at(cluster.builder(Role::Peer), x));
+    cluster.add_all([with_position(cluster.builder(Role::SuperPeer), 1.0)]).await;
+    cluster.add_all([with_position(cluster.builder(Role::SuperPeer), 9.0)]).await;
+    let peers = [2.0, 3.0, 8.0].map(|x| with_position(cluster.builder(Role::Peer), x));
     cluster.add_all(peers).await;
-    let left = cluster.agree([0, 2, 3], SETTLE).await;
-    let right = cluster.agree([1, 4], SETTLE).await;
+    let left = cluster.wait_for_group([0, 2, 3], CONVERGE_TIMEOUT).await;
+    let right = cluster.wait_for_group([1, 4], CONVERGE_TIMEOUT).await;
 
     let object = "/nomad/v1/objects/stays";
     let http = cluster.node(2).http();
     let put = http.call("PUT", object).header("nomad-mode", "safe").body("here");
     put.send().await.expect(201);
-    walk(&cluster, 2, 8.5).await;
-    cluster.agree([1, 2, 4], SETTLE).await;
-    cluster.agree([0, 3], SETTLE).await;
+    set_position(&cluster, 2, 8.5).await;
+    cluster.wait_for_group([1, 2, 4], CONVERGE_TIMEOUT).await;
+    cluster.wait_for_group([0, 3], CONVERGE_TIMEOUT).await;
     for number in [0, 2] {
         let http = cluster.node(number).http();
         let get = http.call("GET", object).header("nomad-mode", "safe");
@@ -60,11 +60,11 @@ async fn nodes_walk_from_the_group_of_one_cell_to_that_of_another() {
     let goes = cluster.node(0).http();
     let put = goes.call("PUT", "/nomad/v1/objects/goes").header("nomad-mode", "safe");
     put.header("nomad-position", "8.5,5").body("there").send().await.expect(201);
-    let lives_there = async || {
-        let answer = goes.get("/nomad/v1/objects/goes/location").await;
-        (answer.status == 200 && answer.json()["home"]["group"] == right.group).then_some(())
+    let has_new_home = async || {
+        let response = goes.get("/nomad/v1/objects/goes/location").await;
+        (response.status == 200 && response.json()["home"]["group"] == right.group).then_some(())
     };
-    cluster.eventually("the object has moved", SETTLE, lives_there).await;
+    cluster.eventually("the object has moved", CONVERGE_TIMEOUT, has_new_home).await;
 
     // Whoever has moved it finds it there, though it lives elsewhere, and others are told by its home.
     let position = "/nomad/v1/objects/goes/position";
@@ -73,20 +73,20 @@ async fn nodes_walk_from_the_group_of_one_cell_to_that_of_another() {
         assert_eq!(goes.get(position).await.ok()["x"], x);
     }
     let other = cluster.node(3).http();
-    let is_told = async || {
-        let answer = other.get(position).await;
-        (answer.status == 200 && answer.json()["x"] == 8.8).then_some(())
+    let is_visible = async || {
+        let response = other.get(position).await;
+        (response.status == 200 && response.json()["x"] == 8.8).then_some(())
     };
-    cluster.eventually("other nodes know where it stands", SETTLE, is_told).await;
+    cluster.eventually("other nodes know where it stands", CONVERGE_TIMEOUT, is_visible).await;
 
     // The group there is full now.
-    walk(&cluster, 3, 8.0).await;
+    set_position(&cluster, 3, 8.0).await;
     let away = json!({ "cell": right.group, "full": true });
     let is_away = async || {
         let view = cluster.view(3).await?;
         (view.document["away"] == away && view.group == left.group).then_some(())
     };
-    cluster.eventually("it says that it stays", SETTLE, is_away).await;
+    cluster.eventually("it says that it stays", CONVERGE_TIMEOUT, is_away).await;
     // Any node shows who stands where, of both groups.
     let shown = async || {
         let here = cell(&cluster, 4, &left.group).await;
@@ -94,12 +94,12 @@ async fn nodes_walk_from_the_group_of_one_cell_to_that_of_another() {
         let node = nodes.find(|node| node["nodeId"] == cluster.id(3))?;
         (node["cell"] == right.group && here["corners"].as_array()?.len() == 4).then_some(())
     };
-    cluster.eventually("the other group shows it", SETTLE, shown).await;
-    say(&cluster.assert_one_history());
+    cluster.eventually("the other group shows it", CONVERGE_TIMEOUT, shown).await;
+    report(&cluster.assert_one_history());
 }
 
 #[tokio::test]
-async fn a_node_with_another_world_is_refused_with_both_sizes() {
+async fn world_size_mismatch_is_refused_with_both_sizes() {
     let mut cluster = Cluster::new();
     cluster.add(Role::SuperPeer).await;
     // It never says that it runs: it has no group.
@@ -109,6 +109,6 @@ async fn a_node_with_another_world_is_refused_with_both_sizes() {
         let is_refused = !view.ready && view.group.is_empty() && view.reason.contains("20 x 10");
         is_refused.then_some(view.reason)
     };
-    let reason = cluster.eventually("it is refused", SETTLE, refused).await;
-    assert_says(&reason, "its world is 10 x 10, this node's is 20 x 10");
+    let reason = cluster.eventually("it is refused", CONVERGE_TIMEOUT, refused).await;
+    assert_mentions(&reason, "its world is 10 x 10, this node's is 20 x 10");
 }

@@ -11,7 +11,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::support::{netns::Lab, place::Place, say};
+use crate::support::{netns::Lab, place::NetNamespace, report};
 
 /// The sections whose commands are for a machine with nothing but nomad and `curl`.
 const SECTIONS: [&str; 3] =
@@ -19,54 +19,54 @@ const SECTIONS: [&str; 3] =
 
 /// A command of the README, and what stands beside it.
 #[derive(Debug)]
-struct Typed {
+struct ReadmeCommand {
     command: String,
-    remark: String,
+    comment: String,
 }
 
 /// The commands of these sections, in their order.
-fn commands(readme: &str) -> Vec<Typed> {
-    let section = |title: &&str| {
-        let start = readme.find(*title).unwrap_or_else(|| panic!("README has no {title:?}"));
-        let text = &readme[start + title.len()..];
+fn commands(readme: &str) -> Vec<ReadmeCommand> {
+    let section = |heading: &&str| {
+        let start = readme.find(*heading).unwrap_or_else(|| panic!("README has no {heading:?}"));
+        let text = &readme[start + heading.len()..];
         text.split("\n## ").next().unwrap()
     };
     let blocks = SECTIONS.iter().map(section).flat_map(|text| text.split("```").skip(1).step_by(2));
     let lines = blocks.filter_map(|block| block.strip_prefix("sh\n")).flat_map(str::lines);
     let typed = lines.map(|line| {
-        let (command, remark) = line.split_once(" # ").unwrap_or((line, ""));
-        Typed { command: command.trim().to_owned(), remark: remark.trim().to_owned() }
+        let (command, comment) = line.split_once(" # ").unwrap_or((line, ""));
+        ReadmeCommand { command: command.trim().to_owned(), comment: comment.trim().to_owned() }
     });
-    typed.filter(|typed| is_run(&typed.command)).collect()
+    typed.filter(|typed| is_runnable(&typed.command)).collect()
 }
 
 /// Programs that a machine may lack, and what has been done already: these commands are left to people.
-fn is_run(command: &str) -> bool {
+fn is_runnable(command: &str) -> bool {
     ["nomad ", "curl ", "watch nomad "].iter().any(|start| command.starts_with(start))
 }
 
 /// A machine on which nomad was just built.
 struct Machine {
-    place: Place,
+    netns: NetNamespace,
     home: TempDir,
     nodes: Vec<Child>,
 }
 
 impl Machine {
-    fn new(place: Place) -> Self {
+    fn new(netns: NetNamespace) -> Self {
         let home = TempDir::new().unwrap();
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
         for name in ["README.md", "configs"] {
             symlink(root.join(name), home.path().join(name)).unwrap();
         }
-        Self { place, home, nodes: Vec::new() }
+        Self { netns, home, nodes: Vec::new() }
     }
 
     /// A shell that runs this.
     fn shell(&self, line: &str) -> Command {
         let programs = Path::new(env!("CARGO_BIN_EXE_nomad")).parent().unwrap();
         let path = std::env::var("PATH").unwrap();
-        let mut command = self.place.command("sh");
+        let mut command = self.netns.command("sh");
         command.args(["-c", line]).current_dir(self.home.path()).env_clear();
         command.env("PATH", format!("{}:{path}", programs.display()));
         command.env("HOME", self.home.path()).env("XDG_RUNTIME_DIR", self.home.path());
@@ -105,27 +105,27 @@ impl Drop for Machine {
 }
 
 #[test]
-fn the_commands_of_the_readme_do_what_stands_beside_them() {
-    let test = "the_commands_of_the_readme_do_what_stands_beside_them";
+fn readme_commands_behave_as_documented() {
+    let test = "readme_commands_behave_as_documented";
     let Some(lab) = Lab::new(test) else { return };
     let switch = lab.switch("sw");
-    let mut machine = Machine::new(lab.host(&switch, 1).place);
+    let mut machine = Machine::new(lab.host(&switch, 1).netns);
     let has_curl = machine.shell("command -v curl").output().unwrap().status.success();
     if !has_curl {
-        say(&format!("{test}: there is no curl here, its commands are left out"));
+        report(&format!("{test}: there is no curl here, its commands are left out"));
     }
     let readme = fs::read_to_string(machine.home.path().join("README.md")).unwrap();
     let commands = commands(&readme);
     assert!(commands.len() > 15, "{commands:?}");
-    for Typed { command, remark } in commands {
+    for ReadmeCommand { command, comment } in commands {
         if command.starts_with("nomad start") {
             machine.start(&command);
         } else if has_curl || !command.starts_with("curl ") {
             // `watch` shows the same again and again.
             let printed = machine.run(command.strip_prefix("watch ").unwrap_or(&command));
-            let code: String = remark.chars().take_while(char::is_ascii_digit).collect();
-            let is_answered = printed.starts_with(&format!("HTTP/1.1 {code} "));
-            assert!(code.len() != 3 || is_answered, "{command}  # {remark}\n{printed}");
+            let code: String = comment.chars().take_while(char::is_ascii_digit).collect();
+            let has_status = printed.starts_with(&format!("HTTP/1.1 {code} "));
+            assert!(code.len() != 3 || has_status, "{command}  # {comment}\n{printed}");
         }
     }
 }

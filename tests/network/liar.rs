@@ -12,18 +12,18 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 #[path = "../support/liar.rs"]
 mod liar;
 
-use liar::{Liar, Lie};
+use liar::{ByzantineHolder, Lie};
 
 #[tokio::main]
 async fn main() {
     let mut args = std::env::args().skip(1);
     let network = args.next().unwrap();
-    let liar = Liar::start(&network, &args.collect::<Vec<_>>());
+    let liar = ByzantineHolder::start(&network, &args.collect::<Vec<_>>());
     println!("{}", liar.id);
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await.unwrap() {
         let (name, lie) = Lie::ALL.into_iter().find(|(name, _)| *name == line).unwrap();
-        liar.say(lie).await;
+        liar.set_lie(lie).await;
         println!("{name}");
     }
 }

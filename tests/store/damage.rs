@@ -22,7 +22,7 @@ fn value_of(key: usize, round: usize) -> String {
 }
 
 /// Writes a history and returns the directory with the journal in it, as a kill would leave it.
-async fn history() -> (TempDir, PathBuf) {
+async fn write_history() -> (TempDir, PathBuf) {
     let dir = tempdir().unwrap();
     let store = Store::open(StoreOptions::new(dir.path().join("live"))).unwrap();
     for round in 0..ROUNDS {
@@ -99,8 +99,8 @@ fn check_prefix(dir: &Path, what: &str) -> Result<(), StoreOpenError> {
 }
 
 #[tokio::test]
-async fn a_truncated_journal_opens_as_a_prefix() {
-    let (dir, crashed) = history().await;
+async fn truncated_journal_opens_as_prefix() {
+    let (dir, crashed) = write_history().await;
     let len = written_len(&journal(&crashed));
     let mut opened = 0;
     for cut in (0..40).map(|step| len * step / 40) {
@@ -117,12 +117,12 @@ async fn a_truncated_journal_opens_as_a_prefix() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_is_a_clear_error_or_a_prefix_and_never_a_wrong_value() {
+async fn bit_flip_yields_error_or_prefix() {
     let seed: u64 =
         std::env::var("NOMAD_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(7);
     println!("NOMAD_SEED={seed}");
     let mut rng = SmallRng::seed_from_u64(seed);
-    let (dir, crashed) = history().await;
+    let (dir, crashed) = write_history().await;
     let (len, mut refused) = (written_len(&journal(&crashed)), 0);
     for _ in 0..150 {
         let (at, bit) = (rng.random_range(0..len), rng.random_range(0..8));
@@ -155,7 +155,7 @@ async fn store_with_torn_batch(value: Vec<u8>) -> (TempDir, PathBuf, usize) {
     (dir, crashed, before)
 }
 
-async fn holds_only_the_first(dir: &Path) {
+async fn assert_only_first_object(dir: &Path) {
     // Twice: what was cut off stays away.
     for _ in 0..2 {
         let store = Store::open(StoreOptions::new(dir)).unwrap();
@@ -169,7 +169,7 @@ async fn holds_only_the_first(dir: &Path) {
 
 /// The disk has written the pages of the last batch out of order when the power failed.
 #[tokio::test]
-async fn a_last_batch_with_a_page_of_zeros_opens_as_a_prefix() {
+async fn last_batch_with_zeroed_page_opens_as_prefix() {
     let (dir, crashed, before) = store_with_torn_batch(vec![7; 64 << 10]).await;
     let len = written_len(&journal(&crashed));
     for page in before / 4096..=len / 4096 {
@@ -178,13 +178,13 @@ async fn a_last_batch_with_a_page_of_zeros_opens_as_a_prefix() {
         let mut bytes = fs::read(journal(&copied)).unwrap();
         bytes[(page * 4096).max(before)..((page + 1) * 4096).min(len)].fill(0);
         fs::write(journal(&copied), bytes).unwrap();
-        holds_only_the_first(&copied).await;
+        assert_only_first_object(&copied).await;
     }
 }
 
 /// A value that holds what looks like batches does not stop a start after a crash.
 #[tokio::test]
-async fn a_batch_forged_inside_a_torn_value_does_not_stop_the_start() {
+async fn forged_batch_in_torn_value_does_not_block_open() {
     let (_dir, crashed, before) = store_with_torn_batch(vec![7; 1 << 10]).await;
     let mut forged = vec![0; 64];
     for _ in 0..8 {
@@ -198,11 +198,11 @@ async fn a_batch_forged_inside_a_torn_value_does_not_stop_the_start() {
     let file = OpenOptions::new().write(true).open(journal(&crashed)).unwrap();
     file.set_len((len - (8 << 10)) as u64).unwrap();
     assert!(before < len - (8 << 10));
-    holds_only_the_first(&crashed).await;
+    assert_only_first_object(&crashed).await;
 }
 
 #[tokio::test]
-async fn a_first_start_that_was_killed_at_any_file_is_begun_again() {
+async fn interrupted_initialization_is_retried() {
     for marker in [None, Some(&b""[..]), Some(b"FJ"), Some(&[0; 4])] {
         let dir = tempdir().unwrap();
         fs::create_dir_all(dir.path().join("keyspaces")).unwrap();
@@ -221,8 +221,8 @@ async fn a_first_start_that_was_killed_at_any_file_is_begun_again() {
 
 /// With an interval a power cut may tear any batch since the last fsync: what is before it opens.
 #[tokio::test]
-async fn damage_in_the_middle_is_cut_off_when_batches_are_not_durable_one_by_one() {
-    let (_dir, crashed) = history().await;
+async fn interval_durability_truncates_at_corruption() {
+    let (_dir, crashed) = write_history().await;
     let path = journal(&crashed);
     let mut bytes = fs::read(&path).unwrap();
     let middle = written_len(&path) / 2;
@@ -263,7 +263,7 @@ impl Drop for SmallDisk {
 /// Goal: on a disk that is full without warning, writes are refused, reads go on, and room brings the store back.
 /// Method: a real small file system, the reserve switched off, a ballast file that is removed later.
 #[tokio::test]
-async fn a_full_disk_refuses_writes_loses_nothing_and_recovers_without_a_hand() {
+async fn full_disk_refuses_writes_and_recovers_automatically() {
     let Some(disk) = SmallDisk::new(160) else {
         println!("skipped: this process may not mount a small file system");
         return;

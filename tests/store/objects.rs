@@ -20,7 +20,7 @@ use nomad_core::model::{
 use nomad_doubles::ManualClock;
 use nomad_ports::object_store::{StoreError, StoreHealth};
 use nomad_storage::{
-    FaultPoint, SPACE_APART, Store, StoreOpenError, StoreOptions, StoreWriteError,
+    FaultPoint, SPACE_OVERHEAD_BYTES, Store, StoreOpenError, StoreOptions, StoreWriteError,
 };
 use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
 use tempfile::tempdir;
@@ -38,7 +38,7 @@ fn value(store: &Store, id: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_there_after_the_store_is_opened_again() {
+async fn acknowledged_writes_survive_reopen() {
     let dir = tempdir().unwrap();
     let (options, _) = options(dir.path());
     let store = Store::open(options.clone()).unwrap();
@@ -56,7 +56,7 @@ async fn what_was_acknowledged_is_there_after_the_store_is_opened_again() {
 }
 
 #[tokio::test]
-async fn a_put_refuses_a_duplicate_and_an_update_a_missing_one() {
+async fn duplicate_put_and_missing_update_are_refused() {
     let dir = tempdir().unwrap();
     let store = Store::open(options(dir.path()).0).unwrap();
     let version = store.put("a", "1", None).await.unwrap();
@@ -70,7 +70,7 @@ async fn a_put_refuses_a_duplicate_and_an_update_a_missing_one() {
 }
 
 #[tokio::test]
-async fn of_many_conditional_writes_at_once_exactly_one_wins_each_round() {
+async fn concurrent_conditional_writes_have_one_winner() {
     let dir = tempdir().unwrap();
     let store = Store::open(options(dir.path()).0).unwrap();
     let mut version = store.put("a", "0", None).await.unwrap();
@@ -103,7 +103,7 @@ async fn of_many_conditional_writes_at_once_exactly_one_wins_each_round() {
 }
 
 #[tokio::test]
-async fn writes_that_wait_together_share_one_fsync() {
+async fn concurrent_writes_share_one_fsync() {
     let dir = tempdir().unwrap();
     let store = Store::open(options(dir.path()).0).unwrap();
     let before = store.counts();
@@ -121,7 +121,7 @@ async fn writes_that_wait_together_share_one_fsync() {
 }
 
 #[tokio::test]
-async fn an_expired_object_is_absent_before_any_sweep_and_the_sweep_frees_it() {
+async fn expired_object_is_absent_before_sweep_frees_it() {
     let dir = tempdir().unwrap();
     let (options, clock) = options(dir.path());
     let store = Store::open(options).unwrap();
@@ -149,14 +149,14 @@ async fn an_expired_object_is_absent_before_any_sweep_and_the_sweep_frees_it() {
 }
 
 #[tokio::test]
-async fn a_ttl_in_the_past_and_a_value_over_the_limit_are_refused_and_store_nothing() {
+async fn expired_ttl_and_oversized_value_are_refused() {
     let dir = tempdir().unwrap();
     let (options, _) = options(dir.path());
     let store = Store::open(StoreOptions { max_object_bytes: 4, ..options }).unwrap();
-    let past = store.put("a", "x", Some(START.secs())).await;
+    let expired = store.put("a", "x", Some(START.secs())).await;
     assert!(
-        matches!(past, Err(StoreWriteError::Content(ContentError::ExpiryPassed { .. }))),
-        "{past:?}"
+        matches!(expired, Err(StoreWriteError::Content(ContentError::ExpiryPassed { .. }))),
+        "{expired:?}"
     );
     let large = store.put("a", "12345", None).await;
     assert!(
@@ -167,7 +167,7 @@ async fn a_ttl_in_the_past_and_a_value_over_the_limit_are_refused_and_store_noth
 }
 
 #[tokio::test]
-async fn a_clock_set_back_never_gives_an_older_version_also_across_a_restart() {
+async fn versions_stay_monotonic_across_clock_rollback_and_restart() {
     let dir = tempdir().unwrap();
     let (options, clock) = options(dir.path());
     let store = Store::open(options.clone()).unwrap();
@@ -183,7 +183,7 @@ async fn a_clock_set_back_never_gives_an_older_version_also_across_a_restart() {
 }
 
 #[tokio::test]
-async fn pages_cover_everything_once_in_order() {
+async fn pages_list_each_object_once_in_order() {
     let dir = tempdir().unwrap();
     let store = Store::open(options(dir.path()).0).unwrap();
     let mut expected: Vec<String> = (0..57).map(|index| format!("p/{index:03}")).collect();
@@ -204,7 +204,7 @@ async fn pages_cover_everything_once_in_order() {
 }
 
 #[test]
-fn a_directory_is_opened_by_one_at_a_time() {
+fn locked_directory_cannot_be_opened_twice() {
     let dir = tempdir().unwrap();
     let _store = Store::open(options(dir.path()).0).unwrap();
     let again = Store::open(options(dir.path()).0).unwrap_err();
@@ -213,7 +213,7 @@ fn a_directory_is_opened_by_one_at_a_time() {
 }
 
 /// A disk that fails while `broken` is set, at one step.
-fn breakable(
+fn switchable_fault(
     step: FaultPoint,
 ) -> (nomad_storage::FaultInjector, Arc<AtomicBool>, Arc<AtomicUsize>) {
     let (broken, hits) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
@@ -239,10 +239,10 @@ async fn wait_until_writable(store: &Store) {
 
 /// Writes are refused, reads go on, nothing acknowledged is lost, and the store recovers by itself.
 #[tokio::test]
-async fn a_failing_disk_turns_the_store_read_only_until_it_works_again() {
+async fn failing_disk_makes_store_read_only_until_recovery() {
     for step in [FaultPoint::Write, FaultPoint::Fsync] {
         let dir = tempdir().unwrap();
-        let (faults, broken, hits) = breakable(step);
+        let (faults, broken, hits) = switchable_fault(step);
         let store =
             Store::open(StoreOptions { faults: Some(faults), ..StoreOptions::new(dir.path()) })
                 .unwrap();
@@ -282,12 +282,12 @@ async fn a_failing_disk_turns_the_store_read_only_until_it_works_again() {
 }
 
 #[tokio::test]
-async fn a_nearly_full_disk_refuses_puts_takes_deletes_and_shows_in_the_health() {
+async fn low_disk_refuses_puts_and_accepts_deletes() {
     let dir = tempdir().unwrap();
     let store = Store::open(StoreOptions::new(dir.path())).unwrap();
     store.put("a", "x", None).await.unwrap();
     store.close().await;
-    let free = rustix_free(dir.path());
+    let free = free_bytes(dir.path());
     // More than is free.
     let min_free_bytes = free + free / 4;
     let store =
@@ -301,13 +301,13 @@ async fn a_nearly_full_disk_refuses_puts_takes_deletes_and_shows_in_the_health()
     assert_eq!(value(&store, "b"), None);
 }
 
-fn rustix_free(dir: &Path) -> u64 {
+fn free_bytes(dir: &Path) -> u64 {
     let stat = rustix::fs::statvfs(dir).unwrap();
     stat.f_bavail * stat.f_frsize
 }
 
 #[tokio::test]
-async fn with_an_interval_writes_are_acknowledged_before_the_fsync_and_synced_on_close() {
+async fn interval_durability_acks_early_and_syncs_on_close() {
     let dir = tempdir().unwrap();
     let durability = Durability::Interval(Duration::from_secs(3_600));
     let options = StoreOptions { durability, ..StoreOptions::new(dir.path()) };
@@ -324,7 +324,7 @@ async fn with_an_interval_writes_are_acknowledged_before_the_fsync_and_synced_on
 
 /// What a reader sees of a key only moves forward, also when several changes of it share a batch.
 #[tokio::test]
-async fn a_reader_never_sees_an_older_value_after_a_newer_one() {
+async fn reads_are_monotonic_under_concurrent_writes() {
     let dir = tempdir().unwrap();
     let store = Store::open(options(dir.path()).0).unwrap();
     store.put("a", "0", None).await.unwrap();
@@ -354,7 +354,7 @@ async fn a_reader_never_sees_an_older_value_after_a_newer_one() {
 }
 
 #[tokio::test]
-async fn a_clock_set_back_does_not_bring_back_what_has_expired() {
+async fn clock_rollback_does_not_resurrect_expired_objects() {
     let dir = tempdir().unwrap();
     let (options, clock) = options(dir.path());
     let store = Store::open(options.clone()).unwrap();
@@ -374,7 +374,7 @@ async fn a_clock_set_back_does_not_bring_back_what_has_expired() {
 }
 
 #[tokio::test]
-async fn sweeps_that_share_a_batch_count_nothing_twice() {
+async fn sweeps_in_one_batch_count_nothing_twice() {
     let dir = tempdir().unwrap();
     let (options, clock) = options(dir.path());
     let store = Store::open(options).unwrap();
@@ -395,9 +395,9 @@ async fn sweeps_that_share_a_batch_count_nothing_twice() {
 
 /// The journal that a failed fsync has made doubtful is not written on.
 #[tokio::test]
-async fn after_a_failed_fsync_the_store_goes_on_in_a_new_journal() {
+async fn failed_fsync_rotates_journal() {
     let dir = tempdir().unwrap();
-    let (faults, broken, _) = breakable(FaultPoint::Fsync);
+    let (faults, broken, _) = switchable_fault(FaultPoint::Fsync);
     let options = StoreOptions { faults: Some(faults), ..StoreOptions::new(dir.path()) };
     let store = Store::open(options).unwrap();
     let first = store.put("a", "1", None).await.unwrap();
@@ -418,7 +418,7 @@ async fn after_a_failed_fsync_the_store_goes_on_in_a_new_journal() {
 }
 
 #[tokio::test]
-async fn a_writer_that_panics_while_it_writes_leaves_an_unknown_outcome_and_a_failed_store() {
+async fn writer_panic_yields_unknown_outcome_and_failed_store() {
     let dir = tempdir().unwrap();
     let panics = Arc::new(AtomicBool::new(false));
     let armed = panics.clone();
@@ -439,7 +439,7 @@ async fn a_writer_that_panics_while_it_writes_leaves_an_unknown_outcome_and_a_fa
 
 /// While the disk hangs, the waiting writes are limited in bytes, and a request for the store's state does not wait.
 #[tokio::test]
-async fn a_disk_that_stands_still_fills_no_memory_and_holds_up_no_status() {
+async fn stalled_disk_bounds_queue_and_serves_status() {
     let dir = tempdir().unwrap();
     let (open, gate) = std::sync::mpsc::channel::<()>();
     let gate = std::sync::Mutex::new(gate);
@@ -486,7 +486,7 @@ fn table_bytes(dir: &Path) -> u64 {
 
 /// Goal: the disk comes back after deletions, though nothing is written after them.
 #[tokio::test]
-async fn the_room_of_deleted_objects_comes_back_with_the_next_sweep() {
+async fn sweep_reclaims_space_of_deleted_objects() {
     let dir = tempdir().unwrap();
     let (options, _) = options(dir.path());
     let store = Store::open(options.clone()).unwrap();
@@ -513,6 +513,6 @@ async fn the_room_of_deleted_objects_comes_back_with_the_next_sweep() {
     let store = Store::open(options).unwrap();
     let counts = store.counts();
     assert!((64 << 10..65 << 10).contains(&counts.live_bytes), "{counts:?}");
-    assert!(counts.disk_bytes <= 2 * counts.live_bytes + SPACE_APART, "{counts:?}");
+    assert!(counts.disk_bytes <= 2 * counts.live_bytes + SPACE_OVERHEAD_BYTES, "{counts:?}");
     assert_eq!(store.get("k639").unwrap().unwrap().value.len(), 64 << 10);
 }

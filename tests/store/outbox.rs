@@ -6,7 +6,7 @@ use nomad_core::{
         object::{ObjectId, Tier, Version},
         time::UnixMs,
     },
-    register::{Ancestry, Tombstone, Value},
+    register::{GroupVersionVector, Tombstone, Value},
 };
 use nomad_ports::object_store::{OutboxChange, StoreError};
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
@@ -26,7 +26,7 @@ fn entry(test_store: &TestStore, id: &ObjectId) -> Option<Version> {
 }
 
 #[test]
-fn the_newest_version_stays_and_only_that_one_is_removed() {
+fn entry_holds_newest_version_and_removal_must_match() {
     for mut test_store in TestStore::both() {
         let a = id("a");
         assert_eq!(test_store.store.outbox_entry(&a).unwrap(), None);
@@ -45,13 +45,13 @@ fn the_newest_version_stays_and_only_that_one_is_removed() {
         test_store.outbox(remove(&a, 7)).unwrap();
         test_store.restart();
         assert_eq!(test_store.store.outbox_entry(&a).unwrap(), None);
-        let counts = test_store.store.counts();
+        let counts = test_store.store.stats();
         assert_eq!((counts.outbox_entries, counts.outbox_bytes), (0, 0));
     }
 }
 
 #[test]
-fn one_change_puts_first_and_removes_then_and_what_has_no_version_is_none() {
+fn change_applies_puts_before_removes() {
     for test_store in TestStore::both() {
         let (a, b, c) = (id("a"), id("b"), id("c"));
         let value = |id: &ObjectId, counter| Value::Live(object(id, counter, None));
@@ -68,12 +68,12 @@ fn one_change_puts_first_and_removes_then_and_what_has_no_version_is_none() {
         };
         test_store.outbox(change).unwrap();
         assert_eq!((entry(&test_store, &a), entry(&test_store, &b)), (Some(version(4)), None));
-        assert_eq!(test_store.store.counts().outbox_entries, 1, "{}", test_store.name);
+        assert_eq!(test_store.store.stats().outbox_entries, 1, "{}", test_store.name);
     }
 }
 
 #[test]
-fn a_floor_is_kept_though_nothing_else_changes() {
+fn watermark_only_change_is_persisted() {
     for mut test_store in TestStore::both() {
         let watermark = Version { time: (START.0 + 5_000) << 16, node: u64::MAX };
         test_store
@@ -95,25 +95,29 @@ fn a_floor_is_kept_though_nothing_else_changes() {
 
 /// What is written over a value from another group comes from there too, until a quorum has it.
 #[test]
-fn what_earlier_groups_had_stays_with_the_entry() {
+fn version_vector_stays_with_entry() {
     for mut test_store in TestStore::both() {
         let (a, b, c) = (id("a"), id("b"), id("c"));
-        let ancestry = |of: &[(&str, u64)]| {
-            let mut ancestry = Ancestry::default();
-            of.iter().for_each(|(group, counter)| ancestry.take_in(group, version(*counter)));
-            ancestry
+        let version_vector = |of: &[(&str, u64)]| {
+            let mut version_vector = GroupVersionVector::default();
+            of.iter().for_each(|(group, counter)| version_vector.observe(group, version(*counter)));
+            version_vector
         };
-        let known = |test_store: &TestStore, id| test_store.store.outbox_ancestry(id).unwrap();
+        let known =
+            |test_store: &TestStore, id| test_store.store.outbox_version_vector(id).unwrap();
         test_store.outbox(put(&b, 1)).unwrap();
-        let carried = vec![(a.clone(), ancestry(&[("g", 2)])), (c.clone(), ancestry(&[("g", 9)]))];
-        test_store.outbox(OutboxChange { carried, ..put(&a, 2) }).unwrap();
+        let salvaged = vec![
+            (a.clone(), version_vector(&[("g", 2)])),
+            (c.clone(), version_vector(&[("g", 9)])),
+        ];
+        test_store.outbox(OutboxChange { version_vectors: salvaged, ..put(&a, 2) }).unwrap();
         test_store.outbox(put(&a, 5)).unwrap();
         test_store.restart();
         assert_eq!(entry(&test_store, &a), Some(version(5)));
-        assert_eq!(known(&test_store, &a), ancestry(&[("g", 2)]), "{}", test_store.name);
-        let carried = vec![(a.clone(), ancestry(&[("h", 4)]))];
-        test_store.outbox(OutboxChange { carried, ..put(&a, 4) }).unwrap();
-        assert_eq!(known(&test_store, &a), ancestry(&[("g", 2), ("h", 4)]));
+        assert_eq!(known(&test_store, &a), version_vector(&[("g", 2)]), "{}", test_store.name);
+        let salvaged = vec![(a.clone(), version_vector(&[("h", 4)]))];
+        test_store.outbox(OutboxChange { version_vectors: salvaged, ..put(&a, 4) }).unwrap();
+        assert_eq!(known(&test_store, &a), version_vector(&[("g", 2), ("h", 4)]));
         assert!(known(&test_store, &b).is_empty() && known(&test_store, &c).is_empty());
         test_store.outbox(remove(&a, 5)).unwrap();
         test_store.outbox(put(&a, 6)).unwrap();
@@ -122,13 +126,13 @@ fn what_earlier_groups_had_stays_with_the_entry() {
 }
 
 #[test]
-fn pages_are_in_order_complete_and_bounded_in_bytes() {
+fn pages_are_ordered_complete_and_size_bounded() {
     for test_store in TestStore::both() {
         let ids: Vec<_> = (0..60).map(|index| id(&format!("k{index:02}"))).collect();
         for (index, id) in (0..).zip(ids.iter().rev()) {
             let mut large = object(id, index, None);
             large.value = vec![7; 1 << 20].into();
-            let put = vec![(id.clone(), Value::Live(large.sealed()))];
+            let put = vec![(id.clone(), Value::Live(large.with_checksum()))];
             test_store.outbox(OutboxChange { put, ..OutboxChange::default() }).unwrap();
         }
         let mut found: Vec<ObjectId> = Vec::new();
@@ -145,7 +149,7 @@ fn pages_are_in_order_complete_and_bounded_in_bytes() {
 }
 
 #[test]
-fn a_nearly_full_disk_takes_deletes_and_what_is_done() {
+fn low_disk_accepts_tombstones_and_removals() {
     let mut test_store = TestStore::fjall(|_| {});
     let (a, b) = (id("a"), id("b"));
     test_store.outbox(put(&a, 1)).unwrap();
@@ -169,7 +173,7 @@ fn a_nearly_full_disk_takes_deletes_and_what_is_done() {
 
 /// Goal: the entries, and what they are counted for, are those of a map, on both stores and across restarts.
 #[test]
-fn both_stores_hold_what_the_model_holds() {
+fn both_stores_match_model() {
     for mut test_store in TestStore::both() {
         let mut rng = SmallRng::seed_from_u64(3);
         let mut model: BTreeMap<ObjectId, Value> = BTreeMap::new();
@@ -201,10 +205,10 @@ fn both_stores_hold_what_the_model_holds() {
                 }
                 _ => test_store.restart(),
             }
-            let kept: BTreeMap<_, _> =
+            let stored: BTreeMap<_, _> =
                 test_store.store.outbox(None, 100).unwrap().into_iter().collect();
-            assert_eq!(kept, model, "{} step {step}", test_store.name);
-            let counts = test_store.store.counts();
+            assert_eq!(stored, model, "{} step {step}", test_store.name);
+            let counts = test_store.store.stats();
             assert_eq!(counts.outbox_entries, model.len() as u64);
             assert_eq!(counts.outbox_bytes == 0, model.is_empty());
         }

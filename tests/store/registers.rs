@@ -24,14 +24,15 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 const BALLOT_OF_UNREGISTERED: Ballot = Ballot { epoch: 0, counter: 1, node: 0 };
 
 #[test]
-fn a_register_reads_back_whatever_it_holds_also_after_a_restart() {
+fn register_round_trips_across_restart() {
     for mut test_store in TestStore::both() {
         let (a, b, c) = (id("a"), id("b"), id("c"));
         let absent = Register { promised: ballot(4), ..Register::default() };
-        let kept = [(a, live(&id("a"), 1, None)), (b, tombstone(2)), (c, absent)];
-        test_store.keep_all(kept.iter().map(|(id, r)| (id.clone(), Some(r.clone()))).collect());
+        let stored = [(a, live(&id("a"), 1, None)), (b, tombstone(2)), (c, absent)];
+        test_store
+            .persist_all(stored.iter().map(|(id, r)| (id.clone(), Some(r.clone()))).collect());
         for round in 0..2 {
-            for (id, register) in &kept {
+            for (id, register) in &stored {
                 let what = format!("{} {round} {id}", test_store.name);
                 assert_eq!(
                     test_store.store.register(id).unwrap().as_ref(),
@@ -52,13 +53,13 @@ fn a_register_reads_back_whatever_it_holds_also_after_a_restart() {
 
 /// A shard that is wiped and kept its state would take itself for the one that it was, and be wiped at every start.
 #[test]
-fn a_shard_state_reads_back_and_stays_until_a_wipe_names_none() {
+fn shard_state_persists_until_wiped() {
     for mut test_store in TestStore::both() {
         assert_eq!(test_store.store.shard_state(2).unwrap(), None);
-        let kept = Registers { shard: 2, state: Some(state(10)), ..Registers::default() };
-        test_store.keep(kept).unwrap();
-        let [one] = &ids_of(2, "k", 1)[..] else { panic!() };
-        test_store.keep_one(one, Some(live(one, 1, None))).unwrap();
+        let stored = Registers { shard: 2, state: Some(state(10)), ..Registers::default() };
+        test_store.persist(stored).unwrap();
+        let [one] = &shard_ids(2, "k", 1)[..] else { panic!() };
+        test_store.persist_one(one, Some(live(one, 1, None))).unwrap();
         test_store.restart();
         assert_eq!(
             test_store.store.shard_state(2).unwrap(),
@@ -68,9 +69,9 @@ fn a_shard_state_reads_back_and_stays_until_a_wipe_names_none() {
         );
         let wipe =
             Registers { shard: 2, wipe: true, state: Some(state(20)), ..Registers::default() };
-        test_store.keep(wipe).unwrap();
+        test_store.persist(wipe).unwrap();
         // The wipe of another shard leaves this one's state alone.
-        test_store.keep(Registers { shard: 3, wipe: true, ..Registers::default() }).unwrap();
+        test_store.persist(Registers { shard: 3, wipe: true, ..Registers::default() }).unwrap();
         test_store.restart();
         assert_eq!(
             test_store.store.shard_state(2).unwrap(),
@@ -78,7 +79,7 @@ fn a_shard_state_reads_back_and_stays_until_a_wipe_names_none() {
             "{}",
             test_store.name
         );
-        test_store.keep(Registers { shard: 2, wipe: true, ..Registers::default() }).unwrap();
+        test_store.persist(Registers { shard: 2, wipe: true, ..Registers::default() }).unwrap();
         test_store.restart();
         assert_eq!(test_store.store.shard_state(2).unwrap(), None, "{}", test_store.name);
         assert_eq!(test_store.store.shard_state(3).unwrap(), None);
@@ -86,14 +87,14 @@ fn a_shard_state_reads_back_and_stays_until_a_wipe_names_none() {
 }
 
 #[test]
-fn a_deleted_object_leaves_a_tombstone_and_a_deleted_register_nothing() {
+fn object_delete_leaves_tombstone_register_delete_nothing() {
     for mut test_store in TestStore::both() {
         let (a, b) = (id("a"), id("b"));
         let later = Some(UnixSecs(NOW.0 + 10));
-        test_store.keep_one(&a, Some(live(&a, 1, later))).unwrap();
-        test_store.keep_one(&b, Some(live(&b, 1, later))).unwrap();
-        test_store.keep_one(&a, Some(tombstone(2))).unwrap();
-        test_store.keep_one(&b, None).unwrap();
+        test_store.persist_one(&a, Some(live(&a, 1, later))).unwrap();
+        test_store.persist_one(&b, Some(live(&b, 1, later))).unwrap();
+        test_store.persist_one(&a, Some(tombstone(2))).unwrap();
+        test_store.persist_one(&b, None).unwrap();
         test_store.restart();
         assert_eq!((test_store.get(&a), test_store.get(&b)), (None, None));
         assert_eq!(test_store.store.register(&a).unwrap(), Some(tombstone(2)));
@@ -110,12 +111,12 @@ fn a_deleted_object_leaves_a_tombstone_and_a_deleted_register_nothing() {
 
 /// Only a round may make an expired object a tombstone: the sweep leaves it to the repair.
 #[test]
-fn expired_objects_with_a_register_are_handed_out_and_not_swept() {
+fn expired_registers_are_listed_not_swept() {
     for mut test_store in TestStore::both() {
-        let ids = ids_of(1, "k", 5);
+        let ids = shard_ids(1, "k", 5);
         for (index, id) in (0..).zip(&ids) {
             let at = Some(UnixSecs(NOW.0 + 10 + index / 2));
-            test_store.keep_one(id, Some(live(id, index, at))).unwrap();
+            test_store.persist_one(id, Some(live(id, index, at))).unwrap();
         }
         let (loose, overlay) = (id("loose"), id("overlay"));
         let at = Some(UnixSecs(NOW.0 + 10));
@@ -139,19 +140,16 @@ fn expired_objects_with_a_register_are_handed_out_and_not_swept() {
             assert!(swept == 2 || swept == 0, "{swept}");
             test_store.restart();
         }
-        assert_eq!(
-            test_store.store.counts().swept,
-            if test_store.name == "memory" { 2 } else { 0 }
-        );
+        assert_eq!(test_store.store.stats().swept, if test_store.name == "memory" { 2 } else { 0 });
         assert!(matches!(
             test_store.store.register(&ids[0]).unwrap().unwrap().value,
             Value::Live(_)
         ));
         // A new expiry takes the place of the old one, a promise changes nothing about it.
         let longer = live(&ids[0], 9, Some(UnixSecs(NOW.0 + 100)));
-        test_store.keep_one(&ids[0], Some(longer)).unwrap();
-        let kept = test_store.store.register(&ids[1]).unwrap().unwrap();
-        test_store.keep_one(&ids[1], Some(promise(&kept, 50))).unwrap();
+        test_store.persist_one(&ids[0], Some(longer)).unwrap();
+        let stored = test_store.store.register(&ids[1]).unwrap().unwrap();
+        test_store.persist_one(&ids[1], Some(promise(&stored, 50))).unwrap();
         let left = test_store.store.expired(test_store.now(), None, 9).unwrap();
         assert_eq!(
             left.iter().map(|expired| &expired.id).collect::<Vec<_>>(),
@@ -161,19 +159,19 @@ fn expired_objects_with_a_register_are_handed_out_and_not_swept() {
 }
 
 #[test]
-fn objects_kept_without_a_register_have_one_below_all_others() {
+fn unregistered_objects_get_lowest_ballot() {
     for mut test_store in TestStore::both() {
-        let ids = ids_of(5, "k", 9);
+        let ids = shard_ids(5, "k", 9);
         for (index, id) in (0..).zip(&ids) {
             match index % 3 {
-                0 => test_store.keep_one(id, Some(live(id, index, None))).unwrap(),
+                0 => test_store.persist_one(id, Some(live(id, index, None))).unwrap(),
                 1 => {
                     test_store
                         .write(Tier::Group, id, content("x", Some(UnixSecs(NOW.0 + 9))))
                         .unwrap()
                         .unwrap();
                 }
-                _ => test_store.keep_one(id, Some(tombstone(index))).unwrap(),
+                _ => test_store.persist_one(id, Some(tombstone(index))).unwrap(),
             }
         }
         test_store.write(Tier::Overlay, &ids[0], content("x", None)).unwrap().unwrap();
@@ -196,7 +194,7 @@ fn objects_kept_without_a_register_have_one_below_all_others() {
             (BALLOT_OF_UNREGISTERED, Some(&b"x"[..]))
         );
         // Its first promise makes it one like the others; then only rounds may change it.
-        test_store.keep_one(&ids[1], Some(promise(&loose, 7))).unwrap();
+        test_store.persist_one(&ids[1], Some(promise(&loose, 7))).unwrap();
         assert_eq!(test_store.store.register(&ids[1]).unwrap(), Some(promise(&loose, 7)));
         for id in [&ids[0], &ids[1], &ids[2]] {
             let refused = test_store.write(Tier::Group, id, content("y", None)).unwrap_err();
@@ -213,21 +211,21 @@ fn objects_kept_without_a_register_have_one_below_all_others() {
             [ids[1].clone()]
         );
         // Deleted, an object without a register is gone as well.
-        test_store.keep_one(&ids[4], None).unwrap();
+        test_store.persist_one(&ids[4], None).unwrap();
         assert_eq!((test_store.get(&ids[4]), test_store.heads(5, 100).len()), (None, 7));
     }
 }
 
 #[test]
-fn a_wipe_takes_its_shard_and_no_other_and_what_comes_with_it_stays() {
+fn wipe_clears_one_shard_then_applies_writes() {
     for mut test_store in TestStore::both() {
-        let (mine, other) = (ids_of(3, "k", 20), ids_of(4, "k", 5));
+        let (mine, other) = (shard_ids(3, "k", 20), shard_ids(4, "k", 5));
         let later = Some(UnixSecs(NOW.0 + 10));
         for (index, id) in (0..).zip(mine.iter().chain(&other)) {
             match index % 3 {
-                0 => test_store.keep_one(id, Some(live(id, index, later))).unwrap(),
+                0 => test_store.persist_one(id, Some(live(id, index, later))).unwrap(),
                 1 => drop(test_store.write(Tier::Group, id, content("x", later)).unwrap().unwrap()),
-                _ => test_store.keep_one(id, Some(tombstone(index))).unwrap(),
+                _ => test_store.persist_one(id, Some(tombstone(index))).unwrap(),
             }
         }
         test_store.write(Tier::Overlay, &mine[0], content("x", None)).unwrap().unwrap();
@@ -235,7 +233,7 @@ fn a_wipe_takes_its_shard_and_no_other_and_what_comes_with_it_stays() {
         let writes =
             vec![(mine[1].clone(), Some(live(&mine[1], 40, later))), (mine[2].clone(), None)];
         let wipe = Registers { shard: 3, wipe: true, state: Some(state(1)), writes };
-        test_store.keep(wipe).unwrap();
+        test_store.persist(wipe).unwrap();
         test_store.restart();
         let left = test_store.heads(3, 100);
         assert_eq!(
@@ -260,16 +258,16 @@ fn a_wipe_takes_its_shard_and_no_other_and_what_comes_with_it_stays() {
 
 /// What other nodes gave may lie ahead of this node's clock: its versions follow, its sense of time does not.
 #[test]
-fn the_clock_stays_above_every_kept_version_and_nothing_expires_by_it() {
+fn future_versions_advance_hlc_but_expire_nothing() {
     for mut test_store in TestStore::both() {
         let (a, b, c) = (id("a"), id("b"), id("c"));
         let ahead = Version { time: (START.0 + 3_600_000) << 16, node: 9 };
         let mut register = live(&a, 1, Some(UnixSecs(NOW.0 + 60)));
         if let Value::Live(object) = &mut register.value {
             object.version = ahead;
-            *object = object.clone().sealed();
+            *object = object.clone().with_checksum();
         }
-        test_store.keep_one(&a, Some(register)).unwrap();
+        test_store.persist_one(&a, Some(register)).unwrap();
         test_store.restart();
         assert!(test_store.store.latest_version() >= ahead);
         assert!(
@@ -283,7 +281,7 @@ fn the_clock_stays_above_every_kept_version_and_nothing_expires_by_it() {
         let further = Version { time: ahead.time + (1 << 40), node: 9 };
         let mut deleted = tombstone(2);
         deleted.value = Value::Tombstone(nomad_core::register::Tombstone { version: further });
-        test_store.keep_one(&c, Some(deleted)).unwrap();
+        test_store.persist_one(&c, Some(deleted)).unwrap();
         test_store.restart();
         assert!(test_store.store.latest_version() >= further);
         test_store.clock.set_wall(UnixMs(START.0 + 60_000));
@@ -292,11 +290,11 @@ fn the_clock_stays_above_every_kept_version_and_nothing_expires_by_it() {
 }
 
 #[test]
-fn answers_come_in_the_order_of_the_jobs_also_when_some_are_refused() {
+fn jobs_complete_in_order_despite_refusals() {
     let mut test_store = TestStore::fjall(|_| {});
-    let ids = ids_of(0, "k", 100);
+    let ids = shard_ids(0, "k", 100);
     for id in &ids {
-        test_store.keep_one(id, Some(live(id, 1, None))).unwrap();
+        test_store.persist_one(id, Some(live(id, 1, None))).unwrap();
     }
     test_store.restart_with(|options| {
         let stat = rustix::fs::statvfs(options.dir.parent().unwrap()).unwrap();
@@ -304,12 +302,12 @@ fn answers_come_in_the_order_of_the_jobs_also_when_some_are_refused() {
         // More than is free.
         options.min_free_bytes = free + free / 4;
     });
-    let (sender, answers) = mpsc::channel();
+    let (sender, replies) = mpsc::channel();
     for (index, id) in ids.iter().enumerate() {
-        let kept = live(id, 1, None);
+        let stored = live(id, 1, None);
         let register = match index % 4 {
             0 => Some(live(id, 2, None)),
-            1 => Some(promise(&kept, 5)),
+            1 => Some(promise(&stored, 5)),
             2 => Some(tombstone(2)),
             _ => None,
         };
@@ -320,32 +318,32 @@ fn answers_come_in_the_order_of_the_jobs_also_when_some_are_refused() {
         test_store.store.submit(StoreJob::Registers(job.with(done)));
     }
     for (index, id) in ids.iter().enumerate() {
-        let (answered, result) = answers.recv().unwrap();
-        assert_eq!(answered, index);
-        let kept = test_store.store.register(id).unwrap();
+        let (completed, result) = replies.recv().unwrap();
+        assert_eq!(completed, index);
+        let stored = test_store.store.register(id).unwrap();
         match index % 4 {
             0 => {
                 let refused = result.unwrap_err().to_string();
                 assert!(refused.contains("minFreeBytes"), "{refused}");
-                assert_eq!(kept, Some(live(id, 1, None)));
+                assert_eq!(stored, Some(live(id, 1, None)));
             }
-            1 => assert_eq!((result, kept), (Ok(()), Some(promise(&live(id, 1, None), 5)))),
-            2 => assert_eq!((result, kept), (Ok(()), Some(tombstone(2)))),
-            _ => assert_eq!((result, kept), (Ok(()), None)),
+            1 => assert_eq!((result, stored), (Ok(()), Some(promise(&live(id, 1, None), 5)))),
+            2 => assert_eq!((result, stored), (Ok(()), Some(tombstone(2)))),
+            _ => assert_eq!((result, stored), (Ok(()), None)),
         }
     }
 }
 
 /// A change of the members deletes at once what is not this node's any more, however much it is.
 #[test]
-fn a_hundred_thousand_registers_are_deleted_by_one_job_and_wiped_by_one() {
+fn one_job_deletes_or_wipes_many_registers() {
     let mut test_store = TestStore::fjall(|_| {});
     let later = Some(UnixSecs(NOW.0 + 10));
-    let ids = ids_of(6, "an object with a name of some length:", 100_000);
+    let ids = shard_ids(6, "an object with a name of some length:", 100_000);
     let fill = |test_store: &TestStore, ids: &[ObjectId]| {
         for part in ids.chunks(2_000) {
             let writes = part.iter().map(|id| (id.clone(), Some(live(id, 1, later)))).collect();
-            test_store.keep(Registers { shard: 6, writes, ..Registers::default() }).unwrap();
+            test_store.persist(Registers { shard: 6, writes, ..Registers::default() }).unwrap();
         }
         assert_eq!(test_store.heads(6, 1_000).len(), ids.len());
     };
@@ -360,7 +358,7 @@ fn a_hundred_thousand_registers_are_deleted_by_one_job_and_wiped_by_one() {
     let start = clock.monotonic();
     let writes = ids.iter().map(|id| (id.clone(), None)).collect();
     let purge = Registers { shard: 6, state: Some(state(1)), writes, ..Registers::default() };
-    test_store.keep(purge).unwrap();
+    test_store.persist(purge).unwrap();
     println!("{} deletions: {} us", ids.len(), clock.monotonic().since(start));
     test_store.restart();
     is_empty(&test_store);
@@ -368,7 +366,7 @@ fn a_hundred_thousand_registers_are_deleted_by_one_job_and_wiped_by_one() {
     let ids = &ids[..20_000];
     fill(&test_store, ids);
     let start = clock.monotonic();
-    test_store.keep(Registers { shard: 6, wipe: true, ..Registers::default() }).unwrap();
+    test_store.persist(Registers { shard: 6, wipe: true, ..Registers::default() }).unwrap();
     println!("a wipe of {}: {} us", ids.len(), clock.monotonic().since(start));
     test_store.restart();
     is_empty(&test_store);
@@ -464,17 +462,17 @@ impl Model {
 
 /// Goal: after any jobs in any order, both stores hold the same, and all ways of reading show it.
 #[test]
-fn both_stores_hold_what_the_model_holds() {
+fn both_stores_match_model() {
     let seed: u64 = std::env::var("NOMAD_SEED").map_or(1, |seed| seed.parse().unwrap());
     for seed in seed..seed + 4 {
         println!("NOMAD_SEED={seed}");
         for mut test_store in TestStore::both() {
-            against_the_model(&mut test_store, seed);
+            run_model_check(&mut test_store, seed);
         }
     }
 }
 
-fn against_the_model(test_store: &mut TestStore, seed: u64) {
+fn run_model_check(test_store: &mut TestStore, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
     let ids: Vec<_> = (0..40).map(|index| id(&format!("k{index:02}"))).collect();
     let mut model = Model::default();
@@ -486,9 +484,9 @@ fn against_the_model(test_store: &mut TestStore, seed: u64) {
             0..12 => {
                 let job = random_job(&mut rng, &model, &ids, counter, test_store.now());
                 model.apply(&job);
-                test_store.keep(job).unwrap();
+                test_store.persist(job).unwrap();
             }
-            12..15 => write_past(test_store, &mut rng, &mut model, &ids),
+            12..15 => write_without_register(test_store, &mut rng, &mut model, &ids),
             15..17 => test_store.clock.advance_ms(rng.random_range(0..3_000)),
             17 => {
                 let now = test_store.wall();
@@ -518,13 +516,14 @@ fn random_job(
     for index in 0..rng.random_range(0..4) {
         let id = (*mine.choose(rng).unwrap()).clone();
         let counter = counter + index;
-        let kept = model.register(&id).filter(|_| !wipe);
+        let stored = model.register(&id).filter(|_| !wipe);
         let register = match rng.random_range(0..6) {
             0 => None,
             1 => Some(tombstone(counter)),
             // A promise, and the same value again under another ballot.
-            2 => kept.map(|kept| promise(&kept, counter)),
-            3 => kept.map(|kept| Register { accepted: ballot(counter), ..promise(&kept, counter) }),
+            2 => stored.map(|stored| promise(&stored, counter)),
+            3 => stored
+                .map(|stored| Register { accepted: ballot(counter), ..promise(&stored, counter) }),
             _ => {
                 let later = UnixSecs(now.0 + rng.random_range(1..5));
                 Some(live(&id, counter, rng.random_bool(0.5).then_some(later)))
@@ -536,7 +535,12 @@ fn random_job(
 }
 
 /// A write as the embedded store makes it.
-fn write_past(test_store: &TestStore, rng: &mut SmallRng, model: &mut Model, ids: &[ObjectId]) {
+fn write_without_register(
+    test_store: &TestStore,
+    rng: &mut SmallRng,
+    model: &mut Model,
+    ids: &[ObjectId],
+) {
     let id = ids.choose(rng).unwrap();
     let at = rng.random_bool(0.5).then(|| UnixSecs(test_store.now().0 + rng.random_range(1..5)));
     let written = test_store.write(Tier::Group, id, content("loose", at));

@@ -44,14 +44,14 @@ fn written_len(path: &Path) -> usize {
 }
 
 /// A job over several registers and its state, and what it changes: it is there whole or not at all.
-fn job_over(ids: &[ObjectId], counter: u64) -> Registers {
+fn multi_register_job(ids: &[ObjectId], counter: u64) -> Registers {
     let later = Some(UnixSecs(NOW.0 + 100 + counter));
     let writes = ids.iter().map(|id| (id.clone(), Some(live(id, counter, later)))).collect();
     Registers { shard: shard_of(&ids[0]), wipe: false, state: Some(state(counter)), writes }
 }
 
 /// Tells under which counter the job is there, and checks that all of it is.
-fn check_job_is_whole(store: &FjallStore, ids: &[ObjectId], what: &str) -> u64 {
+fn check_job_is_atomic(store: &FjallStore, ids: &[ObjectId], what: &str) -> u64 {
     let shard = shard_of(&ids[0]);
     let counter = store.shard_state(shard).unwrap().map_or(0, |state| state.counter_limit);
     for id in ids {
@@ -68,12 +68,12 @@ fn check_job_is_whole(store: &FjallStore, ids: &[ObjectId], what: &str) -> u64 {
 }
 
 #[test]
-fn a_torn_batch_is_there_whole_or_not_at_all() {
+fn torn_batch_is_atomic() {
     let test_store = TestStore::fjall(|_| {});
-    let ids = ids_of(2, "k", 3);
-    test_store.keep(job_over(&ids, 1)).unwrap();
+    let ids = shard_ids(2, "k", 3);
+    test_store.persist(multi_register_job(&ids, 1)).unwrap();
     let before = written_len(&journal(test_store.dir()));
-    test_store.keep(job_over(&ids, 2)).unwrap();
+    test_store.persist(multi_register_job(&ids, 2)).unwrap();
     let after = written_len(&journal(test_store.dir()));
     let copies = tempfile::tempdir().unwrap();
     let crashed = copies.path().join("crashed");
@@ -85,7 +85,7 @@ fn a_torn_batch_is_there_whole_or_not_at_all() {
         copy(&crashed, &copied);
         OpenOptions::new().write(true).open(journal(&copied)).unwrap().set_len(cut as u64).unwrap();
         let store = FjallStore::open(StoreOptions::new(&copied)).unwrap();
-        let counter = check_job_is_whole(&store, &ids, &format!("cut at {cut}"));
+        let counter = check_job_is_atomic(&store, &ids, &format!("cut at {cut}"));
         assert_eq!(counter, if cut == after { 2 } else { 1 });
         drop(store);
         fs::remove_dir_all(&copied).unwrap();
@@ -95,12 +95,12 @@ fn a_torn_batch_is_there_whole_or_not_at_all() {
 /// Goal: of what was answered nothing is lost, and nothing is there in part, whenever the process is killed.
 /// Method: a thread keeps on, the directory is copied under it.
 #[test]
-fn what_was_answered_survives_a_kill_at_any_moment() {
+fn acknowledged_jobs_survive_kill_at_any_point() {
     let test_store = TestStore::fjall(|_| {});
     let (store, stop) = (test_store.store.clone(), Arc::new(AtomicBool::new(false)));
-    let ids = ids_of(2, "k", 3);
+    let ids = shard_ids(2, "k", 3);
     let outbox = id("fast");
-    let (acknowledged, answers) = mpsc::channel();
+    let (acknowledged, replies) = mpsc::channel();
     let writer = {
         let (ids, outbox, stop) = (ids.clone(), outbox.clone(), stop.clone());
         thread::spawn(move || {
@@ -109,7 +109,7 @@ fn what_was_answered_survives_a_kill_at_any_moment() {
                     return;
                 }
                 let (done, first) = channel();
-                store.submit(StoreJob::Registers(job_over(&ids, counter).with(done)));
+                store.submit(StoreJob::Registers(multi_register_job(&ids, counter).with(done)));
                 let (done, second) = channel();
                 let put = vec![(outbox.clone(), Value::Live(object(&outbox, counter, None)))];
                 let change = OutboxChange { put, ..OutboxChange::default() };
@@ -124,17 +124,17 @@ fn what_was_answered_survives_a_kill_at_any_moment() {
     let mut last = 0;
     for round in 0..5 {
         for _ in 0..20 {
-            last = answers.recv().unwrap();
+            last = replies.recv().unwrap();
         }
-        last = answers.try_iter().last().unwrap_or(last);
+        last = replies.try_iter().last().unwrap_or(last);
         let copied = copies.path().join(format!("copy{round}"));
         copy(test_store.dir(), &copied);
         let store = FjallStore::open(StoreOptions::new(&copied)).unwrap();
-        let counter = check_job_is_whole(&store, &ids, &format!("copy {round}"));
+        let counter = check_job_is_atomic(&store, &ids, &format!("copy {round}"));
         assert!(counter >= last, "{counter} of {last}");
         let entry = store.outbox_entry(&outbox).unwrap().unwrap();
         assert!(entry.version() >= Some(version(last)));
-        assert_eq!(store.counts().outbox_entries, 1);
+        assert_eq!(store.stats().outbox_entries, 1);
         assert!(store.latest_version() >= version(last));
     }
     stop.store(true, SeqCst);
@@ -142,7 +142,7 @@ fn what_was_answered_survives_a_kill_at_any_moment() {
 }
 
 #[test]
-fn a_failing_disk_answers_unknown_keeps_nothing_half_and_recovers() {
+fn failing_disk_reports_unknown_outcome_and_recovers() {
     for step in [FaultPoint::Write, FaultPoint::Fsync] {
         let broken = Arc::new(AtomicBool::new(false));
         let is_broken = broken.clone();
@@ -153,16 +153,16 @@ fn a_failing_disk_answers_unknown_keeps_nothing_half_and_recovers() {
                 if fails { Err(io::Error::other("injected")) } else { Ok(()) }
             }));
         });
-        let ids = ids_of(2, "k", 3);
+        let ids = shard_ids(2, "k", 3);
         let (a, b) = (id("a"), id("b"));
         let put = |id: &ObjectId, counter| OutboxChange {
             put: vec![(id.clone(), Value::Live(object(id, counter, None)))],
             ..OutboxChange::default()
         };
-        test_store.keep(job_over(&ids, 1)).unwrap();
+        test_store.persist(multi_register_job(&ids, 1)).unwrap();
         test_store.outbox(put(&a, 1)).unwrap();
         broken.store(true, SeqCst);
-        let unknown = test_store.keep(job_over(&ids, 2)).unwrap_err();
+        let unknown = test_store.persist(multi_register_job(&ids, 2)).unwrap_err();
         assert!(matches!(unknown, StoreError::OutcomeUnknown { .. }), "{step:?}: {unknown}");
         let refused = test_store.outbox(put(&b, 2)).unwrap_err();
         assert!(matches!(refused, StoreError::ReadOnly { .. }), "{step:?}: {refused}");
@@ -176,21 +176,21 @@ fn a_failing_disk_answers_unknown_keeps_nothing_half_and_recovers() {
         let copies = tempfile::tempdir().unwrap();
         copy(test_store.dir(), &copies.path().join("copy"));
         let store = FjallStore::open(StoreOptions::new(copies.path().join("copy"))).unwrap();
-        let counter = check_job_is_whole(&store, &ids, &format!("{step:?}"));
+        let counter = check_job_is_atomic(&store, &ids, &format!("{step:?}"));
         assert!(counter == 1 || (counter == 2 && step == FaultPoint::Fsync), "{step:?}: {counter}");
-        assert_eq!(test_store.store.counts().outbox_entries, 1);
-        test_store.keep(job_over(&ids, 3)).unwrap();
+        assert_eq!(test_store.store.stats().outbox_entries, 1);
+        test_store.persist(multi_register_job(&ids, 3)).unwrap();
         test_store.outbox(put(&b, 3)).unwrap();
-        assert_eq!(test_store.store.counts().outbox_entries, 2);
+        assert_eq!(test_store.store.stats().outbox_entries, 2);
     }
 }
 
 #[test]
-fn a_damaged_register_is_told_from_an_absent_one_and_the_others_go_on() {
+fn corrupt_register_is_reported_and_isolated() {
     let mut test_store = TestStore::fjall(|_| {});
-    let ids = ids_of(2, "k", 7);
+    let ids = shard_ids(2, "k", 7);
     for id in &ids {
-        test_store.keep_one(id, Some(live(id, 1, Some(UnixSecs(NOW.0 + 10))))).unwrap();
+        test_store.persist_one(id, Some(live(id, 1, Some(UnixSecs(NOW.0 + 10))))).unwrap();
     }
     let key = |tag: &[u8], id: &ObjectId| [tag, id.as_str().as_bytes()].concat();
     test_store.edit_while_closed(|dir| {
@@ -227,7 +227,7 @@ fn a_damaged_register_is_told_from_an_absent_one_and_the_others_go_on() {
     assert!(test_store.store.register(&ids[5]).unwrap().is_some());
     // A promise that has to be written leaves what is left of it as it is.
     let promised = promise(&test_store.store.register(&ids[6]).unwrap().unwrap(), 9);
-    test_store.keep_one(&ids[6], Some(promised.clone())).unwrap();
+    test_store.persist_one(&ids[6], Some(promised.clone())).unwrap();
     assert_eq!(test_store.store.register(&ids[6]).unwrap(), Some(promised));
     let heads = test_store.heads(2, 2);
     assert_eq!(
@@ -238,32 +238,32 @@ fn a_damaged_register_is_told_from_an_absent_one_and_the_others_go_on() {
     assert_eq!(damaged, [true, true, true, false, false, false, false]);
     assert_eq!(heads[0].accepted, Ballot::NONE);
     // They can be written over and deleted, and leave nothing behind.
-    test_store.keep_one(&ids[0], Some(live(&ids[0], 2, None))).unwrap();
-    test_store.keep_one(&ids[1], Some(tombstone(2))).unwrap();
-    test_store.keep_one(&ids[2], None).unwrap();
-    test_store.keep_one(&ids[3], Some(live(&ids[3], 2, None))).unwrap();
-    test_store.keep_one(&ids[4], None).unwrap();
+    test_store.persist_one(&ids[0], Some(live(&ids[0], 2, None))).unwrap();
+    test_store.persist_one(&ids[1], Some(tombstone(2))).unwrap();
+    test_store.persist_one(&ids[2], None).unwrap();
+    test_store.persist_one(&ids[3], Some(live(&ids[3], 2, None))).unwrap();
+    test_store.persist_one(&ids[4], None).unwrap();
     // Whatever is accepted next takes its place, also under the same version.
     let again = Register { accepted: ballot(2), promised: ballot(9), ..live(&ids[6], 1, None) };
-    test_store.keep_one(&ids[6], Some(again.clone())).unwrap();
+    test_store.persist_one(&ids[6], Some(again.clone())).unwrap();
     assert_eq!(test_store.store.register(&ids[6]).unwrap(), Some(again));
     assert!(test_store.store.damaged().unwrap().is_empty());
-    let counts = test_store.store.counts();
+    let counts = test_store.store.stats();
     assert_eq!((counts.damaged, counts.damaged_left), (6, 0));
     assert_eq!(test_store.store.register(&ids[0]).unwrap(), Some(live(&ids[0], 2, None)));
     assert_eq!(test_store.get(&ids[1]), None);
     let expired = test_store.store.expired(UnixSecs(NOW.0 + 10), None, 10).unwrap();
     assert_eq!(expired.iter().map(|e| &e.id).collect::<Vec<_>>(), [&ids[5]]);
-    test_store.keep(Registers { shard: 2, wipe: true, ..Registers::default() }).unwrap();
+    test_store.persist(Registers { shard: 2, wipe: true, ..Registers::default() }).unwrap();
     assert_eq!(test_store.heads(2, 10), []);
 }
 
 #[test]
-fn a_damaged_shard_state_or_entry_is_named_and_the_others_go_on() {
+fn corrupt_shard_state_or_outbox_entry_is_isolated() {
     let mut test_store = TestStore::fjall(|_| {});
     for shard in [1, 2] {
         test_store
-            .keep(Registers { shard, state: Some(state(1)), ..Registers::default() })
+            .persist(Registers { shard, state: Some(state(1)), ..Registers::default() })
             .unwrap();
     }
     let (a, b) = (id("a"), id("b"));
@@ -289,7 +289,7 @@ fn a_damaged_shard_state_or_entry_is_named_and_the_others_go_on() {
     let put = vec![(a.clone(), Value::Live(object(&a, 1, None)))];
     test_store.outbox(OutboxChange { put, ..OutboxChange::default() }).unwrap();
     assert_eq!(test_store.store.outbox(None, 10).unwrap().len(), 2);
-    assert_eq!(test_store.store.counts().outbox_entries, 2);
+    assert_eq!(test_store.store.stats().outbox_entries, 2);
 }
 
 /// Makes of a directory what the program before this one would have left.
@@ -303,7 +303,7 @@ fn downgrade_to_format_1(dir: &Path) {
 }
 
 #[test]
-fn a_directory_of_format_1_is_read_and_its_objects_take_part() {
+fn format_1_directory_is_upgraded() {
     let mut test_store = TestStore::fjall(|_| {});
     let ids: Vec<_> = (0..20).map(|index| id(&format!("k{index:02}"))).collect();
     for (index, id) in (0..).zip(&ids) {
@@ -327,7 +327,7 @@ fn a_directory_of_format_1_is_read_and_its_objects_take_part() {
     // Once all have a register, nobody looks for others any more, and the sweep leaves them alone.
     for id in &ids {
         let register = test_store.store.register(id).unwrap().unwrap();
-        test_store.keep_one(id, Some(promise(&register, 9))).unwrap();
+        test_store.persist_one(id, Some(promise(&register, 9))).unwrap();
     }
     test_store.restart();
     test_store.clock.advance_ms(10_000);

@@ -21,10 +21,10 @@ use nomad_core::{
 };
 use nomad_doubles::ManualClock;
 use nomad_ports::{
-    HolderBook,
+    LocationStore,
     object_store::{
         Completion, OutboxChange, OutboxJob, Receipt, RegisterHead, RegisterJob, StoreError,
-        StoreJob, Swept, WriteJob, WriteResult,
+        StoreJob, SweepResult, WriteJob, WriteResult,
     },
 };
 use nomad_storage::{FjallStore, MemoryStore, StoreOptions};
@@ -36,7 +36,7 @@ pub const NOW: UnixSecs = UnixSecs(1_700_000_000);
 /// A store with its clock.
 pub struct TestStore {
     pub name: &'static str,
-    pub store: Arc<dyn HolderBook>,
+    pub store: Arc<dyn LocationStore>,
     pub clock: Arc<ManualClock>,
     disk: Option<Disk>,
 }
@@ -100,46 +100,46 @@ impl TestStore {
         }
     }
 
-    pub fn keep(&self, job: Registers) -> Result<(), StoreError> {
-        let (done, answer) = channel();
+    pub fn persist(&self, job: Registers) -> Result<(), StoreError> {
+        let (done, reply) = channel();
         self.store.submit(StoreJob::Registers(job.with(done)));
-        answer.recv().unwrap()
+        reply.recv().unwrap()
     }
 
     /// Keeps registers of any shards, a job for each.
-    pub fn keep_all(&self, writes: Vec<(ObjectId, Option<Register>)>) {
+    pub fn persist_all(&self, writes: Vec<(ObjectId, Option<Register>)>) {
         for shard in 0..nomad_core::register::SHARDS {
             let writes: Vec<_> =
                 writes.iter().filter(|(id, _)| shard_of(id) == shard).cloned().collect();
             if !writes.is_empty() {
-                self.keep(Registers { shard, writes, ..Registers::default() }).unwrap();
+                self.persist(Registers { shard, writes, ..Registers::default() }).unwrap();
             }
         }
     }
 
-    pub fn keep_one(&self, id: &ObjectId, register: Option<Register>) -> Result<(), StoreError> {
+    pub fn persist_one(&self, id: &ObjectId, register: Option<Register>) -> Result<(), StoreError> {
         let writes = vec![(id.clone(), register)];
-        self.keep(Registers { shard: shard_of(id), writes, ..Registers::default() })
+        self.persist(Registers { shard: shard_of(id), writes, ..Registers::default() })
     }
 
     pub fn outbox(&self, change: OutboxChange) -> Result<(), StoreError> {
-        let (done, answer) = channel();
+        let (done, reply) = channel();
         self.store.submit(StoreJob::Outbox(OutboxJob { change, done }));
-        answer.recv().unwrap()
+        reply.recv().unwrap()
     }
 
     pub fn write(&self, tier: Tier, id: &ObjectId, change: Change) -> WriteResult {
-        let (done, answer) = mpsc::channel();
-        let done = Box::new(Waiting(done));
+        let (done, reply) = mpsc::channel();
+        let done = Box::new(ChannelCompletion(done));
         self.store.submit(StoreJob::Write(WriteJob { tier, id: id.clone(), change, done }));
-        answer.recv().unwrap()
+        reply.recv().unwrap()
     }
 
-    pub fn sweep(&self, limit: usize) -> Swept {
-        let (sender, answer) = mpsc::channel();
+    pub fn sweep(&self, limit: usize) -> SweepResult {
+        let (sender, reply) = mpsc::channel();
         let done = Box::new(move |swept| sender.send(swept).unwrap());
         self.store.submit(StoreJob::Sweep { limit, done });
-        answer.recv().unwrap().unwrap()
+        reply.recv().unwrap().unwrap()
     }
 
     pub fn get(&self, id: &ObjectId) -> Option<Object> {
@@ -169,9 +169,9 @@ impl TestStore {
     }
 }
 
-struct Waiting(mpsc::Sender<WriteResult>);
+struct ChannelCompletion(mpsc::Sender<WriteResult>);
 
-impl Completion for Waiting {
+impl Completion for ChannelCompletion {
     fn is_abandoned(&self) -> bool {
         false
     }
@@ -199,9 +199,9 @@ impl Registers {
 
 /// A caller that waits.
 pub fn channel<T: Debug + Send + 'static>() -> (Box<dyn FnOnce(T) + Send>, mpsc::Receiver<T>) {
-    let (sender, answer) = mpsc::channel();
+    let (sender, reply) = mpsc::channel();
     // A test that does not wait for the answer has its reasons.
-    (Box::new(move |result| drop(sender.send(result))), answer)
+    (Box::new(move |result| drop(sender.send(result))), reply)
 }
 
 pub fn id(text: &str) -> ObjectId {
@@ -209,8 +209,8 @@ pub fn id(text: &str) -> ObjectId {
 }
 
 /// The first `count` ids of this form in a shard.
-pub fn ids_of(shard: u8, form: &str, count: usize) -> Vec<ObjectId> {
-    let all = (0..).map(|index| id(&format!("{form}{index}")));
+pub fn shard_ids(shard: u8, prefix: &str, count: usize) -> Vec<ObjectId> {
+    let all = (0..).map(|index| id(&format!("{prefix}{index}")));
     let mut ids: Vec<_> = all.filter(|id| shard_of(id) == shard).take(count).collect();
     ids.sort();
     ids
@@ -236,7 +236,7 @@ pub fn object(id: &ObjectId, counter: u64, expires_at: Option<UnixSecs>) -> Obje
         checksum: None,
         position: None,
     };
-    object.sealed()
+    object.with_checksum()
 }
 
 /// A register that has accepted an object under this counter, and promised the next one.
@@ -264,12 +264,12 @@ pub fn state(counter_limit: u64) -> ShardState {
         members: BTreeSet::new(),
         replication_factor: 3,
         old: None,
-        open: None,
+        federated: None,
     };
     let group = "group of the test".into();
     ShardState {
         group,
-        claim: 7,
+        incarnation: 7,
         configuration,
         counter_limit,
         version_limit: 0,

@@ -10,13 +10,13 @@ use serde_json::Value;
 use tokio::{io::AsyncWriteExt as _, process::Command};
 
 use super::{
-    ANSWER_LIMIT,
-    node::{Node, clean},
+    RESPONSE_TIMEOUT,
+    node::{Node, clean_env},
     within,
 };
 
 /// One run of the program, being prepared.
-pub struct Run {
+pub struct Invocation {
     command: StdCommand,
     stdin: Option<Vec<u8>>,
     cpu_seconds: Option<u64>,
@@ -25,7 +25,7 @@ pub struct Run {
 
 /// The result of a run.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CliOutput {
     /// The exit code; -1 for a death by signal.
     pub code: i32,
     /// All of standard output.
@@ -35,18 +35,23 @@ pub struct Ran {
 }
 
 /// Prepares `nomad args...`.
-pub fn nomad<'a>(args: impl IntoIterator<Item = &'a str>) -> Run {
+pub fn nomad<'a>(args: impl IntoIterator<Item = &'a str>) -> Invocation {
     let args: Vec<_> = args.into_iter().collect();
     let mut command = StdCommand::new(env!("CARGO_BIN_EXE_nomad"));
-    clean(&mut command).args(&args).current_dir(std::env::temp_dir());
+    clean_env(&mut command).args(&args).current_dir(std::env::temp_dir());
     if args.first() == Some(&"start") {
         // As for every node of a test: it must not find the nodes of other tests.
         command.env("BOOTSTRAP_MDNS", "false");
     }
-    Run { command, stdin: None, cpu_seconds: None, name: format!("nomad {}", args.join(" ")) }
+    Invocation {
+        command,
+        stdin: None,
+        cpu_seconds: None,
+        name: format!("nomad {}", args.join(" ")),
+    }
 }
 
-impl Run {
+impl Invocation {
     /// Talks to this node, found by its REST address.
     pub fn on(mut self, node: &Node) -> Self {
         self.command.args(["--url", &format!("http://{}", node.rest)]);
@@ -86,7 +91,7 @@ impl Run {
     }
 
     /// Runs it to its end.
-    pub async fn run(mut self) -> Ran {
+    pub async fn run(mut self) -> CliOutput {
         let (name, stdin, cpu_seconds) = (self.name.clone(), self.stdin.take(), self.cpu_seconds);
         let mut command = self.into_command();
         if stdin.is_some() {
@@ -102,8 +107,8 @@ impl Run {
             let mut pipe = child.stdin.take().unwrap();
             pipe.write_all(&bytes).await.unwrap();
         }
-        let output = within(&name, ANSWER_LIMIT, child.wait_with_output()).await.unwrap();
-        Ran {
+        let output = within(&name, RESPONSE_TIMEOUT, child.wait_with_output()).await.unwrap();
+        CliOutput {
             code: output.status.code().unwrap_or(-1),
             stdout: output.stdout,
             stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -111,7 +116,7 @@ impl Run {
     }
 
     /// Runs it and asserts exit code 0.
-    pub async fn ok(self) -> Ran {
+    pub async fn ok(self) -> CliOutput {
         let name = self.name.clone();
         let ran = self.run().await;
         assert_eq!(ran.code, 0, "{name}: {}{}", ran.text(), ran.stderr);
@@ -122,15 +127,15 @@ impl Run {
     pub async fn fails(self, code: i32) -> String {
         let name = self.name.clone();
         let ran = self.run().await;
-        let said = ran.everything();
-        assert_eq!(ran.code, code, "{name}: {said}");
-        assert!(!said.trim().is_empty(), "{name}: exit {code} without a word");
-        assert!(!said.contains("panicked at"), "{name}: {said}");
-        said
+        let text = ran.combined_output();
+        assert_eq!(ran.code, code, "{name}: {text}");
+        assert!(!text.trim().is_empty(), "{name}: exit {code} without a word");
+        assert!(!text.contains("panicked at"), "{name}: {text}");
+        text
     }
 }
 
-impl Ran {
+impl CliOutput {
     /// Standard output as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
@@ -144,7 +149,7 @@ impl Ran {
     }
 
     /// Both streams as one text.
-    pub fn everything(&self) -> String {
+    pub fn combined_output(&self) -> String {
         format!("{}{}", self.text(), self.stderr)
     }
 }

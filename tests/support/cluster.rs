@@ -25,10 +25,10 @@ use super::{
 };
 
 /// How long a group may take to settle before the test fails. Long, because other tests may keep the machine busy.
-pub const SETTLE: Duration = Duration::from_secs(30);
+pub const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a node may take to answer a status request.
-const STATUS_LIMIT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a node is started as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl View {
     }
 
     /// One line for messages: the node, its state, and the members that it knows.
-    pub fn line(&self) -> String {
+    pub fn summary(&self) -> String {
         let members: Vec<_> =
             self.members.iter().map(|(id, state)| format!("{}:{state}", short(id))).collect();
         format!(
@@ -140,7 +140,7 @@ pub fn short(id: &str) -> &str {
 
 /// The id in a node's "Node running" line.
 #[track_caller]
-fn id_of(node: &Node) -> String {
+fn node_id(node: &Node) -> String {
     let id = node.running["nodeId"].as_str().unwrap_or_default();
     assert!(!id.is_empty(), "no nodeId in {}", node.running);
     id.to_owned()
@@ -246,7 +246,7 @@ impl Cluster {
         let (lead, others) = builders.split_at(1);
         self.add_all(lead.iter().cloned()).await;
         self.add_all(others.iter().cloned()).await;
-        self.agree(0..members, SETTLE * 2).await
+        self.wait_for_group(0..members, CONVERGE_TIMEOUT * 2).await
     }
 
     /// Adds a node that starts from the first one.
@@ -280,16 +280,16 @@ impl Cluster {
     /// Starts nodes that do not run, all at the same moment, each with the data that it left.
     pub async fn start(&mut self, numbers: impl IntoIterator<Item = usize>) {
         let numbers: Vec<_> = numbers.into_iter().collect();
-        self.start_in_turn(&numbers, Duration::ZERO).await;
+        self.start_staggered(&numbers, Duration::ZERO).await;
     }
 
     /// Starts nodes that do not run, in this order, with this time between them. Does not wait until one is ready.
-    pub async fn start_in_turn(&mut self, numbers: &[usize], gap: Duration) {
+    pub async fn start_staggered(&mut self, numbers: &[usize], gap: Duration) {
         let builders = numbers.iter().map(|n| self.nodes[*n].builder.clone());
         let starts = builders.zip(0_u32..).map(async |(builder, turn)| {
             tokio::time::sleep(gap * turn).await;
             let node = builder.started().await;
-            self.history.watch(&id_of(&node), node.http());
+            self.history.watch(&node_id(&node), node.http());
             node
         });
         let nodes = join_all(starts.collect::<Vec<_>>()).await;
@@ -299,7 +299,7 @@ impl Cluster {
     }
 
     fn set_running(&mut self, number: usize, node: Node) {
-        let id = id_of(&node);
+        let id = node_id(&node);
         let entry = &mut self.nodes[number];
         assert!(entry.id.is_empty() || entry.id == id, "node {number} changed its id to {id}");
         entry.id = id;
@@ -358,7 +358,7 @@ impl Cluster {
     pub async fn start_as_new(&mut self, number: usize) {
         self.nodes[number].id.clear();
         let node = self.nodes[number].builder.clone().arg("--rejoin-as-new").started().await;
-        self.history.watch(&id_of(&node), node.http());
+        self.history.watch(&node_id(&node), node.http());
         self.set_running(number, node);
     }
 
@@ -414,7 +414,7 @@ impl Cluster {
         let views = self.views(numbers.iter().copied()).await;
         let lines = numbers.iter().zip(views).map(async |(number, view)| match view {
             Some(view) => {
-                format!("node {number}: {} knows {}", view.line(), self.known(*number).await)
+                format!("node {number}: {} knows {}", view.summary(), self.known(*number).await)
             }
             None => format!("node {number} ({}): no answer", short(self.id(*number))),
         });
@@ -423,29 +423,29 @@ impl Cluster {
 
     /// What the rounds of each running node have done in a second, and the last steps of an object: tells why it cannot be read.
     pub async fn describe_rounds(&self, id: &str) -> String {
-        let figures = async || {
+        let metrics = async || {
             let nodes = self.running().into_iter().map(async |number| {
-                let answer = self.node(number).http().call("GET", "/metrics").try_send().await;
-                let text = answer.map(|answer| answer.text()).unwrap_or_default();
+                let response = self.node(number).http().call("GET", "/metrics").try_send().await;
+                let text = response.map(|response| response.text()).unwrap_or_default();
                 let samples = text.lines().filter(|line| line.starts_with("nomad_rounds_"));
                 samples.map(str::to_owned).collect::<Vec<_>>()
             });
             join_all(nodes).await
         };
-        let before = figures().await;
+        let before = metrics().await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let after = figures().await;
+        let after = metrics().await;
         let mut text = String::new();
         for (number, (before, after)) in before.iter().zip(after).enumerate() {
-            let news = after.iter().filter(|line| !before.contains(line));
-            let news: Vec<_> = news.map(String::as_str).collect();
-            text.push_str(&format!("rounds of member {number}: {}\n", news.join(", ")));
+            let changed = after.iter().filter(|line| !before.contains(line));
+            let changed: Vec<_> = changed.map(String::as_str).collect();
+            text.push_str(&format!("rounds of member {number}: {}\n", changed.join(", ")));
         }
         let id = id.replace('/', "%2F");
         for number in self.running() {
             let path = format!("/nomad/v1/traces?object={id}&limit=40");
-            let answer = self.node(number).http().call("GET", &path).try_send().await;
-            let trace = answer.map(|answer| answer.text()).unwrap_or_default();
+            let response = self.node(number).http().call("GET", &path).try_send().await;
+            let trace = response.map(|response| response.text()).unwrap_or_default();
             text.push_str(&format!("last steps at node {number}: {trace}\n"));
         }
         text
@@ -455,11 +455,11 @@ impl Cluster {
     async fn known(&self, number: usize) -> String {
         let Some(node) = &self.nodes[number].node else { return String::new() };
         let http = node.http();
-        let answer = http.call("GET", "/nomad/v1/groups").try_send();
-        let Ok(Ok(answer)) = tokio::time::timeout(STATUS_LIMIT, answer).await else {
+        let response = http.call("GET", "/nomad/v1/groups").try_send();
+        let Ok(Ok(response)) = tokio::time::timeout(STATUS_TIMEOUT, response).await else {
             return "no answer".to_owned();
         };
-        let groups: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let groups: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let groups = groups["groups"].as_array().into_iter().flatten();
         let lines = groups.map(|group| format!("{} of {}", group["name"], group["members"]));
         format!("[{}]", lines.collect::<Vec<_>>().join(", "))
@@ -489,7 +489,11 @@ impl Cluster {
     /// Waits until these nodes are one group, and nobody else is in it: each is ready, names the same group, epoch,
     /// super-peer and members, knows of no change under way, sees every member alive and as many of them voting as can, and
     /// exactly the super-peer says that it leads. Gives what the super-peer says.
-    pub async fn agree(&self, numbers: impl IntoIterator<Item = usize>, limit: Duration) -> View {
+    pub async fn wait_for_group(
+        &self,
+        numbers: impl IntoIterator<Item = usize>,
+        limit: Duration,
+    ) -> View {
         let numbers: Vec<_> = numbers.into_iter().collect();
         let what = format!("nodes {numbers:?} in one group that agrees");
         self.eventually(&what, limit, async || {
@@ -501,7 +505,7 @@ impl Cluster {
     }
 
     /// Waits until these nodes are one group, led by this one of them.
-    pub async fn agree_on(
+    pub async fn wait_for_leader(
         &self,
         numbers: impl IntoIterator<Item = usize>,
         leader: usize,
@@ -519,35 +523,35 @@ impl Cluster {
     }
 
     /// Waits until this node is in a group without `other`, and returns its status.
-    pub async fn apart(&self, number: usize, other: usize, limit: Duration) -> View {
+    pub async fn wait_until_separated(&self, number: usize, other: usize, limit: Duration) -> View {
         let what = format!("node {number} in a group without node {other}");
         self.eventually(&what, limit, async || {
             let view = self.view(number).await?;
-            let settled = view.ready && view.members.contains_key(self.id(number));
-            (settled && !view.members.contains_key(self.id(other))).then_some(view)
+            let converged = view.ready && view.members.contains_key(self.id(number));
+            (converged && !view.members.contains_key(self.id(other))).then_some(view)
         })
         .await
     }
 
     /// Waits until the groups have settled: each node is in exactly one, and all member lists agree. Returns the groups.
-    pub async fn groups(&self, limit: Duration) -> Vec<View> {
+    pub async fn wait_for_groups(&self, limit: Duration) -> Vec<View> {
         self.eventually("every node in one group each", limit, async || {
             let views: Option<Vec<_>> = self.views(self.running()).await.into_iter().collect();
             let mut groups: BTreeMap<String, Vec<View>> = BTreeMap::new();
             for view in views? {
                 groups.entry(view.group.clone()).or_default().push(view);
             }
-            let settled = groups.into_values().map(|views| {
+            let converged = groups.into_values().map(|views| {
                 let ids = views.iter().map(|view| view.id.clone()).collect();
                 one_group(views, &ids)
             });
-            settled.collect()
+            converged.collect()
         })
         .await
     }
 
     /// The groups that a node that runs has been in since its start, one after the other, as its log says.
-    pub fn groups_of(&self, number: usize) -> Vec<String> {
+    pub fn group_history(&self, number: usize) -> Vec<String> {
         let lines = self.node(number).output().json_lines();
         let entered = lines.iter().filter(|line| line["msg"] == "the node is in a group");
         entered.filter_map(|line| line["group"].as_str().map(ToOwned::to_owned)).collect()
@@ -561,7 +565,7 @@ impl Cluster {
     /// Asserts that each group's table had one history since the start, and returns a summary.
     #[track_caller]
     pub fn assert_one_history(&self) -> String {
-        self.history.assert_one()
+        self.history.assert_consistent()
     }
 }
 
@@ -572,8 +576,8 @@ pub fn free_port() -> u16 {
     let ports = 20_000..32_000;
     let next = |_| {
         // Processes begin at different places.
-        let place = std::process::id().wrapping_mul(997).wrapping_add(GIVEN.fetch_add(1, Relaxed));
-        ports.start + (place % ports.len() as u32) as u16
+        let offset = std::process::id().wrapping_mul(997).wrapping_add(GIVEN.fetch_add(1, Relaxed));
+        ports.start + (offset % ports.len() as u32) as u16
     };
     let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
     ports.clone().map(next).find(is_free).unwrap()
@@ -581,13 +585,13 @@ pub fn free_port() -> u16 {
 
 /// A node's current status.
 pub async fn status(http: &Http) -> Option<View> {
-    let answer = http.call("GET", "/nomad/v1/status").try_send();
-    let answer = tokio::time::timeout(STATUS_LIMIT, answer).await.ok()?.ok()?;
-    (answer.status == 200).then(|| View::of(answer.json()))
+    let response = http.call("GET", "/nomad/v1/status").try_send();
+    let response = tokio::time::timeout(STATUS_TIMEOUT, response).await.ok()?.ok()?;
+    (response.status == 200).then(|| View::of(response.json()))
 }
 
 /// How many of so many members are voters once the group has settled: an odd number, at most the default of `group.voters`.
-fn voters_of(members: usize) -> usize {
+fn expected_voters(members: usize) -> usize {
     members.saturating_sub(1).min(4) / 2 * 2 + 1
 }
 
@@ -602,7 +606,7 @@ pub fn one_group(views: Vec<View>, ids: &BTreeSet<String>) -> Option<View> {
                 == (&first.group, first.epoch, &first.super_peer)
             && view.ids() == *ids
             && view.document["change"].is_null()
-            && view.voters == voters_of(ids.len())
+            && view.voters == expected_voters(ids.len())
             && view.members.values().all(|state| state == "alive")
     });
     let mut leaders = views.into_iter().filter(View::leads);
@@ -618,8 +622,8 @@ pub fn assert_logged(node: &Node, what: &str, wanted: impl Fn(&Value) -> bool) -
 }
 
 /// Waits for such a line.
-pub async fn logged(node: &Node, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    eventually(&format!("a log line {what}"), SETTLE, async || {
+pub async fn wait_for_log(node: &Node, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    eventually(&format!("a log line {what}"), CONVERGE_TIMEOUT, async || {
         node.output().json_lines().into_iter().find(&wanted)
     })
     .await

@@ -19,17 +19,17 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 /// Where a node of a cluster keeps its data.
-pub fn dir_of(cluster: &Cluster, number: usize) -> PathBuf {
+pub fn node_data_dir(cluster: &Cluster, number: usize) -> PathBuf {
     cluster.dir().join(format!("node-{number}"))
 }
 
 /// As after a reboot, or on another machine: what nodes keep in memory is not there.
-pub fn forget_witnesses(cluster: &Cluster) {
+pub fn remove_boot_markers(cluster: &Cluster) {
     fs::remove_dir_all(cluster.dir().join("nomad-memory")).unwrap();
 }
 
 /// A node with this directory, on another machine than the cluster's.
-pub fn elsewhere(cluster: &Cluster, dir: &Path) -> Builder {
+pub fn builder_on_other_host(cluster: &Cluster, dir: &Path) -> Builder {
     let memory = dir.with_extension("memory");
     fs::create_dir_all(&memory).unwrap();
     cluster.builder(Role::Peer).data_dir(dir).env("XDG_RUNTIME_DIR", memory.display())

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use super::place::Place;
+use super::place::NetNamespace;
 
 const HEADER: usize = 12;
 const TYPE_A: u16 = 1;
@@ -20,7 +20,7 @@ const TYPE_A: u16 = 1;
 struct Zone {
     name: String,
     addresses: Mutex<Vec<Ipv4Addr>>,
-    asked: AtomicU32,
+    query_count: AtomicU32,
     stopped: AtomicBool,
 }
 
@@ -29,9 +29,9 @@ pub struct NameServer(Arc<Zone>);
 
 impl NameServer {
     /// Serves `name` at `at`, from this place.
-    pub async fn start(place: &Place, at: SocketAddr, name: &str) -> Self {
+    pub async fn start(netns: &NetNamespace, at: SocketAddr, name: &str) -> Self {
         let zone = Arc::new(Zone { name: name.to_owned(), ..Zone::default() });
-        let socket = place.run(move || UdpSocket::bind(at)).await.unwrap().unwrap();
+        let socket = netns.run(move || UdpSocket::bind(at)).await.unwrap().unwrap();
         socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
         let serving = Arc::clone(&zone);
         std::thread::spawn(move || serve(&socket, &serving));
@@ -44,8 +44,8 @@ impl NameServer {
     }
 
     /// How often it was asked for addresses of its name.
-    pub fn asked(&self) -> u32 {
-        self.0.asked.load(Ordering::Relaxed)
+    pub fn query_count(&self) -> u32 {
+        self.0.query_count.load(Ordering::Relaxed)
     }
 }
 
@@ -63,14 +63,14 @@ fn serve(socket: &UdpSocket, zone: &Zone) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             Err(_) => return,
         };
-        if let Some(reply) = answer(&buffer[..count], zone) {
+        if let Some(reply) = build_reply(&buffer[..count], zone) {
             let _ = socket.send_to(&reply, from);
         }
     }
 }
 
 /// The reply to one packet; `None` for what is no question.
-fn answer(packet: &[u8], zone: &Zone) -> Option<Vec<u8>> {
+fn build_reply(packet: &[u8], zone: &Zone) -> Option<Vec<u8>> {
     let (mut at, mut labels) = (HEADER, Vec::new());
     loop {
         let length = usize::from(*packet.get(at)?);
@@ -82,11 +82,11 @@ fn answer(packet: &[u8], zone: &Zone) -> Option<Vec<u8>> {
         at += length;
     }
     let kind = u16::from_be_bytes([*packet.get(at)?, *packet.get(at + 1)?]);
-    let question = packet.get(HEADER..at + 4)?;
+    let query = packet.get(HEADER..at + 4)?;
     let known = labels.join(".") == zone.name;
     let mut addresses = Vec::new();
     if known && kind == TYPE_A {
-        zone.asked.fetch_add(1, Ordering::Relaxed);
+        zone.query_count.fetch_add(1, Ordering::Relaxed);
         addresses.clone_from(&zone.addresses.lock().unwrap());
     }
     let mut reply = packet.get(..2)?.to_vec();
@@ -95,7 +95,7 @@ fn answer(packet: &[u8], zone: &Zone) -> Option<Vec<u8>> {
     for count in [1, u16::try_from(addresses.len()).ok()?, 0, 0] {
         reply.extend(count.to_be_bytes());
     }
-    reply.extend(question);
+    reply.extend(query);
     for address in addresses {
         // The name of the question, type A, class IN, to be kept for one second, four bytes.
         reply.extend([0xc0, 0x0c, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4]);

@@ -16,9 +16,9 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt as _;
 
 use super::{
-    ANSWER_LIMIT, assert_says,
+    RESPONSE_TIMEOUT, assert_mentions,
     node::Node,
-    place::{Connector, Place},
+    place::{Connector, NetNamespace},
 };
 
 /// Messages may be larger than tonic's default, so that the node's limit is the one that is met.
@@ -26,14 +26,14 @@ const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A connection to `address` (host:port).
 pub async fn channel(address: &str) -> Channel {
-    channel_from(&Place::default(), address).await
+    channel_from(&NetNamespace::default(), address).await
 }
 
 /// A connection from a place to `address` (host:port).
-pub async fn channel_from(place: &Place, address: &str) -> Channel {
+pub async fn channel_from(netns: &NetNamespace, address: &str) -> Channel {
     let endpoint: Endpoint = format!("http://{address}").parse().unwrap();
-    let endpoint = endpoint.connect_timeout(ANSWER_LIMIT).timeout(ANSWER_LIMIT);
-    endpoint.connect_with_connector(Connector(place.clone())).await.unwrap()
+    let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
+    endpoint.connect_with_connector(Connector(netns.clone())).await.unwrap()
 }
 
 /// A client of GroupStorageService.
@@ -57,12 +57,12 @@ pub async fn overlay(node: &Node) -> PeerStorageServiceClient<Channel> {
 
 /// A client of PeerService.
 pub async fn peer(node: &Node) -> PeerServiceClient<Channel> {
-    PeerServiceClient::new(channel_from(&node.place, &node.peer).await)
+    PeerServiceClient::new(channel_from(&node.netns, &node.peer).await)
 }
 
 /// A client of SuperPeerService.
 pub async fn super_peer(node: &Node) -> SuperPeerServiceClient<Channel> {
-    SuperPeerServiceClient::new(channel_from(&node.place, &node.peer).await)
+    SuperPeerServiceClient::new(channel_from(&node.netns, &node.peer).await)
 }
 
 /// A client of the standard health service at `address`.
@@ -76,7 +76,7 @@ pub fn object(id: &str, value: impl Into<Bytes>) -> GameObjectGrpc {
 }
 
 /// A request with a mode of its own.
-pub fn in_mode<T>(mode: &str, message: T) -> Request<T> {
+pub fn with_mode<T>(mode: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("nomad-mode", mode.parse().unwrap());
     request
@@ -85,13 +85,13 @@ pub fn in_mode<T>(mode: &str, message: T) -> Request<T> {
 /// Asserts the metadata that every answer has, and gives the request id.
 #[track_caller]
 pub fn assert_metadata<T>(response: &Response<T>, durability: &str) -> String {
-    let text = |name: &str| text_of(response.metadata(), name);
+    let text = |name: &str| metadata_text(response.metadata(), name);
     assert_eq!(text("nomad-durability"), durability);
     assert_request_id(&text("nomad-request-id"))
 }
 
 #[track_caller]
-fn text_of(metadata: &MetadataMap, name: &str) -> String {
+fn metadata_text(metadata: &MetadataMap, name: &str) -> String {
     let value = metadata.get(name).unwrap_or_else(|| panic!("no {name} in {metadata:?}"));
     value.to_str().unwrap().to_owned()
 }
@@ -105,27 +105,27 @@ fn assert_request_id(id: &str) -> String {
 
 /// Asserts that a call was refused with this code, in words that name `needle`, and gives the status.
 #[track_caller]
-pub fn refused<T: std::fmt::Debug>(
+pub fn assert_status<T: std::fmt::Debug>(
     result: Result<Response<T>, Status>,
     code: Code,
     needle: &str,
 ) -> Status {
     let status = result.expect_err("the call was to be refused");
     assert_eq!(status.code(), code, "{status:?}");
-    assert_says(status.message(), needle);
+    assert_mentions(status.message(), needle);
     assert!(!status.message().contains(".rs:"), "a trace: {status:?}");
-    assert_request_id(&text_of(status.metadata(), "nomad-request-id"));
+    assert_request_id(&metadata_text(status.metadata(), "nomad-request-id"));
     status
 }
 
 /// Asserts INVALID_ARGUMENT with a field violation for a field whose name contains `field`.
 #[track_caller]
-pub fn bad_field<T: std::fmt::Debug>(
+pub fn assert_bad_field<T: std::fmt::Debug>(
     result: Result<Response<T>, Status>,
     field: &str,
     needle: &str,
 ) -> Status {
-    let status = refused(result, Code::InvalidArgument, needle);
+    let status = assert_status(result, Code::InvalidArgument, needle);
     let details =
         status.get_details_bad_request().unwrap_or_else(|| panic!("no BadRequest: {status:?}"));
     let found = details

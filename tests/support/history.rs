@@ -1,7 +1,7 @@
 //! Watches a cluster from its start to its end, and checks that each group had one history.
 //!
 //! A task polls each node's status. It records the members of each group and epoch, the epochs of each node in order, and
-//! which nodes reported that they lead. `assert_one` fails when an epoch of a group ever had two member lists, or when a
+//! which nodes reported that they lead. `assert_consistent` fails when an epoch of a group ever had two member lists, or when a
 //! node's epoch in its group went back.
 
 use std::{
@@ -18,18 +18,18 @@ use super::{
     http::Http,
 };
 
-const EVERY: Duration = Duration::from_millis(150);
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 #[derive(Default)]
 struct Observations {
     /// Each node's client, and how often it was started: an answer to a request from before the last start does not count.
     watched: BTreeMap<String, (u64, Http)>,
-    starts: u64,
+    generations: u64,
     members: BTreeMap<(String, u64), BTreeSet<String>>,
     /// The last epoch that each node showed for a group since its last start.
     epochs: BTreeMap<(String, String), u64>,
     leaders: BTreeMap<String, BTreeSet<String>>,
-    faults: Vec<String>,
+    violations: Vec<String>,
     polls: u64,
 }
 
@@ -50,8 +50,8 @@ impl History {
     /// Watches this node from now on.
     pub fn watch(&self, id: &str, http: Http) {
         let mut observations = self.observations.lock().unwrap();
-        observations.starts += 1;
-        let start = observations.starts;
+        observations.generations += 1;
+        let start = observations.generations;
         observations.watched.insert(id.to_owned(), (start, http));
         observations.epochs.retain(|(node, _), _| node != id);
     }
@@ -68,12 +68,12 @@ impl History {
 
     /// Asserts that no two records contradict each other, and returns a summary.
     #[track_caller]
-    pub fn assert_one(&self) -> String {
+    pub fn assert_consistent(&self) -> String {
         let observations = self.observations.lock().unwrap();
         assert!(
-            observations.faults.is_empty(),
+            observations.violations.is_empty(),
             "not one history:\n{}",
-            observations.faults.join("\n")
+            observations.violations.join("\n")
         );
         let groups: BTreeSet<_> = observations.members.keys().map(|(group, _)| group).collect();
         format!(
@@ -96,9 +96,9 @@ async fn watch(observations: Arc<Mutex<Observations>>) {
     loop {
         let watched = observations.lock().unwrap().watched.clone();
         let views = join_all(watched.values().map(|(_, http)| status(http))).await;
-        let starts = watched.into_values().map(|(start, _)| start);
-        observations.lock().unwrap().record(starts.zip(views));
-        tokio::time::sleep(EVERY).await;
+        let generations = watched.into_values().map(|(start, _)| start);
+        observations.lock().unwrap().record(generations.zip(views));
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -118,11 +118,13 @@ impl Observations {
         let (group, epoch) = (view.group.clone(), view.epoch);
         let seen = self.members.entry((group.clone(), epoch)).or_insert_with(|| view.ids());
         if *seen != view.ids() {
-            self.faults.push(format!("epoch {epoch} had other members {seen:?}: {}", view.line()));
+            self.violations
+                .push(format!("epoch {epoch} had other members {seen:?}: {}", view.summary()));
         }
         let last = self.epochs.entry((view.id.clone(), group.clone())).or_default();
         if *last > epoch {
-            self.faults.push(format!("epoch {last} was seen before {epoch}: {}", view.line()));
+            self.violations
+                .push(format!("epoch {last} was seen before {epoch}: {}", view.summary()));
         }
         *last = epoch;
         if view.leads() {

@@ -15,12 +15,12 @@ use bytes::Bytes;
 use libp2p_identity::Keypair;
 use nomad_core::{
     group::{
-        offer::Offer,
-        starts::{Marks, OwnStarts},
+        offer::GroupAdvert,
+        starts::{BootHistory, DurableSeq},
     },
     model::{hlc::Skew, node_id::NodeId, trace::TraceContext},
 };
-use nomad_doubles::AnyStart;
+use nomad_doubles::StubBootRegistry;
 use nomad_network::{Libp2pOverlay, LinkOptions, Links, overlay::OverlayOptions};
 use nomad_ports::{
     GroupClock, OsEntropy, PeerTransport as _, SystemClock,
@@ -32,43 +32,43 @@ use tokio::task::JoinHandle;
 use super::node::Node;
 
 /// How long it waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The node.
-pub struct Hostile {
+pub struct HostilePeer {
     /// Its id.
     pub id: NodeId,
     links: Arc<Links>,
 }
 
-impl Hostile {
+impl HostilePeer {
     /// A node that knows the name of the network, and nothing else.
-    pub fn stranger(network: &str) -> Self {
-        Self::with_key(network, Keypair::generate_ed25519(), AnyStart::new(1))
+    pub fn non_member(network: &str) -> Self {
+        Self::with_key(network, Keypair::generate_ed25519(), StubBootRegistry::new(1))
     }
 
     /// A member that has gone bad: it speaks with the key of this data directory, whose node must not run.
     pub fn member(network: &str, data_dir: &Path) -> Self {
         let key = std::fs::read(data_dir.join("identity.key")).unwrap();
         let key = Keypair::from_protobuf_encoding(&key).unwrap();
-        let starts = std::fs::read(data_dir.join("starts.json")).unwrap();
-        let starts: OwnStarts = serde_json::from_slice(&starts).unwrap();
+        let boots = std::fs::read(data_dir.join("starts.json")).unwrap();
+        let boots: BootHistory = serde_json::from_slice(&boots).unwrap();
         // What the node had reached is in its witness.
         let id = NodeId::from_key(key.public().try_into_ed25519().unwrap().to_bytes());
-        let witness = data_dir.with_file_name("nomad-memory").join(format!("nomad-{id}"));
-        let witness = std::fs::read(witness).unwrap();
-        let number = |at: usize| u64::from_be_bytes(witness[at..at + 8].try_into().unwrap());
-        let marks = Marks { kept: number(8), logged: number(16) };
-        Self::with_key(network, key, AnyStart(starts.introduce(marks)))
+        let boot_marker = data_dir.with_file_name("nomad-memory").join(format!("nomad-{id}"));
+        let boot_marker = std::fs::read(boot_marker).unwrap();
+        let number = |at: usize| u64::from_be_bytes(boot_marker[at..at + 8].try_into().unwrap());
+        let durable_seq = DurableSeq { store: number(8), log: number(16) };
+        Self::with_key(network, key, StubBootRegistry(boots.introduce(durable_seq)))
     }
 
-    fn with_key(network: &str, key: Keypair, start: AnyStart) -> Self {
+    fn with_key(network: &str, key: Keypair, boot: StubBootRegistry) -> Self {
         let public = key.public().try_into_ed25519().unwrap();
         let clock = GroupClock::new(Arc::new(SystemClock::new()), Skew::default());
         let entropy = Arc::new(OsEntropy);
         let options = LinkOptions::new(network, 4 << 20);
         let links = Links::new(key, options, clock, entropy, Arc::new(|_| {})).unwrap();
-        links.keep_starts(Arc::new(start));
+        links.set_boot_registry(Arc::new(boot));
         Self { id: NodeId::from_key(public.to_bytes()), links }
     }
 
@@ -76,9 +76,10 @@ impl Hostile {
     pub async fn ask(&self, node: &Node, service: Service, body: Vec<u8>) -> Result<Bytes, String> {
         let trace = TraceContext::default();
         let to = node.peer.clone();
-        let asked = self.links.ask_address(to, service, trace, Bytes::from(body), PATIENCE).await;
-        match asked {
-            Ok((_, answer)) => Ok(answer),
+        let result =
+            self.links.ask_address(to, service, trace, Bytes::from(body), REQUEST_TIMEOUT).await;
+        match result {
+            Ok((_, response)) => Ok(response),
             Err(LinkError::Refused { reason, .. }) => Err(reason),
             Err(error) => panic!("{error}"),
         }
@@ -130,8 +131,8 @@ impl HostileOverlay {
     }
 
     /// Offers a group, signed with the node's own key alone.
-    pub fn announce(&self, offer: Offer) {
-        self.overlay.announce(Some(offer), None);
+    pub fn announce(&self, advert: GroupAdvert) {
+        self.overlay.announce(Some(advert), None);
     }
 }
 

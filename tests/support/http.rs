@@ -9,8 +9,8 @@ use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use serde_json::Value;
 
 use super::{
-    ANSWER_LIMIT,
-    place::{Connector, Place},
+    RESPONSE_TIMEOUT,
+    place::{Connector, NetNamespace},
     within,
 };
 
@@ -30,7 +30,7 @@ pub struct Call<'a> {
 
 /// A whole answer.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct HttpResponse {
     /// The status code.
     pub status: u16,
     /// All headers.
@@ -42,24 +42,24 @@ pub struct Answer {
 impl Http {
     /// A client of the node whose REST listener is at `address` (host:port).
     pub fn new(address: &str) -> Self {
-        Self::at(&Place::default(), address)
+        Self::at(&NetNamespace::default(), address)
     }
 
     /// A client that speaks HTTP/2 from the first byte on.
     pub fn with_http2(address: &str) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
-        let client = builder.http2_only(true).build(Connector(Place::default()));
+        let client = builder.http2_only(true).build(Connector(NetNamespace::default()));
         Self { base: format!("http://{address}"), client }
     }
 
     /// The same, from a place.
-    pub fn at(place: &Place, address: &str) -> Self {
-        let client = Client::builder(TokioExecutor::new()).build(Connector(place.clone()));
+    pub fn at(netns: &NetNamespace, address: &str) -> Self {
+        let client = Client::builder(TokioExecutor::new()).build(Connector(netns.clone()));
         Self { base: format!("http://{address}"), client }
     }
 
     /// Reads a figure of the node.
-    pub async fn figure(&self, name: &str) -> u64 {
+    pub async fn metric(&self, name: &str) -> u64 {
         let metrics = self.get("/metrics").await.page(200).text();
         let line = metrics.lines().find(|line| line.starts_with(name) && !line.starts_with('#'));
         let text = line.and_then(|line| line.split(' ').nth(1));
@@ -75,27 +75,27 @@ impl Http {
     }
 
     /// `GET path`.
-    pub async fn get(&self, path: &str) -> Answer {
+    pub async fn get(&self, path: &str) -> HttpResponse {
         self.call("GET", path).send().await
     }
 
     /// `HEAD path`.
-    pub async fn head(&self, path: &str) -> Answer {
+    pub async fn head(&self, path: &str) -> HttpResponse {
         self.call("HEAD", path).send().await
     }
 
     /// `DELETE path`.
-    pub async fn delete(&self, path: &str) -> Answer {
+    pub async fn delete(&self, path: &str) -> HttpResponse {
         self.call("DELETE", path).send().await
     }
 
     /// `POST path` with a JSON body.
-    pub async fn post(&self, path: &str, body: &Value) -> Answer {
+    pub async fn post(&self, path: &str, body: &Value) -> HttpResponse {
         self.call("POST", path).json(body).send().await
     }
 
     /// `PUT path` with a JSON body.
-    pub async fn put(&self, path: &str, body: &Value) -> Answer {
+    pub async fn put(&self, path: &str, body: &Value) -> HttpResponse {
         self.call("PUT", path).json(body).send().await
     }
 }
@@ -119,25 +119,25 @@ impl Call<'_> {
     }
 
     /// Sends it; an error of the connection is an `Err` with its whole chain.
-    pub async fn try_send(self) -> Result<Answer, String> {
+    pub async fn try_send(self) -> Result<HttpResponse, String> {
         let request = self.builder.body(Full::new(self.body)).unwrap();
         let name = format!("{} {}", request.method(), request.uri());
         let exchange = async {
-            let response = self.http.client.request(request).await.map_err(chain)?;
+            let response = self.http.client.request(request).await.map_err(error_chain)?;
             let (parts, body) = response.into_parts();
-            let body = body.collect().await.map_err(chain)?.to_bytes();
-            Ok(Answer { status: parts.status.as_u16(), headers: parts.headers, body })
+            let body = body.collect().await.map_err(error_chain)?.to_bytes();
+            Ok(HttpResponse { status: parts.status.as_u16(), headers: parts.headers, body })
         };
-        within(&name, ANSWER_LIMIT, exchange).await
+        within(&name, RESPONSE_TIMEOUT, exchange).await
     }
 
     /// Sends it; an error of the connection fails the test.
-    pub async fn send(self) -> Answer {
+    pub async fn send(self) -> HttpResponse {
         self.try_send().await.unwrap()
     }
 }
 
-fn chain(error: impl std::error::Error) -> String {
+fn error_chain(error: impl std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -147,7 +147,7 @@ fn chain(error: impl std::error::Error) -> String {
     text
 }
 
-impl Answer {
+impl HttpResponse {
     /// The body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()

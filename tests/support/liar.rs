@@ -14,13 +14,16 @@ use libp2p::{
 };
 use nomad_core::{
     group::{
-        deed::{GroupDeed, certificate},
-        membership::name_of,
+        deed::{GroupCredentials, certificate_payload},
+        membership::group_name,
     },
     home::{
         HomeEpoch,
-        holder::{self, HolderPage},
-        message::{Entry, HolderAnswer, HolderRequest, ObjectEntry, Record, RecordCopy, Signed},
+        holder::{self, LocationRecord},
+        message::{
+            HolderRequest, HolderResponse, HomeClaim, ObjectClaim, PublishedObject, PublishedValue,
+            Signed,
+        },
     },
     model::{
         node_id::NodeId,
@@ -51,15 +54,15 @@ pub enum Lie {
     /// It has what was published, with another value.
     Alters,
     /// What was published first is the newest.
-    Outdates,
+    Stale,
     /// The true home has another value, says nobody.
     Forges,
     /// It will be elsewhere tomorrow.
-    Foresees,
+    Postdates,
     /// Its answers cannot be read.
-    Stammers,
+    Malformed,
     /// They are longer than any may be.
-    Rambles,
+    Oversized,
 }
 
 impl Lie {
@@ -69,23 +72,23 @@ impl Lie {
         ("denies-all", Self::DeniesAll),
         ("invents", Self::Invents),
         ("alters", Self::Alters),
-        ("outdates", Self::Outdates),
+        ("outdates", Self::Stale),
         ("forges", Self::Forges),
-        ("foresees", Self::Foresees),
-        ("stammers", Self::Stammers),
-        ("rambles", Self::Rambles),
+        ("foresees", Self::Postdates),
+        ("stammers", Self::Malformed),
+        ("rambles", Self::Oversized),
     ];
 }
 
 /// The node. It ends when it is dropped.
-pub struct Liar {
+pub struct ByzantineHolder {
     /// Its id.
     pub id: NodeId,
     lies: mpsc::Sender<Lie>,
     task: JoinHandle<()>,
 }
 
-impl Liar {
+impl ByzantineHolder {
     /// Starts one that knows the nodes at these addresses of the overlay.
     pub fn start(network: &str, known: &[String]) -> Self {
         let key = ed25519::Keypair::generate();
@@ -94,15 +97,15 @@ impl Liar {
         swarm.listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap()).unwrap();
         let addresses: Vec<Multiaddr> = known.iter().map(|known| multiaddr(known)).collect();
         let (lies, mut next) = mpsc::channel(1);
-        let mut mind = Mind::new(&key, id);
+        let mut state = LiarState::new(&key, id);
         let task = tokio::spawn(async move {
             let mut is_listening = false;
             loop {
                 tokio::select! {
                     Some(lie) = next.recv() => {
-                        mind.lie = Some(lie);
+                        state.lie = Some(lie);
                         for peer in swarm.connected_peers().copied().collect::<Vec<_>>() {
-                            for packet in mind.attacks() {
+                            for packet in state.attacks() {
                                 swarm.behaviour_mut().hold.send_request(&peer, packet);
                             }
                         }
@@ -121,8 +124,8 @@ impl Liar {
                                 message: Message::Request { request, channel, .. }, ..
                             },
                         )) => {
-                            let answer = mind.answer(&request);
-                            let _ = swarm.behaviour_mut().hold.send_response(channel, answer);
+                            let response = state.respond(&request);
+                            let _ = swarm.behaviour_mut().hold.send_response(channel, response);
                         }
                         _ => {}
                     },
@@ -134,12 +137,12 @@ impl Liar {
 
     /// Lies like this from now on, and says false things to all nodes once: some that cannot be read, that are too long, not signed, from
     /// tomorrow, and from yesterday.
-    pub async fn say(&self, lie: Lie) {
+    pub async fn set_lie(&self, lie: Lie) {
         self.lies.send(lie).await.unwrap();
     }
 }
 
-impl Drop for Liar {
+impl Drop for ByzantineHolder {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -160,84 +163,83 @@ fn learn(swarm: &mut Swarm<LiarBehaviour>, peer: PeerId, addresses: Vec<Multiadd
 }
 
 /// What it thinks.
-struct Mind {
+struct LiarState {
     /// A group that was founded on paper.
-    deed: GroupDeed,
+    credentials: GroupCredentials,
     /// Nothing: it still tells the truth.
     lie: Option<Lie>,
     /// What an honest holder would have.
-    pages: BTreeMap<ObjectId, HolderPage>,
+    pages: BTreeMap<ObjectId, LocationRecord>,
     /// The first record that it was given of each object.
-    first: BTreeMap<ObjectId, HolderPage>,
+    first: BTreeMap<ObjectId, LocationRecord>,
 }
 
-impl Mind {
+impl LiarState {
     fn new(key: &ed25519::Keypair, founder: NodeId) -> Self {
         let group = ed25519::Keypair::generate();
-        let text = certificate(&name_of(&founder, 1), &group.public().to_bytes());
+        let text = certificate_payload(&group_name(&founder, 1), &group.public().to_bytes());
         let secret = group.secret().as_ref().try_into().unwrap();
-        let deed = GroupDeed { founder, claim: 1, secret, signature: key.sign(&text) };
-        Self { deed, lie: None, pages: BTreeMap::new(), first: BTreeMap::new() }
+        let credentials =
+            GroupCredentials { founder, incarnation: 1, secret, signature: key.sign(&text) };
+        Self { credentials, lie: None, pages: BTreeMap::new(), first: BTreeMap::new() }
     }
 
-    fn answer(&mut self, packet: &[u8]) -> Vec<u8> {
+    fn respond(&mut self, packet: &[u8]) -> Vec<u8> {
         match self.lie {
-            Some(Lie::Stammers) => return vec![0xff; 99],
-            Some(Lie::Rambles) => return vec![0; TOO_LONG],
+            Some(Lie::Malformed) => return vec![0xff; 99],
+            Some(Lie::Oversized) => return vec![0; TOO_LONG],
             _ => {}
         }
         let request: HolderRequest = postcard::from_bytes(packet).unwrap();
-        let answer = match request.id().cloned() {
-            Some(id) => self.answer_about(&id, &request),
-            None => HolderAnswer::Done,
+        let response = match request.id().cloned() {
+            Some(id) => self.respond_for_object(&id, &request),
+            None => HolderResponse::Done,
         };
-        postcard::to_allocvec(&answer).unwrap()
+        postcard::to_allocvec(&response).unwrap()
     }
 
-    fn answer_about(&mut self, id: &ObjectId, request: &HolderRequest) -> HolderAnswer {
+    fn respond_for_object(&mut self, id: &ObjectId, request: &HolderRequest) -> HolderResponse {
         let now = SystemClock::new().wall();
         let page = self.pages.entry(id.clone()).or_default();
-        let (truth, next) = holder::answer(now, page, request, &[]);
+        let (truth, next) = holder::handle_request(now, page, request, &[]);
         if let Some(next) = next {
             *page = next;
         }
         if page.record.is_some() {
             self.first.entry(id.clone()).or_insert_with(|| page.clone());
         }
-        let is_question = matches!(request, HolderRequest::Look { .. });
+        let is_lookup = matches!(request, HolderRequest::Lookup { .. });
         let is_claim = matches!(request, HolderRequest::Claim { .. });
-        let known = |HolderPage { entries, record }| HolderAnswer::Known {
-            entries,
+        let known = |LocationRecord { claims, record }| HolderResponse::Known {
+            claims,
             record,
             implied: Vec::new(),
         };
         let page = page.clone();
         match self.lie {
-            Some(Lie::GrantsAll) if is_claim => HolderAnswer::Granted,
-            Some(Lie::DeniesAll) if is_claim || is_question => known(HolderPage::default()),
-            Some(Lie::Invents) if is_claim || is_question => known(self.invented(id, now)),
-            Some(Lie::Foresees) if is_claim || is_question => {
+            Some(Lie::GrantsAll) if is_claim => HolderResponse::Granted,
+            Some(Lie::DeniesAll) if is_claim || is_lookup => known(LocationRecord::default()),
+            Some(Lie::Invents) if is_claim || is_lookup => known(self.invented(id, now)),
+            Some(Lie::Postdates) if is_claim || is_lookup => {
                 known(self.invented(id, UnixMs(now.0 + DAY_MS)))
             }
-            Some(Lie::Alters) if is_question => known(altered(page)),
-            Some(Lie::Forges) if is_question => known(forged(page)),
-            Some(Lie::Outdates) if is_question => {
-                known(self.first.get(id).cloned().unwrap_or_default())
-            }
+            Some(Lie::Alters) if is_lookup => known(altered(page)),
+            Some(Lie::Forges) if is_lookup => known(forged(page)),
+            Some(Lie::Stale) if is_lookup => known(self.first.get(id).cloned().unwrap_or_default()),
             _ => truth,
         }
     }
 
     /// An object as the group on paper says that it has it since then.
-    fn invented(&self, id: &ObjectId, at: UnixMs) -> HolderPage {
-        let version = Version { time: at.0 << 16, node: self.deed.founder.tag() };
-        let entry = Entry { epoch: HomeEpoch(version), group: self.deed.group().into() };
-        let copy = RecordCopy::Whole(object(id, version));
-        let record = Record { id: id.clone(), entry: entry.clone(), version, copy, at };
-        let entry = ObjectEntry { id: id.clone(), entry };
-        HolderPage {
-            entries: vec![Signed::new(entry, &self.deed).unwrap()],
-            record: Some(Box::new(Signed::new(record, &self.deed).unwrap())),
+    fn invented(&self, id: &ObjectId, at: UnixMs) -> LocationRecord {
+        let version = Version { time: at.0 << 16, node: self.credentials.founder.tag() };
+        let claim = HomeClaim { epoch: HomeEpoch(version), group: self.credentials.group().into() };
+        let copy = PublishedValue::Whole(object(id, version));
+        let record = PublishedObject { id: id.clone(), claim: claim.clone(), version, copy, at };
+        let claim = ObjectClaim { id: id.clone(), claim };
+        LocationRecord {
+            claims: vec![Signed::new(claim, &self.credentials).unwrap()],
+            record: Some(Box::new(Signed::new(record, &self.credentials).unwrap())),
         }
     }
 
@@ -245,9 +247,9 @@ impl Mind {
     fn attacks(&self) -> Vec<Vec<u8>> {
         let id = ObjectId::parse("nobody's").unwrap();
         let now = SystemClock::new().wall();
-        let publish = |page: HolderPage| {
-            let (entry, record) = (page.entries[0].clone(), page.record.unwrap());
-            postcard::to_allocvec(&HolderRequest::Publish { entry, record }).unwrap()
+        let publish = |page: LocationRecord| {
+            let (claim, record) = (page.claims[0].clone(), page.record.unwrap());
+            postcard::to_allocvec(&HolderRequest::Publish { claim, record }).unwrap()
         };
         let mut unsigned = self.invented(&id, now);
         unsigned.record.as_mut().unwrap().signature[0] ^= 1;
@@ -273,21 +275,22 @@ fn object(id: &ObjectId, version: Version) -> Object {
         checksum: None,
         position: None,
     };
-    object.sealed()
+    object.with_checksum()
 }
 
 /// Another value under the same version, as if it had been signed.
-fn altered(mut page: HolderPage) -> HolderPage {
+fn altered(mut page: LocationRecord) -> LocationRecord {
     if let Some(record) = &mut page.record {
-        record.word.copy = RecordCopy::Whole(object(&record.word.id, record.word.version));
+        record.payload.copy =
+            PublishedValue::Whole(object(&record.payload.id, record.payload.version));
     }
     page
 }
 
 /// A later version in the home's name.
-fn forged(mut page: HolderPage) -> HolderPage {
+fn forged(mut page: LocationRecord) -> LocationRecord {
     if let Some(record) = &mut page.record {
-        record.word.version.time += 1;
+        record.payload.version.time += 1;
     }
     altered(page)
 }
@@ -299,7 +302,7 @@ struct LiarBehaviour {
     /// Without it a connection counts as a silent one.
     ping: ping::Behaviour,
     kad: kad::Behaviour<kad::store::MemoryStore>,
-    hold: request_response::Behaviour<AnyBytes>,
+    hold: request_response::Behaviour<RawCodec>,
 }
 
 fn swarm(network: &str, key: Keypair) -> Swarm<LiarBehaviour> {
@@ -312,7 +315,7 @@ fn swarm(network: &str, key: Keypair) -> Swarm<LiarBehaviour> {
     let mut kad = kad::Behaviour::with_config(me, store, kad::Config::new(protocol("kad")));
     kad.set_mode(Some(kad::Mode::Server));
     let hold = request_response::Behaviour::with_codec(
-        AnyBytes,
+        RawCodec,
         [(protocol("holders"), ProtocolSupport::Full)],
         request_response::Config::default(),
     );
@@ -330,9 +333,9 @@ fn swarm(network: &str, key: Keypair) -> Swarm<LiarBehaviour> {
 
 /// Messages with their lengths in front, of any length.
 #[derive(Clone, Copy)]
-struct AnyBytes;
+struct RawCodec;
 
-impl request_response::Codec for AnyBytes {
+impl request_response::Codec for RawCodec {
     type Protocol = StreamProtocol;
     type Request = Vec<u8>;
     type Response = Vec<u8>;

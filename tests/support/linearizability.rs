@@ -46,7 +46,7 @@ pub enum Action {
 /// What a refusal says about the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen {
-    Unsaid,
+    Unspecified,
     Nothing,
     Value(Token),
 }
@@ -73,7 +73,7 @@ pub struct Operation {
     /// is absent, what expires after the last one is there, and in between it may be either.
     pub wall: (u64, u64),
     /// For the text of a failure.
-    pub by: usize,
+    pub client: usize,
 }
 
 /// All operations on one object.
@@ -98,11 +98,11 @@ type State = Option<Token>;
 
 /// A point of the search. Operations with a known outcome are in the order of their beginning.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Point {
+struct SearchState {
     /// All known ones before this have been placed.
     low: usize,
     /// Those from there on that have been.
-    placed: u128,
+    linearized: u128,
     /// The unknown ones that have been.
     unknown: Vec<u64>,
     state: State,
@@ -116,9 +116,13 @@ impl History {
         known.sort_by_key(|operation| operation.began);
         let unknown: Vec<_> =
             unknown.into_iter().filter(|operation| operation.action != Action::Read).collect();
-        let first =
-            Point { low: 0, placed: 0, unknown: vec![0; unknown.len().div_ceil(64)], state: None };
-        let mut tried: HashSet<Point> = HashSet::new();
+        let first = SearchState {
+            low: 0,
+            linearized: 0,
+            unknown: vec![0; unknown.len().div_ceil(64)],
+            state: None,
+        };
+        let mut tried: HashSet<SearchState> = HashSet::new();
         let mut stack = vec![first];
         while let Some(point) = stack.pop() {
             if point.low == known.len() {
@@ -141,12 +145,12 @@ impl History {
     /// Pushes what may come next. False if more than 128 operations ran at once.
     fn expand(
         &self,
-        point: &Point,
+        point: &SearchState,
         known: &[&Operation],
         unknown: &[&Operation],
-        stack: &mut Vec<Point>,
+        stack: &mut Vec<SearchState>,
     ) -> bool {
-        let is_placed = |n: usize| n < 128 && point.placed >> n & 1 == 1;
+        let is_linearized = |n: usize| n < 128 && point.linearized >> n & 1 == 1;
         // Nothing may be placed before something that had ended when it began.
         let mut limit = u64::MAX;
         let mut open = Vec::new();
@@ -154,7 +158,7 @@ impl History {
             if operation.began > limit {
                 break;
             }
-            if !is_placed(n) {
+            if !is_linearized(n) {
                 limit = limit.min(operation.ended.unwrap().0);
                 open.push(n);
             }
@@ -167,9 +171,9 @@ impl History {
             if point.unknown[n / 64] >> (n % 64) & 1 == 1 || operation.began > limit {
                 continue;
             }
-            for state in self.after(point.state, operation, None) {
+            for state in self.successor_states(point.state, operation, None) {
                 if state != point.state {
-                    let mut next = Point { state, ..point.clone() };
+                    let mut next = SearchState { state, ..point.clone() };
                     // Begun again, it may find another object that has expired.
                     if operation.action != Action::Expire {
                         next.unknown[n / 64] |= 1 << (n % 64);
@@ -182,12 +186,12 @@ impl History {
         open.sort_by_key(|n| std::cmp::Reverse(known[point.low + n].ended.unwrap().0));
         for n in open {
             let operation = known[point.low + n];
-            let told = operation.ended.map(|(_, outcome)| outcome);
-            for state in self.after(point.state, operation, told) {
-                let mut next = Point { state, ..point.clone() };
-                next.placed |= 1 << n;
-                while next.placed & 1 == 1 {
-                    next.placed >>= 1;
+            let observed = operation.ended.map(|(_, outcome)| outcome);
+            for state in self.successor_states(point.state, operation, observed) {
+                let mut next = SearchState { state, ..point.clone() };
+                next.linearized |= 1 << n;
+                while next.linearized & 1 == 1 {
+                    next.linearized >>= 1;
                     next.low += 1;
                 }
                 stack.push(next);
@@ -197,17 +201,22 @@ impl History {
     }
 
     /// Returns the states that an operation may leave behind, if it was told this.
-    fn after(&self, state: State, operation: &Operation, told: Option<Outcome>) -> Vec<State> {
+    fn successor_states(
+        &self,
+        state: State,
+        operation: &Operation,
+        observed: Option<Outcome>,
+    ) -> Vec<State> {
         let mut states = Vec::with_capacity(1);
         let expiry = state.and_then(|token| self.expiries.get(&token)).copied();
-        let may_be_there = expiry.is_none_or(|at| operation.wall.0 < at);
+        let may_exist = expiry.is_none_or(|at| operation.wall.0 < at);
         let may_be_gone = state.is_none() || expiry.is_some_and(|at| at <= operation.wall.1);
-        for there in [state.filter(|_| may_be_there), None] {
-            if there.is_none() && !may_be_gone {
+        for visible in [state.filter(|_| may_exist), None] {
+            if visible.is_none() && !may_be_gone {
                 continue;
             }
-            let (next, outcome) = decide(operation.action, state, there);
-            let fits = told.is_none_or(|told| outcome.is_told_as(told));
+            let (next, outcome) = decide(operation.action, state, visible);
+            let fits = observed.is_none_or(|observed| outcome.matches_observed(observed));
             if fits && !states.contains(&next) {
                 states.push(next);
             }
@@ -217,42 +226,42 @@ impl History {
 }
 
 impl Outcome {
-    /// Tells whether a client that was told `told` may have been told this.
-    fn is_told_as(self, told: Outcome) -> bool {
-        match (self, told) {
-            (Self::Refused(_), Self::Refused(Seen::Unsaid))
+    /// Tells whether a client that was told `observed` may have been told this.
+    fn matches_observed(self, observed: Outcome) -> bool {
+        match (self, observed) {
+            (Self::Refused(_), Self::Refused(Seen::Unspecified))
             | (Self::Done { .. }, Self::Done { created: None }) => true,
-            _ => self == told,
+            _ => self == observed,
         }
     }
 }
 
-/// What an action does: the state that it leaves, and what is told. `there` is what it finds.
-fn decide(action: Action, state: State, there: State) -> (State, Outcome) {
-    let seen = there.map_or(Seen::Nothing, Seen::Value);
+/// What an action does: the state that it leaves, and what is told. `visible` is what it finds.
+fn decide(action: Action, state: State, visible: State) -> (State, Outcome) {
+    let seen = visible.map_or(Seen::Nothing, Seen::Value);
     match action {
-        Action::Read => (state, Outcome::Read(there)),
-        Action::Expire if there.is_none() => (None, Outcome::Done { created: None }),
+        Action::Read => (state, Outcome::Read(visible)),
+        Action::Expire if visible.is_none() => (None, Outcome::Done { created: None }),
         Action::Expire => (state, Outcome::Done { created: None }),
-        Action::Write { condition, .. } if !is_met(condition, there) => {
+        Action::Write { condition, .. } if !is_met(condition, visible) => {
             (state, Outcome::Refused(seen))
         }
         Action::Write { token, .. } => {
-            (Some(token), Outcome::Done { created: Some(there.is_none()) })
+            (Some(token), Outcome::Done { created: Some(visible.is_none()) })
         }
-        Action::Delete { condition } if there.is_none() || !is_met(condition, there) => {
+        Action::Delete { condition } if visible.is_none() || !is_met(condition, visible) => {
             (state, Outcome::Refused(seen))
         }
         Action::Delete { .. } => (None, Outcome::Done { created: Some(false) }),
     }
 }
 
-fn is_met(condition: Condition, there: State) -> bool {
+fn is_met(condition: Condition, visible: State) -> bool {
     match condition {
         Condition::Any => true,
-        Condition::Absent => there.is_none(),
-        Condition::Present => there.is_some(),
-        Condition::Is(token) => there == Some(token),
+        Condition::Absent => visible.is_none(),
+        Condition::Present => visible.is_some(),
+        Condition::Is(token) => visible == Some(token),
     }
 }
 
@@ -260,8 +269,8 @@ impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut operations: Vec<_> = self.operations.iter().collect();
         operations.sort_by_key(|operation| operation.began);
-        for Operation { action, began, ended, by, .. } in operations {
-            writeln!(f, "  n{by} {action:?} from {began}, {ended:?}")?;
+        for Operation { action, began, ended, client, .. } in operations {
+            writeln!(f, "  n{client} {action:?} from {began}, {ended:?}")?;
         }
         Ok(())
     }
@@ -272,12 +281,12 @@ mod tests {
     use super::*;
 
     fn operation(action: Action, began: u64, ended: Option<(u64, Outcome)>) -> Operation {
-        Operation { action, began, ended, wall: (began, began), by: 0 }
+        Operation { action, began, ended, wall: (began, began), client: 0 }
     }
 
     fn write(token: Token, began: u64, ended: Option<u64>) -> Operation {
-        let told = |at| (at, Outcome::Done { created: None });
-        operation(Action::Write { token, condition: Condition::Any }, began, ended.map(told))
+        let observed = |at| (at, Outcome::Done { created: None });
+        operation(Action::Write { token, condition: Condition::Any }, began, ended.map(observed))
     }
 
     fn read(began: u64, ended: u64, found: Option<Token>) -> Operation {
@@ -289,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_finds_the_last_write_or_one_that_runs() {
+    fn read_sees_last_or_concurrent_write() {
         assert_eq!(verdict(vec![write(1, 0, Some(1)), read(2, 3, Some(1))]), Verdict::Linearizable);
         assert_eq!(verdict(vec![write(1, 0, Some(1)), read(2, 3, None)]), Verdict::NotLinearizable);
         for found in [None, Some(1)] {
@@ -301,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_write_may_come_late_or_never_but_not_twice() {
+    fn unknown_write_applies_at_most_once() {
         let late = |last: Vec<Operation>| {
             let mut all = vec![write(1, 0, None), write(2, 1, Some(2)), read(3, 4, Some(2))];
             all.extend(last);
@@ -314,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn two_creates_of_one_object_do_not_both_succeed() {
+    fn two_creates_cannot_both_succeed() {
         let create = |token, began| {
             let action = Action::Write { token, condition: Condition::Absent };
             operation(action, began, Some((began + 5, Outcome::Done { created: Some(true) })))
@@ -329,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_expired_is_gone_by_the_clock_of_who_looks() {
+    fn expiry_follows_reader_clock() {
         let mut history = History {
             operations: vec![write(1, 0, Some(1)), read(5, 6, None)],
             expiries: BTreeMap::from([(1, 10)]),
@@ -343,7 +352,7 @@ mod tests {
 
     /// Histories of real runs are long. Operations whose order is settled must not be searched again.
     #[test]
-    fn a_long_history_is_checked_in_few_steps() {
+    fn long_history_is_checked_in_few_steps() {
         let mut operations = Vec::new();
         for n in 0..3_000u64 {
             operations.push(write(n, n * 10, Some(n * 10 + 15)));

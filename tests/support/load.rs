@@ -75,19 +75,19 @@ impl LoadClient {
         method: &str,
         path: &str,
         body: Option<Value>,
-        no: u16,
+        absent_status: u16,
     ) -> Result<Option<Value>, Failed> {
         let mut call = http.call(method, path);
         if let Some(body) = body {
             call = call.json(&body);
         }
-        let answer = call.try_send().await.map_err(|text| Failed { retryable: true, text })?;
-        match answer.status {
-            200 => Ok(Some(answer.json())),
-            status if status == no => Ok(None),
+        let response = call.try_send().await.map_err(|text| Failed { retryable: true, text })?;
+        match response.status {
+            200 => Ok(Some(response.json())),
+            status if status == absent_status => Ok(None),
             status => Err(Failed {
                 retryable: matches!(status, 429 | 503 | 504),
-                text: format!("{method} {path}: {status} {}", answer.text()),
+                text: format!("{method} {path}: {status} {}", response.text()),
             }),
         }
     }
@@ -127,8 +127,8 @@ impl LoadClient {
         match self {
             Self::Rest(http) => {
                 let path = format!("/nomad/storage/delete/{}", segment(id));
-                let said = Self::rest(http, "DELETE", &path, None, 404).await?;
-                Ok(said.is_some_and(|said| said["result"] == true))
+                let body = Self::rest(http, "DELETE", &path, None, 404).await?;
+                Ok(body.is_some_and(|body| body["result"] == true))
             }
             Self::Grpc(client) => {
                 let request = DeleteObjectRequest { id: id.into(), ..Default::default() };
@@ -142,12 +142,12 @@ impl LoadClient {
         match self {
             Self::Rest(http) => {
                 let path = format!("/nomad/storage/get/{}", segment(id));
-                let said = Self::rest(http, "GET", &path, None, 404).await?;
-                Ok(said.map(|object| value_of(&object)))
+                let body = Self::rest(http, "GET", &path, None, 404).await?;
+                Ok(body.map(|object| value_of(&object)))
             }
             Self::Grpc(client) => {
-                let said = client.get(GetObjectRequest { id: id.into() }).await?.into_inner();
-                Ok(said.result.then(|| said.object.unwrap_or_default().value.to_vec()))
+                let body = client.get(GetObjectRequest { id: id.into() }).await?.into_inner();
+                Ok(body.result.then(|| body.object.unwrap_or_default().value.to_vec()))
             }
         }
     }
@@ -168,7 +168,7 @@ pub fn content(id: &str, sequence: u64) -> Bytes {
 }
 
 /// Which value these bytes are. Fails the test if they are no whole value of this id.
-pub fn sequence_of(id: &str, bytes: &[u8]) -> u64 {
+pub fn parse_sequence(id: &str, bytes: &[u8]) -> u64 {
     let head = bytes.strip_prefix(format!("{id}#").as_bytes());
     let digits = head.and_then(|rest| rest.split(|byte| *byte == b'#').next());
     let sequence = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
@@ -179,19 +179,19 @@ pub fn sequence_of(id: &str, bytes: &[u8]) -> u64 {
 
 /// Counts acknowledgements, and tells the writers when the test is about to kill or stop something.
 #[derive(Clone)]
-pub struct Tally {
+pub struct AckCounter {
     acks: watch::Sender<u64>,
     stop: watch::Sender<bool>,
 }
 
-impl Tally {
+impl AckCounter {
     /// Nothing acknowledged, nothing stopped.
     pub fn new() -> Self {
         Self { acks: watch::Sender::new(0), stop: watch::Sender::new(false) }
     }
 
     /// Waits until `count` more operations are acknowledged.
-    pub async fn more(&self, count: u64) {
+    pub async fn wait_for_more(&self, count: u64) {
         let mut acks = self.acks.subscribe();
         let target = *acks.borrow() + count;
         super::within("acknowledged writes", Duration::from_secs(60), async {
@@ -239,7 +239,7 @@ impl Writer {
     }
 
     /// Writes until the node is killed. Before that every failure fails the test.
-    pub async fn until_killed(mut self, tally: Tally) -> Self {
+    pub async fn until_killed(mut self, tally: AckCounter) -> Self {
         loop {
             let killed = tally.is_stopped();
             match self.operate().await {
@@ -254,7 +254,7 @@ impl Writer {
     }
 
     /// Writes until told to stop. Failures must be retryable; a read then finds out whether the write was done.
-    pub async fn until_stopped(mut self, tally: Tally) -> Self {
+    pub async fn until_stopped(mut self, tally: AckCounter) -> Self {
         while !tally.is_stopped() {
             match self.operate().await {
                 Ok(()) => tally.ack(),
@@ -271,7 +271,7 @@ impl Writer {
     async fn operate(&mut self) -> Result<(), Failed> {
         let index = self.rng.random_range(0..self.keys.len());
         let id = self.keys.keys().nth(index).unwrap().clone();
-        let before = self.settled(&id).await?;
+        let before = self.resolve_state(&id).await?;
         self.next += 1;
         let delete = before.is_some() && self.rng.random_ratio(1, 4);
         let after = if delete { None } else { Some(self.next) };
@@ -288,12 +288,12 @@ impl Writer {
     }
 
     /// What the key holds now. It is read if the last operation's outcome is unknown.
-    async fn settled(&mut self, id: &str) -> Result<State, Failed> {
+    async fn resolve_state(&mut self, id: &str) -> Result<State, Failed> {
         let possible = &self.keys[id];
         if let (1, Some(state)) = (possible.len(), possible.first()) {
             return Ok(*state);
         }
-        let state = self.client.get(id).await?.map(|bytes| sequence_of(id, &bytes));
+        let state = self.client.get(id).await?.map(|bytes| parse_sequence(id, &bytes));
         self.assert_possible(id, state);
         self.keys.insert(id.to_owned(), BTreeSet::from([state]));
         Ok(state)
@@ -318,7 +318,7 @@ impl Writer {
                 let bytes = eventually("a read", Duration::from_secs(20), async || {
                     client.get(&id).await.inspect_err(|failed| assert!(failed.retryable)).ok()
                 });
-                states.push(bytes.await.map(|bytes| sequence_of(&id, &bytes)));
+                states.push(bytes.await.map(|bytes| parse_sequence(&id, &bytes)));
             }
             assert_eq!(states[0], states[1], "REST and gRPC differ on {id}");
             self.assert_possible(&id, states[0]);
@@ -356,9 +356,9 @@ pub async fn ledger(http: &Http, name: &str, limit: usize) -> BTreeMap<String, B
     let mut ledger: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let mut cursor = String::new();
     loop {
-        let answer = http.get(&format!("/nomad/storage/get/{name}?limit={limit}{cursor}")).await;
-        let next = answer.find_header("nomad-next-cursor").map(segment);
-        let page = answer.ok();
+        let response = http.get(&format!("/nomad/storage/get/{name}?limit={limit}{cursor}")).await;
+        let next = response.find_header("nomad-next-cursor").map(segment);
+        let page = response.ok();
         for (key, entries) in page.as_object().unwrap_or_else(|| panic!("no ledger: {page}")) {
             for entry in entries.as_array().unwrap_or_else(|| panic!("no entries: {page}")) {
                 let id = entry["id"].as_str().unwrap_or_else(|| panic!("no id in {entry}"));
@@ -373,7 +373,7 @@ pub async fn ledger(http: &Http, name: &str, limit: usize) -> BTreeMap<String, B
 }
 
 /// Who holds each of these objects, as the node's ledger has it.
-pub async fn holders(
+pub async fn ledger_replicas(
     http: &Http,
     ids: impl IntoIterator<Item = &String>,
 ) -> BTreeMap<String, BTreeSet<String>> {

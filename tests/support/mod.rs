@@ -35,7 +35,7 @@ use std::{
 };
 
 /// The longest that any single answer, start or stop may take before the test fails.
-pub const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An id that no other test of this process uses.
 pub fn unique(prefix: &str) -> String {
@@ -57,7 +57,7 @@ pub fn unix_now() -> i64 {
     clippy::disallowed_methods,
     reason = "the node is another process: only the real clock is shared"
 )]
-pub fn started() -> std::time::Instant {
+pub fn instant_now() -> std::time::Instant {
     std::time::Instant::now()
 }
 
@@ -100,7 +100,7 @@ pub fn seed() -> u64 {
 
 /// Text that must be found in `text`, whatever the case.
 #[track_caller]
-pub fn assert_says(text: &str, needle: &str) {
+pub fn assert_mentions(text: &str, needle: &str) {
     assert!(
         text.to_lowercase().contains(&needle.to_lowercase()),
         "expected {needle:?} to be named in: {text}"
@@ -113,7 +113,7 @@ pub fn soak() -> bool {
 }
 
 /// Prints a line also when the test passes: a measured figure, or why something was skipped.
-pub fn say(line: &str) {
+pub fn report(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "\n    {line}");
 }
 

@@ -13,7 +13,7 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-use super::{place::Place, say};
+use super::{place::NetNamespace, report};
 
 /// The network of every lab; labs do not see each other.
 const PREFIX: [u8; 3] = [10, 99, 7];
@@ -47,9 +47,9 @@ impl Lab {
         let prefix = format!("nomad-{}-{number}-", std::process::id());
         let lab = Self { watchdog: watchdog(&prefix), prefix };
         let Err(reason) = lab.probe() else { return Some(lab) };
-        let said = format!("{test} is SKIPPED, no network namespaces here: {reason}");
-        assert!(std::env::var_os("NOMAD_REQUIRE_NETNS").is_none(), "{said}");
-        say(&said);
+        let message = format!("{test} is SKIPPED, no network namespaces here: {reason}");
+        assert!(std::env::var_os("NOMAD_REQUIRE_NETNS").is_none(), "{message}");
+        report(&message);
         None
     }
 
@@ -72,8 +72,8 @@ impl Lab {
     }
 
     /// A machine with no network but its loopback.
-    pub fn island(&self, name: &str) -> Place {
-        Place::namespace(&self.namespace(name))
+    pub fn isolated_host(&self, name: &str) -> NetNamespace {
+        NetNamespace::namespace(&self.namespace(name))
     }
 
     /// A switch with no cables.
@@ -96,8 +96,8 @@ impl Lab {
         ip(&format!("-n {namespace} addr add {address}/24 dev eth0"));
         ip(&format!("-n {namespace} link set eth0 up"));
         ip(&format!("-n {namespace} route add default dev eth0"));
-        let place = Place::namespace(&namespace);
-        Host { place, address, namespace, switch: there.clone(), port }
+        let netns = NetNamespace::namespace(&namespace);
+        Host { netns, address, namespace, switch: there.clone(), port }
     }
 
     /// A cable between two switches.
@@ -167,7 +167,7 @@ impl Trunk {
 /// A machine on a switch.
 pub struct Host {
     /// Where its processes run.
-    pub place: Place,
+    pub netns: NetNamespace,
     /// Its address.
     pub address: Ipv4Addr,
     namespace: String,

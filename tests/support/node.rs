@@ -1,6 +1,6 @@
 //! A node as a user runs it: the built binary, in a directory of its own, watched through its log lines.
 //!
-//! A `Node` kills its process when it is dropped, and prints its last log lines when the test fails. A `Shared` node
+//! A `Node` kills its process when it is dropped, and prints its last log lines when the test fails. A `SharedNode` node
 //! lives as long as the test process; a small watchdog ends it and removes its directory even if that process is killed.
 
 use std::{
@@ -19,10 +19,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{ANSWER_LIMIT, eventually, http::Http, place::Place};
+use super::{RESPONSE_TIMEOUT, eventually, http::Http, place::NetNamespace};
 
 /// Removes all variables from the child's environment that could change a setting, and keeps nodes of different tests apart.
-pub fn clean(command: &mut Command) -> &mut Command {
+pub fn clean_env(command: &mut Command) -> &mut Command {
     command.env_clear();
     for name in ["PATH", "HOME", "LLVM_PROFILE_FILE", "TMPDIR"] {
         if let Some(value) = std::env::var_os(name) {
@@ -36,12 +36,12 @@ pub fn clean(command: &mut Command) -> &mut Command {
 /// Everything that a process has written so far.
 #[derive(Default)]
 pub struct Output {
-    lines: Mutex<Written>,
+    lines: Mutex<OutputState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Written {
+struct OutputState {
     lines: Vec<String>,
     closed: bool,
 }
@@ -67,7 +67,7 @@ impl Output {
 
     /// The first JSON line with this `msg`; `None` when the process ends or `limit` passes without one.
     pub fn wait_for_msg(&self, msg: &str, limit: Duration) -> Option<Value> {
-        let find = |written: &Written| {
+        let find = |written: &OutputState| {
             let mut parsed =
                 written.lines.iter().filter_map(|line| serde_json::from_str::<Value>(line).ok());
             parsed.find(|line| line["msg"] == msg)
@@ -99,8 +99,8 @@ pub struct Builder {
     env: BTreeMap<String, String>,
     args: Vec<String>,
     data_dir: Option<PathBuf>,
-    files: Option<u32>,
-    place: Place,
+    files_max: Option<u32>,
+    netns: NetNamespace,
 }
 
 impl Builder {
@@ -123,14 +123,14 @@ impl Builder {
     }
 
     /// Lets the node have no more open files than this.
-    pub fn files(mut self, max: u32) -> Self {
-        self.files = Some(max);
+    pub fn files_max(mut self, max: u32) -> Self {
+        self.files_max = Some(max);
         self
     }
 
     /// Runs the node in this place.
-    pub fn place(mut self, place: &Place) -> Self {
-        self.place = place.clone();
+    pub fn netns(mut self, netns: &NetNamespace) -> Self {
+        self.netns = netns.clone();
         self
     }
 
@@ -141,10 +141,10 @@ impl Builder {
     }
 
     /// Starts a node that others refuse, and waits until it says that it takes no part any more.
-    pub async fn refused(&self) -> Node {
+    pub async fn start_fenced(&self) -> Node {
         let node = self.listening().await;
-        let said = async || node.takes_no_part().then_some(());
-        eventually("it takes no part any more", ANSWER_LIMIT, said).await;
+        let is_fenced = async || node.is_fenced().then_some(());
+        eventually("it takes no part any more", RESPONSE_TIMEOUT, is_fenced).await;
         node
     }
 
@@ -154,7 +154,7 @@ impl Builder {
         let mut node = tokio::task::spawn_blocking(move || builder.spawn()).await.unwrap();
         let file = node.data_dir.join("addresses.json");
         // A copied directory has those of another process.
-        let addresses = eventually("its addresses", ANSWER_LIMIT, async || {
+        let addresses = eventually("its addresses", RESPONSE_TIMEOUT, async || {
             let addresses: Value = serde_json::from_slice(&fs::read(&file).ok()?).ok()?;
             (addresses["pid"] == node.pid()).then_some(addresses)
         });
@@ -168,7 +168,7 @@ impl Builder {
     /// nobody on the local network, where the nodes of other tests are.
     pub fn start(&self) -> Node {
         let mut node = self.spawn();
-        let running = node.output.wait_for_msg("Node running", ANSWER_LIMIT);
+        let running = node.output.wait_for_msg("Node running", RESPONSE_TIMEOUT);
         node.running = running.expect("the node did not say that it runs");
         let address = |name: &str| node.running[name].as_str().unwrap_or_default().to_owned();
         (node.rest, node.peer, node.storage) =
@@ -186,10 +186,10 @@ impl Builder {
         let scratch = TempDir::new().unwrap();
         let data_dir = self.data_dir.clone().unwrap_or_else(|| scratch.path().join("data"));
         let program = env!("CARGO_BIN_EXE_nomad");
-        let mut command = match self.files {
-            None => self.place.command(program),
+        let mut command = match self.files_max {
+            None => self.netns.command(program),
             Some(max) => {
-                let mut command = self.place.command("sh");
+                let mut command = self.netns.command("sh");
                 command.args(["-c", &format!("ulimit -n {max}; exec \"$0\" \"$@\""), program]);
                 command
             }
@@ -197,7 +197,7 @@ impl Builder {
         // The nodes of one directory are on one machine, as far as they know.
         let memory = data_dir.with_file_name("nomad-memory");
         fs::create_dir_all(&memory).unwrap();
-        clean(&mut command).env("BOOTSTRAP_MDNS", "false").env("XDG_RUNTIME_DIR", memory);
+        clean_env(&mut command).env("BOOTSTRAP_MDNS", "false").env("XDG_RUNTIME_DIR", memory);
         command.envs(&self.env);
         command.current_dir(scratch.path());
         command.arg("start").arg("--data-dir").arg(&data_dir).args(&self.args);
@@ -216,7 +216,7 @@ impl Builder {
             peer: String::new(),
             storage: String::new(),
             running: Value::Null,
-            place: self.place.clone(),
+            netns: self.netns.clone(),
             _scratch: scratch,
         }
     }
@@ -247,7 +247,7 @@ pub struct Node {
     /// The whole "Node running" line.
     pub running: Value,
     /// Where it runs.
-    pub place: Place,
+    pub netns: NetNamespace,
     _scratch: TempDir,
 }
 
@@ -264,7 +264,7 @@ impl Node {
 
     /// A new HTTP client of this node.
     pub fn http(&self) -> Http {
-        Http::at(&self.place, &self.rest)
+        Http::at(&self.netns, &self.rest)
     }
 
     /// The multiaddr of its overlay listener, which others start from.
@@ -285,7 +285,7 @@ impl Node {
     }
 
     /// Whether it has said that it takes no part any more.
-    pub fn takes_no_part(&self) -> bool {
+    pub fn is_fenced(&self) -> bool {
         let lines = self.output.json_lines();
         lines.iter().any(|line| line["msg"] == "this node takes no part any more")
     }
@@ -326,7 +326,11 @@ impl Node {
     /// Shuts it down cleanly, as an operator does, and asserts the exit code 0.
     pub async fn stop(&mut self) {
         self.signal(Signal::TERM);
-        assert_eq!(self.exited(ANSWER_LIMIT).await.code(), Some(0), "the exit code after SIGTERM");
+        assert_eq!(
+            self.exited(RESPONSE_TIMEOUT).await.code(),
+            Some(0),
+            "the exit code after SIGTERM"
+        );
     }
 
     /// Waits until the process ends by itself.
@@ -362,24 +366,24 @@ impl Drop for Node {
 }
 
 /// One node for all tests of a file, started by the first that asks.
-pub struct Shared(OnceLock<Node>);
+pub struct SharedNode(OnceLock<Node>);
 
-impl Shared {
+impl SharedNode {
     /// Nothing is started yet.
     pub const fn new() -> Self {
         Self(OnceLock::new())
     }
 
     /// The node; its last log lines are printed if the test that holds this fails.
-    pub fn get(&'static self) -> Borrowed {
-        Borrowed(self.0.get_or_init(Node::start))
+    pub fn get(&'static self) -> SharedNodeGuard {
+        SharedNodeGuard(self.0.get_or_init(Node::start))
     }
 }
 
 /// A shared node while one test uses it.
-pub struct Borrowed(&'static Node);
+pub struct SharedNodeGuard(&'static Node);
 
-impl Deref for Borrowed {
+impl Deref for SharedNodeGuard {
     type Target = Node;
 
     fn deref(&self) -> &Node {
@@ -387,7 +391,7 @@ impl Deref for Borrowed {
     }
 }
 
-impl Drop for Borrowed {
+impl Drop for SharedNodeGuard {
     fn drop(&mut self) {
         if thread::panicking() {
             self.0.print_tail();

@@ -20,14 +20,14 @@ use tonic::{
 };
 
 use super::{
-    http::{Answer as HttpAnswer, Call, Http, segment},
+    http::{Call, Http, HttpResponse, segment},
     json::{base64, value_of},
     node::Node,
-    place::{Connector, Place},
+    place::{Connector, NetNamespace},
 };
 
 /// The longest that a client waits: longer than any node works on a request.
-const LIMIT: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -37,14 +37,14 @@ pub enum Edge {
     /// `/nomad/v1/objects`.
     Resource,
     /// `/nomad/storage` and `/nomad/group-storage`.
-    Older,
+    Legacy,
     /// `GroupStorageService`.
     Grpc,
 }
 
 impl Edge {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::Resource, Self::Older, Self::Grpc];
+    pub const ALL: [Self; 3] = [Self::Resource, Self::Legacy, Self::Grpc];
 }
 
 /// In which mode.
@@ -62,7 +62,7 @@ impl Mode {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Fast, Self::Safe, Self::Parallel];
     /// Those of writes.
-    pub const OF_WRITES: [Self; 2] = [Self::Fast, Self::Safe];
+    pub const WRITE_MODES: [Self; 2] = [Self::Fast, Self::Safe];
 
     /// Its name on the wire.
     pub fn name(self) -> &'static str {
@@ -81,7 +81,7 @@ impl Mode {
 
 /// The condition of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum When {
+pub enum Precondition {
     /// No condition. The resource API only.
     Always,
     /// The object does not exist.
@@ -102,20 +102,20 @@ pub struct Member {
     /// host:port of its storage listener.
     pub storage: String,
     /// Where it runs, and its clients too.
-    pub place: Place,
+    pub netns: NetNamespace,
 }
 
 impl Member {
     /// A node that runs.
     pub fn of(id: &str, node: &Node) -> Self {
         let (rest, storage) = (node.rest.clone(), node.storage.clone());
-        Self { id: id.to_owned(), rest, storage, place: node.place.clone() }
+        Self { id: id.to_owned(), rest, storage, netns: node.netns.clone() }
     }
 }
 
 /// The answer to a write or a delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub enum WriteOutcome {
     /// Written, and there was nothing before.
     Created,
     /// Written in the place of something.
@@ -127,16 +127,16 @@ pub enum Answer {
     /// Refused: there is nothing.
     Missing,
     /// Refused: there is something else.
-    Other,
+    VersionMismatch,
     /// Refused: there is something else, or nothing.
     Unmet,
 }
 
 /// A write that was answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Done {
+pub struct WriteResponse {
     /// What it did, or why it did nothing.
-    pub answer: Answer,
+    pub outcome: WriteOutcome,
     /// The version that it made, where the edge says so.
     pub version: Option<String>,
     /// How durable it says that it is; empty for a refusal.
@@ -145,7 +145,7 @@ pub struct Done {
 
 /// An object as it was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Held {
+pub struct ReadValue {
     /// Its bytes.
     pub value: Bytes,
     /// Its version.
@@ -154,17 +154,17 @@ pub struct Held {
 
 /// A request that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Failed {
+pub enum RequestError {
     /// Nothing was changed, and nothing will be.
-    NotDone(String),
+    NotApplied(String),
     /// Nobody knows whether something was changed, or will be.
     Unknown(String),
 }
 
-impl Failed {
+impl RequestError {
     /// All details.
     pub fn text(&self) -> &str {
-        let (Self::NotDone(text) | Self::Unknown(text)) = self;
+        let (Self::NotApplied(text) | Self::Unknown(text)) = self;
         text
     }
 }
@@ -182,12 +182,12 @@ impl Client {
     /// A client that connects when it is used.
     pub fn of(member: &Member) -> Self {
         let endpoint: Endpoint = format!("http://{}", member.storage).parse().unwrap();
-        let endpoint = endpoint.connect_timeout(LIMIT).timeout(LIMIT);
-        let channel = endpoint.connect_with_connector_lazy(Connector(member.place.clone()));
+        let endpoint = endpoint.connect_timeout(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT);
+        let channel = endpoint.connect_with_connector_lazy(Connector(member.netns.clone()));
         let grpc = GroupStorageServiceClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        Self { member: member.clone(), http: Http::at(&member.place, &member.rest), grpc }
+        Self { member: member.clone(), http: Http::at(&member.netns, &member.rest), grpc }
     }
 
     /// Its HTTP client.
@@ -202,49 +202,49 @@ impl Client {
         mode: Mode,
         id: &str,
         value: Bytes,
-        when: &When,
-    ) -> Result<Done, Failed> {
-        let can = edge == Edge::Resource || *when != When::Always;
+        when: &Precondition,
+    ) -> Result<WriteResponse, RequestError> {
+        let can = edge == Edge::Resource || *when != Precondition::Always;
         assert!(can, "{edge:?} writes only what is there, or only what is not");
         match edge {
             Edge::Resource => {
-                let path = resource(id);
+                let path = resource_path(id);
                 let call = self.http.call("PUT", &path).header("nomad-mode", mode.name());
-                put_ended(when, sent(on(call, when).body(value)).await?)
+                put_result(when, send(with_precondition(call, when).body(value)).await?)
             }
-            Edge::Older => self.write_older(mode, id, value, when).await,
+            Edge::Legacy => self.write_legacy(mode, id, value, when).await,
             Edge::Grpc => self.write_grpc(mode, id, value, when).await,
         }
     }
 
-    async fn write_older(
+    async fn write_legacy(
         &self,
         mode: Mode,
         id: &str,
         value: Bytes,
-        when: &When,
-    ) -> Result<Done, Failed> {
+        when: &Precondition,
+    ) -> Result<WriteResponse, RequestError> {
         let mut body = json!({ "id": id, "value": base64(&value) });
-        if let When::Version(version) = when {
+        if let Precondition::Version(version) = when {
             body["version"] = json!(version);
         }
-        let creates = *when == When::Absent;
+        let creates = *when == Precondition::Absent;
         let (path, does) = match (creates, mode) {
-            (true, Mode::Fast) => ("/nomad/group-storage/fast-put", Answer::Created),
-            (true, _) => ("/nomad/group-storage/safe-put", Answer::Created),
-            (false, _) => ("/nomad/storage/update", Answer::Replaced),
+            (true, Mode::Fast) => ("/nomad/group-storage/fast-put", WriteOutcome::Created),
+            (true, _) => ("/nomad/group-storage/safe-put", WriteOutcome::Created),
+            (false, _) => ("/nomad/storage/update", WriteOutcome::Replaced),
         };
         let mut call = self.http.call(if creates { "POST" } else { "PUT" }, path);
         if !creates {
             call = call.header("nomad-mode", mode.name());
         }
-        let answer = sent(call.json(&body)).await?;
-        match answer.status {
-            200 => Ok(done(does, &answer)),
-            404 => Ok(refused(Answer::Missing)),
-            409 => Ok(refused(Answer::Exists)),
-            412 => Ok(refused(Answer::Other)),
-            _ => Err(failed(&answer)),
+        let response = send(call.json(&body)).await?;
+        match response.status {
+            200 => Ok(done(does, &response)),
+            404 => Ok(refused(WriteOutcome::Missing)),
+            409 => Ok(refused(WriteOutcome::Exists)),
+            412 => Ok(refused(WriteOutcome::VersionMismatch)),
+            _ => Err(http_error(&response)),
         }
     }
 
@@ -253,27 +253,27 @@ impl Client {
         mode: Mode,
         id: &str,
         value: Bytes,
-        when: &When,
-    ) -> Result<Done, Failed> {
+        when: &Precondition,
+    ) -> Result<WriteResponse, RequestError> {
         let mut object = GameObjectGrpc { id: id.to_owned(), value, ..GameObjectGrpc::default() };
-        if *when == When::Absent {
-            let request = in_mode(mode, PutObjectRequest { object: Some(object) });
-            let answer = told(self.grpc.put(request).await)?;
-            return Ok(match answer {
-                None => refused(Answer::Other),
-                Some(it) if it.get_ref().result => done_grpc(Answer::Created, &it),
-                Some(_) => refused(Answer::Exists),
+        if *when == Precondition::Absent {
+            let request = with_mode(mode, PutObjectRequest { object: Some(object) });
+            let response = grpc_result(self.grpc.put(request).await)?;
+            return Ok(match response {
+                None => refused(WriteOutcome::VersionMismatch),
+                Some(it) if it.get_ref().result => done_grpc(WriteOutcome::Created, &it),
+                Some(_) => refused(WriteOutcome::Exists),
             });
         }
-        if let When::Version(version) = when {
+        if let Precondition::Version(version) = when {
             object.version.clone_from(version);
         }
-        let request = in_mode(mode, UpdateObjectRequest { object: Some(object) });
-        let answer = told(self.grpc.update(request).await)?;
-        Ok(match answer {
-            None => refused(Answer::Other),
-            Some(it) if it.get_ref().result => done_grpc(Answer::Replaced, &it),
-            Some(_) => refused(Answer::Missing),
+        let request = with_mode(mode, UpdateObjectRequest { object: Some(object) });
+        let response = grpc_result(self.grpc.update(request).await)?;
+        Ok(match response {
+            None => refused(WriteOutcome::VersionMismatch),
+            Some(it) if it.get_ref().result => done_grpc(WriteOutcome::Replaced, &it),
+            Some(_) => refused(WriteOutcome::Missing),
         })
     }
 
@@ -283,166 +283,183 @@ impl Client {
         edge: Edge,
         mode: Mode,
         id: &str,
-        when: &When,
-    ) -> Result<Done, Failed> {
+        when: &Precondition,
+    ) -> Result<WriteResponse, RequestError> {
         match edge {
             Edge::Resource => {
-                let path = resource(id);
+                let path = resource_path(id);
                 let call = self.http.call("DELETE", &path).header("nomad-mode", mode.name());
-                let answer = sent(on(call, when)).await?;
-                match answer.status {
-                    204 => Ok(done(Answer::Removed, &answer)),
-                    404 => Ok(refused(Answer::Missing)),
-                    412 => Ok(refused(Answer::Unmet)),
-                    _ => Err(failed(&answer)),
+                let response = send(with_precondition(call, when)).await?;
+                match response.status {
+                    204 => Ok(done(WriteOutcome::Removed, &response)),
+                    404 => Ok(refused(WriteOutcome::Missing)),
+                    412 => Ok(refused(WriteOutcome::Unmet)),
+                    _ => Err(http_error(&response)),
                 }
             }
-            Edge::Older => {
+            Edge::Legacy => {
                 let path = format!("/nomad/storage/delete/{}", segment(id));
                 let call = self.http.call("DELETE", &path).header("nomad-mode", mode.name());
-                let answer = sent(call).await?;
-                match answer.status {
-                    200 if answer.json()["result"] == true => Ok(done(Answer::Removed, &answer)),
-                    200 => Ok(refused(Answer::Missing)),
-                    _ => Err(failed(&answer)),
+                let response = send(call).await?;
+                match response.status {
+                    200 if response.json()["result"] == true => {
+                        Ok(done(WriteOutcome::Removed, &response))
+                    }
+                    200 => Ok(refused(WriteOutcome::Missing)),
+                    _ => Err(http_error(&response)),
                 }
             }
             Edge::Grpc => {
                 let version = match when {
-                    When::Version(version) => version.clone(),
+                    Precondition::Version(version) => version.clone(),
                     _ => String::new(),
                 };
                 let message = DeleteObjectRequest { id: id.to_owned(), version };
-                let answer = told(self.grpc.delete(in_mode(mode, message)).await)?;
-                Ok(match answer {
-                    None => refused(Answer::Other),
-                    Some(it) if it.get_ref().result => done_grpc(Answer::Removed, &it),
-                    Some(_) => refused(Answer::Missing),
+                let response = grpc_result(self.grpc.delete(with_mode(mode, message)).await)?;
+                Ok(match response {
+                    None => refused(WriteOutcome::VersionMismatch),
+                    Some(it) if it.get_ref().result => done_grpc(WriteOutcome::Removed, &it),
+                    Some(_) => refused(WriteOutcome::Missing),
                 })
             }
         }
     }
 
     /// Reads an object.
-    pub async fn read(&mut self, edge: Edge, mode: Mode, id: &str) -> Result<Option<Held>, Failed> {
+    pub async fn read(
+        &mut self,
+        edge: Edge,
+        mode: Mode,
+        id: &str,
+    ) -> Result<Option<ReadValue>, RequestError> {
         match edge {
             Edge::Resource => {
-                let path = resource(id);
+                let path = resource_path(id);
                 let call = self.http.call("GET", &path).header("nomad-mode", mode.name());
-                let answer = sent(call).await?;
-                match answer.status {
+                let response = send(call).await?;
+                match response.status {
                     200 => {
-                        let version = unquoted(answer.header("etag"));
-                        Ok(Some(Held { version, value: answer.body }))
+                        let version = unquoted(response.header("etag"));
+                        Ok(Some(ReadValue { version, value: response.body }))
                     }
                     404 => Ok(None),
-                    _ => Err(failed(&answer)),
+                    _ => Err(http_error(&response)),
                 }
             }
-            Edge::Older => {
+            Edge::Legacy => {
                 let path = format!("/nomad/group-storage/{}-get/{}", mode.name(), segment(id));
-                let answer = sent(self.http.call("GET", &path)).await?;
-                match answer.status {
+                let response = send(self.http.call("GET", &path)).await?;
+                match response.status {
                     200 => {
-                        let object = answer.json();
+                        let object = response.json();
                         let version = object["version"].as_str().unwrap_or_default().to_owned();
-                        Ok(Some(Held { value: value_of(&object).into(), version }))
+                        Ok(Some(ReadValue { value: value_of(&object).into(), version }))
                     }
                     404 => Ok(None),
-                    _ => Err(failed(&answer)),
+                    _ => Err(http_error(&response)),
                 }
             }
             Edge::Grpc => {
-                let request = in_mode(mode, GetObjectRequest { id: id.to_owned() });
-                let answer = told(self.grpc.get(request).await)?.expect("a read has no condition");
-                let answer = answer.into_inner();
-                let object = answer.object.filter(|_| answer.result);
-                Ok(object.map(|it| Held { value: it.value, version: it.version }))
+                let request = with_mode(mode, GetObjectRequest { id: id.to_owned() });
+                let response =
+                    grpc_result(self.grpc.get(request).await)?.expect("a read has no condition");
+                let response = response.into_inner();
+                let object = response.object.filter(|_| response.result);
+                Ok(object.map(|it| ReadValue { value: it.value, version: it.version }))
             }
         }
     }
 }
 
 /// The path of an object in the resource API.
-pub fn resource(id: &str) -> String {
+pub fn resource_path(id: &str) -> String {
     format!("/nomad/v1/objects/{}", segment(id))
 }
 
-fn on<'a>(call: Call<'a>, when: &When) -> Call<'a> {
+fn with_precondition<'a>(call: Call<'a>, when: &Precondition) -> Call<'a> {
     match when {
-        When::Always => call,
-        When::Absent => call.header("if-none-match", "*"),
-        When::Present => call.header("if-match", "*"),
-        When::Version(version) => call.header("if-match", format!("\"{version}\"")),
+        Precondition::Always => call,
+        Precondition::Absent => call.header("if-none-match", "*"),
+        Precondition::Present => call.header("if-match", "*"),
+        Precondition::Version(version) => call.header("if-match", format!("\"{version}\"")),
     }
 }
 
-fn put_ended(when: &When, answer: HttpAnswer) -> Result<Done, Failed> {
-    match answer.status {
-        201 => Ok(done(Answer::Created, &answer)),
-        204 => Ok(done(Answer::Replaced, &answer)),
-        412 if *when == When::Absent => Ok(refused(Answer::Exists)),
-        412 if *when == When::Present => Ok(refused(Answer::Missing)),
-        412 => Ok(refused(Answer::Unmet)),
-        _ => Err(failed(&answer)),
+fn put_result(when: &Precondition, response: HttpResponse) -> Result<WriteResponse, RequestError> {
+    match response.status {
+        201 => Ok(done(WriteOutcome::Created, &response)),
+        204 => Ok(done(WriteOutcome::Replaced, &response)),
+        412 if *when == Precondition::Absent => Ok(refused(WriteOutcome::Exists)),
+        412 if *when == Precondition::Present => Ok(refused(WriteOutcome::Missing)),
+        412 => Ok(refused(WriteOutcome::Unmet)),
+        _ => Err(http_error(&response)),
     }
 }
 
-fn done(what: Answer, answer: &HttpAnswer) -> Done {
-    answer.request_id();
-    let version = answer.find_header("etag").map(unquoted);
-    Done { answer: what, version, durability: answer.header("nomad-durability").to_owned() }
+fn done(what: WriteOutcome, response: &HttpResponse) -> WriteResponse {
+    response.request_id();
+    let version = response.find_header("etag").map(unquoted);
+    WriteResponse {
+        outcome: what,
+        version,
+        durability: response.header("nomad-durability").to_owned(),
+    }
 }
 
-fn done_grpc<T>(what: Answer, answer: &Response<T>) -> Done {
-    let durability = answer.metadata().get("nomad-durability");
+fn done_grpc<T>(what: WriteOutcome, response: &Response<T>) -> WriteResponse {
+    let durability = response.metadata().get("nomad-durability");
     let durability = durability.map(|it| it.to_str().unwrap().to_owned()).unwrap_or_default();
-    Done { answer: what, version: None, durability }
+    WriteResponse { outcome: what, version: None, durability }
 }
 
-fn refused(why: Answer) -> Done {
-    Done { answer: why, version: None, durability: String::new() }
+fn refused(why: WriteOutcome) -> WriteResponse {
+    WriteResponse { outcome: why, version: None, durability: String::new() }
 }
 
 fn unquoted(tag: &str) -> String {
     tag.trim_matches('"').to_owned()
 }
 
-fn in_mode<T>(mode: Mode, message: T) -> Request<T> {
+fn with_mode<T>(mode: Mode, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("nomad-mode", mode.name().parse().unwrap());
     request
 }
 
 /// When a connection is refused, the request was not sent. When it breaks, the request may have been done.
-fn broken(text: String) -> Failed {
-    let carried = !text.contains("Connection refused") && !text.contains("No route to host");
-    if carried { Failed::Unknown(text) } else { Failed::NotDone(text) }
+fn transport_error(text: String) -> RequestError {
+    let maybe_sent = !text.contains("Connection refused") && !text.contains("No route to host");
+    if maybe_sent { RequestError::Unknown(text) } else { RequestError::NotApplied(text) }
 }
 
-async fn sent(call: Call<'_>) -> Result<HttpAnswer, Failed> {
-    match tokio::time::timeout(LIMIT, call.try_send()).await {
-        Ok(answer) => answer.map_err(broken),
-        Err(_) => Err(Failed::Unknown(format!("no answer within {LIMIT:?}"))),
+async fn send(call: Call<'_>) -> Result<HttpResponse, RequestError> {
+    match tokio::time::timeout(REQUEST_TIMEOUT, call.try_send()).await {
+        Ok(response) => response.map_err(transport_error),
+        Err(_) => Err(RequestError::Unknown(format!("no answer within {REQUEST_TIMEOUT:?}"))),
     }
 }
 
 /// What an answer means that is not about the object.
-fn failed(answer: &HttpAnswer) -> Failed {
-    let text = format!("{} {}", answer.status, answer.text());
-    match answer.status {
-        429 => Failed::NotDone(answer.problem(429, "RESOURCE_EXHAUSTED")),
+fn http_error(response: &HttpResponse) -> RequestError {
+    let text = format!("{} {}", response.status, response.text());
+    match response.status {
+        429 => RequestError::NotApplied(response.problem(429, "RESOURCE_EXHAUSTED")),
         503 => {
-            assert!(answer.find_header("retry-after").is_some(), "503 without Retry-After: {text}");
-            Failed::NotDone(answer.problem(503, "UNAVAILABLE"))
+            assert!(
+                response.find_header("retry-after").is_some(),
+                "503 without Retry-After: {text}"
+            );
+            RequestError::NotApplied(response.problem(503, "UNAVAILABLE"))
         }
-        504 => Failed::Unknown(answer.problem(504, "DEADLINE_EXCEEDED")),
+        504 => RequestError::Unknown(response.problem(504, "DEADLINE_EXCEEDED")),
         _ => panic!("no answer of the contract: {text}"),
     }
 }
 
 /// `None` is a condition that does not hold.
-fn told<T>(result: Result<Response<T>, Status>) -> Result<Option<Response<T>>, Failed> {
+fn grpc_result<T>(
+    result: Result<Response<T>, Status>,
+) -> Result<Option<Response<T>>, RequestError> {
     let status = match result {
         Ok(response) => return Ok(Some(response)),
         Err(status) => status,
@@ -456,12 +473,12 @@ fn told<T>(result: Result<Response<T>, Status>) -> Result<Option<Response<T>>, F
         cause = error.source();
     }
     if is_broken {
-        return Err(broken(text));
+        return Err(transport_error(text));
     }
     match status.code() {
         Code::FailedPrecondition => Ok(None),
-        Code::Unavailable | Code::ResourceExhausted => Err(Failed::NotDone(text)),
-        Code::DeadlineExceeded => Err(Failed::Unknown(text)),
+        Code::Unavailable | Code::ResourceExhausted => Err(RequestError::NotApplied(text)),
+        Code::DeadlineExceeded => Err(RequestError::Unknown(text)),
         _ => panic!("no answer of the contract: {text}"),
     }
 }

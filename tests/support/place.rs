@@ -19,15 +19,15 @@ use tokio::{net::TcpStream, sync::oneshot};
 use tower_service::Service;
 
 /// How long a connection may take to open.
-const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The machine's own network by default.
 #[derive(Debug, Clone, Default)]
-pub struct Place {
+pub struct NetNamespace {
     namespace: Option<String>,
 }
 
-impl Place {
+impl NetNamespace {
     /// The namespace of this name, as `ip netns` knows it.
     pub fn namespace(name: &str) -> Self {
         Self { namespace: Some(name.to_owned()) }
@@ -60,7 +60,7 @@ impl Place {
             return TcpStream::connect(address).await;
         }
         let connected = self.run(move || {
-            let stream = StdTcpStream::connect_timeout(&address, CONNECT_LIMIT)?;
+            let stream = StdTcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
             stream.set_nonblocking(true)?;
             Ok(stream)
         });
@@ -78,7 +78,7 @@ fn enter(namespace: Option<String>) -> io::Result<()> {
 
 /// Opens the connections of the HTTP and gRPC clients from a place.
 #[derive(Debug, Clone)]
-pub struct Connector(pub Place);
+pub struct Connector(pub NetNamespace);
 
 impl Service<Uri> for Connector {
     type Response = TokioIo<TcpStream>;
@@ -90,11 +90,11 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let place = self.0.clone();
+        let netns = self.0.clone();
         Box::pin(async move {
             let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
             let address = authority.parse().map_err(io::Error::other)?;
-            let stream = place.connect(address).await?;
+            let stream = netns.connect(address).await?;
             stream.set_nodelay(true)?;
             Ok(TokioIo::new(stream))
         })

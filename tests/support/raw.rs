@@ -14,14 +14,14 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::{ANSWER_LIMIT, http::Answer, within};
+use super::{RESPONSE_TIMEOUT, http::HttpResponse, within};
 
 /// An HTTP/1.1 connection on which a test writes what it likes.
-pub struct Wire {
+pub struct RawHttp {
     stream: TcpStream,
 }
 
-impl Wire {
+impl RawHttp {
     /// Connects to `address` (host:port).
     pub async fn open(address: &str) -> Self {
         let stream = TcpStream::connect(address).await.unwrap();
@@ -77,7 +77,7 @@ impl Wire {
                 }
             }
         };
-        within("a response head", ANSWER_LIMIT, read).await;
+        within("a response head", RESPONSE_TIMEOUT, read).await;
         String::from_utf8_lossy(&head).into_owned()
     }
 
@@ -98,7 +98,7 @@ impl Wire {
     }
 
     /// Reads one whole answer that ends with the connection or its content length.
-    pub async fn answer(&mut self) -> Answer {
+    pub async fn read_response(&mut self) -> HttpResponse {
         let head = self.read_head().await;
         let mut lines = head.lines();
         let status = lines.next().and_then(|line| line.split(' ').nth(1)?.parse().ok());
@@ -114,20 +114,20 @@ impl Wire {
             Some(length) => {
                 let mut body = vec![0; length];
                 let read = self.stream.read_exact(&mut body);
-                within("a response body", ANSWER_LIMIT, read).await.unwrap();
+                within("a response body", RESPONSE_TIMEOUT, read).await.unwrap();
                 body
             }
-            None => self.read_to_close(ANSWER_LIMIT).await,
+            None => self.read_to_close(RESPONSE_TIMEOUT).await,
         };
-        Answer { status, headers, body: body.into() }
+        HttpResponse { status, headers, body: body.into() }
     }
 }
 
 /// Sends one request as raw bytes and reads the answer.
-pub async fn raw_http(address: &str, request: impl AsRef<[u8]>) -> Answer {
-    let mut wire = Wire::open(address).await;
+pub async fn raw_http(address: &str, request: impl AsRef<[u8]>) -> HttpResponse {
+    let mut wire = RawHttp::open(address).await;
     wire.write(request).await;
-    wire.answer().await
+    wire.read_response().await
 }
 
 /// An HTTP/2 connection for gRPC frames built by hand.
@@ -146,7 +146,7 @@ pub struct RawCall {
 
 /// How a raw call ended.
 #[derive(Debug)]
-pub struct RawEnd {
+pub struct RawStatus {
     /// HTTP status; 0 when the stream was reset.
     pub http: u16,
     /// `grpc-status`, from the trailers or (trailers only) the headers; -1 when there is none.
@@ -199,7 +199,7 @@ impl RawGrpc {
     }
 
     /// A whole call with this body.
-    pub async fn call(&mut self, path: &str, headers: &[(&str, &str)], body: Vec<u8>) -> RawEnd {
+    pub async fn call(&mut self, path: &str, headers: &[(&str, &str)], body: Vec<u8>) -> RawStatus {
         let mut call = self.start(path, headers).await;
         let _ = call.body.send_data(body.into(), true);
         call.end().await
@@ -214,21 +214,21 @@ impl RawGrpc {
 
 impl RawCall {
     /// Waits for the end of the call.
-    pub async fn end(self) -> RawEnd {
+    pub async fn end(self) -> RawStatus {
         let RawCall { body, response } = self;
         let end = async move {
             // Kept until the end: dropping it would reset the stream.
             let _body = body;
             match response.await {
                 Ok(response) => read_end(response).await,
-                Err(error) => RawEnd { http: 0, code: -1, message: error.to_string() },
+                Err(error) => RawStatus { http: 0, code: -1, message: error.to_string() },
             }
         };
-        within("a gRPC status", ANSWER_LIMIT, end).await
+        within("a gRPC status", RESPONSE_TIMEOUT, end).await
     }
 }
 
-async fn read_end(response: http::Response<RecvStream>) -> RawEnd {
+async fn read_end(response: http::Response<RecvStream>) -> RawStatus {
     let (parts, mut body) = response.into_parts();
     while let Some(Ok(data)) = body.data().await {
         let _ = body.flow_control().release_capacity(data.len());
@@ -239,7 +239,7 @@ async fn read_end(response: http::Response<RecvStream>) -> RawEnd {
         let text = percent_encoding::percent_decode(value.as_bytes()).decode_utf8_lossy();
         Some(text.into_owned())
     };
-    RawEnd {
+    RawStatus {
         http: parts.status.as_u16(),
         code: find("grpc-status").and_then(|code| code.parse().ok()).unwrap_or(-1),
         message: find("grpc-message").unwrap_or_default(),

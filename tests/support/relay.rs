@@ -16,19 +16,19 @@ use tokio::{
 
 /// What is changed into what, and how often it has come by.
 #[derive(Clone)]
-struct Change {
+struct Corruption {
     from: &'static [u8],
     to: &'static [u8],
     seen: Arc<AtomicU64>,
 }
 
 /// Takes connections for a node and hands them on to it. It ends when it is dropped.
-pub struct Relay {
+pub struct CorruptingProxy {
     seen: Arc<AtomicU64>,
     run: JoinHandle<()>,
 }
 
-impl Relay {
+impl CorruptingProxy {
     /// Where it listens, on the port of the node.
     pub const HOST: &str = "127.0.0.2";
 
@@ -38,18 +38,18 @@ impl Relay {
         assert_eq!(from.len(), to.len(), "lengths go over the same way");
         let listener = TcpListener::bind((Self::HOST, port)).await.unwrap();
         let seen = Arc::new(AtomicU64::new(0));
-        let change = Change { from, to, seen: Arc::clone(&seen) };
+        let change = Corruption { from, to, seen: Arc::clone(&seen) };
         let run = tokio::spawn(async move {
             // They end with the relay.
-            let mut ways = JoinSet::new();
-            while let Ok((near, _)) = listener.accept().await {
-                let Ok(far) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await else {
+            let mut tasks = JoinSet::new();
+            while let Ok((client, _)) = listener.accept().await {
+                let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await else {
                     continue;
                 };
-                let ((near_in, near_out), (far_in, far_out)) =
-                    (near.into_split(), far.into_split());
-                ways.spawn(change.clone().carry(near_in, far_out));
-                ways.spawn(change.clone().carry(far_in, near_out));
+                let ((client_in, client_out), (server_in, server_out)) =
+                    (client.into_split(), server.into_split());
+                tasks.spawn(change.clone().forward(client_in, server_out));
+                tasks.spawn(change.clone().forward(server_in, client_out));
             }
         });
         Self { seen, run }
@@ -61,19 +61,19 @@ impl Relay {
     }
 }
 
-impl Drop for Relay {
+impl Drop for CorruptingProxy {
     fn drop(&mut self) {
         self.run.abort();
     }
 }
 
-impl Change {
-    async fn carry(self, mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
-        let mut piece = vec![0; 64 << 10];
-        while let Ok(len @ 1..) = from.read(&mut piece).await {
+impl Corruption {
+    async fn forward(self, mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+        let mut chunk = vec![0; 64 << 10];
+        while let Ok(len @ 1..) = from.read(&mut chunk).await {
             let mut at = 0;
             while at + self.from.len() <= len {
-                let found = &mut piece[at..at + self.from.len()];
+                let found = &mut chunk[at..at + self.from.len()];
                 if found != self.from {
                     at += 1;
                     continue;
@@ -83,7 +83,7 @@ impl Change {
                 }
                 at += self.from.len();
             }
-            if to.write_all(&piece[..len]).await.is_err() {
+            if to.write_all(&chunk[..len]).await.is_err() {
                 return;
             }
         }

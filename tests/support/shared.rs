@@ -32,7 +32,7 @@ impl SharedCluster {
                         .unwrap();
                     let runtime: &'static _ = Box::leak(Box::new(runtime));
                     let cluster: &'static Cluster = Box::leak(Box::new(runtime.block_on(start())));
-                    remove_at_the_end(cluster.dir());
+                    remove_on_exit(cluster.dir());
                     cluster
                 });
                 started.join().expect("the shared cluster did not start")
@@ -43,7 +43,7 @@ impl SharedCluster {
 
 /// Removes a directory when this process ends, also after a kill: then the standard input of the helper process closes.
 /// The nodes that write there end at the same moment, so the removal is tried several times.
-fn remove_at_the_end(dir: &Path) {
+fn remove_on_exit(dir: &Path) {
     let script = r#"read -r _; for _ in 1 2 3 4 5; do sleep 1; rm -rf "$1" && exit; done"#;
     let mut command = Command::new("sh");
     command.args(["-c", script, "sh"]).arg(dir);

@@ -10,8 +10,8 @@ use std::{
 };
 
 use nomad_config::{
-    Config, ConfigErrors, ConfigKey, ConfigProblem, Durability, Env, Form, Kind, Loaded, Origin,
-    Origins, Position, RetrievalMode, Sources, StorageMode, key_table_markdown, load,
+    Config, ConfigErrors, ConfigKey, ConfigProblem, Durability, Env, Loaded, Origin, Origins,
+    Position, RetrievalMode, Sources, StorageMode, Syntax, ValueType, key_table_markdown, load,
 };
 use tempfile::TempDir;
 
@@ -43,7 +43,7 @@ fn load_env(env: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
 }
 
 /// The problems of a file as text, without the directory that differs from run to run.
-fn problems_of(yaml: &str) -> Vec<String> {
+fn file_problems(yaml: &str) -> Vec<String> {
     let errors = load_all(yaml, &[], &[]).expect_err("the file has a problem");
     texts(&errors)
 }
@@ -64,7 +64,7 @@ fn config_files() -> Vec<PathBuf> {
 }
 
 #[test]
-fn every_shipped_file_loads_without_a_warning() {
+fn shipped_files_load_without_warnings() {
     let files = config_files();
     assert!(files.len() > 1, "{files:?}");
     for file in files {
@@ -75,18 +75,18 @@ fn every_shipped_file_loads_without_a_warning() {
 }
 
 #[test]
-fn the_default_file_names_every_key_and_changes_nothing() {
+fn default_file_lists_every_key_with_its_default() {
     let file = crate::root().join(nomad_config::DEFAULT_FILE);
     let loaded = load_file(&file, &Vars::new(), &[]).unwrap();
     assert_eq!(loaded.config, Config::default());
     for key in Config::keys() {
-        let stands = matches!(loaded.origins.of(key.path), Origin::File { line: Some(_), .. });
-        assert!(stands || key.default_text().is_empty(), "{} is missing", key.path);
+        let is_listed = matches!(loaded.origins.of(key.path), Origin::File { line: Some(_), .. });
+        assert!(is_listed || key.default_text().is_empty(), "{} is missing", key.path);
     }
 }
 
 #[test]
-fn the_contracts_keys_have_the_contracts_defaults() {
+fn contract_keys_have_contract_defaults() {
     let contract = [
         ("node.maxPeers", "5"),
         ("node.group.migration", "false"),
@@ -119,7 +119,7 @@ fn the_contracts_keys_have_the_contracts_defaults() {
 }
 
 #[test]
-fn defaults_are_valid_and_the_node_stands_in_the_middle() {
+fn defaults_are_valid_and_position_is_centred() {
     let config = Config::default();
     let warnings = config.validate(&Origins::default()).unwrap();
     assert_eq!(warnings, Vec::<String>::new());
@@ -129,7 +129,7 @@ fn defaults_are_valid_and_the_node_stands_in_the_middle() {
 }
 
 #[test]
-fn a_node_that_others_reach_over_the_network_stops_after_a_while() {
+fn lame_duck_default_depends_on_listen_address() {
     let after = |yaml| load_all(yaml, &[], &[]).unwrap().config.limits.lame_duck;
     assert_eq!(after(""), Duration::ZERO);
     assert_eq!(after("node: { listen: '::1' }"), Duration::ZERO);
@@ -138,7 +138,7 @@ fn a_node_that_others_reach_over_the_network_stops_after_a_while() {
 }
 
 #[test]
-fn the_documented_table_has_every_key_and_says_what_waits_for_more_nodes() {
+fn key_table_lists_all_keys_and_flags_inactive() {
     let table = key_table_markdown();
     for key in Config::keys() {
         let row = table.lines().find(|line| line.starts_with(&format!("| `{}` |", key.path)));
@@ -148,7 +148,7 @@ fn the_documented_table_has_every_key_and_says_what_waits_for_more_nodes() {
 }
 
 #[test]
-fn flags_win_over_environment_over_file_over_default() {
+fn precedence_is_flag_env_file_default() {
     let yaml = "node:\n  maxPeers: 6\n  storage:\n    replicationFactor: 2\nlog:\n  level: warn\n";
     let env = [("NODE_STORAGE_REPLICATIONFACTOR", "4"), ("LOG_LEVEL", "debug")];
     let flags = [("log.level", "trace", "--log-level")];
@@ -167,7 +167,7 @@ fn flags_win_over_environment_over_file_over_default() {
 }
 
 #[test]
-fn the_contracts_variables_are_read() {
+fn contract_env_variables_are_read() {
     let env = [("NODE_STORAGE_REPLICATIONFACTOR", "5"), ("NODE_WORLD_WIDTH", "100.0")];
     let config = load_env(&env).unwrap().config;
     assert_eq!(config.node.storage.replication_factor, 5);
@@ -175,7 +175,7 @@ fn the_contracts_variables_are_read() {
 }
 
 #[test]
-fn a_variable_is_read_in_any_case_and_the_upper_case_one_wins() {
+fn env_names_ignore_case_and_upper_case_wins() {
     let lower = ("node_maxpeers", "7");
     assert_eq!(load_env(&[lower]).unwrap().config.node.max_peers, 7);
     let both = [lower, ("NODE_MAXPEERS", "8"), ("Node_MaxPeers", "9")];
@@ -183,7 +183,7 @@ fn a_variable_is_read_in_any_case_and_the_upper_case_one_wins() {
 }
 
 #[test]
-fn lists_come_from_commas_in_a_variable_and_from_a_flag_given_often() {
+fn lists_parse_from_commas_and_repeated_flags() {
     let env = [("BOOTSTRAP_PEERS", "a:1, /ip4/10.0.0.1/tcp/4001"), ("BOOTSTRAP_DNS", "")];
     let loaded = load_all("bootstrap: { dns: [nodes.example.org] }", &env, &[]).unwrap();
     assert_eq!(loaded.config.bootstrap.peers, ["a:1", "/ip4/10.0.0.1/tcp/4001"]);
@@ -195,34 +195,36 @@ fn lists_come_from_commas_in_a_variable_and_from_a_flag_given_often() {
 }
 
 /// A value that is allowed, and not the default.
-fn another_value(key: &ConfigKey) -> String {
+fn non_default_value(key: &ConfigKey) -> String {
     match key.kind {
-        Kind::Switch => (key.default_text() == "false").to_string(),
-        Kind::Count { max, .. } => (max - 1).to_string(),
-        Kind::Real { .. } => "0.25".to_owned(),
-        Kind::Duration { .. } => "1234ms".to_owned(),
-        Kind::Size { max, .. } => (max - 1).to_string(),
-        Kind::Choice(words) => words.last().unwrap().to_string(),
-        Kind::List(Form::Origin) => "https://one.example.org,http://two.example.org:2".to_owned(),
-        Kind::List(_) => "one.example.org:1,two.example.org:2".to_owned(),
-        Kind::Text(form) => match form {
-            Form::Directory => "/somewhere/else",
-            Form::Ip => "::1",
-            Form::OptionalHost | Form::Host | Form::PeerAddress => "one.example.org:1",
-            Form::Name | Form::OptionalName => "another",
-            Form::Durability => "interval:20ms",
-            Form::LogFilter => "warn,nomad=debug",
-            Form::OptionalHttpUrl => "http://collector:4317",
-            Form::Origin => "https://one.example.org",
+        ValueType::Bool => (key.default_text() == "false").to_string(),
+        ValueType::Count { max, .. } => (max - 1).to_string(),
+        ValueType::Real { .. } => "0.25".to_owned(),
+        ValueType::Duration { .. } => "1234ms".to_owned(),
+        ValueType::Size { max, .. } => (max - 1).to_string(),
+        ValueType::Choice(choices) => choices.last().unwrap().to_string(),
+        ValueType::List(Syntax::Origin) => {
+            "https://one.example.org,http://two.example.org:2".to_owned()
+        }
+        ValueType::List(_) => "one.example.org:1,two.example.org:2".to_owned(),
+        ValueType::Text(form) => match form {
+            Syntax::Directory => "/somewhere/else",
+            Syntax::Ip => "::1",
+            Syntax::OptionalHost | Syntax::Host | Syntax::PeerAddress => "one.example.org:1",
+            Syntax::Name | Syntax::OptionalName => "another",
+            Syntax::Durability => "interval:20ms",
+            Syntax::LogFilter => "warn,nomad=debug",
+            Syntax::OptionalHttpUrl => "http://collector:4317",
+            Syntax::Origin => "https://one.example.org",
         }
         .to_owned(),
     }
 }
 
 #[test]
-fn every_key_can_be_set_from_the_environment_and_survives_being_written() {
+fn every_key_is_settable_by_env_and_round_trips() {
     for key in Config::keys() {
-        let (name, value) = (key.env_name(), another_value(key));
+        let (name, value) = (key.env_name(), non_default_value(key));
         let loaded = load_env(&[(&name, &value)]).unwrap_or_else(|errors| panic!("{errors}"));
         assert_ne!(loaded.config, Config::default(), "{name}={value} changed nothing");
         assert_eq!(loaded.origins.of(key.path), Origin::Env { name: name.clone() });
@@ -235,10 +237,10 @@ fn every_key_can_be_set_from_the_environment_and_survives_being_written() {
 }
 
 #[test]
-fn every_key_can_be_set_from_a_flag() {
+fn every_key_is_settable_by_flag() {
     for key in Config::keys() {
         let env = Vars::new();
-        let flags = vec![(key.path.to_owned(), another_value(key), "--set")];
+        let flags = vec![(key.path.to_owned(), non_default_value(key), "--set")];
         let default_file = "no/such/file.yaml".into();
         let loaded = load(Sources { file: None, default_file, env: &env, flags }).unwrap();
         assert_ne!(loaded.config, Config::default(), "{}", key.path);

@@ -17,7 +17,7 @@ fn documents() -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_documents_list_every_key_as_the_code_knows_it() {
+fn documented_key_table_matches_code() {
     let path = root().join("docs/configuration.md");
     let document = fs::read_to_string(&path).unwrap();
     let (before, rest) = document.split_once("<!-- keys -->\n").unwrap();
@@ -42,7 +42,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_link_of_the_documents_leads_somewhere() {
+fn document_links_resolve() {
     let mut wrong = Vec::new();
     for path in documents() {
         let text = fs::read_to_string(&path).unwrap();
@@ -66,7 +66,7 @@ fn every_link_of_the_documents_leads_somewhere() {
 /// A file is named by its path from the root, and `name()` is a function of the file named last before it. `NAME` stands for
 /// what somebody is going to add.
 #[test]
-fn the_map_names_files_and_functions_that_are_there() {
+fn architecture_references_existing_files_and_functions() {
     let text = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
     let prose = text.split("```").step_by(2);
     let (mut file, mut count, mut wrong) = (("", String::new()), 0, Vec::new());
@@ -76,7 +76,7 @@ fn the_map_names_files_and_functions_that_are_there() {
             if !["(", "<"].iter().any(|end| code.contains(&format!("fn {function}{end}"))) {
                 wrong.push(format!("{path} has no function {function}"));
             }
-        } else if ["src/", "tests/"].iter().any(|room| name.starts_with(room))
+        } else if ["src/", "tests/"].iter().any(|dir| name.starts_with(dir))
             && !name.contains("NAME")
         {
             if !root().join(name).exists() {
@@ -91,7 +91,7 @@ fn the_map_names_files_and_functions_that_are_there() {
 }
 
 #[test]
-fn the_glossary_has_one_row_per_word() {
+fn glossary_has_no_duplicate_terms() {
     let text = fs::read_to_string(root().join("actors.md")).unwrap();
     let glossary = text.split_once("## Glossary").unwrap().1;
     let rows = glossary.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" |"));

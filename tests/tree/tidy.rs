@@ -72,9 +72,9 @@ fn without_tests(text: &str) -> &str {
 }
 
 #[test]
-fn no_room_imports_one_that_it_may_not() {
-    for (room, allowed) in ALLOWED_IMPORTS {
-        let path = root().join("src").join(room).join("Cargo.toml");
+fn crates_import_only_allowed_crates() {
+    for (crate_name, allowed) in ALLOWED_IMPORTS {
+        let path = root().join("src").join(crate_name).join("Cargo.toml");
         let text = fs::read_to_string(&path).unwrap();
         let (_, shipped) = text.split_once("[dependencies]").unwrap();
         let shipped = shipped.split("\n[").next().unwrap();
@@ -88,20 +88,20 @@ fn no_room_imports_one_that_it_may_not() {
 }
 
 #[test]
-fn every_folder_of_the_source_is_a_room() {
-    let rooms: Vec<_> = ALLOWED_IMPORTS.iter().map(|(room, _)| *room).collect();
+fn every_source_folder_is_a_known_crate() {
+    let crate_names: Vec<_> = ALLOWED_IMPORTS.iter().map(|(crate_name, _)| *crate_name).collect();
     for entry in fs::read_dir(root().join("src")).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_str().unwrap();
         assert!(
-            rooms.contains(&name) || ["lib.rs", "main.rs"].contains(&name),
+            crate_names.contains(&name) || ["lib.rs", "main.rs"].contains(&name),
             "{name} is no room"
         );
     }
 }
 
 #[test]
-fn the_core_is_pure() {
+fn core_is_pure() {
     let banned = [
         "async ",
         ".await",
@@ -136,7 +136,7 @@ fn the_core_is_pure() {
 }
 
 #[test]
-fn nothing_half_done_is_left_in_the_tree() {
+fn tree_has_no_debug_or_placeholder_macros() {
     let banned = [
         concat!("dbg", "!("),
         concat!("todo", "!("),
@@ -158,7 +158,7 @@ fn nothing_half_done_is_left_in_the_tree() {
 }
 
 #[test]
-fn main_only_starts_the_command_line() {
+fn main_only_starts_cli() {
     let text = fs::read_to_string(root().join("src/main.rs")).unwrap();
     assert!(text.lines().count() <= 60);
 }
@@ -170,19 +170,19 @@ struct Protocol {
     /// What a rule is called in it, and in comments.
     rule: &'static str,
     /// The switches that leave its rules out, and the file that has them.
-    switches: (&'static str, &'static str),
+    fault_flags: (&'static str, &'static str),
 }
 
 const PROTOCOLS: [Protocol; 2] = [
     Protocol {
         file: "register/protocol.md",
         rule: "Rule",
-        switches: ("RegisterFaults", "register/options.rs"),
+        fault_flags: ("RegisterFaults", "register/options.rs"),
     },
     Protocol {
         file: "home/homes.md",
         rule: "Home rule",
-        switches: ("HomeFaults", "home/faults.rs"),
+        fault_flags: ("HomeFaults", "home/faults.rs"),
     },
 ];
 
@@ -204,13 +204,13 @@ impl Protocol {
 }
 
 /// What a text names in code marks.
-fn code_marks_in(text: &str) -> Vec<&str> {
+fn code_spans(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
 /// The numbers of the rules that a text speaks of, as in "rules 2, 4 to 6 and 9", however its comments are wrapped. "Home rules" are
 /// others than "rules".
-fn rule_numbers_in(text: &str, are_of_homes: bool) -> BTreeSet<u32> {
+fn cited_rule_numbers(text: &str, wants_home_rules: bool) -> BTreeSet<u32> {
     let lines = text.lines().map(|line| line.trim_start().trim_start_matches(['/', '!']));
     let text = lines.collect::<Vec<_>>().join(" ");
     let mut words = text.split_whitespace().peekable();
@@ -218,8 +218,9 @@ fn rule_numbers_in(text: &str, are_of_homes: bool) -> BTreeSet<u32> {
     let mut is_after_home = false;
     while let Some(word) = words.next() {
         let word = word.trim_start_matches(|c: char| !c.is_alphabetic());
-        let is_of_homes = mem::replace(&mut is_after_home, matches!(word, "home" | "Home"));
-        if !matches!(word, "rule" | "rules" | "Rule" | "Rules") || is_of_homes != are_of_homes {
+        let is_home_rule = mem::replace(&mut is_after_home, matches!(word, "home" | "Home"));
+        if !matches!(word, "rule" | "rules" | "Rule" | "Rules") || is_home_rule != wants_home_rules
+        {
             continue;
         }
         while let Some(word) = words.peek() {
@@ -239,22 +240,22 @@ fn rule_numbers_in(text: &str, are_of_homes: bool) -> BTreeSet<u32> {
 }
 
 #[test]
-fn rules_are_found_in_comments_however_they_are_wrapped() {
+fn rule_citations_parse_across_line_breaks() {
     let text = "//! (rules 2, 4 to\n//! 6 and 9), 7 of them\n/// See rule\n    /// 12. 3 more\n// no rule of 8 (home\n// rules 3 and 5)\n";
-    assert_eq!(rule_numbers_in(text, false), [2, 4, 6, 9, 12].into());
-    assert_eq!(rule_numbers_in(text, true), [3, 5].into());
+    assert_eq!(cited_rule_numbers(text, false), [2, 4, 6, 9, 12].into());
+    assert_eq!(cited_rule_numbers(text, true), [3, 5].into());
 }
 
 #[test]
-fn every_rule_that_is_spoken_of_stands_in_its_protocol() {
+fn every_cited_rule_exists() {
     let mut wrong = Vec::new();
     for protocol in &PROTOCOLS {
         let text = protocol.text();
         let numbers: Vec<_> = protocol.rules(&text).into_iter().map(|(number, _)| number).collect();
         assert!(numbers.is_sorted_by(|one, next| one < next), "{numbers:?}");
         for path in files(&root(), &["rs", "md"]) {
-            let spoken = fs::read_to_string(&path).unwrap();
-            for number in rule_numbers_in(&spoken, protocol.rule == "Home rule") {
+            let content = fs::read_to_string(&path).unwrap();
+            for number in cited_rule_numbers(&content, protocol.rule == "Home rule") {
                 if !numbers.contains(&number) {
                     wrong.push(format!("{} speaks of {} {number}", path.display(), protocol.rule));
                 }
@@ -266,7 +267,7 @@ fn every_rule_that_is_spoken_of_stands_in_its_protocol() {
 
 /// A rule names tests as "`the_test` in `its/file.rs`", and switches as `RegisterFaults::field`.
 #[test]
-fn every_rule_names_a_test_and_what_it_names_is_there() {
+fn every_rule_cites_existing_tests_and_flags() {
     let read = |path: PathBuf| (fs::read_to_string(&path).unwrap(), path);
     let tree: Vec<_> = sources(&root()).into_iter().map(read).collect();
     PROTOCOLS.iter().for_each(|protocol| check_names(protocol, &tree));
@@ -274,13 +275,13 @@ fn every_rule_names_a_test_and_what_it_names_is_there() {
 
 fn check_names(protocol: &Protocol, tree: &[(String, PathBuf)]) {
     let text = protocol.text();
-    let named = code_marks_in(&text);
+    let named = code_spans(&text);
     let is_file = |name: &&str| name.ends_with(".rs");
-    let is_switch = |name: &&str| name.contains("Faults::") || name.contains("Mistakes::");
+    let is_fault_flag = |name: &&str| name.contains("Faults::") || name.contains("Mistakes::");
 
     let mut wrong = Vec::new();
     for (number, section) in protocol.rules(&text) {
-        if !code_marks_in(section).iter().any(is_file) {
+        if !code_spans(section).iter().any(is_file) {
             wrong.push(format!("{} {number} names no test", protocol.rule));
         }
     }
@@ -294,21 +295,21 @@ fn check_names(protocol: &Protocol, tree: &[(String, PathBuf)]) {
             wrong.push(format!("there is no test {} in {}", pair[0], pair[1]));
         }
     }
-    for name in named.iter().copied().filter(is_switch) {
+    for name in named.iter().copied().filter(is_fault_flag) {
         let mut parts = name.rsplit("::");
         let (field, set) = (parts.next().unwrap(), parts.next().unwrap());
-        let room = parts.next();
+        let crate_name = parts.next();
         let is_it = |(text, path): &(String, PathBuf)| {
-            switches(text, set).contains(&field)
-                && room.is_none_or(|room| path.iter().any(|part| part == room))
+            fault_flags(text, set).contains(&field)
+                && crate_name.is_none_or(|crate_name| path.iter().any(|part| part == crate_name))
         };
         if !tree.iter().any(is_it) {
             wrong.push(format!("there is no switch {name}"));
         }
     }
-    let (set, file) = protocol.switches;
+    let (set, file) = protocol.fault_flags;
     let (options, _) = tree.iter().find(|(_, path)| path.ends_with(file)).unwrap();
-    for field in switches(options, set) {
+    for field in fault_flags(options, set) {
         if !named.contains(&format!("{set}::{field}").as_str()) {
             wrong.push(format!("{} does not name the switch {set}::{field}", protocol.file));
         }
@@ -317,7 +318,7 @@ fn check_names(protocol: &Protocol, tree: &[(String, PathBuf)]) {
 }
 
 /// The fields of a set of switches, if this text declares it.
-fn switches<'a>(text: &'a str, set: &str) -> Vec<&'a str> {
+fn fault_flags<'a>(text: &'a str, set: &str) -> Vec<&'a str> {
     let (_, declared) = text.split_once(&format!("pub struct {set} {{")).unwrap_or_default();
     let lines = declared.split('}').next().unwrap_or_default().lines();
     lines.filter_map(|line| line.trim().strip_prefix("pub ")?.strip_suffix(": bool,")).collect()
@@ -377,7 +378,7 @@ fn imported_types(text: &str) -> BTreeSet<&str> {
 }
 
 /// The text of a file without comments and without its `mod tests { .. }`.
-fn code_of(path: &Path) -> String {
+fn production_code(path: &Path) -> String {
     let text = fs::read_to_string(path).unwrap();
     let shipped = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or("");
     shipped
@@ -387,7 +388,7 @@ fn code_of(path: &Path) -> String {
 }
 
 #[test]
-fn what_a_file_defines_and_takes_is_found() {
+fn defined_and_imported_types_are_parsed() {
     let lines = [
         "pub(super) struct A<T>(T);",
         "type B = u8;",
@@ -404,10 +405,11 @@ fn what_a_file_defines_and_takes_is_found() {
 /// A type that other files use has one name in the whole project. Types that only their own files name may share theirs. Which of
 /// two types of a name is meant need not be found out: neither may be taken from elsewhere. Generated code is in no file.
 #[test]
-fn no_type_name_that_other_files_use_is_defined_twice() {
+fn shared_type_names_are_unique() {
     // Files named `tests.rs` or `test_*`, and folders named `tests`, are compiled for tests alone.
-    let named =
-        |path: PathBuf| (path.strip_prefix(root()).unwrap().display().to_string(), code_of(&path));
+    let named = |path: PathBuf| {
+        (path.strip_prefix(root()).unwrap().display().to_string(), production_code(&path))
+    };
     let of_tests = |path: &str| {
         path.ends_with("/tests.rs")
             || ["/test_", "/tests/", "/sim/"].iter().any(|part| path.contains(part))
@@ -424,13 +426,13 @@ fn no_type_name_that_other_files_use_is_defined_twice() {
         }
         users.extend(imported_types(code).into_iter().map(|name| (name, path.as_str())));
     }
-    types.retain(|name, places| places.len() > 1 && users.contains_key(name));
-    let line = |(name, places): (&&str, &Vec<String>)| {
+    types.retain(|name, definitions| definitions.len() > 1 && users.contains_key(name));
+    let line = |(name, definitions): (&&str, &Vec<String>)| {
         format!(
             "{name}, which {} takes from elsewhere, is {} types: {}",
             users[name],
-            places.len(),
-            places.join(", ")
+            definitions.len(),
+            definitions.join(", ")
         )
     };
     assert!(types.is_empty(), "{}", types.iter().map(line).collect::<Vec<_>>().join("\n"));

@@ -69,9 +69,9 @@ impl Objects for Fixed {
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
-fn given(object: Option<GameObjectGrpc>) -> Result<GameObjectGrpc, Status> {
+fn required_object(object: Option<GameObjectGrpc>) -> Result<GameObjectGrpc, Status> {
     object
         .filter(|object| !object.id.is_empty())
         .ok_or_else(|| Status::invalid_argument("no object, or one without an id"))
@@ -79,63 +79,69 @@ fn given(object: Option<GameObjectGrpc>) -> Result<GameObjectGrpc, Status> {
 
 #[tonic::async_trait]
 impl<T: Objects> GroupStorageService for Service<T> {
-    async fn get(&self, request: Request<GetObjectRequest>) -> Answer<GetObjectResponse> {
+    async fn get(&self, request: Request<GetObjectRequest>) -> RpcResult<GetObjectResponse> {
         let object = self.0.get(request.into_inner().id).await?;
         Ok(Response::new(GetObjectResponse { result: object.is_some(), object }))
     }
 
-    async fn put(&self, request: Request<PutObjectRequest>) -> Answer<PutObjectResponse> {
-        let object = given(request.into_inner().object)?;
+    async fn put(&self, request: Request<PutObjectRequest>) -> RpcResult<PutObjectResponse> {
+        let object = required_object(request.into_inner().object)?;
         let result = self.0.write(Write::Put(object)).await?;
         Ok(Response::new(PutObjectResponse { result, ..PutObjectResponse::default() }))
     }
 
-    async fn update(&self, request: Request<UpdateObjectRequest>) -> Answer<UpdateObjectResponse> {
-        let object = given(request.into_inner().object)?;
+    async fn update(
+        &self,
+        request: Request<UpdateObjectRequest>,
+    ) -> RpcResult<UpdateObjectResponse> {
+        let object = required_object(request.into_inner().object)?;
         let result = self.0.write(Write::Update(object)).await?;
         Ok(Response::new(UpdateObjectResponse { result, ..UpdateObjectResponse::default() }))
     }
 
-    async fn delete(&self, request: Request<DeleteObjectRequest>) -> Answer<DeleteObjectResponse> {
+    async fn delete(
+        &self,
+        request: Request<DeleteObjectRequest>,
+    ) -> RpcResult<DeleteObjectResponse> {
         let result = self.0.write(Write::Delete(request.into_inner().id)).await?;
         Ok(Response::new(DeleteObjectResponse { result }))
     }
 
-    async fn upsert(&self, _: Request<UpsertObjectRequest>) -> Answer<UpsertObjectResponse> {
+    async fn upsert(&self, _: Request<UpsertObjectRequest>) -> RpcResult<UpsertObjectResponse> {
         Err(Status::unimplemented("no yardstick does this"))
     }
 
     type listStream = Empty<Result<ListObjectsResponse, Status>>;
 
-    async fn list(&self, _: Request<ListObjectsRequest>) -> Answer<Self::listStream> {
+    async fn list(&self, _: Request<ListObjectsRequest>) -> RpcResult<Self::listStream> {
         Err(Status::unimplemented("no yardstick does this"))
     }
 
-    async fn batch(&self, _: Request<BatchRequest>) -> Answer<BatchResponse> {
+    async fn batch(&self, _: Request<BatchRequest>) -> RpcResult<BatchResponse> {
         Err(Status::unimplemented("no yardstick does this"))
     }
 
     async fn add_to_group_ledger(
         &self,
         _: Request<AddToGroupLedgerRequest>,
-    ) -> Answer<AddToGroupLedgerResponse> {
+    ) -> RpcResult<AddToGroupLedgerResponse> {
         Err(Status::unimplemented("a yardstick has no ledger"))
     }
 
     async fn remove_peer_group_ledger(
         &self,
         _: Request<RemovePeerGroupLedgerRequest>,
-    ) -> Answer<RemovePeerGroupLedgerResponse> {
+    ) -> RpcResult<RemovePeerGroupLedgerResponse> {
         Err(Status::unimplemented("a yardstick has no ledger"))
     }
 
-    async fn health_check(&self, _: Request<()>) -> Answer<HealthCheckResponse> {
+    async fn health_check(&self, _: Request<()>) -> RpcResult<HealthCheckResponse> {
         Err(Status::unimplemented("a yardstick has no health check"))
     }
 
     type healthCheckWatchStream = Empty<Result<HealthCheckResponse, Status>>;
 
-    async fn health_check_watch(&self, _: Request<()>) -> Answer<Self::healthCheckWatchStream> {
+    async fn health_check_watch(&self, _: Request<()>) -> RpcResult<Self::healthCheckWatchStream> {
         Err(Status::unimplemented("a yardstick has no health check"))
     }
 }

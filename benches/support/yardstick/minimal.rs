@@ -103,14 +103,14 @@ impl Objects for Arc<Minimal> {
     }
 
     fn write(&self, write: Write) -> impl Future<Output = Result<bool, Status>> + Send {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let sent = self.queue.try_send(Queued { write, reply });
         async move {
             sent.map_err(|error| match error {
                 TrySendError::Full(_) => Status::resource_exhausted("too many writes wait"),
                 TrySendError::Disconnected(_) => Status::internal("the writer has ended"),
             })?;
-            answer.await.map_err(|_| Status::internal("the writer has ended"))?
+            response.await.map_err(|_| Status::internal("the writer has ended"))?
         }
     }
 }
@@ -140,7 +140,7 @@ impl Writer {
     fn commit(&self, waiting: Vec<Queued>) {
         let mut batch = self.db.batch().durability(Some(PERSIST_MODE));
         let mut pending: HashMap<String, bool> = HashMap::new();
-        let mut answers = Vec::with_capacity(waiting.len());
+        let mut responses = Vec::with_capacity(waiting.len());
         let mut write_count = 0;
         let now = self.clock.wall().0 as i64 / 1000;
         for Queued { write, reply } in waiting {
@@ -148,11 +148,11 @@ impl Writer {
                 Write::Put(object) | Write::Update(object) => object.id.clone(),
                 Write::Delete(id) => id.clone(),
             };
-            let is_there = match pending.get(&id) {
-                Some(is_there) => Ok(*is_there),
+            let exists = match pending.get(&id) {
+                Some(exists) => Ok(*exists),
                 None => self.objects.contains_key(&id),
             };
-            let is_done = is_there.map(|is_there| is_there != matches!(write, Write::Put(_)));
+            let is_done = exists.map(|exists| exists != matches!(write, Write::Put(_)));
             if matches!(is_done, Ok(true)) {
                 write_count += 1;
                 pending.insert(id.clone(), !matches!(write, Write::Delete(_)));
@@ -163,7 +163,7 @@ impl Writer {
                     Write::Delete(_) => batch.remove(&self.objects, id),
                 }
             }
-            answers.push((reply, is_done.map_err(internal)));
+            responses.push((reply, is_done.map_err(internal)));
         }
         let committed = if write_count > 0 { batch.commit() } else { Ok(()) };
         if write_count > 0 && committed.is_ok() {
@@ -171,9 +171,9 @@ impl Writer {
             self.counts.writes.fetch_add(write_count, Relaxed);
         }
         let failure = committed.err().map(internal);
-        for (reply, answer) in answers {
+        for (reply, response) in responses {
             // A caller that has gone needs no answer.
-            let _ = reply.send(failure.clone().map_or(answer, Err));
+            let _ = reply.send(failure.clone().map_or(response, Err));
         }
     }
 }

@@ -31,7 +31,7 @@ const BARE_VALUE: &str = "a fixed answer of one hundred bytes, as long as an obj
 
 /// A server to measure against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Yardstick {
+pub enum Baseline {
     /// warp that answers every GET with the same 100 bytes.
     BareWarp,
     /// tonic that answers every get of the storage service with the same 100-byte object.
@@ -40,13 +40,13 @@ pub enum Yardstick {
     Minimal,
 }
 
-impl Yardstick {
+impl Baseline {
     /// Its name in tables and for `--serve`.
     pub fn name(self) -> &'static str {
         match self {
-            Yardstick::BareWarp => "bare-warp",
-            Yardstick::BareTonic => "bare-tonic",
-            Yardstick::Minimal => "minimal",
+            Baseline::BareWarp => "bare-warp",
+            Baseline::BareTonic => "bare-tonic",
+            Baseline::Minimal => "minimal",
         }
     }
 }
@@ -62,15 +62,15 @@ pub struct Ready {
 }
 
 /// Serves until the input is closed.
-pub fn serve(yardstick: Yardstick, dir: &Path) -> ExitCode {
+pub fn serve(baseline: Baseline, dir: &Path) -> ExitCode {
     let served = super::runtime().and_then(|runtime| {
-        let counters = runtime.block_on(start(yardstick, dir))?;
-        answer_control_lines(&*counters)
+        let counters = runtime.block_on(start(baseline, dir))?;
+        serve_control_lines(&*counters)
     });
     match served {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}: {error:#}", yardstick.name());
+            eprintln!("error: {}: {error:#}", baseline.name());
             ExitCode::FAILURE
         }
     }
@@ -80,22 +80,22 @@ pub fn serve(yardstick: Yardstick, dir: &Path) -> ExitCode {
 type ReadCounters = dyn Fn() -> Counters;
 
 /// Starts serving in tasks of the runtime and says where.
-async fn start(yardstick: Yardstick, dir: &Path) -> Result<Box<ReadCounters>> {
+async fn start(baseline: Baseline, dir: &Path) -> Result<Box<ReadCounters>> {
     let anywhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    match yardstick {
-        Yardstick::BareWarp => {
+    match baseline {
+        Baseline::BareWarp => {
             let listener = TcpListener::bind(anywhere).await?;
             let rest = listener.local_addr()?.to_string();
             let hello = warp::get().map(|| BARE_VALUE);
             tokio::spawn(warp::serve(hello).incoming(listener).run());
-            say(&Ready { rest: Some(rest), storage: None })?;
+            print_json(&Ready { rest: Some(rest), storage: None })?;
             Ok(Box::new(Counters::default))
         }
-        Yardstick::BareTonic => {
+        Baseline::BareTonic => {
             start_grpc(anywhere, GroupStorageServiceServer::new(Service(Fixed::new())))?;
             Ok(Box::new(Counters::default))
         }
-        Yardstick::Minimal => {
+        Baseline::Minimal => {
             let minimal = Arc::new(Minimal::open(dir)?);
             let service = Service(Arc::clone(&minimal));
             start_grpc(anywhere, GroupStorageServiceServer::new(service))?;
@@ -112,19 +112,19 @@ fn start_grpc<T: grpc::Objects>(
     let storage = incoming.local_addr()?.to_string();
     let service = service.max_decoding_message_size(8 << 20);
     tokio::spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
-    say(&Ready { rest: None, storage: Some(storage) })
+    print_json(&Ready { rest: None, storage: Some(storage) })
 }
 
 /// Answers each line of the input with the counters, until the input is closed.
-fn answer_control_lines(counters: &ReadCounters) -> Result<()> {
+fn serve_control_lines(counters: &ReadCounters) -> Result<()> {
     for line in stdin().lines() {
         line.context("reading a control line")?;
-        say(&counters())?;
+        print_json(&counters())?;
     }
     Ok(())
 }
 
-fn say(message: &impl Serialize) -> Result<()> {
+fn print_json(message: &impl Serialize) -> Result<()> {
     let mut out = stdout().lock();
     serde_json::to_writer(&mut out, message)?;
     out.write_all(b"\n")?;

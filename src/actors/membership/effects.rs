@@ -6,35 +6,35 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use super::{MembershipActor, MembershipCx, MembershipMsg, Ordered};
+use super::{MembershipActor, MembershipCx, MembershipMsg, PendingAdmin};
 use crate::{
     codec,
     door::PeerMessage as _,
-    driver::Owed,
+    driver::CompletionGuard,
     group_table::{GroupTableMsg, LogTask},
-    shell::{Address, Context, Described},
+    shell::{Address, RequestContext, Traceable},
 };
 use nomad_core::{
     group::{
-        decision::denied,
+        decision::to_control_error,
         membership::{
-            AskFailure, Durable, MembershipAnswer, MembershipEffect, MembershipEvent,
-            MembershipReport, MembershipRequest, ProposeFailure, RequestId,
+            AskFailure, MembershipEffect, MembershipEvent, MembershipHardState, MembershipReport,
+            MembershipRequest, MembershipResponse, ProposeFailure, RequestId,
         },
         offer::FoundGroups,
         table::GroupTable,
         view::Liveness,
     },
-    machine::{NoAnswer, Ticket},
+    machine::{NoResponse, Ticket},
     model::node_id::NodeId,
 };
-use nomad_ports::{DurableState, peer_transport::LinkError};
+use nomad_ports::{MembershipStore, peer_transport::LinkError};
 
 /// The most states that wait to be kept. The core waits for each before it goes on, so that more are a defect.
-const KEPT_MAX: usize = 64;
+const PERSIST_QUEUE_MAX: usize = 64;
 
 /// Logs a fact in one line. Changes of role, member and epoch are told, and counted, where the view is published.
-fn log(report: &MembershipReport) {
+fn log_report(report: &MembershipReport) {
     match report {
         MembershipReport::Liveness { node, liveness: Liveness::Alive } => {
             info!(member = %node, "a member answers");
@@ -46,17 +46,21 @@ fn log(report: &MembershipReport) {
         MembershipReport::Liveness { node, liveness: Liveness::Dead } => {
             warn!(member = %node, state = "dead", "a member does not answer");
         }
-        MembershipReport::PairFault { from, to, present: true } => {
+        MembershipReport::PairFault { from, to, live_only: true } => {
             warn!(%from, %to, "one member cannot reach another, which the super-peer reaches");
         }
-        MembershipReport::PairFault { from, to, present: false } => {
+        MembershipReport::PairFault { from, to, live_only: false } => {
             info!(%from, %to, "one member reaches another again");
         }
         MembershipReport::Dissolved { group, into } => {
             info!(group, into, "the group was dissolved");
         }
-        MembershipReport::Removed { group, claim } => {
-            warn!(group, claim, "the group says that this node is no member any more");
+        MembershipReport::Removed { group, incarnation } => {
+            warn!(
+                group,
+                claim = incarnation,
+                "the group says that this node is no member any more"
+            );
         }
         MembershipReport::GaveUp { group } => {
             warn!(group, "no majority came back in time: this node leaves the group");
@@ -67,34 +71,34 @@ fn log(report: &MembershipReport) {
                 "the group was declared lost while it was away: this node leaves it, and offers what it has of it to the present homes"
             );
         }
-        MembershipReport::ChangeWaits { epoch, waits_for, is_long: false } => {
-            info!(epoch, waits_for = %names(waits_for), "a change of the members waits");
+        MembershipReport::ChangeBlocked { epoch, waits_for, is_long: false } => {
+            info!(epoch, waits_for = %format_nodes(waits_for), "a change of the members waits");
         }
-        MembershipReport::ChangeWaits { epoch, waits_for, is_long: true } => {
-            warn!(epoch, waits_for = %names(waits_for), "a change of the members waits for long");
+        MembershipReport::ChangeBlocked { epoch, waits_for, is_long: true } => {
+            warn!(epoch, waits_for = %format_nodes(waits_for), "a change of the members waits for long");
         }
         MembershipReport::Forced { epoch, lost, loses_majorities } => {
             warn!(
                 epoch,
-                lost = %names(lost),
+                lost = %format_nodes(lost),
                 objects_lose_majorities = loses_majorities,
                 "a change of the group went on by force, without the members that are lost"
             );
         }
-        MembershipReport::Beside { group, other } => {
+        MembershipReport::MergeCandidate { group, other } => {
             warn!(
                 group,
                 other,
                 "there are two groups, and the other one has places for all: this one goes there"
             );
         }
-        MembershipReport::OtherWorld { group, node } => {
+        MembershipReport::WorldMismatch { group, node } => {
             warn!(
                 %group, %node,
                 "`node.world` is not the size of the group's world, which counts: correct it"
             );
         }
-        MembershipReport::WorldBeside { group, theirs, own } => {
+        MembershipReport::NeighborWorldMismatch { group, theirs, own } => {
             warn!(
                 group, %theirs, %own,
                 "a group of this network stands in a world of another size: give both the same `node.world`, or another `network.name`"
@@ -103,49 +107,55 @@ fn log(report: &MembershipReport) {
         MembershipReport::Migrated { group } => {
             info!(group, "the node has moved to the group of the cell that it stands in");
         }
-        MembershipReport::Looks => {
+        MembershipReport::Discovering => {
             info!("waiting to hear of a group; without one this node founds its own");
         }
-        MembershipReport::Waits(wait) => info!("{wait}"),
+        MembershipReport::WaitingToJoin(wait) => info!("{wait}"),
         MembershipReport::JoinRefused { group, reason } => {
             info!(group, reason, "a group refused this node");
         }
     }
 }
 
-fn names(nodes: &BTreeSet<NodeId>) -> String {
+fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
 }
 
 /// Keeps durable states, one after the other, in the order in which they came.
-pub(super) struct Keeper {
-    wanted: mpsc::Sender<(Durable, Owed<MembershipMsg>, Ticket)>,
+pub(super) struct Persister {
+    queue: mpsc::Sender<(MembershipHardState, CompletionGuard<MembershipMsg>, Ticket)>,
     _task: AbortOnDropHandle<()>,
 }
 
-impl Keeper {
-    pub(super) fn start(to: Arc<dyn DurableState>, actor: Address<MembershipMsg>) -> Self {
-        let (wanted, mut waiting) =
-            mpsc::channel::<(Durable, Owed<MembershipMsg>, Ticket)>(KEPT_MAX);
-        let keep = async move {
-            while let Some((durable, owed, ticket)) = waiting.recv().await {
+impl Persister {
+    pub(super) fn start(to: Arc<dyn MembershipStore>, actor: Address<MembershipMsg>) -> Self {
+        let (queue, mut waiting) =
+            mpsc::channel::<(MembershipHardState, CompletionGuard<MembershipMsg>, Ticket)>(
+                PERSIST_QUEUE_MAX,
+            );
+        let persist_loop = async move {
+            while let Some((hard_state, guard, ticket)) = waiting.recv().await {
                 let to = Arc::clone(&to);
-                let kept = tokio::task::spawn_blocking(move || to.save(&durable)).await;
-                match kept.map_err(std::io::Error::other).and_then(|kept| kept) {
-                    Ok(()) => owed.pay(MembershipEvent::Persisted(ticket)),
+                let saved = tokio::task::spawn_blocking(move || to.save(&hard_state)).await;
+                match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
+                    Ok(()) => guard.complete(MembershipEvent::Persisted(ticket)),
                     Err(error) => {
                         let reason = format!("the membership cannot be kept: {error}");
                         let from = Arc::clone(actor.name());
-                        actor.tell(&from, Context::default(), MembershipMsg::NotKept { reason });
+                        actor.tell(
+                            &from,
+                            RequestContext::default(),
+                            MembershipMsg::PersistFailed { reason },
+                        );
                     }
                 }
             }
         };
-        Self { wanted, _task: AbortOnDropHandle::new(tokio::spawn(keep)) }
+        Self { queue, _task: AbortOnDropHandle::new(tokio::spawn(persist_loop)) }
     }
 }
 
-impl Described for MembershipEvent {
+impl Traceable for MembershipEvent {
     fn kind(&self) -> &'static str {
         self.into()
     }
@@ -156,32 +166,37 @@ impl Described for MembershipEvent {
 }
 
 impl MembershipActor {
-    pub(super) fn carry_out(&mut self, cx: &MembershipCx<'_>, effect: MembershipEffect) {
+    pub(super) fn execute(&mut self, cx: &MembershipCx<'_>, effect: MembershipEffect) {
         match effect {
-            MembershipEffect::Persist { ticket, durable } => self.persist(cx, ticket, durable),
-            MembershipEffect::Find { ticket, near, window_us, enough } => {
+            MembershipEffect::Persist { ticket, hard_state } => {
+                self.persist(cx, ticket, hard_state)
+            }
+            MembershipEffect::Find { ticket, near, window_us, goal } => {
                 let window = Duration::from_micros(window_us);
-                let is_enough = Box::new(move |found: &FoundGroups| enough.is_met(found));
+                let is_enough = Box::new(move |found: &FoundGroups| goal.is_met(found));
                 let found = self.args.overlay.find(near, window, is_enough);
-                let event = move |found: Result<FoundGroups, NoAnswer>| MembershipEvent::Found {
+                let event = move |found: Result<FoundGroups, NoResponse>| MembershipEvent::Found {
                     ticket,
                     found: found.unwrap_or_default(),
                 };
-                self.driver.wait_for(cx, async move { Ok(found.await) }, event);
+                self.driver.spawn(cx, async move { Ok(found.await) }, event);
             }
-            MembershipEffect::AskAddress { ticket, address, question } => {
-                self.ask(cx, ticket, &question, To::Address(address));
+            MembershipEffect::AskAddress { ticket, address, request } => {
+                self.ask(cx, ticket, &request, Target::Address(address));
             }
-            MembershipEffect::AskNode { ticket, node, question } => {
-                self.ask(cx, ticket, &question, To::Node(node));
+            MembershipEffect::AskNode { ticket, node, request } => {
+                self.ask(cx, ticket, &request, Target::Node(node));
             }
-            MembershipEffect::Reply { request, answer } => self.reply(request, answer),
-            MembershipEffect::Done { request, result } => {
-                if let Some(Ordered { about, reply }) = self.orders.remove(&request) {
+            MembershipEffect::Reply { request_id, response } => self.reply(request_id, response),
+            MembershipEffect::Done { request_id, result } => {
+                if let Some(PendingAdmin { subject, reply }) =
+                    self.pending_admin.remove(&request_id)
+                {
                     let view = self.args.view.load();
                     let known = self.args.overlay.known(view.this.position);
                     let result = result.map(|()| true);
-                    reply.send(result.map_err(|why| denied(why, &about, &view, &known)));
+                    reply
+                        .send(result.map_err(|why| to_control_error(why, &subject, &view, &known)));
                 }
             }
             MembershipEffect::Propose { ticket, command } => {
@@ -189,16 +204,16 @@ impl MembershipActor {
                 let task = LogTask::Propose { ticket, command };
                 self.log_task(cx, task, MembershipEvent::Proposed { ticket, outcome });
             }
-            MembershipEffect::Arrange { ticket, voters, learners } => {
-                let task = LogTask::Arrange { ticket, voters, learners };
-                self.log_task(cx, task, MembershipEvent::Arranged { ticket, done: false });
+            MembershipEffect::ChangeMembership { ticket, voters, learners } => {
+                let task = LogTask::ChangeMembership { ticket, voters, learners };
+                self.log_task(cx, task, MembershipEvent::MembershipChanged { ticket, done: false });
             }
             MembershipEffect::FoundLog { ticket, table } => {
                 let task = LogTask::Found { ticket, table };
                 self.log_task(cx, task, MembershipEvent::LogReady { ticket, done: false });
             }
-            MembershipEffect::FollowLog { ticket, group, claim, deed } => {
-                let task = LogTask::Follow { ticket, group, claim, deed };
+            MembershipEffect::FollowLog { ticket, group, incarnation, credentials } => {
+                let task = LogTask::Follow { ticket, group, incarnation, credentials };
                 self.log_task(cx, task, MembershipEvent::LogReady { ticket, done: false });
             }
             MembershipEffect::LeaveLog { ticket } => {
@@ -208,126 +223,131 @@ impl MembershipActor {
             MembershipEffect::Campaign => {
                 cx.tell(&self.args.group_table, GroupTableMsg::Campaign);
             }
-            MembershipEffect::PauseHeartbeats(heir) => {
-                cx.tell(&self.args.group_table, GroupTableMsg::PauseHeartbeats(heir));
+            MembershipEffect::PauseHeartbeats(transfer_target) => {
+                cx.tell(&self.args.group_table, GroupTableMsg::PauseHeartbeats(transfer_target));
             }
-            MembershipEffect::Announce(offer) => {
-                self.args.overlay.announce(offer, self.log.deed.as_deref());
+            MembershipEffect::Announce(advert) => {
+                self.args.overlay.announce(advert, self.log.credentials.as_deref());
             }
             MembershipEffect::Seek(seeker) => self.args.overlay.seek(seeker),
-            MembershipEffect::TellWhereabouts(whereabouts) => {
-                self.args.overlay.tell_whereabouts(whereabouts)
+            MembershipEffect::AnnounceWhereabouts(whereabouts) => {
+                self.args.overlay.announce_whereabouts(whereabouts)
             }
-            MembershipEffect::KeepLinks(peers) => self.args.transport.keep(peers),
+            MembershipEffect::MaintainLinks(peers) => self.args.transport.maintain(peers),
             MembershipEffect::Rescan { epoch } => self.rescan(cx, epoch),
             MembershipEffect::Report(report) => {
                 match &report {
                     MembershipReport::GaveUp { group }
                     | MembershipReport::DeclaredLost { group }
                     | MembershipReport::Dissolved { group, .. } => {
-                        self.args.endings.has_ended(group);
+                        self.args.former_groups.mark_ended(group);
                         if matches!(report, MembershipReport::Dissolved { .. }) {
-                            self.say_ended(group);
+                            self.announce_group_end(group);
                         }
                     }
-                    MembershipReport::Removed { group, .. } => self.args.endings.went_on(group),
+                    MembershipReport::Removed { group, .. } => {
+                        self.args.former_groups.mark_continued(group)
+                    }
                     MembershipReport::Migrated { .. } => self.args.view.count_migration(),
                     _ => {}
                 }
-                log(&report);
+                log_report(&report);
             }
         }
     }
 
     /// Has all nodes of the network hear that an open group has ended: what still names it stands for nothing (home rule 19).
-    fn say_ended(&self, group: &str) {
-        let is_open =
-            |table: &&Arc<GroupTable>| table.name == group && table.configuration().is_open();
-        let (table, deed) = (self.log.table.as_ref().filter(is_open), self.log.deed.clone());
-        if let (Some(_), Some(deed)) = (table, deed) {
-            let (losses, node) = (Arc::clone(&self.args.losses), self.args.view.load().this.node);
-            tokio::task::spawn_blocking(move || losses.end(&deed, node));
+    fn announce_group_end(&self, group: &str) {
+        let is_federated =
+            |table: &&Arc<GroupTable>| table.name == group && table.configuration().is_federated();
+        let (table, credentials) =
+            (self.log.table.as_ref().filter(is_federated), self.log.credentials.clone());
+        if let (Some(_), Some(credentials)) = (table, credentials) {
+            let (losses, node) =
+                (Arc::clone(&self.args.lost_groups), self.args.view.load().this.node);
+            tokio::task::spawn_blocking(move || losses.record_group_end(&credentials, node));
         }
     }
 
     /// Waits until the workers have done the rescan. A later one takes the place of an earlier one.
     fn rescan(&mut self, cx: &MembershipCx<'_>, epoch: u64) {
         let group = self.log.table.as_ref().map(|table| table.name.clone()).unwrap_or_default();
-        let (rescans, news) = (Arc::clone(&self.args.rescans), self.driver.optional(cx));
+        let (rescans, guard) = (Arc::clone(&self.args.rescans), self.driver.optional_guard(cx));
         let done = async move {
-            rescans.all_done(&group, epoch).await;
-            news.pay(MembershipEvent::Rescanned { epoch });
+            rescans.wait_all_done(&group, epoch).await;
+            guard.complete(MembershipEvent::Rescanned { epoch });
         };
         self.rescan = Some(AbortOnDropHandle::new(tokio::spawn(done)));
     }
 
-    fn persist(&mut self, cx: &MembershipCx<'_>, ticket: Ticket, durable: Durable) {
+    fn persist(&mut self, cx: &MembershipCx<'_>, ticket: Ticket, hard_state: MembershipHardState) {
         // Nothing is owed when it fails: the failure ends this life of the actor.
-        let owed = self.driver.optional(cx);
-        if self.keeper.wanted.try_send((durable, owed, ticket)).is_err() {
+        let guard = self.driver.optional_guard(cx);
+        if self.persister.queue.try_send((hard_state, guard, ticket)).is_err() {
             let reason = "too many states wait to be kept".to_owned();
-            cx.tell(cx.me, MembershipMsg::NotKept { reason });
+            cx.tell(cx.me, MembershipMsg::PersistFailed { reason });
         }
     }
 
     fn log_task(&self, cx: &MembershipCx<'_>, task: LogTask, failure: MembershipEvent) {
-        let owed = self.driver.owed(cx, failure);
+        let guard = self.driver.completion_guard(cx, failure);
         cx.tell(
             &self.args.group_table,
-            GroupTableMsg::Log { task: Box::new(task), owed: Box::new(owed) },
+            GroupTableMsg::Log { task: Box::new(task), guard: Box::new(guard) },
         );
     }
 
-    fn reply(&mut self, request: RequestId, answer: MembershipAnswer) {
-        if let Some(reply) = self.questions.remove(&request) {
-            reply.send(answer);
+    fn reply(&mut self, request_id: RequestId, response: MembershipResponse) {
+        if let Some(reply) = self.pending_requests.remove(&request_id) {
+            reply.send(response);
         }
     }
 
-    fn ask(&self, cx: &MembershipCx<'_>, ticket: Ticket, question: &MembershipRequest, to: To) {
+    fn ask(&self, cx: &MembershipCx<'_>, ticket: Ticket, request: &MembershipRequest, to: Target) {
         let by = match &to {
-            To::Node(node) => Some(*node),
-            To::Address(_) => None,
+            Target::Node(node) => Some(*node),
+            Target::Address(_) => None,
         };
-        let failed = |answer| MembershipEvent::Answered { ticket, by, answer: Err(answer) };
-        let owed = self.driver.owed(cx, failed(AskFailure::Unknown));
-        let Ok(body) = codec::encode(MembershipMsg::VERSION, question) else {
-            return owed.pay(failed(AskFailure::Unreachable));
+        let failed = |response| MembershipEvent::Response { ticket, by, response: Err(response) };
+        let guard = self.driver.completion_guard(cx, failed(AskFailure::Unknown));
+        let Ok(body) = codec::encode(MembershipMsg::VERSION, request) else {
+            return guard.complete(failed(AskFailure::Unreachable));
         };
-        let (transport, limit) = (Arc::clone(&self.args.transport), MembershipMsg::limit(question));
-        let trace = cx.cx.trace;
+        let (transport, timeout) =
+            (Arc::clone(&self.args.transport), MembershipMsg::timeout(request));
+        let trace = cx.request.trace;
         tokio::spawn(async move {
             let service = MembershipMsg::SERVICE;
-            let answered = match to {
-                To::Node(node) => {
-                    let answer = transport.ask(node, service, trace, body, limit).await;
-                    answer.map(|answer| (node, answer))
+            let responded = match to {
+                Target::Node(node) => {
+                    let response = transport.ask(node, service, trace, body, timeout).await;
+                    response.map(|response| (node, response))
                 }
-                To::Address(address) => {
-                    transport.ask_address(address, service, trace, body, limit).await
+                Target::Address(address) => {
+                    transport.ask_address(address, service, trace, body, timeout).await
                 }
             };
-            let (by, answer) = match answered {
+            let (by, response) = match responded {
                 Ok((node, bytes)) => {
-                    let answer = codec::decode(MembershipMsg::VERSION, &bytes);
-                    (Some(node), answer.map_err(|_| AskFailure::Refused))
+                    let response = codec::decode(MembershipMsg::VERSION, &bytes);
+                    (Some(node), response.map_err(|_| AskFailure::Refused))
                 }
-                Err(error) => (by, Err(failure_of(&error))),
+                Err(error) => (by, Err(ask_failure(&error))),
             };
-            owed.pay(MembershipEvent::Answered { ticket, by, answer });
+            guard.complete(MembershipEvent::Response { ticket, by, response });
         });
     }
 }
 
-enum To {
+enum Target {
     Node(NodeId),
     Address(String),
 }
 
-fn failure_of(error: &LinkError) -> AskFailure {
+fn ask_failure(error: &LinkError) -> AskFailure {
     match error {
         LinkError::Unreachable { .. } | LinkError::Full { .. } => AskFailure::Unreachable,
         LinkError::Broken { .. } | LinkError::TimedOut { .. } => AskFailure::Unknown,
-        LinkError::Refused { .. } | LinkError::Stranger { .. } => AskFailure::Refused,
+        LinkError::Refused { .. } | LinkError::ForeignPeer { .. } => AskFailure::Refused,
     }
 }

@@ -7,45 +7,45 @@ use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{OwnGroup, VERSION};
+use super::{LocalGroup, VERSION};
 use crate::codec;
 use nomad_core::{
     home::{
         GroupName,
         message::Signed,
-        neighbour::{MemberWord, NeighbourAnswer, NeighbourQuestion, Visitors},
+        neighbour::{MembershipProof, NeighbourRequest, NeighbourResponse, RemoteMembers},
     },
     model::{node_id::NodeId, trace::TraceContext},
 };
 use nomad_ports::PeerHandler;
 
 /// What does what other groups want of this one.
-pub trait NeighbourService: Send + Sync + 'static {
+pub trait GroupService: Send + Sync + 'static {
     /// What they want.
-    type Question: DeserializeOwned + Send + 'static;
+    type Request: DeserializeOwned + Send + 'static;
     /// What they are answered.
-    type Answer: Serialize + Send + 'static;
+    type Response: Serialize + Send + 'static;
 
     /// Does it. Dropped when nobody waits for it any more. The error is for people, and says nothing about what was done.
     fn serve(
         &self,
         from: GroupName,
         trace: TraceContext,
-        question: Self::Question,
-    ) -> BoxFuture<'static, Result<Self::Answer, String>>;
+        request: Self::Request,
+    ) -> BoxFuture<'static, Result<Self::Response, String>>;
 }
 
 /// The door.
-pub struct NeighbourDoor<S> {
-    own: OwnGroup,
+pub struct GroupRpcHandler<S> {
+    own: LocalGroup,
     service: S,
-    visitors: Mutex<Visitors>,
+    authenticated: Mutex<RemoteMembers>,
 }
 
-impl<S: NeighbourService> NeighbourDoor<S> {
+impl<S: GroupService> GroupRpcHandler<S> {
     /// Opens the door to this service.
-    pub fn new(own: OwnGroup, service: S) -> Self {
-        Self { own, service, visitors: Mutex::default() }
+    pub fn new(own: LocalGroup, service: S) -> Self {
+        Self { own, service, authenticated: Mutex::default() }
     }
 
     fn is_member_of(&self, group: &str) -> bool {
@@ -53,47 +53,52 @@ impl<S: NeighbourService> NeighbourDoor<S> {
     }
 
     /// Hears who somebody is, and says who this node is.
-    fn meet(&self, from: NodeId, word: &Signed<MemberWord>) -> NeighbourAnswer<S::Answer> {
-        if word.word.node != from || !word.is_true() {
-            return NeighbourAnswer::WhoAsks;
+    fn handshake(
+        &self,
+        from: NodeId,
+        proof: &Signed<MembershipProof>,
+    ) -> NeighbourResponse<S::Response> {
+        if proof.payload.node != from || !proof.verify() {
+            return NeighbourResponse::UnknownCaller;
         }
-        self.visitors.lock().meet(from, Arc::clone(&word.word.group));
-        let own = self.own.introduction().map(Box::new);
-        own.map_or(NeighbourAnswer::NotHere, NeighbourAnswer::Member)
+        self.authenticated.lock().add_verified(from, Arc::clone(&proof.payload.group));
+        let own = self.own.membership_proof().map(Box::new);
+        own.map_or(NeighbourResponse::NotMember, NeighbourResponse::Member)
     }
 }
 
-impl<S: NeighbourService> PeerHandler for NeighbourDoor<S> {
-    fn answer(
+impl<S: GroupService> PeerHandler for GroupRpcHandler<S> {
+    fn handle_request(
         &self,
         from: NodeId,
         trace: TraceContext,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
-        let answer = match codec::decode::<NeighbourQuestion<S::Question>>(VERSION, &body) {
+        let response = match codec::decode::<NeighbourRequest<S::Request>>(VERSION, &body) {
             Err(reason) => return futures::future::ready(Err(reason)).boxed(),
-            Ok(question) if !self.is_member_of(question.group()) => NeighbourAnswer::NotHere,
-            Ok(NeighbourQuestion::Introduce { word, .. }) => self.meet(from, &word),
-            Ok(NeighbourQuestion::Places { from: group, .. }) => {
-                if self.visitors.lock().is_of(&from, &group) {
-                    let places = self.own.view.load().places();
-                    let answer = codec::encode(VERSION, &NeighbourAnswer::Answer(places));
-                    return futures::future::ready(answer).boxed();
+            Ok(request) if !self.is_member_of(request.group()) => NeighbourResponse::NotMember,
+            Ok(NeighbourRequest::Introduce { proof, .. }) => self.handshake(from, &proof),
+            Ok(NeighbourRequest::Positions { from: group, .. }) => {
+                if self.authenticated.lock().is_member(&from, &group) {
+                    let positions = self.own.view.load().member_positions();
+                    let response = codec::encode(VERSION, &NeighbourResponse::Response(positions));
+                    return futures::future::ready(response).boxed();
                 }
-                NeighbourAnswer::WhoAsks
+                NeighbourResponse::UnknownCaller
             }
-            Ok(NeighbourQuestion::Request { from: group, question, .. }) => {
-                if self.visitors.lock().is_of(&from, &group) {
-                    let served = self.service.serve(group, trace, question);
-                    let answer = served
-                        .map(|answer| codec::encode(VERSION, &NeighbourAnswer::Answer(answer?)));
-                    return answer.boxed();
+            Ok(NeighbourRequest::Request { from: group, request, .. }) => {
+                if self.authenticated.lock().is_member(&from, &group) {
+                    let served = self.service.serve(group, trace, request);
+                    let response = served.map(|response| {
+                        codec::encode(VERSION, &NeighbourResponse::Response(response?))
+                    });
+                    return response.boxed();
                 }
-                NeighbourAnswer::WhoAsks
+                NeighbourResponse::UnknownCaller
             }
         };
-        futures::future::ready(codec::encode(VERSION, &answer)).boxed()
+        futures::future::ready(codec::encode(VERSION, &response)).boxed()
     }
 
-    fn heard(&self, _: NodeId, _: TraceContext, _: Bytes) {}
+    fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
 }

@@ -6,14 +6,14 @@ use futures::{FutureExt as _, future::BoxFuture};
 use libp2p_identity::ed25519::{Keypair, SecretKey};
 use nomad_core::{
     group::{
-        deed::{GroupDeed, certificate},
-        directory::HeardOffer,
-        membership::name_of,
-        offer::{Offer, Seeker, Whereabouts},
-        table::{Seat, TableCommand},
+        deed::{GroupCredentials, certificate_payload},
+        directory::ReceivedAdvert,
+        membership::group_name,
+        offer::{GroupAdvert, Seeker, Whereabouts},
+        table::{MemberEntry, TableCommand},
         view::{Founder, View},
     },
-    home::message::Entry,
+    home::message::HomeClaim,
     model::trace::TraceContext,
     world::Position,
 };
@@ -21,28 +21,28 @@ use nomad_doubles::{MemoryLinks, MemoryNetwork};
 use nomad_ports::overlay::{OverlaySources, OverlayState};
 
 use super::*;
-use crate::{group_view::Published, test_kit::kit};
+use crate::{group_view::ViewCell, test_kit::test_system};
 
 /// Says which node it is that answers, and how often it was asked.
 struct Echo(u8, Arc<AtomicU32>);
 
-impl NeighbourService for Echo {
-    type Question = String;
-    type Answer = (u8, String);
+impl GroupService for Echo {
+    type Request = String;
+    type Response = (u8, String);
 
     fn serve(
         &self,
         from: GroupName,
         _: TraceContext,
-        question: String,
+        request: String,
     ) -> BoxFuture<'static, Result<(u8, String), String>> {
         assert_eq!(*from, *group(1));
         self.1.fetch_add(1, Relaxed);
         let by = self.0;
         async move {
-            match question.as_str() {
+            match request.as_str() {
                 "never" => std::future::pending().await,
-                _ => Ok((by, question)),
+                _ => Ok((by, request)),
             }
         }
         .boxed()
@@ -51,16 +51,16 @@ impl NeighbourService for Echo {
 
 /// What the network knows.
 #[derive(Default)]
-struct Fake {
-    places: Mutex<Vec<Whereabouts>>,
+struct FakeOverlay {
+    whereabouts: Mutex<Vec<Whereabouts>>,
 }
 
-impl Overlay for Fake {
-    fn announce(&self, _: Option<Offer>, _: Option<&GroupDeed>) {}
+impl Overlay for FakeOverlay {
+    fn announce(&self, _: Option<GroupAdvert>, _: Option<&GroupCredentials>) {}
 
     fn seek(&self, _: Option<Seeker>) {}
 
-    fn tell_whereabouts(&self, _: Option<Whereabouts>) {}
+    fn announce_whereabouts(&self, _: Option<Whereabouts>) {}
 
     fn find(
         &self,
@@ -68,24 +68,24 @@ impl Overlay for Fake {
         _: Duration,
         _: Box<dyn Fn(&FoundGroups) -> bool + Send>,
     ) -> BoxFuture<'static, FoundGroups> {
-        let whereabouts = self.places.lock().clone();
+        let whereabouts = self.whereabouts.lock().clone();
         let found = FoundGroups { whereabouts, ..FoundGroups::default() };
         futures::future::ready(found).boxed()
     }
 
-    fn offers(&self) -> Vec<HeardOffer> {
+    fn adverts(&self) -> Vec<ReceivedAdvert> {
         Vec::new()
     }
 
-    fn known(&self, _: Position) -> Vec<Offer> {
+    fn known(&self, _: Position) -> Vec<GroupAdvert> {
         Vec::new()
     }
 
-    fn unpublished(&self) -> Vec<Entry> {
+    fn unpublished(&self) -> Vec<HomeClaim> {
         Vec::new()
     }
 
-    fn heard(&self) -> watch::Receiver<u64> {
+    fn advert_changes(&self) -> watch::Receiver<u64> {
         watch::channel(0).1
     }
 
@@ -112,7 +112,7 @@ fn address(secret: u8) -> String {
 
 /// The group that this node has founded.
 fn group(founder: u8) -> GroupName {
-    name_of(&node(founder), 1).into()
+    group_name(&node(founder), 1).into()
 }
 
 fn founder(secret: u8) -> Founder {
@@ -121,119 +121,125 @@ fn founder(secret: u8) -> Founder {
     founder
 }
 
-fn deed(by: u8) -> GroupDeed {
+fn credentials(by: u8) -> GroupCredentials {
     let public = key(by + 100).public().to_bytes();
-    let signature = key(by).sign(&certificate(&group(by), &public));
-    GroupDeed { founder: node(by), claim: 1, secret: [by + 100; 32], signature }
+    let signature = key(by).sign(&certificate_payload(&group(by), &public));
+    GroupCredentials { founder: node(by), incarnation: 1, secret: [by + 100; 32], signature }
 }
 
 /// What a node takes for its group: that of `of`, with the two of them in it, and a deed.
-fn own(secret: u8, of: u8, beside: u8, deed: GroupDeed) -> OwnGroup {
+fn local_group(secret: u8, of: u8, beside: u8, credentials: GroupCredentials) -> LocalGroup {
     let mut view = View::founded(group(of).to_string(), &founder(of));
     if beside != of {
-        let seat = Seat { member: founder(beside).this, claim: 1, permanent: false };
+        let entry = MemberEntry { member: founder(beside).this, incarnation: 1, permanent: false };
         let table = Arc::make_mut(view.table.as_mut().unwrap());
-        table.apply(&TableCommand::Change { add: vec![seat], remove: Vec::new() });
+        table.apply(&TableCommand::Change { add: vec![entry], remove: Vec::new() });
     }
     view.this = founder(secret).this;
-    let log = LogState { deed: Some(Arc::new(deed)), ..LogState::default() };
-    OwnGroup { view: Published::new(view), log: watch::channel(log).1 }
+    let log = LogState { credentials: Some(Arc::new(credentials)), ..LogState::default() };
+    LocalGroup { view: ViewCell::new(view), log: watch::channel(log).1 }
 }
 
 /// Node 1 has a group of its own, and asks that of nodes 2 and 3. Nobody has offered it.
-struct Bench {
+struct Harness {
     network: MemoryNetwork,
-    overlay: Arc<Fake>,
+    overlay: Arc<FakeOverlay>,
     links: Vec<Arc<MemoryLinks>>,
-    asked: Arc<AtomicU32>,
-    asker: GroupAsker,
+    request_count: Arc<AtomicU32>,
+    client: GroupClient,
 }
 
-impl Bench {
+impl Harness {
     fn new() -> Self {
-        let (network, overlay) = (MemoryNetwork::new(), Arc::<Fake>::default());
+        let (network, overlay) = (MemoryNetwork::new(), Arc::<FakeOverlay>::default());
         let (links, _) = network.join(node(1), &address(1));
-        let asker = GroupAsker::new(kit(), own(1, 1, 1, deed(1)), links.clone(), overlay.clone());
-        let asked = Arc::default();
-        let mut bench = Self { network, overlay, links: vec![links], asked, asker };
-        bench.add(2, own(2, 2, 3, deed(2)));
-        bench.add(3, own(3, 2, 3, deed(2)));
-        bench
+        let client = GroupClient::new(
+            test_system(),
+            local_group(1, 1, 1, credentials(1)),
+            links.clone(),
+            overlay.clone(),
+        );
+        let request_count = Arc::default();
+        let mut harness = Self { network, overlay, links: vec![links], request_count, client };
+        harness.add(2, local_group(2, 2, 3, credentials(2)));
+        harness.add(3, local_group(3, 2, 3, credentials(2)));
+        harness
     }
 
-    fn add(&mut self, secret: u8, own: OwnGroup) {
+    fn add(&mut self, secret: u8, local_group: LocalGroup) {
         let (links, _) = self.network.join(node(secret), &address(secret));
-        let echo = Echo(secret, Arc::clone(&self.asked));
-        links.serve(Service::Home, Arc::new(NeighbourDoor::new(own, echo)));
+        let echo = Echo(secret, Arc::clone(&self.request_count));
+        links.serve(Service::Home, Arc::new(GroupRpcHandler::new(local_group, echo)));
         self.links.push(links);
     }
 
     /// A node tells the network that it belongs to the group.
-    fn says(&self, secret: u8) {
+    fn announce(&self, secret: u8) {
         let (node, peer) = (node(secret), address(secret));
-        let place = Whereabouts { node, peer, group: group(2).to_string() };
-        self.overlay.places.lock().push(place);
+        let entry = Whereabouts { node, peer, group: group(2).to_string() };
+        self.overlay.whereabouts.lock().push(entry);
     }
 
     /// Returns who has answered.
-    async fn ask(&self, question: &str) -> Result<u8, NoReply> {
-        let question = question.to_owned();
-        let answer: (u8, String) = self.asker.ask(Context::default(), &group(2), &question).await?;
-        assert_eq!(answer.1, question);
-        Ok(answer.0)
+    async fn ask(&self, request: &str) -> Result<u8, GroupCallError> {
+        let request = request.to_owned();
+        let response: (u8, String) =
+            self.client.ask(RequestContext::default(), &group(2), &request).await?;
+        assert_eq!(response.1, request);
+        Ok(response.0)
     }
 
-    async fn is_unheard(&self) -> bool {
-        matches!(self.ask("x").await, Err(NoReply::Unheard(_)))
+    async fn is_unreachable(&self) -> bool {
+        matches!(self.ask("x").await, Err(GroupCallError::Unreachable(_)))
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_is_found_and_asked_by_another_member_when_one_is_lost() {
-    let bench = Bench::new();
-    assert!(bench.is_unheard().await, "nobody knows it");
-    bench.says(2);
-    assert_eq!(bench.ask("x").await, Ok(2));
+async fn client_discovers_group_and_fails_over() {
+    let harness = Harness::new();
+    assert!(harness.is_unreachable().await, "nobody knows it");
+    harness.announce(2);
+    assert_eq!(harness.ask("x").await, Ok(2));
     // It has named the other one.
-    bench.overlay.places.lock().clear();
-    bench.network.kill(node(2));
-    assert_eq!(bench.ask("x").await, Ok(3));
-    bench.network.kill(node(3));
-    assert!(bench.is_unheard().await);
+    harness.overlay.whereabouts.lock().clear();
+    harness.network.kill(node(2));
+    assert_eq!(harness.ask("x").await, Ok(3));
+    harness.network.kill(node(3));
+    assert!(harness.is_unreachable().await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_have_been_done_is_not_asked_of_another_one() {
-    let bench = Bench::new();
-    bench.says(2);
-    let asked = bench.ask("never").await;
-    assert!(matches!(asked, Err(NoReply::Unanswered(_))), "{asked:?}");
-    assert_eq!(bench.asked.load(Relaxed), 1);
-    assert_eq!(bench.ask("x").await, Ok(3), "the silent one comes last");
+async fn request_with_unknown_outcome_is_not_retried() {
+    let harness = Harness::new();
+    harness.announce(2);
+    let asked = harness.ask("never").await;
+    assert!(matches!(asked, Err(GroupCallError::NoResponse(_))), "{asked:?}");
+    assert_eq!(harness.request_count.load(Relaxed), 1);
+    assert_eq!(harness.ask("x").await, Ok(3), "the silent one comes last");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_was_started_again_asks_who_it_is() {
-    let mut bench = Bench::new();
-    bench.says(2);
-    assert_eq!(bench.ask("x").await, Ok(2));
-    bench.add(2, own(2, 2, 3, deed(2)));
-    assert_eq!(bench.ask("x").await, Ok(2));
-    assert_eq!(bench.asked.load(Relaxed), 2, "each question was answered once");
+async fn restarted_member_triggers_new_handshake() {
+    let mut harness = Harness::new();
+    harness.announce(2);
+    assert_eq!(harness.ask("x").await, Ok(2));
+    harness.add(2, local_group(2, 2, 3, credentials(2)));
+    assert_eq!(harness.ask("x").await, Ok(2));
+    assert_eq!(harness.request_count.load(Relaxed), 2, "each question was answered once");
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_speaks_for_a_group_that_is_none_of_his() {
-    let mut bench = Bench::new();
+async fn invalid_membership_proof_is_rejected() {
+    let mut harness = Harness::new();
     // It takes itself for a member, and has the key of another group.
-    bench.add(4, own(4, 2, 4, deed(4)));
-    bench.says(4);
-    assert!(bench.is_unheard().await);
-    bench.says(3);
-    assert_eq!(bench.ask("x").await, Ok(3));
+    harness.add(4, local_group(4, 2, 4, credentials(4)));
+    harness.announce(4);
+    assert!(harness.is_unreachable().await);
+    harness.announce(3);
+    assert_eq!(harness.ask("x").await, Ok(3));
     // Nor is anybody heard who cannot show which group he is of.
-    let mut bench = Bench::new();
-    bench.says(3);
-    bench.asker.own = own(1, 1, 1, deed(4));
-    assert!(bench.is_unheard().await);
+    let mut harness = Harness::new();
+    harness.announce(3);
+    harness.client.own = local_group(1, 1, 1, credentials(4));
+    assert!(harness.is_unreachable().await);
 }

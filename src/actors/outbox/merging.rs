@@ -4,20 +4,20 @@ use std::{collections::HashSet, sync::Arc};
 
 use parking_lot::Mutex;
 
-use super::{OutboxMsg, OutboxNews};
-use crate::{driver::Owed, shell::Context};
+use super::{OutboxCompletion, OutboxMsg};
+use crate::{driver::CompletionGuard, shell::RequestContext};
 use nomad_core::{
     model::object::ObjectId,
-    outbox::{MergeEnd, OutboxEvent},
+    outbox::{MergeOutcome, OutboxEvent},
     register::Value,
 };
 
 /// The way to the registers.
-pub trait Drain: Send + Sync + 'static {
+pub trait MergeSink: Send + Sync + 'static {
     /// Lets the register of an object keep the newer of what it holds and `value`, until the deadline of `cx`, and says how
     /// that ended. Once that is said, nothing of it may begin any more: a round that is still under way then must not outlive
     /// the next one for the same object.
-    fn merge(&self, cx: Context, id: ObjectId, value: Value, ended: PendingMerge);
+    fn merge(&self, cx: RequestContext, id: ObjectId, value: Value, pending_merge: PendingMerge);
 }
 
 /// The objects that are being merged, whichever life of the outbox has begun it.
@@ -33,45 +33,48 @@ impl ActiveMerges {
 /// A merge under way. Dropped without a word it has failed, as when the worker that had it was killed.
 pub struct PendingMerge {
     // In this order: whoever learns of the end may begin the next one at once.
-    place: MergePlace,
-    owed: Owed<OutboxMsg>,
+    slot: MergeSlot,
+    guard: CompletionGuard<OutboxMsg>,
 }
 
 /// The only merge of an object.
-struct MergePlace {
-    running: ActiveMerges,
+struct MergeSlot {
+    active_merges: ActiveMerges,
     id: ObjectId,
 }
 
-impl Drop for MergePlace {
+impl Drop for MergeSlot {
     fn drop(&mut self) {
-        self.running.with(|running| running.remove(&self.id));
+        self.active_merges.with(|active_merges| active_merges.remove(&self.id));
     }
 }
 
 impl PendingMerge {
     /// Begins one, unless an earlier life has begun one of the same object: then it is to be tried again.
     pub(super) fn begin(
-        running: &ActiveMerges,
-        owed: Owed<OutboxMsg>,
+        active_merges: &ActiveMerges,
+        guard: CompletionGuard<OutboxMsg>,
         id: ObjectId,
     ) -> Option<Self> {
-        if !running.with(|running| running.insert(id.clone())) {
-            owed.pay(ended(&id, MergeEnd::NoQuorum));
+        if !active_merges.with(|active_merges| active_merges.insert(id.clone())) {
+            guard.complete(merge_completion(&id, MergeOutcome::NoQuorum));
             return None;
         }
-        Some(Self { place: MergePlace { running: running.clone(), id }, owed })
+        Some(Self { slot: MergeSlot { active_merges: active_merges.clone(), id }, guard })
     }
 
     /// Says how it ended.
-    pub fn end(self, end: MergeEnd) {
-        let news = ended(&self.place.id, end);
-        drop(self.place);
-        self.owed.pay(news);
+    pub fn end(self, end: MergeOutcome) {
+        let completion = merge_completion(&self.slot.id, end);
+        drop(self.slot);
+        self.guard.complete(completion);
     }
 }
 
 /// The news of the end of a merge.
-pub(super) fn ended(id: &ObjectId, end: MergeEnd) -> OutboxNews {
-    OutboxNews { about: Some(id.clone()), event: OutboxEvent::Merged { id: id.clone(), end } }
+pub(super) fn merge_completion(id: &ObjectId, end: MergeOutcome) -> OutboxCompletion {
+    OutboxCompletion {
+        object_id: Some(id.clone()),
+        event: OutboxEvent::Merged { id: id.clone(), end },
+    }
 }

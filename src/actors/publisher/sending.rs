@@ -7,145 +7,155 @@ use futures::future::join_all;
 use super::PublisherArgs;
 use nomad_core::{
     home::{
-        GroupName, HomeEpoch, HomeStep, Stance,
-        message::{HolderAnswer, HolderRequest, ObjectEntry, Record, Signed},
-        publisher::{Farewell, Legacy, PublicationEnd, record_of},
+        GroupName, HomeEpoch, OwnershipChange, OwnershipPhase,
+        message::{HolderRequest, HolderResponse, ObjectClaim, PublishedObject, Signed},
+        publisher::{DrainTask, HandoffRecord, PublishOutcome, build_record},
     },
     model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
-    register::{RegisterOrder, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome},
 };
-use nomad_ports::{Clock, holders::bytes_of};
+use nomad_ports::{Clock, holders::estimated_size_bytes};
 
 /// How long the group may take to say what an object is.
-const READ_US: u64 = 2_000_000;
+const READ_TIMEOUT_US: u64 = 2_000_000;
 /// How long a move to another group may take.
-const GIVE_US: u64 = 30_000_000;
+const TRANSFER_TIMEOUT_US: u64 = 30_000_000;
 /// How long a holder may take.
-const HOLDER_LIMIT: Duration = Duration::from_secs(5);
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl PublisherArgs {
     /// Publishes an object as a quorum of the group has it. Returns the bytes that it took, and whether nothing is left to be done.
     pub(super) async fn publish(&self, clock: &dyn Clock, id: &ObjectId) -> (u64, bool) {
         // A step that changes nothing: what it answers is true, also of what no client can read here.
-        let look = RegisterOrder::Home(HomeStep::Refuse { epoch: HomeEpoch::NONE });
-        let deadline = clock.monotonic().plus_us(READ_US);
+        let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
+        let deadline = clock.monotonic().plus_us(READ_TIMEOUT_US);
         let trace = TraceContext::default();
-        let looked = self.rounds.run(id.clone(), look, trace, deadline).await;
-        let RegisterOutcome::Stands(standing) = looked else { return (0, false) };
-        let heir = self.own.view.load().group().and_then(|table| table.closing.clone());
-        if let Some(heir) = heir {
-            return (0, self.give_away(clock, id, Farewell::of(&standing), heir.into()).await);
+        let outcome = self.registers.run(id.clone(), query, trace, deadline).await;
+        let RegisterOutcome::Ownership(state) = outcome else { return (0, false) };
+        let successor = self.own.view.load().group().and_then(|table| table.draining_into.clone());
+        if let Some(successor) = successor {
+            return (
+                0,
+                self.transfer_out(clock, id, DrainTask::from_state(&state), successor.into()).await,
+            );
         }
-        if matches!(standing.tenure.stance, Stance::Sealed { .. }) {
+        if matches!(state.ownership.phase, OwnershipPhase::Sealed { .. }) {
             // On its way it is nobody's to publish, and its holders may not know of it yet.
             return (0, false);
         }
-        let deed = self.own.log.borrow().deed.clone();
-        let Some(deed) = deed else { return (0, false) };
-        let (group, at) = (deed.group().into(), clock.wall());
-        let Some(record) = record_of(id, group, *standing, at, (self.mode, self.inline_bytes))
+        let credentials = self.own.log.borrow().credentials.clone();
+        let Some(credentials) = credentials else { return (0, false) };
+        let (group, at) = (credentials.group().into(), clock.wall());
+        let Some(record) = build_record(id, group, *state, at, (self.mode, self.inline_bytes))
         else {
             return (0, true);
         };
-        let (home, shorter) = (record.entry.clone(), record.without_value());
-        let request = |record: Record| {
-            let entry = ObjectEntry { id: id.clone(), entry: record.entry.clone() };
-            let (entry, record) = Signed::new(entry, &deed).zip(Signed::new(record, &deed))?;
-            Some(HolderRequest::Publish { entry, record: Box::new(record) })
+        let (home, shorter) = (record.claim.clone(), record.without_value());
+        let request = |record: PublishedObject| {
+            let claim = ObjectClaim { id: id.clone(), claim: record.claim.clone() };
+            let (claim, record) =
+                Signed::new(claim, &credentials).zip(Signed::new(record, &credentials))?;
+            Some(HolderRequest::Publish { claim, record: Box::new(record) })
         };
         let Some(whole) = request(record) else { return (0, false) };
         let (holders, reserves) = (self.holders.closest(id).await, self.reserves(id));
         let nodes = [&holders[..], &reserves].concat();
-        let (mut answers, mut bytes) =
-            (self.tell_all(&nodes, &whole).await, self.cost(&nodes, &whole));
+        let (mut responses, mut bytes) =
+            (self.send_to_all(&nodes, &whole).await, self.cost_bytes(&nodes, &whole));
         // Whoever has no room for the value remembers where it is.
-        let is_refused =
-            |(_, answer): &(_, _)| matches!(answer, HolderAnswer::Refused { fault: None, .. });
-        let full: Vec<_> =
-            answers.iter().filter(|answer| is_refused(answer)).map(|(node, _)| *node).collect();
+        let is_refused = |(_, response): &(_, _)| {
+            matches!(response, HolderResponse::Refused { fault: None, .. })
+        };
+        let full: Vec<_> = responses
+            .iter()
+            .filter(|response| is_refused(response))
+            .map(|(node, _)| *node)
+            .collect();
         if !full.is_empty()
             && let Some(shorter) = shorter.and_then(request)
         {
-            answers.retain(|answer| !is_refused(answer));
-            answers.extend(self.tell_all(&full, &shorter).await);
-            bytes += self.cost(&full, &shorter);
+            responses.retain(|response| !is_refused(response));
+            responses.extend(self.send_to_all(&full, &shorter).await);
+            bytes += self.cost_bytes(&full, &shorter);
         }
         // A reserve that is away is not waited for: claims ask the holders alone.
-        let answers = answers.iter().filter(|(node, _)| holders.contains(node));
-        let answers = answers.map(|(_, answer)| answer);
-        let PublicationEnd { is_done, rival } = PublicationEnd::of(&home, holders.len(), answers);
+        let responses = responses.iter().filter(|(node, _)| holders.contains(node));
+        let responses = responses.map(|(_, response)| response);
+        let PublishOutcome { is_done, rival } =
+            PublishOutcome::from_responses(&home, holders.len(), responses);
         if let Some(rival) = rival {
-            self.rounds.compare(id.clone(), rival);
+            self.registers.check_fork(id.clone(), rival);
         }
         (bytes, is_done)
     }
 
     /// Returns who is to have a copy of an object besides its holders, for these may all go with this group.
     fn reserves(&self, id: &ObjectId) -> Vec<NodeId> {
-        let (view, roster) = (self.own.view.load(), self.holders.roster());
-        let roster = Arc::clone(&roster.borrow());
+        let (view, known_peers) = (self.own.view.load(), self.holders.known_peers());
+        let known_peers = Arc::clone(&known_peers.borrow());
         let is_member = |node: &NodeId| view.members().any(|member| member.node == *node);
-        roster.reserves(id, is_member)
+        known_peers.extra_holders(id, is_member)
     }
 
     /// Gives an object away, for the group ends (home rule 19). Returns whether nothing is left to be done about it.
-    async fn give_away(
+    async fn transfer_out(
         &self,
         clock: &dyn Clock,
         id: &ObjectId,
-        left: Farewell,
-        heir: GroupName,
+        task: DrainTask,
+        successor: GroupName,
     ) -> bool {
-        if left.is_here {
-            let deadline = clock.monotonic().plus_us(GIVE_US);
-            let gone = self.rounds.give_away(id.clone(), heir, TraceContext::default(), deadline);
+        if task.needs_transfer {
+            let deadline = clock.monotonic().plus_us(TRANSFER_TIMEOUT_US);
+            let gone =
+                self.registers.transfer(id.clone(), successor, TraceContext::default(), deadline);
             if !gone.await {
                 return false;
             }
         }
-        if left.is_owed {
-            self.rounds.settle(vec![id.clone()]);
+        if task.has_receipts {
+            self.registers.release_receipts(vec![id.clone()]);
         }
-        !left.is_owed
+        !task.has_receipts
     }
 
     /// Hands over what this node holds of an object. Returns what is left to be done, and the bytes that it took.
-    pub(super) async fn hand_over(&self, mut legacy: Legacy) -> (Legacy, u64) {
-        let (store, id) = (self.store.clone(), legacy.id.clone());
-        let page = match tokio::task::spawn_blocking(move || store.page(&id)).await {
+    pub(super) async fn hand_off(&self, mut handoff: HandoffRecord) -> (HandoffRecord, u64) {
+        let (store, id) = (self.store.clone(), handoff.id.clone());
+        let page = match tokio::task::spawn_blocking(move || store.location_record(&id)).await {
             Ok(Ok(Some(page))) => page,
             // There is nothing any more.
-            Ok(Ok(None)) => return (Legacy { to: Vec::new(), ..legacy }, 0),
-            _ => return (legacy, 0),
+            Ok(Ok(None)) => return (HandoffRecord { to: Vec::new(), ..handoff }, 0),
+            _ => return (handoff, 0),
         };
-        let record = page.record.filter(|_| legacy.with_record);
-        let request = HolderRequest::HandOver { entries: page.entries, record };
-        let bytes = self.cost(&legacy.to, &request);
-        let answers = self.tell_all(&legacy.to, &request).await;
+        let record = page.record.filter(|_| handoff.with_record);
+        let request = HolderRequest::Handoff { claims: page.claims, record };
+        let bytes = self.cost_bytes(&handoff.to, &request);
+        let responses = self.send_to_all(&handoff.to, &request).await;
         // One that refuses would do so again.
-        legacy.to.retain(|node| answers.iter().all(|(answered, _)| answered != node));
-        (legacy, bytes)
+        handoff.to.retain(|node| responses.iter().all(|(responder, _)| responder != node));
+        (handoff, bytes)
     }
 
-    async fn tell_all(
+    async fn send_to_all(
         &self,
         nodes: &[NodeId],
         request: &HolderRequest,
-    ) -> Vec<(NodeId, HolderAnswer)> {
-        let tell = async |node: NodeId| {
-            let answer = self.holders.ask(node, request.clone(), HOLDER_LIMIT).await;
-            if let Err(reason) | Ok(HolderAnswer::Refused { reason, .. }) = &answer {
+    ) -> Vec<(NodeId, HolderResponse)> {
+        let send = async |node: NodeId| {
+            let response = self.holders.ask(node, request.clone(), HOLDER_TIMEOUT).await;
+            if let Err(reason) | Ok(HolderResponse::Refused { reason, .. }) = &response {
                 tracing::debug!(holder = %node, object = ?request.id(), reason, "a holder does not take it");
             }
-            Some((node, answer.ok()?))
+            Some((node, response.ok()?))
         };
-        join_all(nodes.iter().map(|node| tell(*node))).await.into_iter().flatten().collect()
+        join_all(nodes.iter().map(|node| send(*node))).await.into_iter().flatten().collect()
     }
 
     /// What it takes to tell this to nodes; nothing for this one.
-    fn cost(&self, nodes: &[NodeId], request: &HolderRequest) -> u64 {
+    fn cost_bytes(&self, nodes: &[NodeId], request: &HolderRequest) -> u64 {
         let me = self.own.view.load().this.node;
         let others = nodes.iter().filter(|node| **node != me).count();
-        (others * bytes_of(request)) as u64
+        (others * estimated_size_bytes(request)) as u64
     }
 }

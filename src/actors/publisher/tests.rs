@@ -12,17 +12,17 @@ use parking_lot::Mutex;
 
 use nomad_core::{
     group::{
-        deed::{GroupDeed, certificate},
+        deed::{GroupCredentials, certificate_payload},
         log_state::LogState,
-        membership::name_of,
-        table::{GroupTable, Seat},
+        membership::group_name,
+        table::{GroupTable, MemberEntry},
         view::{Founder, View},
     },
     home::{
-        GroupName, Standing, Tenure,
-        holder::{HolderPage, answer},
-        message::{Entry, HolderAnswer, HolderRequest, RecordCopy, WordFault},
-        roster::{Keepers, holders_among},
+        GroupName, Ownership, OwnershipState,
+        holder::{LocationRecord, handle_request},
+        message::{HolderRequest, HolderResponse, HomeClaim, PublishedValue, StatementError},
+        roster::{HolderReadSet, holders_among},
     },
     model::{
         node_id::NodeId,
@@ -30,18 +30,18 @@ use nomad_core::{
         time::{MonotonicUs, UnixSecs},
         trace::TraceContext,
     },
-    register::{RegisterOrder, RegisterOutcome, Value},
+    register::{RegisterOp, RegisterOutcome, Value},
 };
 use nomad_ports::{Clock, ObjectStore as _, holders::HolderTraffic};
 use nomad_storage::MemoryStore;
 
 use super::*;
 use crate::{
-    Kit,
-    group_view::Published,
+    ActorSystem,
+    group_view::ViewCell,
     shell::worker,
-    supervisor::{Root, nested},
-    test_kit::kit,
+    supervisor::{RootSupervisor, nested},
+    test_kit::test_system,
 };
 
 fn node(n: u8) -> NodeId {
@@ -52,10 +52,10 @@ fn key(n: u8) -> Keypair {
     Keypair::from(SecretKey::try_from_bytes([n; 32]).unwrap())
 }
 
-fn deed() -> GroupDeed {
+fn test_credentials() -> GroupCredentials {
     let public = key(101).public().to_bytes();
-    let signature = key(1).sign(&certificate(&name_of(&node(1), 1), &public));
-    GroupDeed { founder: node(1), claim: 1, secret: [101; 32], signature }
+    let signature = key(1).sign(&certificate_payload(&group_name(&node(1), 1), &public));
+    GroupCredentials { founder: node(1), incarnation: 1, secret: [101; 32], signature }
 }
 
 fn id(text: &str) -> ObjectId {
@@ -63,37 +63,37 @@ fn id(text: &str) -> ObjectId {
 }
 
 /// All holders of the network. Each keeps its pages.
-struct Network {
+struct FakeHolders {
     nodes: Vec<NodeId>,
-    pages: Mutex<BTreeMap<(NodeId, ObjectId), HolderPage>>,
+    pages: Mutex<BTreeMap<(NodeId, ObjectId), LocationRecord>>,
     silent: Mutex<BTreeSet<NodeId>>,
-    roster: watch::Sender<Arc<Roster>>,
+    known_peers: watch::Sender<Arc<KnownPeers>>,
     clock: Arc<dyn Clock>,
 }
 
-impl Network {
+impl FakeHolders {
     fn holders_of(&self, id: &ObjectId) -> Vec<NodeId> {
         holders_among(id, self.nodes.iter().copied())
     }
 
     /// Returns the copies that there are.
-    fn copies(&self, id: &ObjectId) -> Vec<RecordCopy> {
+    fn copies(&self, id: &ObjectId) -> Vec<PublishedValue> {
         let pages = self.pages.lock();
         let pages = pages.iter().filter(|((_, of), _)| of == id);
-        pages.filter_map(|(_, page)| Some(page.record.as_ref()?.word.copy.clone())).collect()
+        pages.filter_map(|(_, page)| Some(page.record.as_ref()?.payload.copy.clone())).collect()
     }
 }
 
-impl Holders for Network {
+impl Holders for FakeHolders {
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>> {
         std::future::ready(self.holders_of(id)).boxed()
     }
 
-    fn are_new(&self, _: &ObjectId) -> bool {
+    fn recently_changed(&self, _: &ObjectId) -> bool {
         false
     }
 
-    fn keepers(&self, _: &ObjectId) -> BoxFuture<'static, Keepers> {
+    fn copy_holders(&self, _: &ObjectId) -> BoxFuture<'static, HolderReadSet> {
         unreachable!("who publishes reads nothing")
     }
 
@@ -102,28 +102,28 @@ impl Holders for Network {
         node: NodeId,
         request: HolderRequest,
         _: Duration,
-    ) -> BoxFuture<'static, Result<HolderAnswer, String>> {
+    ) -> BoxFuture<'static, Result<HolderResponse, String>> {
         assert_eq!(request.check(), Ok(()));
-        let answered = if self.silent.lock().contains(&node) {
+        let result = if self.silent.lock().contains(&node) {
             Err("it is silent".to_owned())
         } else {
             let mut pages = self.pages.lock();
             let page = pages.entry((node, request.id().unwrap().clone())).or_default();
-            let (answer, next) = answer(self.clock.wall(), page, &request, &[]);
+            let (response, next) = handle_request(self.clock.wall(), page, &request, &[]);
             if let Some(next) = next {
                 *page = next;
             }
-            Ok(answer)
+            Ok(response)
         };
-        std::future::ready(answered).boxed()
+        std::future::ready(result).boxed()
     }
 
-    fn doubt(&self, node: NodeId, fault: WordFault) {
+    fn report_invalid(&self, node: NodeId, fault: StatementError) {
         panic!("{node}: {fault}");
     }
 
-    fn roster(&self) -> watch::Receiver<Arc<Roster>> {
-        self.roster.subscribe()
+    fn known_peers(&self) -> watch::Receiver<Arc<KnownPeers>> {
+        self.known_peers.subscribe()
     }
 
     fn traffic(&self) -> HolderTraffic {
@@ -132,13 +132,13 @@ impl Holders for Network {
 }
 
 /// Says of every object that it is here, under the first number.
-struct Registers;
+struct FakeRegisters;
 
-impl Rounds for Registers {
+impl RegisterClient for FakeRegisters {
     fn run(
         &self,
         id: ObjectId,
-        _: RegisterOrder,
+        _: RegisterOp,
         _: TraceContext,
         _: MonotonicUs,
     ) -> BoxFuture<'static, RegisterOutcome> {
@@ -153,17 +153,17 @@ impl Rounds for Registers {
             checksum: None,
             position: None,
         };
-        let value = Value::Live(object.sealed());
-        let tenure = Tenure::of(&value);
-        let standing = Standing { value, tenure, named: Vec::new() };
-        std::future::ready(RegisterOutcome::Stands(Box::new(standing))).boxed()
+        let value = Value::Live(object.with_checksum());
+        let ownership = Ownership::implicit(&value);
+        let state = OwnershipState { value, ownership, idempotency_records: Vec::new() };
+        std::future::ready(RegisterOutcome::Ownership(Box::new(state))).boxed()
     }
 
     fn watermark(&self) -> BoxFuture<'static, Option<Version>> {
         std::future::ready(None).boxed()
     }
 
-    fn give_away(
+    fn transfer(
         &self,
         _: ObjectId,
         _: GroupName,
@@ -173,125 +173,127 @@ impl Rounds for Registers {
         std::future::ready(true).boxed()
     }
 
-    fn settle(&self, _: Vec<ObjectId>) {}
+    fn release_receipts(&self, _: Vec<ObjectId>) {}
 
-    fn compare(&self, _: ObjectId, _: Entry) {}
+    fn check_fork(&self, _: ObjectId, _: HomeClaim) {}
 }
 
-struct Bench {
-    network: Arc<Network>,
+struct Harness {
+    network: Arc<FakeHolders>,
     store: Arc<MemoryStore>,
-    gauge: Arc<PublisherGauge>,
-    publications: Publications,
+    status_cell: Arc<PublisherStatus>,
+    handle: PublisherHandle,
     from: Arc<str>,
-    root: Root,
+    root: RootSupervisor,
 }
 
-impl Bench {
-    async fn start(is_open: bool) -> Self {
-        let kit: Kit = kit();
+impl Harness {
+    async fn start(is_federated: bool) -> Self {
+        let system: ActorSystem = test_system();
         let nodes: Vec<_> = (1..=8).map(node).collect();
-        let network = Arc::new(Network {
-            roster: watch::Sender::new(Arc::new(Roster::new(node(1), nodes.clone()))),
+        let network = Arc::new(FakeHolders {
+            known_peers: watch::Sender::new(Arc::new(KnownPeers::new(node(1), nodes.clone()))),
             nodes,
             pages: Mutex::default(),
             silent: Mutex::default(),
-            clock: Arc::clone(&kit.clock),
+            clock: Arc::clone(&system.clock),
         });
-        let store = Arc::new(MemoryStore::new(Arc::clone(&kit.clock)));
-        let deed = deed();
+        let store = Arc::new(MemoryStore::new(Arc::clone(&system.clock)));
+        let credentials = test_credentials();
         let mut founder = Founder::example(1);
         founder.this.node = node(1);
-        let mut view = View::founded(deed.group(), &founder);
-        if is_open {
-            let seat = Seat { member: founder.this.clone(), claim: 1, permanent: false };
-            let table = GroupTable::found_beside(deed.group(), seat, founder.settings, 5);
+        let mut view = View::founded(credentials.group(), &founder);
+        if is_federated {
+            let entry =
+                MemberEntry { member: founder.this.clone(), incarnation: 1, permanent: false };
+            let table =
+                GroupTable::found_federated(credentials.group(), entry, founder.settings, 5);
             view.table = Some(Arc::new(table));
         }
-        let view = Published::new(view);
-        let log = LogState { deed: Some(Arc::new(deed)), ..LogState::default() };
-        let gauge = Arc::<PublisherGauge>::default();
+        let view = ViewCell::new(view);
+        let log = LogState { credentials: Some(Arc::new(credentials)), ..LogState::default() };
+        let status_cell = Arc::<PublisherStatus>::default();
         let args = PublisherArgs {
             store: store.clone(),
             holders: network.clone(),
-            rounds: Arc::new(Registers),
-            own: OwnGroup { view: Arc::clone(&view), log: watch::channel(log).1 },
+            registers: Arc::new(FakeRegisters),
+            own: LocalGroup { view: Arc::clone(&view), log: watch::channel(log).1 },
             mode: OverlayMode::Full,
             inline_bytes: 10,
             bandwidth: 1 << 20,
-            gauge: Arc::clone(&gauge),
+            status: Arc::clone(&status_cell),
         };
-        let (publisher, spec) = worker::<PublisherActor>(&kit, "publisher", "network", args);
-        let publications = Publications::default();
-        publications.lead_to(publisher, view);
-        let children = vec![nested(&kit, "network", "node", vec![spec])];
-        let root = Root::start(&kit, "node", children).await.unwrap();
-        Self { network, store, gauge, publications, from: "test".into(), root }
+        let (publisher, spec) = worker::<PublisherActor>(&system, "publisher", "network", args);
+        let handle = PublisherHandle::default();
+        handle.bind(publisher, view);
+        let children = vec![nested(&system, "network", "node", vec![spec])];
+        let root = RootSupervisor::start(&system, "node", children).await.unwrap();
+        Self { network, store, status_cell, handle, from: "test".into(), root }
     }
 
     async fn confirm(&self, id: &ObjectId) -> bool {
-        self.publications.confirm(&self.from, Context::default(), id).await
+        self.handle.confirm(&self.from, RequestContext::default(), id).await
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_has_changed_is_at_its_holders_within_five_seconds() {
-    let bench = Bench::start(true).await;
+async fn change_reaches_holders_within_five_seconds() {
+    let harness = Harness::start(true).await;
     let (short, long) = (id("short"), id("a-long-value"));
     for id in [&short, &long] {
-        bench.publications.changed(&bench.from, id);
+        harness.handle.changed(&harness.from, id);
     }
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let copies = bench.network.copies(&short);
+    let copies = harness.network.copies(&short);
     assert_eq!(copies.len(), 5);
-    assert!(copies.iter().all(|copy| matches!(copy, RecordCopy::Whole(of) if of.id == short)));
-    assert_eq!(bench.network.copies(&long), vec![RecordCopy::Pointer { len_bytes: 12 }; 5]);
-    assert_eq!(bench.gauge.figures.read().published, 2);
-    bench.root.stop().await;
+    assert!(copies.iter().all(|copy| matches!(copy, PublishedValue::Whole(of) if of.id == short)));
+    assert_eq!(harness.network.copies(&long), vec![PublishedValue::Pointer { len_bytes: 12 }; 5]);
+    assert_eq!(harness.status_cell.stats.read().published, 2);
+    harness.root.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_confirmed_only_once_four_of_five_have_it_and_alone_at_once() {
-    let bench = Bench::start(true).await;
+async fn confirm_needs_four_holders_unless_standalone() {
+    let harness = Harness::start(true).await;
     let a = id("a");
-    let holders = bench.network.holders_of(&a);
-    bench.network.silent.lock().extend(&holders[..2]);
-    assert!(!bench.confirm(&a).await);
-    bench.network.silent.lock().remove(&holders[0]);
-    assert!(bench.confirm(&a).await);
-    bench.root.stop().await;
-    let alone = Bench::start(false).await;
-    assert!(alone.confirm(&a).await);
-    alone.publications.changed(&alone.from, &a);
+    let holders = harness.network.holders_of(&a);
+    harness.network.silent.lock().extend(&holders[..2]);
+    assert!(!harness.confirm(&a).await);
+    harness.network.silent.lock().remove(&holders[0]);
+    assert!(harness.confirm(&a).await);
+    harness.root.stop().await;
+    let standalone = Harness::start(false).await;
+    assert!(standalone.confirm(&a).await);
+    standalone.handle.changed(&standalone.from, &a);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert!(alone.network.copies(&a).is_empty());
-    alone.root.stop().await;
+    assert!(standalone.network.copies(&a).is_empty());
+    standalone.root.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_hands_over_to_the_node_that_comes_after_one_that_has_gone() {
-    let bench = Bench::start(true).await;
+async fn holder_hands_off_when_another_holder_leaves() {
+    let harness = Harness::start(true).await;
     let held = (0..).map(|n| id(&format!("o{n}")));
-    let mut held = held.filter(|id| bench.network.holders_of(id)[0] == node(1));
-    let (kept, gone) = (held.next().unwrap(), bench.network.nodes.clone());
+    let mut held = held.filter(|id| harness.network.holders_of(id)[0] == node(1));
+    let (object_id, gone) = (held.next().unwrap(), harness.network.nodes.clone());
     // What this node holds of an object of its own group, as any other holder would.
-    assert!(bench.confirm(&kept).await);
-    let page = bench.network.pages.lock()[&(node(1), kept.clone())].clone();
-    let request = HolderRequest::HandOver { entries: page.entries, record: page.record };
+    assert!(harness.confirm(&object_id).await);
+    let page = harness.network.pages.lock()[&(node(1), object_id.clone())].clone();
+    let request = HolderRequest::Handoff { claims: page.claims, record: page.record };
     let job = nomad_ports::holders::HolderJob {
         request,
         implied: Vec::new(),
-        done: Box::new(|answer| assert_eq!(answer, Ok(HolderAnswer::Done))),
+        done: Box::new(|response| assert_eq!(response, Ok(HolderResponse::Done))),
     };
-    bench.store.submit(StoreJob::Hold(job));
+    harness.store.submit(StoreJob::Holder(job));
     tokio::time::sleep(Duration::from_secs(15)).await;
-    let last = bench.network.holders_of(&kept)[4];
+    let last = harness.network.holders_of(&object_id)[4];
     let left: Vec<_> = gone.into_iter().filter(|node| *node != last).collect();
-    let heir = holders_among(&kept, left.iter().copied())[4];
-    assert!(!bench.network.pages.lock().contains_key(&(heir, kept.clone())));
-    bench.network.roster.send_replace(Arc::new(Roster::new(node(1), left)));
+    let new_holder = holders_among(&object_id, left.iter().copied())[4];
+    assert!(!harness.network.pages.lock().contains_key(&(new_holder, object_id.clone())));
+    harness.network.known_peers.send_replace(Arc::new(KnownPeers::new(node(1), left)));
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let page = bench.network.pages.lock().get(&(heir, kept)).cloned();
+    let page = harness.network.pages.lock().get(&(new_holder, object_id)).cloned();
     assert!(page.is_some_and(|page| page.record.is_some()));
-    bench.root.stop().await;
+    harness.root.stop().await;
 }

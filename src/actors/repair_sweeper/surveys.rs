@@ -2,133 +2,142 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{RepairNews, RepairSweeper, SweeperCx, store_work};
+use super::{RepairCompletion, RepairSweeper, SweeperCx, store_work};
 use crate::shell::Reply;
 use nomad_core::{
-    machine::{NoAnswer, Ticket},
+    machine::{NoResponse, Ticket},
     model::{node_id::NodeId, time::MonotonicUs},
-    repair::{RepairAnswer, RepairEvent, Scope, Survey, digest::Sum},
+    repair::{RegisterScan, RepairEvent, RepairResponse, RepairScope, digest::Sum},
 };
 use nomad_ports::ObjectStore;
 
 /// For how long a pass is good enough while objects are written: each difference is looked at again before it is repaired.
-const FRESH_US: u64 = 5_000_000;
+const MAX_AGE_US: u64 = 5_000_000;
 /// The most that wait for a pass.
 const WAITING_MAX: usize = 256;
 
 /// A pass.
 #[derive(Debug, Clone)]
-pub struct Surveyed {
-    scope: Scope,
+pub struct CompletedScan {
+    scope: RepairScope,
     alive: BTreeSet<NodeId>,
     /// How much had been written when it began.
     writes: u64,
-    begun: MonotonicUs,
-    survey: Result<Survey, NoAnswer>,
+    started_at: MonotonicUs,
+    scan: Result<RegisterScan, NoResponse>,
 }
 
 /// Who waits for a pass.
 #[derive(Debug)]
-pub(super) enum SurveyWaiter {
+pub(super) enum ScanWaiter {
     /// This node's own repair.
-    Core(Ticket),
+    Local(Ticket),
     /// Another member, which compares. It asked at this time.
-    Member { from: NodeId, asked: MonotonicUs, root: Sum, reply: Reply<RepairAnswer> },
+    Member { from: NodeId, requested_at: MonotonicUs, root: Sum, reply: Reply<RepairResponse> },
 }
 
 /// The passes.
 #[derive(Debug, Default)]
-pub(super) struct Surveys {
-    last: Option<Surveyed>,
+pub(super) struct ScanCache {
+    last: Option<CompletedScan>,
     is_running: bool,
-    waiting: Vec<(Scope, BTreeSet<NodeId>, SurveyWaiter)>,
+    waiting: Vec<(RepairScope, BTreeSet<NodeId>, ScanWaiter)>,
 }
 
 fn writes(store: &dyn ObjectStore) -> u64 {
-    let counts = store.counts();
+    let counts = store.stats();
     counts.writes.wrapping_add(counts.register_writes)
 }
 
 impl RepairSweeper {
     /// Has somebody get a pass: the last one, if that holds.
-    pub(super) fn survey(
+    pub(super) fn request_scan(
         &mut self,
         cx: &SweeperCx<'_>,
-        scope: Scope,
+        scope: RepairScope,
         alive: BTreeSet<NodeId>,
-        waiter: SurveyWaiter,
+        waiter: ScanWaiter,
     ) {
-        let now = cx.kit.clock.monotonic();
+        let now = cx.system.clock.monotonic();
         let written = writes(&*self.args.store);
-        let holds = |last: &&Surveyed| {
-            let is_fresh = last.writes == written || now.since(last.begun) < FRESH_US;
-            last.scope == scope && last.alive == alive && last.survey.is_ok() && is_fresh
+        let is_reusable = |last: &&CompletedScan| {
+            let is_fresh = last.writes == written || now.since(last.started_at) < MAX_AGE_US;
+            last.scope == scope && last.alive == alive && last.scan.is_ok() && is_fresh
         };
-        if let Some(last) = self.surveys.last.as_ref().filter(holds) {
-            let survey = last.survey.clone();
-            return self.hand_over(cx, waiter, survey);
+        if let Some(last) = self.scans.last.as_ref().filter(is_reusable) {
+            let scan = last.scan.clone();
+            return self.deliver_scan(cx, waiter, scan);
         }
-        if self.surveys.waiting.len() >= WAITING_MAX {
-            return self.hand_over(cx, waiter, Err(NoAnswer));
+        if self.scans.waiting.len() >= WAITING_MAX {
+            return self.deliver_scan(cx, waiter, Err(NoResponse));
         }
-        self.surveys.waiting.push((scope, alive, waiter));
-        self.begin(cx);
+        self.scans.waiting.push((scope, alive, waiter));
+        self.start_next_scan(cx);
     }
 
-    fn begin(&mut self, cx: &SweeperCx<'_>) {
-        let Some((scope, alive, _)) =
-            self.surveys.waiting.first().filter(|_| !self.surveys.is_running)
+    fn start_next_scan(&mut self, cx: &SweeperCx<'_>) {
+        let Some((scope, alive, _)) = self.scans.waiting.first().filter(|_| !self.scans.is_running)
         else {
             return;
         };
-        self.surveys.is_running = true;
+        self.scans.is_running = true;
         let (scope, alive) = (scope.clone(), alive.clone());
         let store = Arc::clone(&self.args.store);
-        let (begun, writes) = (cx.kit.clock.monotonic(), writes(&*store));
+        let (started_at, writes) = (cx.system.clock.monotonic(), writes(&*store));
         let of = (scope.clone(), alive.clone());
-        let news = move |survey| {
+        let completion = move |scan| {
             let (scope, alive) = of.clone();
-            RepairNews::Surveyed(Box::new(Surveyed { scope, alive, writes, begun, survey }))
+            RepairCompletion::Scanned(Box::new(CompletedScan {
+                scope,
+                alive,
+                writes,
+                started_at,
+                scan,
+            }))
         };
-        self.driver.read(cx, move || store_work::survey(&*store, &scope, &alive), news);
+        self.driver.spawn_blocking(
+            cx,
+            move || store_work::scan(&*store, &scope, &alive),
+            completion,
+        );
     }
 
-    pub(super) fn on_surveyed(&mut self, cx: &SweeperCx<'_>, surveyed: Surveyed) {
-        self.surveys.is_running = false;
-        let waiting = std::mem::take(&mut self.surveys.waiting);
+    pub(super) fn on_scanned(&mut self, cx: &SweeperCx<'_>, completed: CompletedScan) {
+        self.scans.is_running = false;
+        let waiting = std::mem::take(&mut self.scans.waiting);
         for (scope, alive, waiter) in waiting {
-            if scope == surveyed.scope && alive == surveyed.alive {
-                self.hand_over(cx, waiter, surveyed.survey.clone());
+            if scope == completed.scope && alive == completed.alive {
+                self.deliver_scan(cx, waiter, completed.scan.clone());
             } else {
-                self.surveys.waiting.push((scope, alive, waiter));
+                self.scans.waiting.push((scope, alive, waiter));
             }
         }
-        self.surveys.last = Some(surveyed);
-        self.begin(cx);
+        self.scans.last = Some(completed);
+        self.start_next_scan(cx);
     }
 
-    fn hand_over(
+    fn deliver_scan(
         &mut self,
         cx: &SweeperCx<'_>,
-        waiter: SurveyWaiter,
-        survey: Result<Survey, NoAnswer>,
+        waiter: ScanWaiter,
+        scan: Result<RegisterScan, NoResponse>,
     ) {
         match waiter {
-            SurveyWaiter::Core(ticket) => {
+            ScanWaiter::Local(ticket) => {
                 // As a message: the core is in the middle of a step.
-                let event = RepairNews::Event(RepairEvent::Surveyed(ticket, survey));
-                self.driver.tell(cx, event);
+                let event = RepairCompletion::Event(RepairEvent::Scanned(ticket, scan));
+                self.driver.complete_now(cx, event);
             }
-            SurveyWaiter::Member { from, asked, root, reply } => {
-                let shared = survey.ok().and_then(|mut survey| survey.shared.remove(&from));
+            ScanWaiter::Member { from, requested_at, root, reply } => {
+                let shared = scan.ok().and_then(|mut scan| scan.shared.remove(&from));
                 if shared.as_ref().is_some_and(|digest| digest.root() == root) {
-                    let event = RepairEvent::Matched(from, asked);
-                    self.driver.tell(cx, RepairNews::Event(event));
+                    let event = RepairEvent::Matched(from, requested_at);
+                    self.driver.complete_now(cx, RepairCompletion::Event(event));
                 }
                 reply.send(match shared {
-                    None => RepairAnswer::Later,
-                    Some(digest) if digest.root() == root => RepairAnswer::Equal,
-                    Some(digest) => RepairAnswer::Buckets(digest.buckets().to_vec()),
+                    None => RepairResponse::Busy,
+                    Some(digest) if digest.root() == root => RepairResponse::Equal,
+                    Some(digest) => RepairResponse::Buckets(digest.buckets().to_vec()),
                 });
             }
         }

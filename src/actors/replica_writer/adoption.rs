@@ -5,12 +5,13 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 use tracing::{info, warn};
 
 use super::{
-    AdoptionPlan, ReplicaWriter, STORE_PAUSE_US, ShardCommit, WriterCx, WriterNews, WriterState,
-    carrying::{carry, forced_without},
+    ReconfigurationPlan, ReplicaWriter, STORE_RETRY_DELAY_US, ShardCommit, WriterCompletion,
+    WriterCx, WriterState,
+    carrying::{forced_configurations, salvage},
 };
 use nomad_core::{
     group::{
-        table::{Configuration, GroupClaim, GroupTable},
+        table::{Configuration, GroupIncarnation, GroupTable},
         view::View,
     },
     model::{
@@ -19,125 +20,135 @@ use nomad_core::{
         object::{ObjectId, Version},
     },
     register::{
-        Ballot, Home, RegisterEvent, RegisterFate, RegisterOptions, RegisterOutcome, Registers,
-        ShardState, fate, in_turn, is_forced,
+        Ballot, RegisterEvent, RegisterFate, RegisterOptions, RegisterOutcome, Registers,
+        ShardOwner, ShardState, fate, is_forced, rescan_order,
     },
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 
 /// How many registers are read at a time.
-const PAGE: usize = 1_000;
+const PAGE_SIZE: usize = 1_000;
 /// How many objects that have lost their majority are named in the log, of each shard.
-const NAMED_MAX: usize = 100;
+const LOGGED_IDS_MAX: usize = 100;
 /// The longest that a worker waits for the clock to pass the versions that an earlier process may have given.
-const AHEAD_US_MAX: u64 = 1_000_000;
+const CLOCK_WAIT_US_MAX: u64 = 1_000_000;
 
 impl ReplicaWriter {
     /// Takes in what the node knows of its group.
-    pub(super) fn on_view(&mut self, cx: &WriterCx<'_>) {
-        self.refuse_late(cx);
+    pub(super) fn on_view_changed(&mut self, cx: &WriterCx<'_>) {
+        self.expire_deferred(cx);
         let view = self.args.view.load_full();
         let this = view.this.node;
         let table = view.group();
-        let bond = table.and_then(|table| table.claim_of(&this));
-        let (Some(table), Some(bond)) = (table, bond) else {
-            self.refuse_early();
-            if self.driver.core().is_some() {
-                self.start_over(cx, &RegisterOutcome::NotReady);
+        let membership = table.and_then(|table| table.incarnation_of(&this));
+        let (Some(table), Some(membership)) = (table, membership) else {
+            self.refuse_deferred();
+            if self.driver.machine().is_some() {
+                self.reset(cx, &RegisterOutcome::NotReady);
             }
             return;
         };
-        match &self.standing {
-            WriterState::Working(of) if *of == bond => {
-                self.say_lease(cx, &view);
-                let adopted = self.driver.core().as_ref().and_then(Registers::epoch).unwrap_or(0);
-                let chain = newer(table, adopted);
+        match &self.state {
+            WriterState::Active(of) if *of == membership => {
+                self.sync_lease(cx, &view);
+                let installed_epoch =
+                    self.driver.machine().as_ref().and_then(Registers::epoch).unwrap_or(0);
+                let chain = configurations_after(table, installed_epoch);
                 if !chain.is_empty() {
                     self.step(cx, RegisterEvent::Configured { chain });
-                    self.begin_early(cx);
+                    self.begin_deferred(cx);
                 }
             }
             WriterState::Clearing => {}
             _ => {
-                self.start_over(cx, &RegisterOutcome::NotReady);
-                self.take_up(cx, this, table, bond);
+                self.reset(cx, &RegisterOutcome::NotReady);
+                self.open_shard(cx, this, table, membership);
             }
         }
     }
 
     /// Tells the registers until when this node takes part (rule 14).
-    fn say_lease(&mut self, cx: &WriterCx<'_>, view: &View) {
+    fn sync_lease(&mut self, cx: &WriterCx<'_>, view: &View) {
         let until = view.lease;
-        if self.driver.core().as_ref().is_some_and(|core| core.lease() != until) {
+        if self.driver.machine().as_ref().is_some_and(|machine| machine.lease() != until) {
             self.step(cx, RegisterEvent::Leased { until });
         }
     }
 
     /// Ends what has waited too long for the registers: nothing of it has begun. Looks again when the next one is late.
-    pub(super) fn refuse_late(&mut self, cx: &WriterCx<'_>) {
-        let now = cx.kit.clock.monotonic();
-        for late in self.early.extract_if(.., |early| early.round <= now) {
+    pub(super) fn expire_deferred(&mut self, cx: &WriterCx<'_>) {
+        let now = cx.system.clock.monotonic();
+        for late in self.deferred.extract_if(.., |deferred| deferred.round_deadline <= now) {
             late.reply.send(RegisterOutcome::NotReady);
         }
-        if let Some(next) = self.early.iter().map(|early| early.round).min() {
-            self.driver.pause_for(cx, next.since(now));
+        if let Some(next) = self.deferred.iter().map(|deferred| deferred.round_deadline).min() {
+            self.driver.wake_after(cx, next.since(now));
         }
     }
 
-    fn refuse_early(&mut self) {
-        for early in self.early.drain(..) {
-            early.reply.send(RegisterOutcome::NotReady);
+    fn refuse_deferred(&mut self) {
+        for deferred in self.deferred.drain(..) {
+            deferred.reply.send(RegisterOutcome::NotReady);
         }
     }
 
     /// Takes the registers of this shard up, or removes those of another group first.
-    fn take_up(
+    fn open_shard(
         &mut self,
         cx: &WriterCx<'_>,
         this: NodeId,
         table: &Arc<GroupTable>,
-        bond: GroupClaim,
+        membership: GroupIncarnation,
     ) {
-        self.refuse_late(cx);
+        self.expire_deferred(cx);
         if let Some(reason) = self.store_refusal() {
-            for early in self.early.drain(..) {
-                early.reply.send(RegisterOutcome::Declined { reason: reason.clone() });
+            for deferred in self.deferred.drain(..) {
+                deferred.reply.send(RegisterOutcome::Declined { reason: reason.clone() });
             }
-            return self.look_again(cx);
+            return self.retry_later(cx);
         }
         match self.args.store.shard_state(self.args.shard) {
             Err(reason) => {
                 warn!(shard = self.args.shard, %reason, "the registers' state cannot be read");
-                self.look_again(cx);
+                self.retry_later(cx);
             }
-            Ok(Some(state)) if (&state.group, state.claim) != (&bond.group, bond.claim) => {
-                self.clear(cx, this, &state, table);
+            Ok(Some(state))
+                if (&state.group, state.incarnation)
+                    != (&membership.group, membership.incarnation) =>
+            {
+                self.clear_former_membership(cx, this, &state, table);
             }
-            Ok(state) => match self.ahead(cx, state.as_ref()) {
-                Some(ahead_us) => self.driver.pause_for(cx, ahead_us),
-                None => self.work(cx, this, table, bond, state),
+            Ok(state) => match self.clock_wait_us(cx, state.as_ref()) {
+                Some(ahead_us) => self.driver.wake_after(cx, ahead_us),
+                None => self.activate(cx, this, table, membership, state),
             },
         }
     }
 
     /// Returns how long a worker waits that does not know which of the versions reserved for it an earlier process has given: until
     /// the clock has passed them. Otherwise its versions would lead those of other members, and win over later ones.
-    fn ahead(&self, cx: &WriterCx<'_>, state: Option<&ShardState>) -> Option<u64> {
+    fn clock_wait_us(&self, cx: &WriterCx<'_>, state: Option<&ShardState>) -> Option<u64> {
         let reserved = Version { time: state?.version_limit, node: 0 };
-        let ahead_us = hlc::at(reserved).0.saturating_sub(cx.kit.clock.wall().0) * 1_000;
-        let is_unknown = self.args.given.load(Relaxed) == 0;
+        let ahead_us = hlc::to_wall(reserved).0.saturating_sub(cx.system.clock.wall().0) * 1_000;
+        let is_unknown = self.args.last_version_time.load(Relaxed) == 0;
         // A clock that was set back is not waited for.
-        (is_unknown && (1..=AHEAD_US_MAX).contains(&ahead_us)).then_some(ahead_us)
+        (is_unknown && (1..=CLOCK_WAIT_US_MAX).contains(&ahead_us)).then_some(ahead_us)
     }
 
     /// Removes the registers of an earlier membership. Where its group is no more, what they hold goes into the outbox
     /// first; where it goes on without this node, its other members have it, except for what it went on to by force.
-    fn clear(&mut self, cx: &WriterCx<'_>, this: NodeId, state: &ShardState, table: &GroupTable) {
-        self.standing = WriterState::Clearing;
+    fn clear_former_membership(
+        &mut self,
+        cx: &WriterCx<'_>,
+        this: NodeId,
+        state: &ShardState,
+        table: &GroupTable,
+    ) {
+        self.state = WriterState::Clearing;
         let group = &state.group;
-        let is_last = self.args.endings.carries(group, &table.name);
+        let is_last = self.args.former_groups.should_salvage(group, &table.name);
         let forced = match *group == table.name {
-            true => forced_without(this, state.configuration.epoch, table),
+            true => forced_configurations(this, state.configuration.epoch, table),
             false => Vec::new(),
         };
         if !is_last && forced.is_empty() {
@@ -145,83 +156,97 @@ impl ReplicaWriter {
                 shard = self.args.shard,
                 group, "the registers of an earlier membership are removed"
             );
-            return self.keep(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
+            return self.persist(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
         }
         let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
-        let (from, trace) = (Arc::clone(cx.me.name()), cx.cx.trace);
-        let (outbox, owed) = (Arc::clone(&self.args.outbox), self.owed(cx, "Carried"));
+        let (from, trace) = (Arc::clone(cx.me.name()), cx.request.trace);
+        let (outbox, guard) = (Arc::clone(&self.args.outbox), self.completion_guard(cx, "Carried"));
         let group = group.clone();
         tokio::spawn(async move {
             let result = match outbox.get() {
                 Some(outbox) => {
-                    let is_carried =
+                    let should_salvage =
                         |id: &ObjectId| is_last || forced.iter().any(|by| is_forced(id, by));
-                    carry(store, (shard, &group, !is_last), outbox, &from, trace, is_carried).await
+                    salvage(store, (shard, &group, !is_last), outbox, &from, trace, should_salvage)
+                        .await
                 }
                 None => Err(StoreError::Closed),
             };
-            owed.pay(WriterNews::of("Carried", result, WriterNews::Carried));
+            guard.complete(WriterCompletion::from_result(
+                "Carried",
+                result,
+                WriterCompletion::Salvaged,
+            ));
         });
     }
 
-    pub(super) fn on_carried(&mut self, cx: &WriterCx<'_>, count: usize) {
+    pub(super) fn on_salvaged(&mut self, cx: &WriterCx<'_>, count: usize) {
         info!(
             shard = self.args.shard,
             count, "objects of an earlier membership wait to be merged into the group"
         );
-        self.keep(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
+        self.persist(cx, ShardCommit::Wipe, Vec::new(), None, Vec::new());
     }
 
-    fn look_again(&mut self, cx: &WriterCx<'_>) {
-        self.driver.pause_for(cx, STORE_PAUSE_US);
+    fn retry_later(&mut self, cx: &WriterCx<'_>) {
+        self.driver.wake_after(cx, STORE_RETRY_DELAY_US);
     }
 
-    fn work(
+    fn activate(
         &mut self,
         cx: &WriterCx<'_>,
         this: NodeId,
         table: &Arc<GroupTable>,
-        bond: GroupClaim,
+        membership: GroupIncarnation,
         mut state: Option<ShardState>,
     ) {
-        let given = self.args.given.load(Relaxed);
-        if let Some(state) = state.as_mut().filter(|_| given > 0) {
+        let last_version_time = self.args.last_version_time.load(Relaxed);
+        if let Some(state) = state.as_mut().filter(|_| last_version_time > 0) {
             // What was reserved beyond it was not given.
-            state.version_limit = state.version_limit.min(given);
+            state.version_limit = state.version_limit.min(last_version_time);
         }
-        self.args.endings.is_member_of(&bond.group);
-        let home = Home { node: this, group: bond.group.clone(), claim: bond.claim };
-        let adopted = state.as_ref().map(|state| state.configuration.epoch);
+        self.args.former_groups.mark_member(&membership.group);
+        let owner = ShardOwner {
+            node: this,
+            group: membership.group.clone(),
+            incarnation: membership.incarnation,
+        };
+        let installed_epoch = state.as_ref().map(|state| state.configuration.epoch);
         let latest = Some(self.args.store.latest_version());
-        let core = Registers::new(home, state, latest, RegisterOptions::default());
-        self.standing = WriterState::Working(bond);
-        self.driver.start_over(cx, Some(core));
-        self.args.gauge.begin(self.args.shard);
-        self.say_who_noted(cx);
-        self.say_lease(cx, &self.args.view.load_full());
-        let chain = adopted.map_or_else(|| newest(table), |adopted| newer(table, adopted));
+        let machine = Registers::new(owner, state, latest, RegisterOptions::default());
+        self.state = WriterState::Active(membership);
+        self.driver.reset(cx, Some(machine));
+        self.args.stats.start_generation(self.args.shard);
+        self.sync_boot_acks(cx);
+        self.sync_lease(cx, &self.args.view.load_full());
+        let chain = installed_epoch.map_or_else(
+            || latest_configuration(table),
+            |installed_epoch| configurations_after(table, installed_epoch),
+        );
         self.step(cx, RegisterEvent::Configured { chain });
-        self.begin_early(cx);
+        self.begin_deferred(cx);
     }
 
     /// Lists what a configuration means for the registers, once all that was kept before is on disk.
-    pub(super) fn list_when_quiet(&mut self, cx: &WriterCx<'_>) {
-        if self.keeping > 0 {
+    pub(super) fn plan_when_idle(&mut self, cx: &WriterCx<'_>) {
+        if self.writes_in_flight > 0 {
             return;
         }
-        let Some(state) = self.adopting.take() else { return };
+        let Some(state) = self.pending_configuration.take() else { return };
         let this = self.args.view.load().this.node;
         let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
-        let owed = self.owed(cx, "Listed");
+        let guard = self.completion_guard(cx, "Listed");
         // May read a hundred thousand records: not in a handler.
         tokio::task::spawn_blocking(move || {
-            let listed = list(&*store, shard, this, state);
-            owed.pay(WriterNews::of("Listed", listed, |plan| WriterNews::Listed(Box::new(plan))));
+            let planned = plan_reconfiguration(&*store, shard, this, state);
+            guard.complete(WriterCompletion::from_result("Listed", planned, |plan| {
+                WriterCompletion::Planned(Box::new(plan))
+            }));
         });
     }
 
-    pub(super) fn on_listed(&mut self, cx: &WriterCx<'_>, listed: Box<AdoptionPlan>) {
-        let AdoptionPlan { state, purge, rescan, forced: (forced, first) } = *listed;
+    pub(super) fn on_planned(&mut self, cx: &WriterCx<'_>, planned: Box<ReconfigurationPlan>) {
+        let ReconfigurationPlan { state, purge, rescan, forced: (forced, first) } = *planned;
         if forced > 0 {
             let objects = first.iter().map(ObjectId::as_str).collect::<Vec<_>>().join(" ");
             warn!(
@@ -231,48 +256,53 @@ impl ReplicaWriter {
                 objects,
                 "objects have lost the majority of their replicas: the newest copy that is left counts"
             );
-            self.args.gauge.forced(self.args.shard, forced);
+            self.args.stats.add_forced(self.args.shard, forced);
         }
         let writes = purge.into_iter().map(|id| (id, None)).collect();
-        let adoption = ShardCommit::Adoption(state.configuration.epoch, rescan);
-        self.keep(cx, adoption, Vec::new(), Some(state), writes);
+        let commit = ShardCommit::Reconfiguration(state.configuration.epoch, rescan);
+        self.persist(cx, commit, Vec::new(), Some(state), writes);
     }
 
-    pub(super) fn on_adopted(&mut self, cx: &WriterCx<'_>, epoch: u64, rescan: Vec<ObjectId>) {
-        self.step(cx, RegisterEvent::Adopted { epoch, rescan });
+    pub(super) fn on_configuration_installed(
+        &mut self,
+        cx: &WriterCx<'_>,
+        epoch: u64,
+        rescan: Vec<ObjectId>,
+    ) {
+        self.step(cx, RegisterEvent::ConfigurationInstalled { epoch, rescan });
         // More may have been decided meanwhile.
-        self.on_view(cx);
+        self.on_view_changed(cx);
     }
 
     pub(super) fn on_wiped(&mut self, cx: &WriterCx<'_>) {
-        self.standing = WriterState::Idle;
-        self.on_view(cx);
+        self.state = WriterState::Idle;
+        self.on_view_changed(cx);
     }
 }
 
 /// Returns the configurations that follow an epoch.
-fn newer(table: &GroupTable, epoch: u64) -> Vec<Configuration> {
+fn configurations_after(table: &GroupTable, epoch: u64) -> Vec<Configuration> {
     table.chain.iter().filter(|next| next.epoch > epoch).cloned().collect()
 }
 
 /// Returns the configuration that a new member starts with.
-fn newest(table: &GroupTable) -> Vec<Configuration> {
+fn latest_configuration(table: &GroupTable) -> Vec<Configuration> {
     vec![table.configuration().clone()]
 }
 
-fn list(
+fn plan_reconfiguration(
     store: &dyn ObjectStore,
     shard: u8,
     this: NodeId,
     state: ShardState,
-) -> Result<AdoptionPlan, StoreError> {
+) -> Result<ReconfigurationPlan, StoreError> {
     let configuration = state.configuration.clone();
     let (mut purge, mut rescan) = (Vec::new(), Vec::new());
     let mut forced = (0, Vec::new());
     let mut after = None;
     loop {
-        let page = store.registers(shard, after.as_ref(), PAGE)?;
-        let is_last = page.len() < PAGE;
+        let page = store.registers(shard, after.as_ref(), PAGE_SIZE)?;
+        let is_last = page.len() < PAGE_SIZE;
         after = page.last().map(|head| head.id.clone());
         for head in page {
             // What does not read back may have been accepted.
@@ -282,7 +312,7 @@ fn list(
                 RegisterFate::Rescanned => {
                     if is_forced(&head.id, &configuration) {
                         forced.0 += 1;
-                        if forced.1.len() < NAMED_MAX {
+                        if forced.1.len() < LOGGED_IDS_MAX {
                             forced.1.push(head.id.clone());
                         }
                     }
@@ -292,8 +322,8 @@ fn list(
             }
         }
         if is_last {
-            let rescan = in_turn(this, rescan, &configuration);
-            return Ok(AdoptionPlan { state, purge, rescan, forced });
+            let rescan = rescan_order(this, rescan, &configuration);
+            return Ok(ReconfigurationPlan { state, purge, rescan, forced });
         }
     }
 }

@@ -13,31 +13,31 @@ use tracing::debug;
 use super::{ReplicaWriterMsg, wire};
 use crate::{
     local_read,
-    shell::{Address, Context, Kit},
+    shell::{ActorSystem, Address, RequestContext},
 };
 use nomad_core::model::{node_id::NodeId, object::ObjectId, trace::TraceContext};
 use nomad_ports::{ObjectStore, PeerHandler};
 
 /// The most messages that wait in a worker's mailbox before more of them are dropped: they are sent again.
-const WAITING_MAX: u64 = 16_384;
+const MAILBOX_LEN_MAX: u64 = 16_384;
 
 /// The handler of other members' messages about objects.
-pub struct ReplicaDoor {
-    kit: Kit,
+pub struct ReplicaRpcHandler {
+    system: ActorSystem,
     workers: Vec<Address<ReplicaWriterMsg>>,
     store: Arc<dyn ObjectStore>,
     from: Arc<str>,
     dropped: AtomicU64,
 }
 
-impl ReplicaDoor {
+impl ReplicaRpcHandler {
     /// Makes the door of these workers, one per shard.
     pub fn new(
-        kit: Kit,
+        system: ActorSystem,
         workers: Vec<Address<ReplicaWriterMsg>>,
         store: Arc<dyn ObjectStore>,
     ) -> Self {
-        Self { kit, workers, store, from: "link".into(), dropped: AtomicU64::new(0) }
+        Self { system, workers, store, from: "link".into(), dropped: AtomicU64::new(0) }
     }
 
     /// Returns how many messages were dropped: too many waited, or they could not be read.
@@ -47,15 +47,15 @@ impl ReplicaDoor {
 
     fn fetch(&self, body: &[u8]) -> Result<Bytes, String> {
         let id = ObjectId::read(body).map_err(|error| error.to_string())?;
-        let now = self.kit.clock.wall();
+        let now = self.system.clock.wall();
         let found = local_read::find(&*self.store, &id, now).map_err(|error| error.to_string())?;
         found.encode()
     }
 }
 
-impl PeerHandler for ReplicaDoor {
+impl PeerHandler for ReplicaRpcHandler {
     /// Answers a read: the question is the object's id.
-    fn answer(
+    fn handle_request(
         &self,
         _: NodeId,
         _: TraceContext,
@@ -64,7 +64,7 @@ impl PeerHandler for ReplicaDoor {
         futures::future::ready(self.fetch(&body)).boxed()
     }
 
-    fn heard(&self, from: NodeId, trace: TraceContext, body: Bytes) {
+    fn handle_notification(&self, from: NodeId, trace: TraceContext, body: Bytes) {
         let (shard, message) = match wire::decode(&body) {
             Ok(decoded) => decoded,
             Err(reason) => {
@@ -73,11 +73,11 @@ impl PeerHandler for ReplicaDoor {
             }
         };
         let Some(worker) = self.workers.get(usize::from(shard)) else { return };
-        if worker.waiting() >= WAITING_MAX {
+        if worker.mailbox_len() >= MAILBOX_LEN_MAX {
             self.dropped.fetch_add(1, Relaxed);
             return;
         }
-        let cx = Context { trace, deadline: None };
-        worker.tell(&self.from, cx, ReplicaWriterMsg::Heard { from, message });
+        let cx = RequestContext { trace, deadline: None };
+        worker.tell(&self.from, cx, ReplicaWriterMsg::PeerMessage { from, message });
     }
 }

@@ -2,53 +2,53 @@
 
 use parking_lot::Mutex;
 
-use nomad_core::register::{SHARDS, ShardCounts};
+use nomad_core::register::{SHARDS, ShardStats};
 
 /// What all workers have counted since the node started. Each has a place of its own, so that none waits for another.
 #[derive(Debug, Default)]
-pub struct RoundsGauge([Mutex<Tally>; SHARDS as usize]);
+pub struct RoundStats([Mutex<WorkerCounts>; SHARDS as usize]);
 
 /// What one worker has counted.
 #[derive(Debug, Default)]
-struct Tally {
+struct WorkerCounts {
     /// With the registers that it has now.
-    now: ShardCounts,
+    current: ShardStats,
     /// With those of before.
-    before: ShardCounts,
+    previous: ShardStats,
 }
 
-impl RoundsGauge {
+impl RoundStats {
     /// Returns what was counted.
-    pub fn read(&self) -> ShardCounts {
-        let mut sum = ShardCounts::default();
-        for tally in &self.0 {
-            let tally = tally.lock();
-            sum.add(&tally.before);
-            sum.add(&tally.now);
+    pub fn read(&self) -> ShardStats {
+        let mut sum = ShardStats::default();
+        for worker_counts in &self.0 {
+            let worker_counts = worker_counts.lock();
+            sum.add(&worker_counts.previous);
+            sum.add(&worker_counts.current);
         }
         sum
     }
 
     /// Says what a worker has counted with its registers.
-    pub(super) fn set(&self, shard: u8, counts: &ShardCounts) {
-        if let Some(tally) = self.0.get(usize::from(shard)) {
-            tally.lock().now = *counts;
+    pub(super) fn set(&self, shard: u8, counts: &ShardStats) {
+        if let Some(worker_counts) = self.0.get(usize::from(shard)) {
+            worker_counts.lock().current = *counts;
         }
     }
 
     /// Says that a worker holds copies of objects that have lost the majority of their old replicas.
-    pub(super) fn forced(&self, shard: u8, count: u64) {
-        if let Some(tally) = self.0.get(usize::from(shard)) {
-            tally.lock().before.forced += count;
+    pub(super) fn add_forced(&self, shard: u8, count: u64) {
+        if let Some(worker_counts) = self.0.get(usize::from(shard)) {
+            worker_counts.lock().previous.forced += count;
         }
     }
 
     /// Says that a worker takes up registers anew, which count from 0.
-    pub(super) fn begin(&self, shard: u8) {
-        if let Some(tally) = self.0.get(usize::from(shard)) {
-            let mut tally = tally.lock();
-            let counted = std::mem::take(&mut tally.now);
-            tally.before.add(&counted);
+    pub(super) fn start_generation(&self, shard: u8) {
+        if let Some(worker_counts) = self.0.get(usize::from(shard)) {
+            let mut worker_counts = worker_counts.lock();
+            let counted = std::mem::take(&mut worker_counts.current);
+            worker_counts.previous.add(&counted);
         }
     }
 }
@@ -58,18 +58,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_counted_outlives_a_worker() {
-        let gauge = RoundsGauge::default();
+    fn counters_survive_worker_restart() {
+        let stats = RoundStats::default();
         for shard in [0, SHARDS - 1] {
-            gauge.begin(shard);
-            gauge.set(shard, &ShardCounts { prepares: 2, unknown: 1, ..ShardCounts::default() });
-            gauge.set(shard, &ShardCounts { prepares: 3, unknown: 1, ..ShardCounts::default() });
-            gauge.forced(shard, 3);
-            gauge.begin(shard);
-            gauge.set(shard, &ShardCounts { prepares: 1, ..ShardCounts::default() });
+            stats.start_generation(shard);
+            stats.set(shard, &ShardStats { prepares: 2, unknown: 1, ..ShardStats::default() });
+            stats.set(shard, &ShardStats { prepares: 3, unknown: 1, ..ShardStats::default() });
+            stats.add_forced(shard, 3);
+            stats.start_generation(shard);
+            stats.set(shard, &ShardStats { prepares: 1, ..ShardStats::default() });
         }
-        gauge.set(SHARDS, &ShardCounts { prepares: 9, ..ShardCounts::default() });
-        let sum = ShardCounts { prepares: 8, unknown: 2, forced: 6, ..ShardCounts::default() };
-        assert_eq!(gauge.read(), sum);
+        stats.set(SHARDS, &ShardStats { prepares: 9, ..ShardStats::default() });
+        let sum = ShardStats { prepares: 8, unknown: 2, forced: 6, ..ShardStats::default() };
+        assert_eq!(stats.read(), sum);
     }
 }

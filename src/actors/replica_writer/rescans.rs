@@ -6,18 +6,18 @@ use nomad_core::register::SHARDS;
 
 /// The board of finished rescans. Shared by the workers of all shards.
 #[derive(Debug)]
-pub struct Rescans {
+pub struct RescanProgress {
     /// For each shard the group and the epoch of its last finished rescan.
     done: watch::Sender<[Option<(String, u64)>; SHARDS as usize]>,
 }
 
-impl Default for Rescans {
+impl Default for RescanProgress {
     fn default() -> Self {
         Self { done: watch::Sender::new([const { None }; SHARDS as usize]) }
     }
 }
 
-impl Rescans {
+impl RescanProgress {
     /// Notes that a shard has finished the rescan of an epoch.
     pub fn done(&self, shard: u8, group: &str, epoch: u64) {
         self.done.send_modify(|done| {
@@ -28,7 +28,7 @@ impl Rescans {
     }
 
     /// Waits until all shards have finished the rescan of this epoch of this group.
-    pub async fn all_done(&self, group: &str, epoch: u64) {
+    pub async fn wait_all_done(&self, group: &str, epoch: u64) {
         let mut done = self.done.subscribe();
         let is_done = |slot: &Option<(String, u64)>| {
             slot.as_ref().is_some_and(|(of, at)| of == group && *at == epoch)
@@ -43,13 +43,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_rescan_is_done_once_every_shard_has_done_that_one() {
-        let rescans = Rescans::default();
+    async fn rescan_completes_when_all_shards_finish_epoch() {
+        let rescans = RescanProgress::default();
         for shard in 1..SHARDS {
             rescans.done(shard, "g", 4);
         }
         rescans.done(0, "g", 2);
-        let waiting = rescans.all_done("g", 4);
+        let waiting = rescans.wait_all_done("g", 4);
         tokio::pin!(waiting);
         assert!(futures::poll!(&mut waiting).is_pending());
         rescans.done(0, "h", 4);

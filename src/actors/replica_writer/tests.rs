@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::*;
 use crate::{
-    Kit,
-    group_view::Published,
+    ActorSystem,
+    group_view::ViewCell,
     shell::worker,
-    supervisor::{ChildSpec, Root, nested},
-    test_group::{node, pass, view_of},
-    test_kit::{kit, object},
+    supervisor::{ChildSpec, RootSupervisor, nested},
+    test_group::{advance, member_view, node},
+    test_kit::{object, test_system},
 };
 use nomad_core::{
     group::view::Founder,
@@ -24,15 +24,15 @@ use nomad_storage::MemoryStore;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-struct Bench {
-    kit: Kit,
+struct Harness {
+    system: ActorSystem,
     network: MemoryNetwork,
     worker: Address<ReplicaWriterMsg>,
-    root: Root,
+    root: RootSupervisor,
     _links: Vec<Arc<dyn PeerTransport>>,
 }
 
-impl Bench {
+impl Harness {
     /// The first of three members.
     async fn start(id: &ObjectId) -> Self {
         Self::start_after(id, |_, _| None).await
@@ -41,12 +41,12 @@ impl Bench {
     /// The same with what an earlier process has left, and perhaps an outbox.
     async fn start_after(
         id: &ObjectId,
-        before: impl FnOnce(&Kit, &MemoryStore) -> Option<(Address<OutboxMsg>, ChildSpec)>,
+        before: impl FnOnce(&ActorSystem, &MemoryStore) -> Option<(Address<OutboxMsg>, ChildSpec)>,
     ) -> Self {
-        let (kit, network) = (kit(), MemoryNetwork::new());
-        let store = Arc::new(MemoryStore::new(Arc::clone(&kit.clock)));
+        let (system, network) = (test_system(), MemoryNetwork::new());
+        let store = Arc::new(MemoryStore::new(Arc::clone(&system.clock)));
         let outbox = Arc::<OnceLock<Address<OutboxMsg>>>::default();
-        let other = before(&kit, &store).map(|(address, spec)| {
+        let other = before(&system, &store).map(|(address, spec)| {
             outbox.set(address).unwrap();
             spec
         });
@@ -56,7 +56,7 @@ impl Bench {
             .map(|this| {
                 let (links, _) = network.join(this.node, &this.peer);
                 let others = all.iter().filter(|other| other.node != this.node);
-                links.keep(others.map(|other| (other.node, other.peer.clone())).collect());
+                links.maintain(others.map(|other| (other.node, other.peer.clone())).collect());
                 links as Arc<dyn PeerTransport>
             })
             .collect();
@@ -64,27 +64,27 @@ impl Bench {
             shard: shard_of(id),
             store,
             transport: Arc::clone(&links[0]),
-            view: Published::new(view_of(1, 3, 3)),
-            counted: tokio::sync::watch::channel(None).1,
+            view: ViewCell::new(member_view(1, 3, 3)),
+            boot_acks: tokio::sync::watch::channel(None).1,
             rescans: Arc::default(),
-            endings: Arc::default(),
+            former_groups: Arc::default(),
             outbox,
-            left_behind: Arc::new(|| {}),
-            holds: Arc::new(|_| {}),
-            given: Arc::default(),
-            gauge: Arc::default(),
+            on_left_behind: Arc::new(|| {}),
+            inventory_listener: Arc::new(|_| {}),
+            last_version_time: Arc::default(),
+            stats: Arc::default(),
         };
-        let (worker, spec) = worker::<ReplicaWriter>(&kit, "replica_writer-0", "storage", args);
+        let (worker, spec) = worker::<ReplicaWriter>(&system, "replica_writer-0", "storage", args);
         let children = other.into_iter().chain([spec]).collect();
-        let storage = nested(&kit, "storage", "node", children);
-        let root = Root::start(&kit, "node", vec![storage]).await.unwrap();
-        Self { kit, network, worker, root, _links: links }
+        let storage = nested(&system, "storage", "node", children);
+        let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+        Self { system, network, worker, root, _links: links }
     }
 
     /// How much the round asks of another member in ten seconds.
-    async fn asks(&self) -> u64 {
+    async fn messages_sent(&self) -> u64 {
         self.network.take_sent(node(1), node(2));
-        pass(10 * SECOND).await;
+        advance(10 * SECOND).await;
         self.network.take_sent(node(1), node(2)).messages
     }
 }
@@ -96,11 +96,11 @@ impl Worker for SilentOutbox {
     type Msg = OutboxMsg;
     type Args = ();
 
-    fn start((): &(), _: &Handling<'_, OutboxMsg>) -> Result<Self, String> {
+    fn start((): &(), _: &ActorContext<'_, OutboxMsg>) -> Result<Self, String> {
         Ok(Self(Vec::new()))
     }
 
-    fn handle(&mut self, _: &Handling<'_, OutboxMsg>, message: OutboxMsg) -> Handled {
+    fn handle(&mut self, _: &ActorContext<'_, OutboxMsg>, message: OutboxMsg) -> HandlerResult {
         self.0.push(message);
         Ok(Outcome::Done("kept"))
     }
@@ -108,13 +108,13 @@ impl Worker for SilentOutbox {
 
 /// What an earlier group had may take long to be carried over. Whoever wants something meanwhile is told within two seconds.
 #[tokio::test(start_paused = true)]
-async fn a_request_that_waits_for_the_registers_is_refused_in_time() {
+async fn deferred_request_is_refused_by_deadline() {
     let id = object("a");
-    let bench = Bench::start_after(&id, |kit, store| {
-        let configuration = view_of(1, 3, 3).group().unwrap().configuration().clone();
+    let harness = Harness::start_after(&id, |system, store| {
+        let configuration = member_view(1, 3, 3).group().unwrap().configuration().clone();
         let state = ShardState {
             group: "earlier".into(),
-            claim: 1,
+            incarnation: 1,
             configuration,
             counter_limit: 0,
             version_limit: 0,
@@ -126,28 +126,28 @@ async fn a_request_that_waits_for_the_registers_is_refused_in_time() {
         let value = Value::Tombstone(Tombstone { version });
         let register = Register { promised: accepted, accepted, value, ..Register::default() };
         let (shard, writes) = (shard_of(&id), vec![(id.clone(), Some(register))]);
-        let done = Box::new(|kept: Result<(), StoreError>| kept.unwrap());
+        let done = Box::new(|result: Result<(), StoreError>| result.unwrap());
         let job = RegisterJob { shard, wipe: false, state: Some(state), writes, done };
         store.submit(StoreJob::Registers(job));
-        Some(worker::<SilentOutbox>(kit, "outbox", "storage", ()))
+        Some(worker::<SilentOutbox>(system, "outbox", "storage", ()))
     });
-    let bench = bench.await;
-    let context = Context { trace: bench.kit.recorder.new_trace(), deadline: None };
-    let writers = vec![bench.worker.clone(); usize::from(register::SHARDS)];
-    let writers = Writers::new(writers, Arc::clone(&bench.kit.clock));
+    let harness = harness.await;
+    let context = RequestContext { trace: harness.system.recorder.new_trace(), deadline: None };
+    let router = vec![harness.worker.clone(); usize::from(register::SHARDS)];
+    let router = ShardRouter::new(router, Arc::clone(&harness.system.clock));
     for _ in 0..3 {
-        let start = bench.kit.clock.monotonic();
-        let ended = writers.run(&Arc::from("test"), context, &id, RegisterOrder::Read).await;
+        let start = harness.system.clock.monotonic();
+        let ended = router.run(&Arc::from("test"), context, &id, RegisterOp::Read).await;
         assert_eq!(ended.unwrap(), RegisterOutcome::NotReady);
-        assert!(bench.kit.clock.monotonic().since(start) <= 2_000_000);
+        assert!(harness.system.clock.monotonic().since(start) <= 2_000_000);
     }
-    bench.root.stop().await;
+    harness.root.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_round_stops_when_whoever_wanted_it_has_gone() {
+async fn round_stops_when_caller_is_gone() {
     let id = object("a");
-    let bench = Bench::start(&id).await;
+    let harness = Harness::start(&id).await;
     let content = Content {
         value: "x".into(),
         creation_time: None,
@@ -156,17 +156,20 @@ async fn a_round_stops_when_whoever_wanted_it_has_gone() {
         spot: None,
     };
     let change = Change::Write { content, condition: Condition::Any };
-    let round = bench.kit.clock.monotonic().plus_us(60_000_000);
-    let (worker, from) = (bench.worker.clone(), Arc::from("test"));
-    let context = Context { trace: bench.kit.recorder.new_trace(), deadline: Some(round) };
+    let round_deadline = harness.system.clock.monotonic().plus_us(60_000_000);
+    let (worker, from) = (harness.worker.clone(), Arc::from("test"));
+    let context = RequestContext {
+        trace: harness.system.recorder.new_trace(),
+        deadline: Some(round_deadline),
+    };
     let asking = tokio::spawn(async move {
-        let order = RegisterOrder::Change(change);
-        let make = |reply| ReplicaWriterMsg::Begin { id, order, round, reply };
+        let operation = RegisterOp::Change(change);
+        let make = |reply| ReplicaWriterMsg::Begin { id, operation, round_deadline, reply };
         worker.ask(&from, context, make).await
     });
-    assert!(bench.asks().await > 5, "it goes on while somebody waits");
+    assert!(harness.messages_sent().await > 5, "it goes on while somebody waits");
     asking.abort();
-    pass(2 * SECOND).await;
-    assert_eq!(bench.asks().await, 0, "nobody waits any more");
-    bench.root.stop().await;
+    advance(2 * SECOND).await;
+    assert_eq!(harness.messages_sent().await, 0, "nobody waits any more");
+    harness.root.stop().await;
 }

@@ -8,14 +8,14 @@ use nomad_core::register::{RegisterMessage, SHARDS, shard_of};
 /// The version of the encoding.
 pub(crate) const VERSION: u8 = 7;
 /// What most messages have beside their value. Room for it is taken at once: to grow to it would cost more than all the rest.
-const REST_BYTES: usize = 256;
+const OVERHEAD_BYTES: usize = 256;
 
 /// Encodes a message of a shard.
 ///
 /// # Errors
 /// When it cannot be written, which is a defect of its type.
 pub fn encode(shard: u8, message: &RegisterMessage) -> Result<Bytes, String> {
-    let mut bytes = Vec::with_capacity(REST_BYTES + message.body.value_bytes());
+    let mut bytes = Vec::with_capacity(OVERHEAD_BYTES + message.body.value_bytes());
     bytes.extend_from_slice(&[VERSION, shard]);
     let bytes = postcard::to_extend(message, bytes);
     bytes.map(Bytes::from).map_err(|error| error.to_string())
@@ -45,14 +45,14 @@ mod tests {
     use super::*;
     use nomad_core::{
         model::object::ObjectId,
-        register::{Ballot, Body},
+        register::{Ballot, PaxosMessage},
     };
 
     #[test]
-    fn a_message_reads_back_and_a_damaged_one_is_refused() {
+    fn decode_round_trips_and_rejects_corrupt_message() {
         let id = ObjectId::parse("a").unwrap();
         let shard = shard_of(&id);
-        let body = Body::Prepare {
+        let body = PaxosMessage::Prepare {
             id,
             ballot: Ballot { epoch: 3, counter: 9, node: 7 },
             held: Ballot::NONE,

@@ -4,47 +4,47 @@ use std::{sync::Arc, time::Duration};
 
 use super::ReplicaWriterMsg;
 use crate::{
-    publisher::Publications,
-    shell::{Address, AskError, Context},
+    publisher::PublisherHandle,
+    shell::{Address, AskError, RequestContext},
 };
 use nomad_core::{
     model::object::ObjectId,
-    register::{RegisterOrder, RegisterOutcome, shard_of},
+    register::{RegisterOp, RegisterOutcome, shard_of},
 };
 use nomad_ports::Clock;
 
 /// How long a request waits for other members before it is told that too few answer. Two seconds are promised; the rest is for
 /// the answer's own way.
-pub const SHORTAGE_LIMIT: Duration = Duration::from_millis(1_900);
+pub const QUORUM_TIMEOUT: Duration = Duration::from_millis(1_900);
 
 /// The workers of all shards. Cheap to clone.
 #[derive(Clone)]
-pub struct Writers {
+pub struct ShardRouter {
     workers: Arc<[Address<ReplicaWriterMsg>]>,
     clock: Arc<dyn Clock>,
-    publications: Publications,
+    publisher: PublisherHandle,
 }
 
 /// Says, once it is dropped, that an object may have changed: also when whoever has asked for it does not wait any more.
-struct ChangeNotice<'a> {
-    publications: &'a Publications,
+struct ChangeGuard<'a> {
+    publisher: &'a PublisherHandle,
     from: &'a Arc<str>,
     id: &'a ObjectId,
-    is_one: bool,
+    may_have_changed: bool,
 }
 
-impl Drop for ChangeNotice<'_> {
+impl Drop for ChangeGuard<'_> {
     fn drop(&mut self) {
-        if self.is_one {
-            self.publications.changed(self.from, self.id);
+        if self.may_have_changed {
+            self.publisher.changed(self.from, self.id);
         }
     }
 }
 
-impl Writers {
+impl ShardRouter {
     /// Takes the workers in the order of their shards.
     pub fn new(workers: Vec<Address<ReplicaWriterMsg>>, clock: Arc<dyn Clock>) -> Self {
-        Self { workers: workers.into(), clock, publications: Publications::default() }
+        Self { workers: workers.into(), clock, publisher: PublisherHandle::default() }
     }
 
     /// Returns the clock that the deadlines of requests are counted on.
@@ -53,12 +53,12 @@ impl Writers {
     }
 
     /// Returns the way to whoever is told of changes.
-    pub fn publications(&self) -> &Publications {
-        &self.publications
+    pub fn publisher(&self) -> &PublisherHandle {
+        &self.publisher
     }
 
     /// Returns the worker of an object.
-    pub fn of(&self, id: &ObjectId) -> &Address<ReplicaWriterMsg> {
+    pub fn worker(&self, id: &ObjectId) -> &Address<ReplicaWriterMsg> {
         let shard = usize::from(shard_of(id));
         self.workers.get(shard).unwrap_or_else(|| unreachable!("there is a worker for each shard"))
     }
@@ -70,29 +70,30 @@ impl Writers {
     pub async fn run(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-        order: RegisterOrder,
+        operation: RegisterOp,
     ) -> Result<RegisterOutcome, AskError> {
-        let latest = self.clock.monotonic().plus_us(SHORTAGE_LIMIT.as_micros() as u64);
-        let round = cx.deadline.map_or(latest, |deadline| deadline.min(latest));
-        let is_one = order.may_change();
-        let mut change = ChangeNotice { publications: &self.publications, from, id, is_one };
-        let make = |reply| ReplicaWriterMsg::Begin { id: id.clone(), order, round, reply };
-        let ended = self.of(id).ask(from, cx, make).await;
-        change.is_one &= ended.as_ref().map_or(true, RegisterOutcome::may_have_changed);
+        let latest = self.clock.monotonic().plus_us(QUORUM_TIMEOUT.as_micros() as u64);
+        let round_deadline = cx.deadline.map_or(latest, |deadline| deadline.min(latest));
+        let may_have_changed = operation.may_change();
+        let mut change = ChangeGuard { publisher: &self.publisher, from, id, may_have_changed };
+        let make =
+            |reply| ReplicaWriterMsg::Begin { id: id.clone(), operation, round_deadline, reply };
+        let ended = self.worker(id).ask(from, cx, make).await;
+        change.may_have_changed &= ended.as_ref().map_or(true, RegisterOutcome::may_have_changed);
         ended
     }
 
     /// The same for whoever has nobody to tell of an actor.
-    pub async fn outcome(
+    pub async fn run_to_outcome(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-        order: RegisterOrder,
+        operation: RegisterOp,
     ) -> RegisterOutcome {
-        match self.run(from, cx, id, order).await {
+        match self.run(from, cx, id, operation).await {
             Ok(ended) => ended,
             // The worker is being started again: nothing was done.
             Err(AskError::Gone { .. }) => RegisterOutcome::Busy,

@@ -17,11 +17,11 @@ use nomad_core::group::{
 };
 
 /// The published view, shared.
-pub type GroupView = Arc<Published>;
+pub type GroupView = Arc<ViewCell>;
 
 /// The published view.
 #[derive(Debug)]
-pub struct Published {
+pub struct ViewCell {
     current: ArcSwap<View>,
     changed: watch::Sender<()>,
     joins: AtomicU64,
@@ -43,7 +43,7 @@ pub struct ViewCounts {
     pub migrations: u64,
 }
 
-impl Published {
+impl ViewCell {
     /// Publishes the first view.
     pub fn new(view: View) -> GroupView {
         Arc::new(Self {
@@ -71,7 +71,7 @@ impl Published {
         let old = self.current.swap(Arc::new(next));
         let new = self.current.load();
         for change in changes(&old, &new) {
-            self.tell(&change, &new);
+            self.log_change(&change, &new);
         }
         self.changed.send_replace(());
     }
@@ -96,7 +96,7 @@ impl Published {
         self.migrations.fetch_add(1, Relaxed);
     }
 
-    fn tell(&self, change: &ViewChange, view: &View) {
+    fn log_change(&self, change: &ViewChange, view: &View) {
         let group = view.group().map(|table| table.name.as_str());
         match change {
             ViewChange::Group { from, to: Some(to) } => {
@@ -116,7 +116,7 @@ impl Published {
             ViewChange::Epoch { to, members, joint } => {
                 info!(group, epoch = to, members, joint, "the group has a new configuration");
             }
-            ViewChange::Closing { into } => {
+            ViewChange::Draining { into } => {
                 info!(group, into, "the group ends, and gives its objects away first");
             }
             ViewChange::Joined(node) => {

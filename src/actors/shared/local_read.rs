@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::codec;
 use nomad_core::{
-    home::{GroupName, Stance},
-    listing::{Known, LISTED_MAX, ListingQuery, QueuedWrites},
+    home::{GroupName, OwnershipPhase},
+    listing::{LISTED_MAX, ListingEntry, ListingQuery, QueuedWrites},
     model::{
         object::{Object, ObjectId, Tier, Version},
         position::ObjectPosition,
@@ -34,7 +34,7 @@ pub enum Fetched {
 
 impl Fetched {
     /// Returns what a value is to a reader. One that cannot be read counts as gone.
-    pub fn of(value: Value, now: UnixMs) -> Self {
+    pub fn from_value(value: Value, now: UnixMs) -> Self {
         match value {
             Value::Live(object) if !object.is_expired(now) => Self::Live(object),
             value => value.version().map_or(Self::Nothing, Self::Gone),
@@ -108,42 +108,42 @@ pub fn find(store: &dyn ObjectStore, id: &ObjectId, now: UnixMs) -> Result<Fetch
         return Ok(Fetched::Live(object));
     }
     let register = store.register(id)?.unwrap_or_default();
-    let gone_to = register.past.tenure().and_then(|tenure| match &tenure.stance {
-        Stance::Moved { to, .. } => Some(GroupName::clone(to)),
-        Stance::Open | Stance::Sealed { .. } => None,
+    let gone_to = register.history.ownership().and_then(|ownership| match &ownership.phase {
+        OwnershipPhase::Transferred { to, .. } => Some(GroupName::clone(to)),
+        OwnershipPhase::Open | OwnershipPhase::Sealed { .. } => None,
     });
     if let (None, Some(to)) = (&queued, gone_to) {
         return Ok(Fetched::Away(to));
     }
-    let newest = register.value.joined(queued.unwrap_or_default());
+    let newest = register.value.merged(queued.unwrap_or_default());
     let newest = match newest {
         Value::Live(object) if moved.is_some() && !object.is_expired(now) => {
             let position = ObjectPosition::newer(object.position, moved.map(Box::new));
             Value::Live(Object { position, ..object })
         }
-        Value::Damaged(version) | Value::Lost(version) => {
+        Value::Damaged(version) | Value::Unrecoverable(version) => {
             let reason = format!("its version {version} is not here any more");
             return Err(StoreError::Damaged { id: id.to_string(), reason });
         }
         value => value,
     };
-    Ok(Fetched::of(newest, now))
+    Ok(Fetched::from_value(newest, now))
 }
 
 /// Tells what this node knows of objects, in their order.
 ///
 /// # Errors
 /// When the store cannot read.
-pub fn look(
+pub fn lookup(
     store: &dyn ObjectStore,
     ids: &[ObjectId],
     now: UnixMs,
-) -> Result<Vec<Known>, StoreError> {
+) -> Result<Vec<ListingEntry>, StoreError> {
     let known = |id| {
         Ok(match find(store, id, now)? {
-            Fetched::Live(object) => Known::Live(object.meta()),
-            Fetched::Gone(version) => Known::Gone(version),
-            Fetched::Away(_) | Fetched::Nothing => Known::Nothing,
+            Fetched::Live(object) => ListingEntry::Live(object.meta()),
+            Fetched::Gone(version) => ListingEntry::Gone(version),
+            Fetched::Away(_) | Fetched::Nothing => ListingEntry::Nothing,
         })
     };
     ids.iter().map(known).collect()
@@ -155,35 +155,34 @@ pub fn look(
 /// When the store cannot read.
 pub fn queued(
     store: &dyn ObjectStore,
-    wanted: &ListingQuery,
+    query: &ListingQuery,
     now: UnixMs,
 ) -> Result<QueuedWrites, StoreError> {
     let mut queued = QueuedWrites::default();
-    let first = ObjectId::parse(&wanted.prefix).ok().filter(|id| wanted.covers(id));
+    let first = ObjectId::parse(&query.prefix).ok().filter(|id| query.covers(id));
     if let Some(id) = first
         && let Some(value) = store.outbox_entry(&id)?
     {
-        queued.entries.push((id, Known::of(&value, now)));
+        queued.entries.push((id, ListingEntry::from_value(&value, now)));
     }
     // What is wanted lies behind both of these, apart from the prefix itself.
-    let mut behind = [Some(wanted.prefix.as_str()), wanted.after.as_deref()]
+    let mut cursor = [Some(query.prefix.as_str()), query.after.as_deref()]
         .into_iter()
         .flatten()
         .filter_map(longest_id)
         .max();
     loop {
-        let page = store.outbox(behind.as_ref(), LISTED_MAX)?;
+        let page = store.outbox(cursor.as_ref(), LISTED_MAX)?;
         let Some((last, _)) = page.last() else { return Ok(queued) };
-        behind = Some(last.clone());
+        cursor = Some(last.clone());
         for (id, value) in page {
-            if queued.entries.len() >= wanted.limit {
+            if queued.entries.len() >= query.limit {
                 queued.next = queued.entries.last().map(|(id, _)| id.clone());
                 return Ok(queued);
             }
-            if wanted.covers(&id) {
-                queued.entries.push((id, Known::of(&value, now)));
-            } else if id.as_str() > wanted.prefix.as_str()
-                && !id.as_str().starts_with(&wanted.prefix)
+            if query.covers(&id) {
+                queued.entries.push((id, ListingEntry::from_value(&value, now)));
+            } else if id.as_str() > query.prefix.as_str() && !id.as_str().starts_with(&query.prefix)
             {
                 return Ok(queued);
             }

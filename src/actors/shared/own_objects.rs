@@ -12,23 +12,23 @@ use nomad_ports::{
 };
 
 /// The most registers that are read for one page.
-const PAGE: usize = 256;
+const PAGE_SIZE: usize = 256;
 
 /// Tells whether this node looks after an object of its group.
-pub fn is_own(view: &View, id: &ObjectId) -> bool {
+pub fn is_primary(view: &View, id: &ObjectId) -> bool {
     let Some(table) = view.group().filter(|_| !id.is_hidden()) else { return false };
     let is_first = || {
         let now = table.configuration();
         replicas(id, &now.members, now.replication_factor).first() == Some(&view.this.node)
     };
-    table.closing.is_some() || is_first()
+    table.draining_into.is_some() || is_first()
 }
 
 /// Reads a page of the registers that this node looks after, and behind which object the next one begins; `None` = there are no more.
 ///
 /// # Errors
 /// When the store cannot read them.
-pub fn own_page(
+pub fn primary_page(
     store: &dyn ObjectStore,
     view: &View,
     after: Option<ObjectId>,
@@ -36,14 +36,14 @@ pub fn own_page(
     if view.group().is_none() {
         return Ok((Vec::new(), None));
     }
-    page_of(store, after, |head| is_own(view, &head.id))
+    filtered_page(store, after, |head| is_primary(view, &head.id))
 }
 
 /// The same for any choice of the registers that this node keeps.
 ///
 /// # Errors
 /// When the store cannot read them.
-pub fn page_of(
+pub fn filtered_page(
     store: &dyn ObjectStore,
     after: Option<ObjectId>,
     is_wanted: impl Fn(&RegisterHead) -> bool,
@@ -51,7 +51,7 @@ pub fn page_of(
     let mut shard = after.as_ref().map_or(0, shard_of);
     let mut last = after;
     while shard < SHARDS {
-        let heads = store.registers(shard, last.as_ref(), PAGE)?;
+        let heads = store.registers(shard, last.as_ref(), PAGE_SIZE)?;
         last = heads.last().map(|head| head.id.clone());
         if last.is_some() {
             return Ok((heads.into_iter().filter(is_wanted).collect(), last));

@@ -13,11 +13,11 @@ use nomad_core::{
         membership::MembershipRequest,
         view::{self, View},
     },
-    ledger::{Holder, ObjectHolders},
+    ledger::{LedgerReplica, ObjectReplicas},
     model::{
         address::{self, HostPort},
         node_id::NodeId,
-        text::shorten,
+        text::truncate,
     },
     world::Position,
 };
@@ -30,10 +30,10 @@ use nomad_proto::superpeerservice::{
 const NAME_CHARS_SHOWN: usize = 100;
 
 /// The most objects that one request may name.
-const REPAIR_MAX: usize = 1_000;
+const REPAIR_IDS_MAX: usize = 1_000;
 
 /// The most entries of each ledger in the answer to a join: with the longest ids, half of what clients take by default.
-const LEDGER_MAX: usize = 1_000;
+const LEDGER_ENTRIES_MAX: usize = 1_000;
 
 /// `addToGroupLedger` and `addObjectReference`.
 pub(super) async fn add_reference(
@@ -43,32 +43,32 @@ pub(super) async fn add_reference(
     ttl: i64,
 ) -> Result<bool, ApiError> {
     let id = object::id("objectId", object_id)?;
-    node_or_host("peerId", peer_id)?;
+    check_node_or_host("peerId", peer_id)?;
     object::seconds("ttl", ttl)?;
-    Ok(call.refer(&id, peer_id).await?)
+    Ok(call.add_reference(&id, peer_id).await?)
 }
 
 /// `removePeerGroupLedger` of either service.
 pub(super) async fn remove_references(call: &mut Call, peer_id: &str) -> Result<bool, ApiError> {
-    node_or_host("peerId", peer_id)?;
+    check_node_or_host("peerId", peer_id)?;
     Ok(call.forget(peer_id).await?)
 }
 
 /// `PeerService/addPeer`.
 pub(super) async fn add_peer(call: &mut Call, peer: &str) -> Result<bool, ApiError> {
-    host("host", peer)?;
-    ask(call, ControlRequest::AddPeer { address: peer.to_owned() }).await
+    check_host("host", peer)?;
+    send_control(call, ControlRequest::AddPeer { address: peer.to_owned() }).await
 }
 
 /// `PeerService/removePeer`.
 pub(super) async fn remove_peer(call: &mut Call, peer: &str) -> Result<bool, ApiError> {
-    node_or_host("host", peer)?;
-    ask(call, ControlRequest::RemovePeer { name: peer.to_owned() }).await
+    check_node_or_host("host", peer)?;
+    send_control(call, ControlRequest::RemovePeer { name: peer.to_owned() }).await
 }
 
 /// `PeerService/handleSuperPeerLeave`.
 pub(super) async fn handle_super_peer_leave(call: &mut Call) -> Result<bool, ApiError> {
-    ask(call, ControlRequest::SuperPeerLeaves).await
+    send_control(call, ControlRequest::SuperPeerLeaves).await
 }
 
 /// `SuperPeerService/handleLeave`. The peer address names who leaves; the storage address only has to be one.
@@ -76,19 +76,20 @@ pub(super) async fn handle_leave(
     call: &mut Call,
     request: &LeaveRequest,
 ) -> Result<bool, ApiError> {
-    node_or_host("peerServerHostname", &request.peer_server_hostname)?;
+    check_node_or_host("peerServerHostname", &request.peer_server_hostname)?;
     if !request.group_storage_server_hostname.is_empty() {
-        node_or_host("groupStorageServerHostname", &request.group_storage_server_hostname)?;
+        check_node_or_host("groupStorageServerHostname", &request.group_storage_server_hostname)?;
     }
-    ask(call, ControlRequest::PeerLeaves { name: request.peer_server_hostname.clone() }).await
+    send_control(call, ControlRequest::PeerLeaves { name: request.peer_server_hostname.clone() })
+        .await
 }
 
 /// `SuperPeerService/migrate`.
 pub(super) async fn migrate(call: &mut Call, request: &MigrationRequest) -> Result<bool, ApiError> {
-    node_or_host("peerId", &request.peer_id)?;
-    node_or_host("newSuperPeerId", &request.new_super_peer_id)?;
+    check_node_or_host("peerId", &request.peer_id)?;
+    check_node_or_host("newSuperPeerId", &request.new_super_peer_id)?;
     let (peer, new_super_peer) = (request.peer_id.clone(), request.new_super_peer_id.clone());
-    ask(call, ControlRequest::Migrate { peer, new_super_peer }).await
+    send_control(call, ControlRequest::Migrate { peer, new_super_peer }).await
 }
 
 /// `SuperPeerService/handleJoin`. Who is to ask elsewhere is told so in the answer; everything else is an error.
@@ -96,8 +97,8 @@ pub(super) async fn handle_join(
     call: &mut Call,
     request: &JoinRequest,
 ) -> Result<JoinResponseWithLedger, ApiError> {
-    host("peerServerHost", &request.peer_server_host)?;
-    host("groupStorageServerHost", &request.group_storage_server_host)?;
+    check_host("peerServerHost", &request.peer_server_host)?;
+    check_host("groupStorageServerHost", &request.group_storage_server_host)?;
     let position = position(&call.backend().service.view.load(), request.position)?;
     let join = ControlRequest::Join {
         peer: request.peer_server_host.clone(),
@@ -137,22 +138,22 @@ pub(super) async fn handle_join(
 
 /// The first entries of the group's ledger. A joiner that gets none asks for it later: it has joined all the same.
 async fn ledgers(call: &mut Call) -> (MultiMapPair, MultiMapPair) {
-    let page = call.ledger(None, LEDGER_MAX).await.unwrap_or_default();
+    let page = call.ledger(None, LEDGER_ENTRIES_MAX).await.unwrap_or_default();
     let mut by_object = HashMap::<String, MetaDataCollection>::new();
     let mut by_peer = HashMap::<String, MetaDataCollection>::new();
-    for ObjectHolders { id, holders } in page.items {
-        for Holder { node, expires_at, .. } in holders {
+    for ObjectReplicas { id, replicas } in page.items {
+        for LedgerReplica { node, expires_at, .. } in replicas {
             let ttl = expires_at.map_or(0, |at| i64::try_from(at.0).unwrap_or(i64::MAX));
             let (object, peer) = (id.to_string(), node.to_string());
-            let held = MetaData { id: object.clone(), ttl };
-            by_peer.entry(peer.clone()).or_default().values.push(held);
+            let metadata = MetaData { id: object.clone(), ttl };
+            by_peer.entry(peer.clone()).or_default().values.push(metadata);
             by_object.entry(object).or_default().values.push(MetaData { id: peer, ttl });
         }
     }
     (MultiMapPair { key_pair: by_object }, MultiMapPair { key_pair: by_peer })
 }
 
-async fn ask(call: &mut Call, request: ControlRequest) -> Result<bool, ApiError> {
+async fn send_control(call: &mut Call, request: ControlRequest) -> Result<bool, ApiError> {
     Ok(call.control(request).await??)
 }
 
@@ -162,8 +163,9 @@ pub(super) async fn repair_objects(
     object_ids: &[String],
 ) -> Result<bool, ApiError> {
     let count = object_ids.len();
-    if count > REPAIR_MAX {
-        let detail = format!("the request names {count} objects; at most {REPAIR_MAX} are allowed");
+    if count > REPAIR_IDS_MAX {
+        let detail =
+            format!("the request names {count} objects; at most {REPAIR_IDS_MAX} are allowed");
         return Err(ApiError::invalid("objectIds", detail));
     }
     let ids = object_ids.iter().map(|text| object::id("objectIds", text));
@@ -179,17 +181,17 @@ pub(super) async fn repair(call: &mut Call, object_id: &str) -> Result<bool, Api
 
 /// `SuperPeerService/notifyPeers`.
 pub(super) async fn notify_peers(call: &mut Call, peer: &str) -> Result<bool, ApiError> {
-    host("host", peer)?;
-    ask(call, ControlRequest::Notify { host: peer.to_owned() }).await
+    check_host("host", peer)?;
+    send_control(call, ControlRequest::Notify { host: peer.to_owned() }).await
 }
 
 /// `SuperPeerService/pingPeer`.
 pub(super) async fn ping_peer(call: &Call, peer: &str) -> Result<bool, ApiError> {
-    let address = HostPort::read(peer).and_then(|place| place.socket());
+    let address = HostPort::parse(peer).and_then(|host_port| host_port.socket());
     let address = address.ok_or_else(|| {
         let detail = format!(
             "the hostname {:?} is not ip:port, such as 127.0.0.1:6731 or [::1]:6731",
-            shorten(peer, NAME_CHARS_SHOWN)
+            truncate(peer, NAME_CHARS_SHOWN)
         );
         ApiError::invalid("hostname", detail)
     })?;
@@ -201,12 +203,12 @@ pub(super) async fn update_position(
     call: &mut Call,
     request: &PositionUpdateRequest,
 ) -> Result<PositionUpdateResponse, ApiError> {
-    node_or_host("peerId", &request.peer_id)?;
+    check_node_or_host("peerId", &request.peer_id)?;
     let position = position(&call.backend().service.view.load(), request.position)?;
     let peer = request.peer_id.clone();
-    let acknowledge = ask(call, ControlRequest::PositionOf { peer, position }).await?;
+    let acknowledge = send_control(call, ControlRequest::PositionOf { peer, position }).await?;
     let backend = call.backend();
-    let known = (backend.network.known)(position);
+    let known = (backend.network.known_groups)(position);
     let nearest = view::nearest(&backend.service.view.load(), &known, position);
     let (new_super_peer, new_group_name) =
         nearest.map(|nearest| (nearest.super_peer.to_string(), nearest.group)).unwrap_or_default();
@@ -214,8 +216,8 @@ pub(super) async fn update_position(
 }
 
 /// Reads a position. The world is flat: `z` only has to be a number.
-fn position(view: &View, given: Option<VirtualPosition>) -> Result<Position, ApiError> {
-    let VirtualPosition { x, y, z } = given.ok_or_else(|| {
+fn position(view: &View, proto_position: Option<VirtualPosition>) -> Result<Position, ApiError> {
+    let VirtualPosition { x, y, z } = proto_position.ok_or_else(|| {
         ApiError::invalid("position", "the request has no position; set its field `position`")
     })?;
     if !z.is_finite() {
@@ -225,23 +227,23 @@ fn position(view: &View, given: Option<VirtualPosition>) -> Result<Position, Api
 }
 
 /// Checks that a text names a node: by its id, or by an address of it.
-fn node_or_host(field: &'static str, text: &str) -> Result<(), ApiError> {
+fn check_node_or_host(field: &'static str, text: &str) -> Result<(), ApiError> {
     if text.parse::<NodeId>().is_ok() || is_address(text) {
         return Ok(());
     }
-    let text = shorten(text, NAME_CHARS_SHOWN);
+    let text = truncate(text, NAME_CHARS_SHOWN);
     let detail = format!(
         "the {field} {text:?} is neither a node id, such as 12D3KooW..., nor host:port, such as 10.0.0.7:6731"
     );
     Err(ApiError::invalid(field, detail))
 }
 
-/// Checks that a text is `host:port`.
-fn host(field: &'static str, text: &str) -> Result<(), ApiError> {
+/// Checks that a text is `check_host:port`.
+fn check_host(field: &'static str, text: &str) -> Result<(), ApiError> {
     if is_address(text) {
         return Ok(());
     }
-    let text = shorten(text, NAME_CHARS_SHOWN);
+    let text = truncate(text, NAME_CHARS_SHOWN);
     let detail = format!("the {field} {text:?} is not host:port, such as 10.0.0.7:6731");
     Err(ApiError::invalid(field, detail))
 }
@@ -255,10 +257,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_a_name_or_an_address_with_a_port() {
-        assert_eq!(host("host", "[::1]:6731"), Ok(()));
+    fn host_must_be_name_or_address_with_port() {
+        assert_eq!(check_host("host", "[::1]:6731"), Ok(()));
         for text in ["", "a", "::1:6731", "a b:1"] {
-            let error = host("host", text).unwrap_err();
+            let error = check_host("host", text).unwrap_err();
             assert_eq!(error.field, Some("host"));
             assert!(error.detail.contains(&format!("{text:?}")), "{error}");
         }

@@ -102,12 +102,12 @@ mod tests {
     use super::*;
     use nomad_core::group::{RetrievalMode, StorageMode};
 
-    fn with(name: &'static str, value: &[u8]) -> HeaderMap {
+    fn header_map(name: &'static str, value: &[u8]) -> HeaderMap {
         HeaderMap::from_iter([(name.parse().unwrap(), HeaderValue::from_bytes(value).unwrap())])
     }
 
     #[test]
-    fn a_timeout_is_digits_and_a_unit_and_anything_else_is_refused_by_name() {
+    fn timeout_parses_digits_and_unit_and_rejects_others() {
         let ms = Duration::from_millis;
         let table = [
             ("1H", ms(3_600_000)),
@@ -118,29 +118,29 @@ mod tests {
             ("0n", ms(0)),
         ];
         for (text, expected) in table {
-            assert_eq!(timeout(&with("grpc-timeout", text.as_bytes())), Ok(Some(expected)));
+            assert_eq!(timeout(&header_map("grpc-timeout", text.as_bytes())), Ok(Some(expected)));
         }
         assert_eq!(timeout(&HeaderMap::new()), Ok(None));
         for text in ["", "5", "m", "123456789m", "-1m", "1.5S", "1s", "1 m", "\u{e9}m"] {
-            let error = timeout(&with("grpc-timeout", text.as_bytes())).unwrap_err();
+            let error = timeout(&header_map("grpc-timeout", text.as_bytes())).unwrap_err();
             assert_eq!(error.code, ErrorCode::InvalidArgument, "{text}");
             assert!(error.detail.contains(&format!("{text:?}")), "{error}");
         }
     }
 
     #[test]
-    fn a_mode_is_read_for_its_kind_of_request() {
-        let parallel = with("nomad-mode", b"parallel");
+    fn mode_is_parsed_per_request_kind() {
+        let parallel = header_map("nomad-mode", b"parallel");
         assert_eq!(mode(&parallel), Ok(Some(RetrievalMode::Parallel)));
         let error = mode::<StorageMode>(&parallel).unwrap_err();
         assert_eq!((error.code, error.field), (ErrorCode::InvalidArgument, Some("nomad-mode")));
         assert!(error.detail.contains("\"parallel\""), "{error}");
-        assert!(mode::<StorageMode>(&with("nomad-mode", b"\xff")).is_err());
+        assert!(mode::<StorageMode>(&header_map("nomad-mode", b"\xff")).is_err());
         assert_eq!(mode::<StorageMode>(&HeaderMap::new()), Ok(None));
     }
 
     #[test]
-    fn what_is_no_grpc_call_is_refused_for_what_it_is() {
+    fn non_grpc_request_is_rejected_with_matching_code() {
         let check = |method: &str, headers: &[(&str, &str)]| {
             let mut request = Request::builder().method(method);
             for (name, value) in headers {

@@ -28,17 +28,17 @@ use nomad_actors::group_view::GroupView;
 #[tonic::async_trait]
 impl pb::health_server::Health for Services {
     async fn check(&self, request: Request<HealthCheckRequest>) -> GrpcResult<HealthCheckResponse> {
-        let (held, request) = GrpcCall::take(request)?;
+        let (ctx, request) = GrpcCall::take(request)?;
         let status = self.health.check(&request.service).map(Into::into);
-        held.answer(status.map(|status| HealthCheckResponse { status }))
+        ctx.respond(status.map(|status| HealthCheckResponse { status }))
     }
 
     type WatchStream = MessageStream<HealthCheckResponse>;
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> GrpcResult<Self::WatchStream> {
-        let (held, request) = GrpcCall::take(request)?;
+        let (ctx, request) = GrpcCall::take(request)?;
         let message = |status: ServingStatus| HealthCheckResponse { status: status.into() };
-        held.stream(self.health.watch(&request.service, message))
+        ctx.stream(self.health.watch(&request.service, message))
     }
 }
 
@@ -48,23 +48,23 @@ pub(super) struct HealthService {
     phase: watch::Receiver<NodePhase>,
     view: GroupView,
     /// A watch holds no permit of a request, so the number of watches has a limit of its own.
-    places: Arc<Semaphore>,
-    places_max: usize,
+    watch_slots: Arc<Semaphore>,
+    watches_max: usize,
 }
 
 impl HealthService {
     pub(super) fn new(backend: &Backend, services: Arc<[&'static str]>) -> Self {
-        let places_max = backend.config.limits.requests;
+        let watches_max = backend.config.limits.requests;
         Self {
             services,
             phase: backend.phase.clone(),
             view: Arc::clone(&backend.service.view),
-            places: Arc::new(Semaphore::new(places_max)),
-            places_max,
+            watch_slots: Arc::new(Semaphore::new(watches_max)),
+            watches_max,
         }
     }
 
-    fn knows(&self, service: &str) -> bool {
+    fn serves(&self, service: &str) -> bool {
         service.is_empty() || self.services.contains(&service)
     }
 
@@ -73,14 +73,14 @@ impl HealthService {
     /// # Errors
     /// [`ErrorCode::NotFound`] when this listener does not serve it.
     pub(super) fn check(&self, service: &str) -> Result<ServingStatus, ApiError> {
-        if !self.knows(service) {
+        if !self.serves(service) {
             let detail = format!(
                 "this listener does not serve {service:?}; it serves {}",
                 self.services.join(", ")
             );
             return Err(ApiError::new(ErrorCode::NotFound, detail));
         }
-        Ok(serving(*self.phase.borrow(), &self.view))
+        Ok(serving_status(*self.phase.borrow(), &self.view))
     }
 
     /// Tells the status of a service now and whenever it changes, each time in a message of the caller's. A service that
@@ -93,36 +93,36 @@ impl HealthService {
         service: &str,
         message: fn(ServingStatus) -> M,
     ) -> Result<impl Stream<Item = Result<M, ApiError>> + Send + use<M>, ApiError> {
-        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+        let slot = Arc::clone(&self.watch_slots).try_acquire_owned().map_err(|_| {
             let detail = format!(
                 "{} clients watch this listener's health, as many as limits.requests allows",
-                self.places_max
+                self.watches_max
             );
             ApiError::new(ErrorCode::ResourceExhausted, detail)
         })?;
-        let watch = Watch {
+        let watch = HealthWatch {
             phases: WatchStream::new(self.phase.clone()),
             phase: *self.phase.borrow(),
             views: WatchStream::new(self.view.watch()),
             view: Arc::clone(&self.view),
-            is_known: self.knows(service),
+            is_known: self.serves(service),
             last: None,
             is_ending: false,
-            _place: place,
+            _slot: slot,
         };
         Ok(watch.map(move |status| Ok(message(status))))
     }
 }
 
-fn serving(phase: NodePhase, view: &GroupView) -> ServingStatus {
+fn serving_status(phase: NodePhase, view: &GroupView) -> ServingStatus {
     match phase {
-        NodePhase::Serving if view.load().unready().is_none() => ServingStatus::Serving,
+        NodePhase::Serving if view.load().unready_reason().is_none() => ServingStatus::Serving,
         _ => ServingStatus::NotServing,
     }
 }
 
 /// The statuses that one watch tells.
-struct Watch {
+struct HealthWatch {
     phases: WatchStream<NodePhase>,
     /// The last one of them.
     phase: NodePhase,
@@ -131,10 +131,10 @@ struct Watch {
     is_known: bool,
     last: Option<ServingStatus>,
     is_ending: bool,
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
-impl Stream for Watch {
+impl Stream for HealthWatch {
     type Item = ServingStatus;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ServingStatus>> {
@@ -149,7 +149,7 @@ impl Stream for Watch {
             }
             self.is_ending = self.phase == NodePhase::Draining;
             let status = match self.is_known {
-                true => serving(self.phase, &self.view),
+                true => serving_status(self.phase, &self.view),
                 false => ServingStatus::ServiceUnknown,
             };
             if self.last.replace(status) != Some(status) {

@@ -17,8 +17,8 @@ use tonic::{Code, Extensions, Request, Response, Status, metadata::MetadataMap};
 
 use super::{head, status};
 use crate::{
-    backend::{Call, durability_header, state_whence},
-    connection::Weight,
+    backend::{Call, durability_header, set_provenance_headers},
+    connection::RetainedBytes,
     error::{ApiError, ErrorCode},
 };
 use nomad_core::{group::ModeError, model::trace::TraceId};
@@ -31,16 +31,16 @@ pub(super) type GrpcResult<M> = Result<Response<M>, Status>;
 
 /// Where a call lies until its handler is reached.
 #[derive(Clone)]
-pub(super) struct CallSlot(Arc<Waiting>);
+pub(super) struct CallSlot(Arc<PendingCall>);
 
-struct Waiting {
+struct PendingCall {
     call: Mutex<Option<Call>>,
     timeout: Option<Duration>,
 }
 
 impl CallSlot {
     pub(super) fn new(call: Call, timeout: Option<Duration>) -> Self {
-        Self(Arc::new(Waiting { call: Mutex::new(Some(call)), timeout }))
+        Self(Arc::new(PendingCall { call: Mutex::new(Some(call)), timeout }))
     }
 
     /// Takes the call, unless it was taken before.
@@ -65,8 +65,8 @@ impl GrpcCall {
     /// Takes a request apart: its call, and its message.
     pub(super) fn take<M>(request: Request<M>) -> Result<(Self, M), Status> {
         let (metadata, extensions, message) = request.into_parts();
-        let waiting = extensions.get::<CallSlot>().map(|slot| (slot.take(), slot.0.timeout));
-        let Some((Some(call), timeout)) = waiting else {
+        let pending = extensions.get::<CallSlot>().map(|slot| (slot.take(), slot.0.timeout));
+        let Some((Some(call), timeout)) = pending else {
             return Err(Status::internal("the request has no call; it did not come by the edge"));
         };
         let headers = metadata.into_headers();
@@ -75,11 +75,11 @@ impl GrpcCall {
 
     /// Takes a request apart that has one message, and notes what it asks for.
     pub(super) fn read<M: Message>(request: Request<M>) -> Result<(Self, M), Status> {
-        let (mut held, message) = Self::take(request)?;
-        if held.call.is_named() {
-            held.call.asks(&[&message.encode_to_vec()]);
+        let (mut ctx, message) = Self::take(request)?;
+        if ctx.call.has_idempotency_key() {
+            ctx.call.set_fingerprint(&[&message.encode_to_vec()]);
         }
-        Ok((held, message))
+        Ok((ctx, message))
     }
 
     /// Returns the mode that the request names, if it names one.
@@ -91,22 +91,22 @@ impl GrpcCall {
     }
 
     /// Says how many bytes of value the answer carries.
-    pub(super) fn carries(&mut self, value_bytes: usize) {
+    pub(super) fn set_value_bytes(&mut self, value_bytes: usize) {
         self.value_bytes = value_bytes;
     }
 
     /// Ends the call with its answer.
-    pub(super) fn answer<M>(self, answered: Result<M, ApiError>) -> GrpcResult<M> {
+    pub(super) fn respond<M>(self, result: Result<M, ApiError>) -> GrpcResult<M> {
         let Self { call, value_bytes, .. } = self;
-        let mut told = HeaderMap::with_capacity(8);
-        told.insert(DURABILITY, durability_header(call.assurance()));
-        state_whence(&mut told, call.whence());
-        let (code, answered) = match answered {
+        let mut response_headers = HeaderMap::with_capacity(8);
+        response_headers.insert(DURABILITY, durability_header(call.durability()));
+        set_provenance_headers(&mut response_headers, call.provenance());
+        let (code, result) = match result {
             Ok(message) => {
-                let metadata = MetadataMap::from_headers(told);
+                let metadata = MetadataMap::from_headers(response_headers);
                 let mut extensions = Extensions::new();
                 if value_bytes > UNCOUNTED_BYTES {
-                    extensions.insert(Weight(value_bytes as u64));
+                    extensions.insert(RetainedBytes(value_bytes as u64));
                 }
                 (Code::Ok, Ok(Response::from_parts(metadata, message, extensions)))
             }
@@ -114,13 +114,13 @@ impl GrpcCall {
                 let mut status = status::status(&error, call.request_id());
                 let metadata = std::mem::take(status.metadata_mut());
                 let mut headers = metadata.into_headers();
-                headers.extend(told);
+                headers.extend(response_headers);
                 *status.metadata_mut() = MetadataMap::from_headers(headers);
                 (error.code.grpc(), Err(status))
             }
         };
         finish(call, code);
-        answered
+        result
     }
 
     /// Ends the call with messages that come one by one, for as long as the caller waits at most.
@@ -129,8 +129,8 @@ impl GrpcCall {
         messages: Result<impl Stream<Item = Result<M, ApiError>> + Send + 'static, ApiError>,
     ) -> GrpcResult<MessageStream<M>> {
         let (id, timeout) = (self.call.request_id(), self.timeout);
-        self.answer(messages.map(|messages| MessageStream {
-            open: Some(messages.boxed()),
+        self.respond(messages.map(|messages| MessageStream {
+            inner: Some(messages.boxed()),
             deadline: timeout.map(|timeout| Box::pin(tokio::time::sleep(timeout))),
             id,
         }))
@@ -146,7 +146,7 @@ pub(super) fn finish(call: Call, code: Code) {
 /// The messages of a stream, which ends with its first error, or at its deadline with one.
 pub(super) struct MessageStream<M> {
     /// `None` once it has ended.
-    open: Option<BoxStream<'static, Result<M, ApiError>>>,
+    inner: Option<BoxStream<'static, Result<M, ApiError>>>,
     deadline: Option<Pin<Box<Sleep>>>,
     id: TraceId,
 }
@@ -156,7 +156,7 @@ impl<M> Stream for MessageStream<M> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
-        let Some(open) = this.open.as_mut() else { return Poll::Ready(None) };
+        let Some(open) = this.inner.as_mut() else { return Poll::Ready(None) };
         let late = this.deadline.as_mut().is_some_and(|at| at.as_mut().poll(cx).is_ready());
         let next = if late {
             let detail = "the stream has reached the end of its grpc-timeout; open it again";
@@ -165,7 +165,7 @@ impl<M> Stream for MessageStream<M> {
             ready!(open.poll_next_unpin(cx))
         };
         if !matches!(next, Some(Ok(_))) {
-            this.open = None;
+            this.inner = None;
         }
         Poll::Ready(next.map(|next| next.map_err(|error| status::status(&error, this.id))))
     }
@@ -173,20 +173,20 @@ impl<M> Stream for MessageStream<M> {
 
 /// Makes a service out of its methods, one row each: what it takes, what it answers, and the work that gives the fields of
 /// the answer, or the whole answer where the row names no fields. Methods that are more than that follow in braces.
-macro_rules! answers {
-    ($service:ident, $held:ident {$(
-        $method:ident($request:ident: $asked:ty) -> $answer:ty $({ $($field:ident),+ })? = $work:expr;
+macro_rules! unary_service {
+    ($service:ident, $ctx:ident {$(
+        $method:ident($request:ident: $request_ty:ty) -> $response_ty:ty $({ $($field:ident),+ })? = $work:expr;
     )+} {$($more:tt)*}) => {
         #[allow(unused_parens, reason = "most answers have one field, some two")]
         #[tonic::async_trait]
         impl $service for Services {
-            $(async fn $method(&self, request: Request<$asked>) -> GrpcResult<$answer> {
-                let (mut held, $request) = GrpcCall::read(request)?;
-                let $held = &mut held;
+            $(async fn $method(&self, request: Request<$request_ty>) -> GrpcResult<$response_ty> {
+                let (mut ctx, $request) = GrpcCall::read(request)?;
+                let $ctx = &mut ctx;
                 let done = $work.await;
-                held.answer(done$(.map(|($($field),+)| {
-                    type Answer = $answer;
-                    Answer { $($field),+ }
+                ctx.respond(done$(.map(|($($field),+)| {
+                    type Reply = $response_ty;
+                    Reply { $($field),+ }
                 }))?)
             })+
 
@@ -195,4 +195,4 @@ macro_rules! answers {
     };
 }
 
-pub(super) use answers;
+pub(super) use unary_service;

@@ -11,7 +11,7 @@ use super::{
     held::{GrpcCall, GrpcResult},
 };
 use crate::{
-    body::Proven,
+    body::AuthenticatedFlag,
     error::{ApiError, ErrorCode},
 };
 use nomad_proto::link::{Frames, link_server::Link};
@@ -21,22 +21,23 @@ impl Link for Services {
     type OpenStream = BoxStream<'static, Result<Frames, Status>>;
 
     async fn open(&self, request: Request<Streaming<Frames>>) -> GrpcResult<Self::OpenStream> {
-        let proven = request.extensions().get::<Proven>().cloned().unwrap_or_default();
-        let (held, messages) = GrpcCall::take(request)?;
+        let authenticated =
+            request.extensions().get::<AuthenticatedFlag>().cloned().unwrap_or_default();
+        let (ctx, messages) = GrpcCall::take(request)?;
         let links = self.links.as_ref().ok_or_else(|| {
             let detail = "this node takes no links from others";
             ApiError::new(ErrorCode::Unavailable, detail)
         });
         let opened = links.map(|links| {
-            let messages = messages.map(|message| message.map_err(|status| told(&status)));
-            links.accept(messages.boxed(), Box::new(move || proven.set())).map(Ok).boxed()
+            let messages = messages.map(|message| message.map_err(|status| root_cause(&status)));
+            links.accept(messages.boxed(), Box::new(move || authenticated.set())).map(Ok).boxed()
         });
-        held.answer(opened)
+        ctx.respond(opened)
     }
 }
 
 /// The innermost cause of a broken stream, which is the one that says something.
-fn told(status: &Status) -> String {
+fn root_cause(status: &Status) -> String {
     let mut cause = status.source();
     while let Some(inner) = cause.and_then(Error::source) {
         cause = Some(inner);

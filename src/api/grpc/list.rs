@@ -8,7 +8,7 @@ use tonic::Code;
 
 use super::{
     held::{self, GrpcCall, GrpcResult, MessageStream},
-    object::wire,
+    object::to_wire_secs,
 };
 use crate::{
     backend::{Backend, Call, NodePhase},
@@ -23,41 +23,41 @@ use nomad_core::{
     },
 };
 use nomad_proto::groupstorage::{ListObjectsRequest, ListObjectsResponse, ObjectItem};
-use nomad_service::Entrance;
+use nomad_service::Frontend;
 
 /// A listing that is under way.
 struct Listing {
     backend: Arc<Backend>,
     kind: &'static str,
     trace: TraceContext,
-    wanted: ListObjectsRequest,
+    request: ListObjectsRequest,
 }
 
 /// Answers with all pages. The first one is there before the answer begins, so that a listing that cannot be made is an error and
 /// no stream.
 pub(super) async fn pages(
-    mut held: GrpcCall,
-    wanted: ListObjectsRequest,
+    mut ctx: GrpcCall,
+    request: ListObjectsRequest,
 ) -> GrpcResult<MessageStream<ListObjectsResponse>> {
-    let first = match page(&mut held.call, &wanted).await {
+    let first = match page(&mut ctx.call, &request).await {
         Ok(first) => first,
-        Err(error) => return held.answer(Err(error)),
+        Err(error) => return ctx.respond(Err(error)),
     };
     let listing = Listing {
-        backend: Arc::clone(held.call.backend()),
-        kind: held.call.kind(),
-        trace: TraceContext { trace: held.call.request_id(), ..TraceContext::default() },
-        wanted: ListObjectsRequest { after: first.next.clone(), ..wanted },
+        backend: Arc::clone(ctx.call.backend()),
+        kind: ctx.call.kind(),
+        trace: TraceContext { trace: ctx.call.request_id(), ..TraceContext::default() },
+        request: ListObjectsRequest { after: first.next.clone(), ..request },
     };
     let others = stream::try_unfold(listing, |mut listing| async move {
-        if listing.wanted.after.is_empty() {
+        if listing.request.after.is_empty() {
             return Ok(None);
         }
         let page = listing.next().await?;
-        listing.wanted.after.clone_from(&page.next);
+        listing.request.after.clone_from(&page.next);
         Ok(Some((page, listing)))
     });
-    held.stream(Ok(stream::once(ready(Ok(first))).chain(others)))
+    ctx.stream(Ok(stream::once(ready(Ok(first))).chain(others)))
 }
 
 impl Listing {
@@ -68,8 +68,8 @@ impl Listing {
             return Err(ApiError::new(ErrorCode::Unavailable, detail));
         }
         let mut call =
-            Call::begin(&self.backend, Entrance::Grpc, self.kind, Some(self.trace), None);
-        let page = page(&mut call, &self.wanted).await;
+            Call::begin(&self.backend, Frontend::Grpc, self.kind, Some(self.trace), None);
+        let page = page(&mut call, &self.request).await;
         held::finish(call, page.as_ref().map_or_else(|error| error.code.grpc(), |_| Code::Ok));
         page
     }
@@ -77,11 +77,11 @@ impl Listing {
 
 async fn page(
     call: &mut Call,
-    wanted: &ListObjectsRequest,
+    request: &ListObjectsRequest,
 ) -> Result<ListObjectsResponse, ApiError> {
-    let ListObjectsRequest { prefix, after, page_size } = wanted;
-    let most = call.backend().config.limits.page_size;
-    let limit = if *page_size == 0 { most } else { *page_size as usize };
+    let ListObjectsRequest { prefix, after, page_size } = request;
+    let page_size_max = call.backend().config.limits.page_size;
+    let limit = if *page_size == 0 { page_size_max } else { *page_size as usize };
     let after = (!after.is_empty()).then_some(after.as_str());
     let ListingPage { items, next } = call.list(Tier::Group, prefix, after, limit).await?;
     Ok(ListObjectsResponse {
@@ -93,10 +93,10 @@ async fn page(
 fn item(meta: ObjectMeta) -> ObjectItem {
     ObjectItem {
         id: meta.id.as_str().to_owned(),
-        creation_time: wire(meta.creation_time),
-        ttl: meta.expires_at.map_or(0, |at| wire(UnixSecs(at.secs))),
+        creation_time: to_wire_secs(meta.creation_time),
+        ttl: meta.expires_at.map_or(0, |at| to_wire_secs(UnixSecs(at.secs))),
         size: meta.size_bytes,
-        last_modified: wire(meta.last_modified),
+        last_modified: to_wire_secs(meta.last_modified),
         version: meta.version.to_string(),
         content_type: meta.content_type.map_or_else(String::new, |kind| kind.as_ref().to_owned()),
     }

@@ -55,7 +55,7 @@ use super::{
     body::{BoxError, LimitedBody},
     brought::{self, REQUEST_ID},
     error::{ApiError, ErrorCode},
-    listener::{Edge, Gate, HttpProtocol, ListenerArgs},
+    listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits},
 };
 use nomad_core::model::trace::TraceId;
 use nomad_ports::LinkAcceptor;
@@ -67,7 +67,7 @@ use nomad_proto::{
     spatial::spatial_service_server::SpatialServiceServer,
     superpeerservice::super_peer_service_server::SuperPeerServiceServer,
 };
-use nomad_service::{Entrance, Reach};
+use nomad_service::{DurabilityScope, Frontend};
 
 /// What a message may have beside the value of its object.
 const OVERHEAD_BYTES: u64 = 64 << 10;
@@ -131,7 +131,7 @@ impl Servers {
         let link_max = services.links.as_ref().map_or(0, |links| links.message_bytes_max());
         let services = || Arc::clone(services);
         let max = message_bytes_max;
-        let question_max = reflection::QUESTION_BYTES_MAX;
+        let reflection_bytes_max = reflection::REQUEST_BYTES_MAX;
         Self {
             group_storage: GroupStorageServiceServer::from_arc(services())
                 .max_decoding_message_size(max),
@@ -145,14 +145,14 @@ impl Servers {
                 .max_decoding_message_size(link_max)
                 .max_encoding_message_size(usize::MAX),
             reflection: ServerReflectionServer::from_arc(services())
-                .max_decoding_message_size(question_max),
+                .max_decoding_message_size(reflection_bytes_max),
             reflection_alpha: ServerReflectionAlphaServer::from_arc(services())
-                .max_decoding_message_size(question_max),
+                .max_decoding_message_size(reflection_bytes_max),
         }
     }
 
     /// Lets a server answer. A generated server is always ready.
-    fn answer<B>(
+    fn handle_request<B>(
         &self,
         server: Server,
         request: Request<B>,
@@ -177,8 +177,13 @@ impl Servers {
 impl GrpcEdge {
     /// Has it answer on a socket. See [`ListenerArgs::with`].
     #[inline(never)]
-    pub fn listen(self, args: ListenerArgs, socket: Arc<TcpListener>, gate: Gate) -> ListenerArgs {
-        args.with(socket, gate, self)
+    pub fn listen(
+        self,
+        args: ListenerArgs,
+        socket: Arc<TcpListener>,
+        limits: ListenerLimits,
+    ) -> ListenerArgs {
+        args.with(socket, limits, self)
     }
 
     fn new(backend: Arc<Backend>, routes: &'static [Route], links: Option<FrameAcceptor>) -> Self {
@@ -194,7 +199,7 @@ impl GrpcEdge {
     }
 
     /// Answers a request, whatever its body comes from.
-    async fn answer<B>(&self, request: Request<B>) -> Response<Body>
+    async fn handle_request<B>(&self, request: Request<B>) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
     {
@@ -202,20 +207,20 @@ impl GrpcEdge {
         let (call, accepted) = self.begin(&parts);
         let Accepted { server, timeout } = match accepted {
             Ok(accepted) => accepted,
-            Err(error) => return refusal(call, &error),
+            Err(error) => return reject_call(call, &error),
         };
         let id = call.request_id();
         let slot = CallSlot::new(call, timeout);
         parts.extensions.insert(slot.clone());
         let request = Request::from_parts(parts, body);
-        let Ok(mut response) = self.inner.servers.answer(server, request).await;
+        let Ok(mut response) = self.inner.servers.handle_request(server, request).await;
         if let Some(call) = slot.take() {
             // No handler took it: tonic could not read the message.
             let status = response.extensions().get::<Status>();
-            let error = status.map_or_else(unanswered, status::unreadable);
-            return refusal(call, &error);
+            let error = status.map_or_else(unknown_method_error, status::decode_error);
+            return reject_call(call, &error);
         }
-        describe(&mut response, &self.inner.backend, id);
+        set_common_headers(&mut response, &self.inner.backend, id);
         response
     }
 
@@ -226,7 +231,7 @@ impl GrpcEdge {
         let timeout = head::timeout(&parts.headers);
         let call = Call::begin(
             &self.inner.backend,
-            Entrance::Grpc,
+            Frontend::Grpc,
             route.map_or("unknown", Route::kind),
             brought::trace(&parts.headers),
             timeout.as_ref().ok().copied().flatten(),
@@ -254,26 +259,28 @@ impl GrpcEdge {
 }
 
 /// Ends a call that never reached its handler.
-fn refusal(call: Call, error: &ApiError) -> Response<Body> {
+fn reject_call(call: Call, error: &ApiError) -> Response<Body> {
     let id = call.request_id();
     let mut response = status::response(error, id);
-    describe(&mut response, call.backend(), id);
+    set_common_headers(&mut response, call.backend(), id);
     held::finish(call, error.code.grpc());
     response
 }
 
 /// Names the request, and says how durable what the answer tells is, unless its handler has said so.
-fn describe(response: &mut Response<Body>, backend: &Backend, id: TraceId) {
-    name_request(response, id);
+fn set_common_headers(response: &mut Response<Body>, backend: &Backend, id: TraceId) {
+    set_request_id(response, id);
     let headers = response.headers_mut();
     if !headers.contains_key(held::DURABILITY) {
-        headers
-            .insert(held::DURABILITY, durability_header(backend.service.assurance(Reach::Local)));
+        headers.insert(
+            held::DURABILITY,
+            durability_header(backend.service.durability(DurabilityScope::Local)),
+        );
     }
 }
 
 /// Names the request in its answer.
-fn name_request(response: &mut Response<Body>, id: TraceId) {
+fn set_request_id(response: &mut Response<Body>, id: TraceId) {
     if let Ok(mut name) = HeaderValue::from_bytes(&id.digits()) {
         // Not secret, but never the same twice: it would only push other headers out of the compression's table.
         name.set_sensitive(true);
@@ -282,14 +289,14 @@ fn name_request(response: &mut Response<Body>, id: TraceId) {
 }
 
 /// Answers a request that reaches no edge with an error.
-pub(super) fn refused(error: &ApiError, id: TraceId) -> Response<Body> {
+pub(super) fn error_response(error: &ApiError, id: TraceId) -> Response<Body> {
     let mut response = status::response(error, id);
-    name_request(&mut response, id);
+    set_request_id(&mut response, id);
     response
 }
 
 /// The table of routes names a method that its server does not know.
-fn unanswered() -> ApiError {
+fn unknown_method_error() -> ApiError {
     ApiError::new(ErrorCode::Internal, "the server of this service does not know its method")
 }
 
@@ -319,14 +326,14 @@ impl Edge for GrpcEdge {
         &self,
         request: Request<LimitedBody<Incoming>>,
     ) -> impl Future<Output = Response<Body>> + Send {
-        self.answer(request)
+        self.handle_request(request)
     }
 
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> Response<Body> {
         let path = request.uri().path();
         let kind = route::find(self.inner.routes, path).map_or("unknown", Route::kind);
         let trace = brought::trace(request.headers());
-        let call = Call::begin(&self.inner.backend, Entrance::Grpc, kind, trace, None);
-        refusal(call, error)
+        let call = Call::begin(&self.inner.backend, Frontend::Grpc, kind, trace, None);
+        reject_call(call, error)
     }
 }

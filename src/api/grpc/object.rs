@@ -18,7 +18,7 @@ use nomad_proto::models::{GameObjectGrpc, Position};
 ///
 /// # Errors
 /// Names the field and its value.
-pub(super) fn take(object: Option<GameObjectGrpc>) -> Result<GrpcObject, ApiError> {
+pub(super) fn decode(object: Option<GameObjectGrpc>) -> Result<GrpcObject, ApiError> {
     let object = object.ok_or_else(|| {
         ApiError::invalid("object", "the request has no object; set its field `object`")
     })?;
@@ -95,7 +95,7 @@ pub(super) fn version(text: &str) -> Result<Option<Version>, ApiError> {
 }
 
 /// Says that the field at fault is one of the request's object.
-pub(super) fn in_object(mut error: ApiError) -> ApiError {
+pub(super) fn qualify_field(mut error: ApiError) -> ApiError {
     error.field = match error.field {
         Some("id") => Some("object.id"),
         Some("ttl") => Some("object.ttl"),
@@ -108,7 +108,7 @@ pub(super) fn in_object(mut error: ApiError) -> ApiError {
 }
 
 /// Writes an object. Its value is shared, not copied.
-pub(super) fn message(object: Object) -> GameObjectGrpc {
+pub(super) fn encode(object: Object) -> GameObjectGrpc {
     let moved = object.position.map(|position| (position.version.to_string(), position.spot));
     let (position_version, spot) = moved.unwrap_or_default();
     let detail = spot.as_ref().map(|spot| spot.detail.clone());
@@ -118,17 +118,17 @@ pub(super) fn message(object: Object) -> GameObjectGrpc {
         position_detail: detail.unwrap_or_default(),
         home: String::new(),
         id: object.id.as_str().to_owned(),
-        creation_time: wire(object.creation_time),
-        ttl: object.expires_at.map_or(0, |at| wire(UnixSecs(at.secs))),
+        creation_time: to_wire_secs(object.creation_time),
+        ttl: object.expires_at.map_or(0, |at| to_wire_secs(UnixSecs(at.secs))),
         value: object.value,
-        last_modified: wire(object.last_modified),
+        last_modified: to_wire_secs(object.last_modified),
         version: object.version.to_string(),
         content_type: object.content_type.map_or_else(String::new, |kind| kind.as_ref().to_owned()),
     }
 }
 
 /// The greatest time on the wire stands for all later ones.
-pub(super) fn wire(time: UnixSecs) -> i64 {
+pub(super) fn to_wire_secs(time: UnixSecs) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
 }
 
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
     use crate::error::ErrorCode;
 
-    fn sent() -> GameObjectGrpc {
+    fn sample_object() -> GameObjectGrpc {
         GameObjectGrpc {
             id: "item:1".into(),
             creation_time: 5,
@@ -153,8 +153,8 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_taken_as_it_was_sent_and_zero_and_empty_mean_none() {
-        let GrpcObject { id, content, version } = take(Some(sent())).unwrap();
+    fn decode_maps_zero_and_empty_fields_to_none() {
+        let GrpcObject { id, content, version } = decode(Some(sample_object())).unwrap();
         assert_eq!((id.as_str(), version.as_str()), ("item:1", ""));
         assert_eq!(content.creation_time, Some(UnixSecs(5)));
         assert_eq!(content.expires_at, Some(UnixSecs(1_800_000_000).into()));
@@ -162,7 +162,7 @@ mod tests {
         let spot = content.spot.unwrap();
         assert_eq!((spot.to_string().as_str(), &spot.detail[..]), ("1,2", &b"north"[..]));
         let bare = GameObjectGrpc { id: "a".into(), ..GameObjectGrpc::default() };
-        let content = take(Some(bare)).unwrap().content;
+        let content = decode(Some(bare)).unwrap().content;
         let none = Content {
             value: Bytes::new(),
             creation_time: None,
@@ -174,8 +174,8 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_field_is_refused_by_its_name_and_value() {
-        let object = sent;
+    fn bad_field_is_rejected_with_name_and_value() {
+        let object = sample_object;
         let table = [
             ("object.id", "empty", GameObjectGrpc { id: String::new(), ..object() }),
             ("object.id", "1025", GameObjectGrpc { id: "x".repeat(1025), ..object() }),
@@ -197,15 +197,15 @@ mod tests {
             ("object.positionDetail", "set", GameObjectGrpc { position: None, ..object() }),
         ];
         for (field, text, object) in table {
-            let error = take(Some(object)).unwrap_err();
+            let error = decode(Some(object)).unwrap_err();
             assert_eq!((error.code, error.field), (ErrorCode::InvalidArgument, Some(field)));
             assert!(error.detail.contains(text), "{error}");
         }
-        assert_eq!(take(None).unwrap_err().field, Some("object"));
+        assert_eq!(decode(None).unwrap_err().field, Some("object"));
     }
 
     #[test]
-    fn an_object_is_written_with_all_that_is_kept_of_it() {
+    fn encode_writes_all_stored_fields() {
         let object = Object {
             id: ObjectId::parse("a").unwrap(),
             value: Bytes::from_static(b"v"),
@@ -217,9 +217,9 @@ mod tests {
             checksum: None,
             position: None,
         };
-        let message = message(object);
-        assert_eq!((message.creation_time, message.ttl, message.last_modified), (1, 0, i64::MAX));
-        assert_eq!(message.version, "0000000000000001-0000000000000002");
-        assert_eq!(message.content_type, "");
+        let encoded = encode(object);
+        assert_eq!((encoded.creation_time, encoded.ttl, encoded.last_modified), (1, 0, i64::MAX));
+        assert_eq!(encoded.version, "0000000000000001-0000000000000002");
+        assert_eq!(encoded.content_type, "");
     }
 }

@@ -4,7 +4,7 @@ use tonic::Request;
 
 use super::{
     Services, control,
-    held::{GrpcCall, GrpcResult, answers},
+    held::{GrpcCall, GrpcResult, unary_service},
 };
 use nomad_proto::{
     peerservice::{
@@ -20,38 +20,38 @@ use nomad_proto::{
     },
 };
 
-answers! {
-    PeerService, held {
+unary_service! {
+    PeerService, ctx {
         add_peer(request: AddPeerRequest) -> AddPeerResponse { response } =
-            control::add_peer(&mut held.call, &request.host);
+            control::add_peer(&mut ctx.call, &request.host);
         remove_peer(request: RemovePeerRequest) -> RemovePeerResponse { response } =
-            control::remove_peer(&mut held.call, &request.host);
+            control::remove_peer(&mut ctx.call, &request.host);
         handle_super_peer_leave(_request: ()) -> SuperPeerLeaveResponse { response } =
-            control::handle_super_peer_leave(&mut held.call);
+            control::handle_super_peer_leave(&mut ctx.call);
         repair_objects(request: peer::RepairObjectRequest) -> peer::RepairObjectResponse { response } =
-            control::repair_objects(&mut held.call, &request.object_ids);
+            control::repair_objects(&mut ctx.call, &request.object_ids);
     } {}
 }
 
-answers! {
-    SuperPeerService, held {
+unary_service! {
+    SuperPeerService, ctx {
         handle_join(request: JoinRequest) -> JoinResponseWithLedger =
-            control::handle_join(&mut held.call, &request);
+            control::handle_join(&mut ctx.call, &request);
         handle_leave(request: LeaveRequest) -> LeaveResponse { success } =
-            control::handle_leave(&mut held.call, &request);
+            control::handle_leave(&mut ctx.call, &request);
         repair(request: group::RepairObjectRequest) -> group::RepairObjectResponse { succeed } =
-            control::repair(&mut held.call, &request.object_id);
+            control::repair(&mut ctx.call, &request.object_id);
         migrate(request: MigrationRequest) -> MigrationResponse { succeed } =
-            control::migrate(&mut held.call, &request);
+            control::migrate(&mut ctx.call, &request);
         add_object_reference(request: AddObjectRequest) -> AddObjectResponse { succeed } =
-            control::add_reference(&mut held.call, &request.object_id, &request.peer_id, request.ttl);
+            control::add_reference(&mut ctx.call, &request.object_id, &request.peer_id, request.ttl);
         remove_peer_group_ledger(request: RemovePeerGroupLedgerRequest) -> RemovePeerGroupLedgerResponse { result } =
-            control::remove_references(&mut held.call, &request.peer_id);
+            control::remove_references(&mut ctx.call, &request.peer_id);
         notify_peers(request: NotifyPeersRequest) -> NotifyPeersResponse { result } =
-            control::notify_peers(&mut held.call, &request.host);
+            control::notify_peers(&mut ctx.call, &request.host);
         ping_peer(request: PingRequest) -> PingResponse { result } =
-            control::ping_peer(&held.call, &request.hostname);
+            control::ping_peer(&ctx.call, &request.hostname);
         update_position_reference(request: PositionUpdateRequest) -> PositionUpdateResponse =
-            control::update_position(&mut held.call, &request);
+            control::update_position(&mut ctx.call, &request);
     } {}
 }

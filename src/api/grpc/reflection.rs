@@ -17,7 +17,7 @@ use tonic_reflection::pb::{
     v1::{
         self, ErrorResponse, ExtensionNumberResponse, FileDescriptorResponse, ListServiceResponse,
         ServerReflectionRequest, ServerReflectionResponse, ServiceResponse,
-        server_reflection_request::MessageRequest as Question,
+        server_reflection_request::MessageRequest,
         server_reflection_response::MessageResponse as Reply,
     },
     v1alpha,
@@ -35,7 +35,7 @@ use crate::{
 use nomad_proto::FILE_DESCRIPTOR_SET;
 
 /// The most bytes of a question, which is a name.
-pub(super) const QUESTION_BYTES_MAX: usize = 64 << 10;
+pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 #[tonic::async_trait]
 impl v1::server_reflection_server::ServerReflection for Services {
@@ -45,9 +45,9 @@ impl v1::server_reflection_server::ServerReflection for Services {
         &self,
         request: Request<Streaming<ServerReflectionRequest>>,
     ) -> GrpcResult<Self::ServerReflectionInfoStream> {
-        let (held, questions) = GrpcCall::take(request)?;
-        let answers = self.answers(&held.call, questions);
-        held.stream(Ok(answers))
+        let (ctx, queries) = GrpcCall::take(request)?;
+        let responses = self.response_stream(&ctx.call, queries);
+        ctx.stream(Ok(responses))
     }
 }
 
@@ -59,19 +59,19 @@ impl v1alpha::server_reflection_server::ServerReflection for Services {
         &self,
         request: Request<Streaming<v1alpha::ServerReflectionRequest>>,
     ) -> GrpcResult<Self::ServerReflectionInfoStream> {
-        let (held, questions) = GrpcCall::take(request)?;
-        let questions = questions.map(|question| Ok(reread(&question?)));
-        let answers = self.answers(&held.call, questions);
-        held.stream(Ok(answers.map(|answer| Ok(reread(&answer?)))))
+        let (ctx, queries) = GrpcCall::take(request)?;
+        let queries = queries.map(|query| Ok(transcode(&query?)));
+        let responses = self.response_stream(&ctx.call, queries);
+        ctx.stream(Ok(responses.map(|response| Ok(transcode(&response?)))))
     }
 }
 
 impl Services {
     /// Answers a stream of questions, until the client ends it or the node drains.
-    fn answers(
+    fn response_stream(
         &self,
         call: &Call,
-        questions: impl Stream<Item = Result<ServerReflectionRequest, Status>> + Send + 'static,
+        queries: impl Stream<Item = Result<ServerReflectionRequest, Status>> + Send + 'static,
     ) -> impl Stream<Item = Result<ServerReflectionResponse, ApiError>> + Send + 'static {
         let services = self.names.clone();
         let mut phase = call.backend().phase.clone();
@@ -79,21 +79,21 @@ impl Services {
             // A node that is gone has drained.
             let _ = phase.wait_for(|phase| *phase == NodePhase::Draining).await;
         };
-        questions.take_until(drained).map(move |question| match question {
-            Ok(question) => Ok(answer(&FILES, &services, question)),
-            Err(status) => Err(status::unreadable(&status)),
+        queries.take_until(drained).map(move |query| match query {
+            Ok(query) => Ok(reflect(&FILES, &services, query)),
+            Err(status) => Err(status::decode_error(&status)),
         })
     }
 }
 
 /// Turns a message of one version into the other's. Their forms are the same, so it always reads.
-fn reread<M: Message + Default>(message: &impl Message) -> M {
+fn transcode<M: Message + Default>(message: &impl Message) -> M {
     M::decode(message.encode_to_vec().as_slice()).unwrap_or_default()
 }
 
 /// The proto files of all services, on either listener.
-static FILES: LazyLock<Files> = LazyLock::new(|| {
-    Files::of(&[
+static FILES: LazyLock<DescriptorIndex> = LazyLock::new(|| {
+    DescriptorIndex::of(&[
         FILE_DESCRIPTOR_SET,
         tonic_health::pb::FILE_DESCRIPTOR_SET,
         v1::FILE_DESCRIPTOR_SET,
@@ -101,27 +101,29 @@ static FILES: LazyLock<Files> = LazyLock::new(|| {
     ])
 });
 
-fn answer(
-    files: &Files,
+fn reflect(
+    files: &DescriptorIndex,
     services: &[&str],
     request: ServerReflectionRequest,
 ) -> ServerReflectionResponse {
     let reply = match &request.message_request {
-        Some(Question::FileByFilename(name)) => files.reply(Some(name), "file", name),
-        Some(Question::FileContainingSymbol(name)) => {
+        Some(MessageRequest::FileByFilename(name)) => files.reply(Some(name), "file", name),
+        Some(MessageRequest::FileContainingSymbol(name)) => {
             files.reply(files.by_symbol.get(name).map(String::as_str), "symbol", name)
         }
-        Some(Question::FileContainingExtension(asked)) => {
-            files.reply(None, "extension of", &asked.containing_type)
+        Some(MessageRequest::FileContainingExtension(requested)) => {
+            files.reply(None, "extension of", &requested.containing_type)
         }
-        Some(Question::AllExtensionNumbersOfType(name)) if files.by_symbol.contains_key(name) => {
+        Some(MessageRequest::AllExtensionNumbersOfType(name))
+            if files.by_symbol.contains_key(name) =>
+        {
             Reply::AllExtensionNumbersResponse(ExtensionNumberResponse {
                 base_type_name: name.clone(),
                 extension_number: Vec::new(),
             })
         }
-        Some(Question::AllExtensionNumbersOfType(name)) => files.reply(None, "type", name),
-        Some(Question::ListServices(_)) => {
+        Some(MessageRequest::AllExtensionNumbersOfType(name)) => files.reply(None, "type", name),
+        Some(MessageRequest::ListServices(_)) => {
             let named = |name: &&str| ServiceResponse { name: (*name).to_owned() };
             Reply::ListServicesResponse(ListServiceResponse {
                 service: services.iter().map(named).collect(),
@@ -141,17 +143,17 @@ fn error(code: Code, text: impl Into<String>) -> Reply {
 }
 
 /// Proto files by their name and by what they declare.
-struct Files {
-    by_name: BTreeMap<String, File>,
+struct DescriptorIndex {
+    by_name: BTreeMap<String, DescriptorFile>,
     by_symbol: BTreeMap<String, String>,
 }
 
-struct File {
+struct DescriptorFile {
     encoded: Vec<u8>,
     imports: Vec<String>,
 }
 
-impl Files {
+impl DescriptorIndex {
     #[expect(clippy::expect_used, reason = "the descriptors are constants, which a test reads")]
     fn of(sets: &[&[u8]]) -> Self {
         let mut files = Self { by_name: BTreeMap::new(), by_symbol: BTreeMap::new() };
@@ -170,7 +172,7 @@ impl Files {
             scope => format!("{scope}.{name}"),
         };
         for message in &file.message_type {
-            declare(&mut symbols, file.package(), message);
+            collect_symbols(&mut symbols, file.package(), message);
         }
         for kind in &file.enum_type {
             symbols.insert(inside(file.package(), kind.name()));
@@ -183,12 +185,13 @@ impl Files {
             symbols.insert(service_name);
         }
         self.by_symbol.extend(symbols.into_iter().map(|symbol| (symbol, name.clone())));
-        let file = File { encoded: file.encode_to_vec(), imports: file.dependency.clone() };
+        let file =
+            DescriptorFile { encoded: file.encode_to_vec(), imports: file.dependency.clone() };
         self.by_name.insert(name, file);
     }
 
     /// Gives a file and all that it imports, or says that what was asked for is not there.
-    fn reply(&self, name: Option<&str>, what: &str, asked: &str) -> Reply {
+    fn reply(&self, name: Option<&str>, what: &str, requested: &str) -> Reply {
         let mut found = Vec::new();
         let mut wanted = Vec::from_iter(name);
         let mut seen = BTreeSet::new();
@@ -201,20 +204,20 @@ impl Files {
             }
         }
         if found.is_empty() {
-            return error(Code::NotFound, format!("there is no {what} {asked:?} here"));
+            return error(Code::NotFound, format!("there is no {what} {requested:?} here"));
         }
         Reply::FileDescriptorResponse(FileDescriptorResponse { file_descriptor_proto: found })
     }
 }
 
 /// Takes in a message and what is declared inside it.
-fn declare(symbols: &mut BTreeSet<String>, scope: &str, message: &DescriptorProto) {
+fn collect_symbols(symbols: &mut BTreeSet<String>, scope: &str, message: &DescriptorProto) {
     let name = format!("{scope}.{}", message.name());
     for kind in &message.enum_type {
         symbols.insert(format!("{name}.{}", kind.name()));
     }
     for nested in &message.nested_type {
-        declare(symbols, &name, nested);
+        collect_symbols(symbols, &name, nested);
     }
     symbols.insert(name);
 }
@@ -223,11 +226,11 @@ fn declare(symbols: &mut BTreeSet<String>, scope: &str, message: &DescriptorProt
 mod tests {
     use super::*;
 
-    fn ask(question: Question) -> Reply {
-        let request = ServerReflectionRequest { host: "h".into(), message_request: Some(question) };
-        let answer = answer(&FILES, &["a.B"], request.clone());
-        assert_eq!((answer.valid_host.as_str(), answer.original_request), ("h", Some(request)));
-        answer.message_response.unwrap()
+    fn send_query(query: MessageRequest) -> Reply {
+        let request = ServerReflectionRequest { host: "h".into(), message_request: Some(query) };
+        let response = reflect(&FILES, &["a.B"], request.clone());
+        assert_eq!((response.valid_host.as_str(), response.original_request), ("h", Some(request)));
+        response.message_response.unwrap()
     }
 
     fn names(reply: Reply) -> Vec<String> {
@@ -238,27 +241,27 @@ mod tests {
     }
 
     #[test]
-    fn a_symbol_leads_to_its_file_and_all_that_this_imports() {
+    fn symbol_resolves_to_its_file_and_imports() {
         for symbol in [
             "grpc.groupstorage.GroupStorageService",
             "grpc.groupstorage.GroupStorageService.get",
             "grpc.groupstorage.GetObjectRequest",
             "grpc.groupstorage.HealthCheckResponse.ServingStatus",
         ] {
-            let mut names = names(ask(Question::FileContainingSymbol(symbol.into())));
+            let mut names = names(send_query(MessageRequest::FileContainingSymbol(symbol.into())));
             assert_eq!(names.remove(0), "GroupStorageService.proto");
             names.sort();
             assert_eq!(names, ["GameObject.proto", "google/protobuf/empty.proto"], "{symbol}");
         }
         let nested = "grpc.superpeerservice.MultiMapPair.KeyPairEntry";
         assert_eq!(
-            names(ask(Question::FileContainingSymbol(nested.into())))[0],
+            names(send_query(MessageRequest::FileContainingSymbol(nested.into())))[0],
             "SuperPeerService.proto"
         );
     }
 
     #[test]
-    fn every_import_of_every_file_is_there() {
+    fn all_imported_files_are_indexed() {
         for (name, file) in &FILES.by_name {
             for import in &file.imports {
                 assert!(FILES.by_name.contains_key(import), "{name} imports {import}");
@@ -267,19 +270,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_said_without_ending_the_stream() {
-        for question in [
-            Question::FileByFilename("x.proto".into()),
-            Question::FileContainingSymbol("x.Y".into()),
-            Question::AllExtensionNumbersOfType("x.Y".into()),
+    fn unknown_name_returns_not_found_without_ending_stream() {
+        for query in [
+            MessageRequest::FileByFilename("x.proto".into()),
+            MessageRequest::FileContainingSymbol("x.Y".into()),
+            MessageRequest::AllExtensionNumbersOfType("x.Y".into()),
         ] {
-            let Reply::ErrorResponse(error) = ask(question) else { panic!("no error") };
+            let Reply::ErrorResponse(error) = send_query(query) else { panic!("no error") };
             assert_eq!(error.error_code, Code::NotFound as i32);
             assert!(error.error_message.contains('x'), "{error:?}");
         }
         let known = "grpc.models.GameObjectGrpc";
         let Reply::AllExtensionNumbersResponse(none) =
-            ask(Question::AllExtensionNumbersOfType(known.into()))
+            send_query(MessageRequest::AllExtensionNumbersOfType(known.into()))
         else {
             panic!("no answer")
         };
@@ -287,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_have_messages_of_the_same_form() {
+    fn v1_and_v1alpha_messages_have_same_shape() {
         let shapes = |set: &[u8]| {
             let file = FileDescriptorSet::decode(set).unwrap().file.remove(0);
             let shape = |message: &DescriptorProto| {

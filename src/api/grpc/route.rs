@@ -129,7 +129,7 @@ mod tests {
     use nomad_proto::FILE_DESCRIPTOR_SET;
 
     #[test]
-    fn every_method_of_the_contract_is_served_by_exactly_one_listener_and_nothing_else_is() {
+    fn each_declared_method_is_served_by_one_listener() {
         let mut declared = BTreeSet::new();
         for file in FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap().file {
             for service in &file.service {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_knows_its_kind_and_its_service() {
+    fn route_reports_kind_and_service() {
         let route = find(&STORAGE, "/grpc.groupstorage.GroupStorageService/get").unwrap();
         assert_eq!(route.kind(), "GroupStorageService/get");
         assert_eq!(route.service(), "grpc.groupstorage.GroupStorageService");

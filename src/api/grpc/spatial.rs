@@ -4,12 +4,12 @@ use tonic::Request;
 
 use super::{
     Services,
-    held::{GrpcCall, GrpcResult, answers},
+    held::{GrpcCall, GrpcResult, unary_service},
     object,
 };
 use crate::{
     error::ApiError,
-    spatial::{self, AskedPlaces, FoundPlace},
+    spatial::{self, SpatialHit, SpatialParams},
     status::PositionStatus,
     world::{self, CellStatus, LostGroupStatus, PlacedNode, WorldStatus},
 };
@@ -26,24 +26,24 @@ use nomad_proto::spatial::{
     spatial_service_server::SpatialService,
 };
 
-answers! {
-    SpatialService, held {
-        nearby(request: NearbyRequest) -> QueryResponse = nearby(held, request);
-        within(request: WithinRequest) -> QueryResponse = within(held, request);
+unary_service! {
+    SpatialService, ctx {
+        nearby(request: NearbyRequest) -> QueryResponse = nearby(ctx, request);
+        within(request: WithinRequest) -> QueryResponse = within(ctx, request);
         set_position(request: SetPositionRequest) -> SetPositionResponse { result, position_version } =
-            set_position(held, request);
-        get_world(request: GetWorldRequest) -> World = get_world(held, request);
+            set_position(ctx, request);
+        get_world(request: GetWorldRequest) -> World = get_world(ctx, request);
     } {}
 }
 
-async fn nearby(held: &mut GrpcCall, request: NearbyRequest) -> Result<QueryResponse, ApiError> {
+async fn nearby(ctx: &mut GrpcCall, request: NearbyRequest) -> Result<QueryResponse, ApiError> {
     let NearbyRequest { x, y, radius, limit, filter } = request;
     let centre = Position { x, y };
     let shape = radius.map(|radius| Shape::Circle(Circle { centre, radius }));
-    find(held, (Some(centre), shape), limit, filter.unwrap_or_default()).await
+    find(ctx, (Some(centre), shape), limit, filter.unwrap_or_default()).await
 }
 
-async fn within(held: &mut GrpcCall, request: WithinRequest) -> Result<QueryResponse, ApiError> {
+async fn within(ctx: &mut GrpcCall, request: WithinRequest) -> Result<QueryResponse, ApiError> {
     let WithinRequest { area, limit, filter } = request;
     let shape = match area.and_then(|Area { shape }| shape) {
         Some(area::Shape::Box(given)) => Shape::Box(Bounds {
@@ -63,17 +63,17 @@ async fn within(held: &mut GrpcCall, request: WithinRequest) -> Result<QueryResp
             return Err(ApiError::invalid("area", detail));
         }
     };
-    find(held, (None, Some(shape)), limit, filter.unwrap_or_default()).await
+    find(ctx, (None, Some(shape)), limit, filter.unwrap_or_default()).await
 }
 
 async fn find(
-    held: &mut GrpcCall,
+    ctx: &mut GrpcCall,
     (from, shape): (Option<Position>, Option<Shape>),
     limit: u32,
     filter: Filter,
 ) -> Result<QueryResponse, ApiError> {
     let Filter { prefix, min_z, max_z, value, cursor, refuse_partial } = filter;
-    let asked = AskedPlaces {
+    let params = SpatialParams {
         from,
         shape,
         prefix,
@@ -83,15 +83,15 @@ async fn find(
         with_values: value,
         partial: refuse_partial.map(|refuse| !refuse),
     };
-    let mode = held.mode()?;
-    let found = spatial::find(&mut held.call, asked, mode).await?;
+    let mode = ctx.mode()?;
+    let found = spatial::find(&mut ctx.call, params, mode).await?;
     let bytes = found.items.iter().filter_map(|item| item.value.as_ref()).map(|value| value.len());
-    held.carries(bytes.sum());
-    let item = |FoundPlace { placed, distance, home, value }| Item {
-        id: placed.id.as_str().to_owned(),
-        version: placed.version.to_string(),
-        position: Some(object::point(placed.at, placed.z)),
-        position_version: placed.moved.to_string(),
+    ctx.set_value_bytes(bytes.sum());
+    let item = |SpatialHit { object: hit, distance, home, value }| Item {
+        id: hit.id.as_str().to_owned(),
+        version: hit.version.to_string(),
+        position: Some(object::point(hit.at, hit.z)),
+        position_version: hit.moved.to_string(),
         distance,
         home: home.as_ref().to_owned(),
         value,
@@ -111,22 +111,23 @@ async fn find(
 
 /// Moves an object: whether it is there, and the version of its position.
 async fn set_position(
-    held: &mut GrpcCall,
+    ctx: &mut GrpcCall,
     request: SetPositionRequest,
 ) -> Result<(bool, String), ApiError> {
     let SetPositionRequest { id, position, detail } = request;
     let id = ObjectId::parse(&id)?;
     let change = Change::Move { spot: object::spot(position, detail)?, version: None };
-    let mode = held.mode()?;
-    match held.call.write(Tier::Group, &id, change, mode).await? {
-        Ok(Written::Kept { version, .. }) => Ok((true, version.to_string())),
+    let mode = ctx.mode()?;
+    match ctx.call.write(Tier::Group, &id, change, mode).await? {
+        Ok(Written::Stored { version, .. }) => Ok((true, version.to_string())),
         Ok(Written::Removed) | Err(WriteRefusal::Missing) => Ok((false, String::new())),
         Err(refusal) => Err(refusal.into()),
     }
 }
 
-async fn get_world(held: &mut GrpcCall, _: GetWorldRequest) -> Result<World, ApiError> {
-    let WorldStatus { world, node_id, group, cells, lost } = world::look(&mut held.call).await;
+async fn get_world(ctx: &mut GrpcCall, _: GetWorldRequest) -> Result<World, ApiError> {
+    let WorldStatus { world, node_id, group, cells, lost } =
+        world::world_status(&mut ctx.call).await;
     let lost = lost.into_iter().map(|LostGroupStatus { group, site, silent_ms }| LostGroup {
         group,
         site: Some(corner(&site)),

@@ -32,7 +32,7 @@ pub(super) fn response(error: &ApiError, id: TraceId) -> Response<Body> {
 
 /// Returns the status.
 pub(super) fn status(error: &ApiError, id: TraceId) -> Status {
-    let text = shortened(&error.detail);
+    let text = truncate_middle(&error.detail);
     let mut details = ErrorDetails::new();
     details.set_error_info(error.code.as_str(), "nomad", HashMap::new());
     details.set_request_info(id.to_string(), "");
@@ -47,7 +47,7 @@ pub(super) fn status(error: &ApiError, id: TraceId) -> Status {
 
 /// Says in our codes why tonic could not read a request. It blames itself or nobody in particular; but either a limit of
 /// the body was broken, whose error lies at the bottom, or the caller sent something that is no message.
-pub(super) fn unreadable(status: &Status) -> ApiError {
+pub(super) fn decode_error(status: &Status) -> ApiError {
     let mut cause = status.source();
     while let Some(error) = cause {
         if let Some(error) = error.downcast_ref::<ApiError>() {
@@ -55,24 +55,24 @@ pub(super) fn unreadable(status: &Status) -> ApiError {
         }
         cause = error.source();
     }
-    let said = status.message();
+    let message = status.message();
     match status.code() {
         Code::OutOfRange => ApiError::new(
             ErrorCode::TooLarge,
             format!(
-                "the message is too large: {said}; that is node.storage.maxObjectBytes and room \
+                "the message is too large: {message}; that is node.storage.maxObjectBytes and room \
                  for the other fields, or less where no object is sent"
             ),
         ),
         _ => ApiError::new(
             ErrorCode::InvalidArgument,
-            format!("the message cannot be read: {said}; send a whole one, not compressed"),
+            format!("the message cannot be read: {message}; send a whole one, not compressed"),
         ),
     }
 }
 
 /// Takes out the middle of a long text: what failed stands at its start, the way out at its end.
-fn shortened(text: &str) -> Cow<'_, str> {
+fn truncate_middle(text: &str) -> Cow<'_, str> {
     if text.len() <= TEXT_BYTES_MAX {
         return text.into();
     }
@@ -91,7 +91,7 @@ mod tests {
     const ID: TraceId = TraceId(0xabc);
 
     #[test]
-    fn every_code_comes_out_as_its_status_with_reason_request_field_and_pause() {
+    fn error_maps_to_status_with_rpc_details() {
         for &code in ErrorCode::ALL {
             let error = ApiError { field: Some("id"), ..ApiError::new(code, "the value 7") };
             let response = response(&error, ID);
@@ -110,14 +110,15 @@ mod tests {
                 (violation.field.as_str(), violation.description.as_str()),
                 ("id", "the value 7")
             );
-            let again = matches!(code, ErrorCode::ResourceExhausted | ErrorCode::Unavailable);
-            let pause = details.retry_info().and_then(|info| info.retry_delay);
-            assert_eq!(pause, again.then_some(Duration::from_secs(1)), "{code:?}");
+            let is_retryable =
+                matches!(code, ErrorCode::ResourceExhausted | ErrorCode::Unavailable);
+            let retry_delay = details.retry_info().and_then(|info| info.retry_delay);
+            assert_eq!(retry_delay, is_retryable.then_some(Duration::from_secs(1)), "{code:?}");
         }
     }
 
     #[test]
-    fn the_longest_text_fits_into_what_clients_take_and_keeps_both_ends() {
+    fn long_detail_is_truncated_in_the_middle() {
         let detail = format!("first {} last", "ü".repeat(9_000));
         let error = ApiError::invalid("id", detail);
         let response = response(&error, ID);
@@ -128,16 +129,16 @@ mod tests {
         assert!(status.message().starts_with("first ü") && status.message().ends_with("ü last"));
     }
     #[test]
-    fn what_tonic_could_not_read_is_the_callers_or_a_limit_of_the_body() {
+    fn decode_failure_maps_to_client_or_limit_error() {
         let limit = ApiError::new(ErrorCode::RequestTimeout, "too slow");
         let status = Status::from_error(Box::new(Status::from_error(Box::new(limit.clone()))));
-        assert_eq!(unreadable(&status), limit);
+        assert_eq!(decode_error(&status), limit);
         for (status, code) in [
             (Status::internal("x 7"), ErrorCode::InvalidArgument),
             (Status::unknown("x 7"), ErrorCode::InvalidArgument),
             (Status::out_of_range("x 7"), ErrorCode::TooLarge),
         ] {
-            let error = unreadable(&status);
+            let error = decode_error(&status);
             assert_eq!(error.code, code);
             assert!(error.detail.contains("x 7"), "{error}");
         }

@@ -5,7 +5,7 @@ use tonic::Request;
 
 use super::{
     Services, batch, control,
-    held::{GrpcCall, GrpcResult, MessageStream, answers},
+    held::{GrpcCall, GrpcResult, MessageStream, unary_service},
     list, object,
 };
 use crate::error::{ApiError, ErrorCode};
@@ -23,24 +23,24 @@ use nomad_proto::{
     peerstorage::{self as overlay, peer_storage_service_server::PeerStorageService},
 };
 
-answers! {
-    GroupStorageService, held {
+unary_service! {
+    GroupStorageService, ctx {
         get(request: group::GetObjectRequest) -> group::GetObjectResponse { result, object } =
-            get(held, Tier::Group, &request.id);
+            get(ctx, Tier::Group, &request.id);
         put(request: group::PutObjectRequest) -> group::PutObjectResponse { result, version, durability } =
-            put(held, Tier::Group, request.object);
+            put(ctx, Tier::Group, request.object);
         update(request: group::UpdateObjectRequest) -> group::UpdateObjectResponse { result, version, durability } =
-            update(held, Tier::Group, request.object);
+            update(ctx, Tier::Group, request.object);
         delete(request: group::DeleteObjectRequest) -> group::DeleteObjectResponse { result } =
-            delete(held, Tier::Group, &request.id, &request.version);
+            delete(ctx, Tier::Group, &request.id, &request.version);
         upsert(request: group::UpsertObjectRequest) -> group::UpsertObjectResponse { created, version, durability } =
-            upsert(held, request.object);
+            upsert(ctx, request.object);
         batch(request: group::BatchRequest) -> group::BatchResponse { results } =
-            batch::run(held, request.operations);
+            batch::run(ctx, request.operations);
         add_to_group_ledger(request: AddToGroupLedgerRequest) -> AddToGroupLedgerResponse { result } =
-            control::add_reference(&mut held.call, &request.object_id, &request.peer_id, request.ttl);
+            control::add_reference(&mut ctx.call, &request.object_id, &request.peer_id, request.ttl);
         remove_peer_group_ledger(request: RemovePeerGroupLedgerRequest) -> RemovePeerGroupLedgerResponse { result } =
-            control::remove_references(&mut held.call, &request.peer_id);
+            control::remove_references(&mut ctx.call, &request.peer_id);
     } {
         type listStream = MessageStream<group::ListObjectsResponse>;
 
@@ -48,15 +48,15 @@ answers! {
             &self,
             request: Request<group::ListObjectsRequest>,
         ) -> GrpcResult<Self::listStream> {
-            let (held, request) = GrpcCall::take(request)?;
-            list::pages(held, request).await
+            let (ctx, request) = GrpcCall::take(request)?;
+            list::pages(ctx, request).await
         }
 
         async fn health_check(&self, request: Request<()>) -> GrpcResult<HealthCheckResponse> {
-            let (held, ()) = GrpcCall::take(request)?;
+            let (ctx, ()) = GrpcCall::take(request)?;
             // The statuses of both health services have the same numbers.
             let status = self.health.check("").map(Into::into);
-            held.answer(status.map(|status| HealthCheckResponse { status }))
+            ctx.respond(status.map(|status| HealthCheckResponse { status }))
         }
 
         type healthCheckWatchStream = MessageStream<HealthCheckResponse>;
@@ -65,22 +65,22 @@ answers! {
             &self,
             request: Request<()>,
         ) -> GrpcResult<Self::healthCheckWatchStream> {
-            let (held, ()) = GrpcCall::take(request)?;
-            held.stream(self.health.watch("", |status| HealthCheckResponse { status: status.into() }))
+            let (ctx, ()) = GrpcCall::take(request)?;
+            ctx.stream(self.health.watch("", |status| HealthCheckResponse { status: status.into() }))
         }
     }
 }
 
-answers! {
-    PeerStorageService, held {
+unary_service! {
+    PeerStorageService, ctx {
         get(request: overlay::GetObjectRequest) -> overlay::GetObjectResponse { result, object } =
-            get(held, Tier::Overlay, &request.id);
+            get(ctx, Tier::Overlay, &request.id);
         put(request: overlay::PutObjectRequest) -> overlay::PutObjectResponse { result, version, durability } =
-            put(held, Tier::Overlay, request.object);
+            put(ctx, Tier::Overlay, request.object);
         update(request: overlay::UpdateObjectRequest) -> overlay::UpdateObjectResponse { result, version, durability } =
-            update(held, Tier::Overlay, request.object);
+            update(ctx, Tier::Overlay, request.object);
         delete(request: overlay::DeleteObjectRequest) -> overlay::DeleteObjectResponse { result } =
-            delete(held, Tier::Overlay, &request.id, &request.version);
+            delete(ctx, Tier::Overlay, &request.id, &request.version);
     } {}
 }
 
@@ -89,44 +89,45 @@ answers! {
 /// # Errors
 /// When the request is malformed or the node cannot read.
 async fn get(
-    held: &mut GrpcCall,
+    ctx: &mut GrpcCall,
     tier: Tier,
     id: &str,
 ) -> Result<(bool, Option<GameObjectGrpc>), ApiError> {
     let id = ObjectId::parse(id)?;
-    let mode = held.mode()?;
-    let found = held.call.get(tier, &id, mode).await?;
-    held.carries(found.as_ref().map_or(0, |object| object.value.len()));
-    let home = held.call.whence().and_then(|whence| whence.home.as_deref()).unwrap_or_default();
+    let mode = ctx.mode()?;
+    let found = ctx.call.get(tier, &id, mode).await?;
+    ctx.set_value_bytes(found.as_ref().map_or(0, |object| object.value.len()));
+    let home =
+        ctx.call.provenance().and_then(|provenance| provenance.home.as_deref()).unwrap_or_default();
     let shown =
-        found.map(|found| GameObjectGrpc { home: home.to_owned(), ..object::message(found) });
+        found.map(|found| GameObjectGrpc { home: home.to_owned(), ..object::encode(found) });
     Ok((shown.is_some(), shown))
 }
 
 /// What a write answers: whether it took effect, the version that it wrote, and how durable that is.
-type WriteAnswer = (bool, String, String);
+type WriteResponse = (bool, String, String);
 
 /// Creates an object.
 ///
 /// # Errors
 /// When the request is malformed or the node cannot write. An id that is taken is a `false`.
 async fn put(
-    held: &mut GrpcCall,
+    ctx: &mut GrpcCall,
     tier: Tier,
     object: Option<GameObjectGrpc>,
-) -> Result<WriteAnswer, ApiError> {
-    let object::GrpcObject { id, content, .. } = object::take(object)?;
+) -> Result<WriteResponse, ApiError> {
+    let object::GrpcObject { id, content, .. } = object::decode(object)?;
     let change = Change::Write { content, condition: Condition::Absent };
-    let written = write(held, tier, &id, change).await.map_err(object::in_object)?;
-    Ok(done(held, written))
+    let written = write(ctx, tier, &id, change).await.map_err(object::qualify_field)?;
+    Ok(write_response(ctx, written))
 }
 
-fn done(held: &GrpcCall, written: Option<Written>) -> WriteAnswer {
+fn write_response(ctx: &GrpcCall, written: Option<Written>) -> WriteResponse {
     let version = match written {
-        Some(Written::Kept { version, .. }) => version.to_string(),
+        Some(Written::Stored { version, .. }) => version.to_string(),
         Some(Written::Removed) | None => String::new(),
     };
-    (written.is_some(), version, held.call.assurance().text().into_owned())
+    (written.is_some(), version, ctx.call.durability().text().into_owned())
 }
 
 /// Replaces an object.
@@ -134,15 +135,15 @@ fn done(held: &GrpcCall, written: Option<Written>) -> WriteAnswer {
 /// # Errors
 /// As [`put`], and when the object is not at the version that the request names. A missing object is a `false`.
 async fn update(
-    held: &mut GrpcCall,
+    ctx: &mut GrpcCall,
     tier: Tier,
     object: Option<GameObjectGrpc>,
-) -> Result<WriteAnswer, ApiError> {
-    let object::GrpcObject { id, content, version } = object::take(object)?;
-    let condition = condition(&version).map_err(object::in_object)?;
+) -> Result<WriteResponse, ApiError> {
+    let object::GrpcObject { id, content, version } = object::decode(object)?;
+    let condition = condition(&version).map_err(object::qualify_field)?;
     let change = Change::Write { content, condition };
-    let written = write(held, tier, &id, change).await.map_err(object::in_object)?;
-    Ok(done(held, written))
+    let written = write(ctx, tier, &id, change).await.map_err(object::qualify_field)?;
+    Ok(write_response(ctx, written))
 }
 
 /// Creates or replaces an object.
@@ -150,21 +151,22 @@ async fn update(
 /// # Errors
 /// As [`put`], and when the object is not at the version that the request names.
 async fn upsert(
-    held: &mut GrpcCall,
+    ctx: &mut GrpcCall,
     object: Option<GameObjectGrpc>,
-) -> Result<WriteAnswer, ApiError> {
-    let object::GrpcObject { id, content, version } = object::take(object)?;
-    let version = object::version(&version).map_err(object::in_object)?;
+) -> Result<WriteResponse, ApiError> {
+    let object::GrpcObject { id, content, version } = object::decode(object)?;
+    let version = object::version(&version).map_err(object::qualify_field)?;
     let condition = version.map_or(Condition::Any, Condition::Version);
     let change = Change::Write { content, condition };
-    let Some(written) = write(held, Tier::Group, &id, change).await.map_err(object::in_object)?
+    let Some(written) =
+        write(ctx, Tier::Group, &id, change).await.map_err(object::qualify_field)?
     else {
         let detail =
             format!("there is no object {:?} whose version could be replaced", id.as_str());
         return Err(ApiError::new(ErrorCode::FailedPrecondition, detail));
     };
-    let is_new = matches!(written, Written::Kept { created: true, .. });
-    let (_, version, durability) = done(held, Some(written));
+    let is_new = matches!(written, Written::Stored { created: true, .. });
+    let (_, version, durability) = write_response(ctx, Some(written));
     Ok((is_new, version, durability))
 }
 
@@ -172,15 +174,10 @@ async fn upsert(
 ///
 /// # Errors
 /// As [`update`].
-async fn delete(
-    held: &mut GrpcCall,
-    tier: Tier,
-    id: &str,
-    version: &str,
-) -> Result<bool, ApiError> {
+async fn delete(ctx: &mut GrpcCall, tier: Tier, id: &str, version: &str) -> Result<bool, ApiError> {
     let id = ObjectId::parse(id)?;
     let change = Change::Delete { condition: condition(version)? };
-    Ok(write(held, tier, &id, change).await?.is_some())
+    Ok(write(ctx, tier, &id, change).await?.is_some())
 }
 
 /// What an update or a delete is subject to.
@@ -190,13 +187,13 @@ fn condition(version: &str) -> Result<Condition, ApiError> {
 
 /// What is there or is not there is a business answer, `None`; another version than the named one is an error.
 async fn write(
-    held: &mut GrpcCall,
+    ctx: &mut GrpcCall,
     tier: Tier,
     id: &ObjectId,
     change: Change,
 ) -> Result<Option<Written>, ApiError> {
-    let mode = held.mode()?;
-    match held.call.write(tier, id, change, mode).await? {
+    let mode = ctx.mode()?;
+    match ctx.call.write(tier, id, change, mode).await? {
         Ok(written) => Ok(Some(written)),
         Err(WriteRefusal::Exists { .. } | WriteRefusal::Missing) => Ok(None),
         Err(refusal) => Err(refusal.into()),

@@ -22,7 +22,7 @@ pub(super) const GROUP: &str = "/grpc.groupstorage.GroupStorageService";
 pub(super) const OVERLAY: &str = "/grpc.peerstorage.PeerStorageService";
 
 /// An answer: what stands in its head and its trailers, and its message or its status.
-pub(super) type Answered<M> = (HeaderMap, Result<M, Status>);
+pub(super) type CallResult<M> = (HeaderMap, Result<M, Status>);
 
 /// A message as it stands in a body.
 pub(super) fn framed(message: &impl Message) -> Bytes {
@@ -39,12 +39,12 @@ pub(super) async fn send(
     path: &str,
     headers: &[(&str, &str)],
     body: Bytes,
-) -> Answered<Bytes> {
+) -> CallResult<Bytes> {
     let mut request = Request::post(path).header("content-type", "application/grpc");
     for (name, value) in headers {
         request = request.header(HeaderName::try_from(*name).unwrap(), *value);
     }
-    let response = edge.answer(request.body(Full::new(body)).unwrap()).await;
+    let response = edge.handle_request(request.body(Full::new(body)).unwrap()).await;
     let mut head = response.headers().clone();
     let body = response.into_body().collect().await.unwrap();
     let trailers = body.trailers().cloned();
@@ -65,9 +65,9 @@ pub(super) async fn call_with<M: Message + Default>(
     path: &str,
     headers: &[(&str, &str)],
     message: &impl Message,
-) -> Answered<M> {
-    let (head, answer) = send(edge, path, headers, framed(message)).await;
-    (head, answer.map(|message| M::decode(message).unwrap()))
+) -> CallResult<M> {
+    let (head, result) = send(edge, path, headers, framed(message)).await;
+    (head, result.map(|message| M::decode(message).unwrap()))
 }
 
 /// Makes a call.

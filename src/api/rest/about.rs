@@ -9,7 +9,7 @@ use super::{
     ask::{RestRequest, RestResult},
     document::{BadInput, Missing, Unready},
     problem,
-    row::RouteRow,
+    row::RestRoute,
 };
 use crate::{
     backend::Backend,
@@ -17,18 +17,19 @@ use crate::{
     status::{NodeStatus, PositionStatus},
 };
 use nomad_core::{
-    group::{offer::Offer, table::GroupTable, view::View},
+    group::{offer::GroupAdvert, table::GroupTable, view::View},
     model::node_id::NodeId,
 };
 
-pub static STORAGE_HEALTH: RouteRow =
-    RouteRow::get(&["GET /nomad/storage/get/health"]).with_any_query();
-pub static STATUS: RouteRow = RouteRow::get(&["GET /nomad/v1/status"]);
-pub static GROUPS: RouteRow = RouteRow::get(&["GET /nomad/v1/groups"]);
-pub static GROUP: RouteRow = RouteRow::get(&["GET /nomad/v1/groups/{name}"]).beside(&["/adopt"]);
-pub static HEALTHZ: RouteRow = RouteRow::get(&["GET /healthz"]).with_any_query();
-pub static READYZ: RouteRow = RouteRow::get(&["GET /readyz"]).with_any_query();
-pub static METRICS: RouteRow = RouteRow::get(&["GET /metrics"]).with_any_query();
+pub static STORAGE_HEALTH: RestRoute =
+    RestRoute::get(&["GET /nomad/storage/get/health"]).with_any_query();
+pub static STATUS: RestRoute = RestRoute::get(&["GET /nomad/v1/status"]);
+pub static GROUPS: RestRoute = RestRoute::get(&["GET /nomad/v1/groups"]);
+pub static GROUP: RestRoute =
+    RestRoute::get(&["GET /nomad/v1/groups/{name}"]).except_suffixes(&["/adopt"]);
+pub static HEALTHZ: RestRoute = RestRoute::get(&["GET /healthz"]).with_any_query();
+pub static READYZ: RestRoute = RestRoute::get(&["GET /readyz"]).with_any_query();
+pub static METRICS: RestRoute = RestRoute::get(&["GET /metrics"]).with_any_query();
 
 /// That the node is alive.
 #[derive(Debug, Serialize, ToSchema)]
@@ -84,14 +85,14 @@ impl GroupSummary {
         }
     }
 
-    fn offered(offer: Offer) -> Self {
+    fn from_advert(advert: GroupAdvert) -> Self {
         Self {
-            name: offer.group,
-            super_peer: Some(offer.super_peer.to_string()),
-            members: offer.members,
-            capacity: offer.capacity,
-            epoch: offer.epoch,
-            site: PositionStatus::of(offer.site),
+            name: advert.group,
+            super_peer: Some(advert.super_peer.to_string()),
+            members: advert.members,
+            capacity: advert.capacity,
+            epoch: advert.epoch,
+            site: PositionStatus::of(advert.site),
         }
     }
 }
@@ -101,11 +102,11 @@ impl Groups {
     fn known(backend: &Backend) -> Self {
         let view = backend.service.view.load();
         let own = view.group();
-        let others = (backend.network.known)(view.this.position);
+        let others = (backend.network.known_groups)(view.this.position);
         let others =
-            others.into_iter().filter(|offer| own.is_none_or(|own| own.name != offer.group));
+            others.into_iter().filter(|advert| own.is_none_or(|own| own.name != advert.group));
         let groups = own.map(|table| GroupSummary::own(&view, table)).into_iter();
-        Self { groups: groups.chain(others.map(GroupSummary::offered)).collect() }
+        Self { groups: groups.chain(others.map(GroupSummary::from_advert)).collect() }
     }
 }
 
@@ -114,8 +115,8 @@ impl Groups {
     get, path = "/nomad/storage/get/health", operation_id = "storageHealth", tag = "storage",
     responses((status = 200, description = "It is alive", body = Health))
 )]
-pub async fn storage_health(ask: RestRequest) -> Response {
-    ask.answer(async |_, ask| Ok(health(ask))).await
+pub async fn storage_health(request: RestRequest) -> Response {
+    request.respond(async |_, request| Ok(health(request))).await
 }
 
 /// Tells that the process is alive.
@@ -123,12 +124,12 @@ pub async fn storage_health(ask: RestRequest) -> Response {
     get, path = "/healthz", operation_id = "healthz", tag = "node",
     responses((status = 200, description = "It is alive", body = Health))
 )]
-pub async fn healthz(ask: RestRequest) -> Response {
-    ask.show(Ok(health(&ask)))
+pub async fn healthz(request: RestRequest) -> Response {
+    request.respond_untraced(Ok(health(&request)))
 }
 
-fn health(ask: &RestRequest) -> Response {
-    alive(ask.backend().service.view.load().this.node)
+fn health(request: &RestRequest) -> Response {
+    alive(request.backend().service.view.load().this.node)
 }
 
 /// Says that a node is alive.
@@ -145,12 +146,12 @@ pub fn alive(node: NodeId) -> Response {
     get, path = "/readyz", operation_id = "readyz", tag = "node",
     responses((status = 200, description = "It takes requests", body = Ready), Unready)
 )]
-pub async fn readyz(ask: RestRequest) -> Response {
-    let answer = match ask.backend().unready() {
+pub async fn readyz(request: RestRequest) -> Response {
+    let result = match request.backend().unready_reason() {
         None => Ok(problem::ok(&Ready { ready: true })),
         Some(reason) => Err(ApiError::new(ErrorCode::Unavailable, reason)),
     };
-    ask.show(answer)
+    request.respond_untraced(result)
 }
 
 /// Describes this node.
@@ -158,8 +159,8 @@ pub async fn readyz(ask: RestRequest) -> Response {
     get, path = "/nomad/v1/status", operation_id = "status", tag = "node",
     responses((status = 200, description = "The node", body = NodeStatus))
 )]
-pub async fn status(ask: RestRequest) -> Response {
-    ask.answer(async |_, ask| Ok(problem::ok(&ask.backend().status()))).await
+pub async fn status(request: RestRequest) -> Response {
+    request.respond(async |_, request| Ok(problem::ok(&request.backend().status()))).await
 }
 
 /// Lists the groups that this node knows: its own first, then those whose super-peers it has heard of lately.
@@ -167,8 +168,8 @@ pub async fn status(ask: RestRequest) -> Response {
     get, path = "/nomad/v1/groups", operation_id = "listGroups", tag = "node",
     responses((status = 200, description = "The groups", body = Groups))
 )]
-pub async fn groups(ask: RestRequest) -> Response {
-    ask.answer(async |_, ask| Ok(problem::ok(&Groups::known(ask.backend())))).await
+pub async fn groups(request: RestRequest) -> Response {
+    request.respond(async |_, request| Ok(problem::ok(&Groups::known(request.backend())))).await
 }
 
 /// Shows one group, as a list of one.
@@ -177,13 +178,13 @@ pub async fn groups(ask: RestRequest) -> Response {
     params(("name" = String, Path, description = "The group's name", min_length = 1)),
     responses((status = 200, description = "The group", body = Groups), BadInput, Missing)
 )]
-pub async fn group(ask: RestRequest) -> Response {
-    ask.answer(async |_, ask| one(ask)).await
+pub async fn group(request: RestRequest) -> Response {
+    request.respond(async |_, request| find_group(request)).await
 }
 
-fn one(ask: &RestRequest) -> RestResult {
-    let name = ask.name()?;
-    let mut known = Groups::known(ask.backend());
+fn find_group(request: &RestRequest) -> RestResult {
+    let name = request.name()?;
+    let mut known = Groups::known(request.backend());
     known.groups.retain(|group| group.name == *name);
     if known.groups.is_empty() {
         let name = super::json::shorten(&name);
@@ -201,9 +202,9 @@ fn one(ask: &RestRequest) -> RestResult {
     responses((status = 200, description = "The figures", body = String,
                content_type = "application/openmetrics-text"))
 )]
-pub async fn metrics(ask: RestRequest) -> Response {
-    let mut response = Response::new(ask.backend().metrics.encode().into());
+pub async fn metrics(request: RestRequest) -> Response {
+    let mut response = Response::new(request.backend().metrics.encode().into());
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    ask.show(Ok(response))
+    request.respond_untraced(Ok(response))
 }

@@ -10,14 +10,14 @@ use super::{
     document::{BadInput, Forbidden, Missing},
     json::shorten,
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::error::{ApiError, ErrorCode};
-use nomad_actors::vitals::{ActorFailure, Reading};
+use nomad_actors::vitals::{ActorFailure, ActorSnapshot};
 
-pub static ACTORS: RouteRow = RouteRow::get(&["GET /nomad/debug/actors"]);
-pub static KILL: RouteRow =
-    RouteRow::post(&["POST /nomad/debug/actors/{name}/kill"], BodyKind::Nothing);
+pub static ACTORS: RestRoute = RestRoute::get(&["GET /nomad/debug/actors"]);
+pub static KILL: RestRoute =
+    RestRoute::post(&["POST /nomad/debug/actors/{name}/kill"], BodyKind::Nothing);
 
 /// All actors.
 #[derive(Debug, Serialize, ToSchema)]
@@ -79,8 +79,8 @@ pub struct Killed {
     killed: String,
 }
 
-impl From<Reading> for ActorReading {
-    fn from(reading: Reading) -> Self {
+impl From<ActorSnapshot> for ActorReading {
+    fn from(reading: ActorSnapshot) -> Self {
         let percentiles = |(p50, p99)| Percentiles { p50, p99 };
         let cause = |ActorFailure { at, text }| RestartCause { at: at.0, text };
         Self {
@@ -104,10 +104,17 @@ impl From<Reading> for ActorReading {
     get, path = "/nomad/debug/actors", operation_id = "actors", tag = "debug",
     responses((status = 200, description = "All actors", body = ActorTree))
 )]
-pub async fn actors(ask: RestRequest) -> Response {
-    let actors =
-        ask.backend().service.kit.census.read().into_iter().map(ActorReading::from).collect();
-    ask.show(Ok(problem::ok(&ActorTree { actors })))
+pub async fn actors(request: RestRequest) -> Response {
+    let actors = request
+        .backend()
+        .service
+        .system
+        .registry
+        .read()
+        .into_iter()
+        .map(ActorReading::from)
+        .collect();
+    request.respond_untraced(Ok(problem::ok(&ActorTree { actors })))
 }
 
 /// Kills an actor as a fault would, to see how its supervisor starts it again.
@@ -119,18 +126,18 @@ pub async fn actors(ask: RestRequest) -> Response {
         BadInput, Forbidden, Missing
     )
 )]
-pub async fn kill(ask: RestRequest) -> Response {
-    ask.answer(async |_, ask| try_kill(ask)).await
+pub async fn kill(request: RestRequest) -> Response {
+    request.respond(async |_, request| try_kill(request)).await
 }
 
-fn try_kill(ask: &RestRequest) -> RestResult {
-    let name = ask.name()?;
-    let backend = ask.backend();
+fn try_kill(request: &RestRequest) -> RestResult {
+    let name = request.name()?;
+    let backend = request.backend();
     if !backend.config.debug.allow_kill {
         let detail = "this node lets nobody kill its actors; start it with debug.allowKill: true";
         return Err(ApiError::new(ErrorCode::PermissionDenied, detail));
     }
-    if !backend.service.kit.census.kill(&name) {
+    if !backend.service.system.registry.kill(&name) {
         let name = shorten(&name);
         let detail = format!("no actor {name:?} is running; GET /nomad/debug/actors names all");
         return Err(ApiError::new(ErrorCode::NotFound, detail));

@@ -6,17 +6,17 @@ use warp::reply::Response;
 
 use super::{
     ask::{RestRequest, RestResult},
-    document::{BadInput, Missing, Unmet, Unready},
+    document::{BadInput, Missing, PreconditionFailed, Unready},
     json::shorten,
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::{backend::Call, error::ApiError};
-use nomad_core::{group::offer::is_group_name, home::survey::HomeSurvey};
+use nomad_core::{group::offer::is_group_name, home::survey::HomeInventory};
 use nomad_service::GroupLoss;
 
-pub static ADOPT: RouteRow =
-    RouteRow::post(&["POST /nomad/v1/groups/{group}/adopt"], BodyKind::Nothing)
+pub static ADOPT: RestRoute =
+    RestRoute::post(&["POST /nomad/v1/groups/{group}/adopt"], BodyKind::Nothing)
         .with_query(&["dryRun"]);
 
 /// What is left of a group that is lost, or would be.
@@ -57,8 +57,8 @@ pub struct LostObjects {
 
 impl LostGroup {
     fn of(group: String, loss: &GroupLoss) -> Self {
-        let GroupLoss { since, left, counted: (counted_by, nodes), untold } = *loss;
-        let HomeSurvey { copies, bytes, pointers, unpublished, deleted, is_partial } = left;
+        let GroupLoss { since, inventory, counted: (counted_by, nodes), not_notified } = *loss;
+        let HomeInventory { copies, bytes, pointers, unpublished, deleted, is_partial } = inventory;
         let objects = LostObjects {
             copies,
             bytes,
@@ -67,7 +67,14 @@ impl LostGroup {
             deleted,
             at_least: is_partial,
         };
-        Self { group, lost_since: since.map(|at| at.0), objects, counted_by, nodes, untold }
+        Self {
+            group,
+            lost_since: since.map(|at| at.0),
+            objects,
+            counted_by,
+            nodes,
+            untold: not_notified,
+        }
     }
 }
 
@@ -84,15 +91,15 @@ impl LostGroup {
     ),
     responses(
         (status = 200, description = "It is lost, or would be: what is left of it", body = LostGroup),
-        BadInput, Missing, Unmet, Unready
+        BadInput, Missing, PreconditionFailed, Unready
     )
 )]
-pub async fn adopt(ask: RestRequest) -> Response {
-    ask.answer(declare).await
+pub async fn adopt(request: RestRequest) -> Response {
+    request.respond(declare_lost).await
 }
 
-async fn declare(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let group = ask.name()?.into_owned();
+async fn declare_lost(call: &mut Call, request: &RestRequest) -> RestResult {
+    let group = request.name()?.into_owned();
     if !is_group_name(&group) {
         let detail = format!(
             "group is {:?}, which is no group's name; `nomad locate ID` shows in which group an object lives",
@@ -100,7 +107,7 @@ async fn declare(call: &mut Call, ask: &RestRequest) -> RestResult {
         );
         return Err(ApiError::invalid("group", detail));
     }
-    let only_counts = ask.query_flag("dryRun")?.unwrap_or(false);
-    let loss = call.adopt_group(&group.as_str().into(), only_counts).await?;
+    let dry_run = request.query_flag("dryRun")?.unwrap_or(false);
+    let loss = call.adopt_group(&group.as_str().into(), dry_run).await?;
     Ok(problem::ok(&LostGroup::of(group, &loss)))
 }

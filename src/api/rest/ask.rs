@@ -13,10 +13,10 @@ use super::{
     body,
     json::{decimal, shorten},
     problem,
-    row::{At, BodyKind, RequestHead},
+    row::{BodyKind, MatchedPath, RequestHead},
 };
 use crate::{
-    backend::{Backend, Call, state_whence},
+    backend::{Backend, Call, set_provenance_headers},
     brought,
     error::{ApiError, ErrorCode},
 };
@@ -27,19 +27,19 @@ use nomad_core::{
         trace::{TraceContext, TraceId},
     },
 };
-use nomad_service::{Assurance, Entrance, Reach};
+use nomad_service::{DurabilityGuarantee, DurabilityScope, Frontend};
 
 const MODE: HeaderName = HeaderName::from_static("nomad-mode");
 
 /// A request with its body.
 pub struct RestRequest {
     shared: RestContext,
-    at: At,
+    matched_path: MatchedPath,
     head: RequestHead,
     query: String,
     body: Result<Bytes, ApiError>,
     /// The request as it was begun before its body was read.
-    begun: Option<Call>,
+    pending_call: Option<Call>,
 }
 
 /// What all requests share, without a way to print it.
@@ -73,8 +73,13 @@ pub type RestResult = Result<Response, ApiError>;
 
 impl RestRequest {
     /// Puts a request together, without its body.
-    pub fn new(shared: RestContext, at: At, head: RequestHead, query: String) -> Self {
-        Self { shared, at, head, query, body: Ok(Bytes::new()), begun: None }
+    pub fn new(
+        shared: RestContext,
+        matched_path: MatchedPath,
+        head: RequestHead,
+        query: String,
+    ) -> Self {
+        Self { shared, matched_path, head, query, body: Ok(Bytes::new()), pending_call: None }
     }
 
     /// Begins the request and reads its body, so that the record of one whose client goes away in the middle is there
@@ -87,8 +92,8 @@ impl RestRequest {
         let mut call = self.begin();
         let max_bytes = self.backend().config.node.storage.max_object_bytes;
         self.body = body::collect(kind, &self.head.headers, max_bytes, parts).await;
-        call.is_in();
-        self.begun = Some(call);
+        call.restart_deadline();
+        self.pending_call = Some(call);
     }
 
     /// Returns the node.
@@ -100,7 +105,7 @@ impl RestRequest {
     ///
     /// # Errors
     /// When as many wait as may.
-    pub fn begin_waiting(&self) -> Result<SemaphorePermit<'_>, ApiError> {
+    pub fn acquire_long_poll(&self) -> Result<SemaphorePermit<'_>, ApiError> {
         self.shared.long_polls.try_acquire().map_err(|_| {
             let detail = format!(
                 "{} requests wait for steps already, as many as may; ask without wait",
@@ -114,7 +119,7 @@ impl RestRequest {
     ///
     /// # Errors
     /// When others are still being sent too many.
-    pub fn begin_sending(&self, steps: usize) -> Result<OwnedSemaphorePermit, ApiError> {
+    pub fn acquire_trace_steps(&self, steps: usize) -> Result<OwnedSemaphorePermit, ApiError> {
         let steps = u32::try_from(steps).unwrap_or(u32::MAX);
         Arc::clone(&self.shared.steps).try_acquire_many_owned(steps).map_err(|_| {
             let detail = format!(
@@ -150,7 +155,7 @@ impl RestRequest {
     /// # Errors
     /// Says which rule of an id it breaks.
     pub fn id(&self) -> Result<ObjectId, ApiError> {
-        let raw = self.at.parameter();
+        let raw = self.matched_path.parameter();
         if !raw.contains('%') {
             return Ok(ObjectId::parse(raw)?);
         }
@@ -164,7 +169,7 @@ impl RestRequest {
     /// # Errors
     /// When it is no UTF-8.
     pub fn name(&self) -> Result<Cow<'_, str>, ApiError> {
-        decode("name", self.at.parameter())
+        decode("name", self.matched_path.parameter())
     }
 
     /// Returns a parameter of the query; absent = `None`.
@@ -265,69 +270,73 @@ impl RestRequest {
 
     /// Begins the request, unless it was begun to read its body.
     fn begin(&mut self) -> Call {
-        if let Some(begun) = self.begun.take() {
-            return begun;
+        if let Some(pending_call) = self.pending_call.take() {
+            return pending_call;
         }
         let trace = brought::trace(&self.head.headers);
-        Call::begin(self.backend(), Entrance::Rest, self.head.call, trace, None)
+        Call::begin(self.backend(), Frontend::Rest, self.head.call, trace, None)
     }
 
     /// Begins the call, lets `work` answer it, and ends it with that answer.
-    pub async fn answer(
+    pub async fn respond(
         mut self,
         work: impl AsyncFnOnce(&mut Call, &Self) -> RestResult,
     ) -> Response {
         let mut call = self.begin();
-        if call.is_named() {
-            self.say_what_is_asked(&mut call);
+        if call.has_idempotency_key() {
+            self.record_fingerprint(&mut call);
         }
-        let answer = work(&mut call, &self).await;
-        let mut response = finish(call.assurance(), call.request_id(), answer);
-        state_whence(response.headers_mut(), call.whence());
+        let result = work(&mut call, &self).await;
+        let mut response = finish(call.durability(), call.request_id(), result);
+        set_provenance_headers(response.headers_mut(), call.provenance());
         call.finish(response.status().as_u16());
         response
     }
 
     /// Notes what makes the request this one and no other. Conditions are left out: who tries again may know a newer version.
-    fn say_what_is_asked(&self, call: &mut Call) {
+    fn record_fingerprint(&self, call: &mut Call) {
         let header = |name| self.headers().get(name).map_or(&b""[..], HeaderValue::as_bytes);
         let headers = ["content-type", "nomad-ttl", "nomad-expires"].map(header);
         let body = self.body.as_deref().unwrap_or_default();
         let [kind, ttl, expires] = headers;
-        call.asks(&[self.at.parameter().as_bytes(), kind, ttl, expires, body]);
+        call.set_fingerprint(&[self.matched_path.parameter().as_bytes(), kind, ttl, expires, body]);
     }
 
     /// Answers without a record: for those who look at the node, so that looking leaves no trace.
-    pub fn show(&self, answer: RestResult) -> Response {
-        let request = trace_of(self.backend(), brought::trace(&self.head.headers));
-        finish(self.backend().service.assurance(Reach::Local), request, answer)
+    pub fn respond_untraced(&self, result: RestResult) -> Response {
+        let trace_id = request_id(self.backend(), brought::trace(&self.head.headers));
+        finish(self.backend().service.durability(DurabilityScope::Local), trace_id, result)
     }
 }
 
 /// Completes an answer: makes the problem of an error, names the request, says how durable what it tells is.
-pub fn finish(assurance: Assurance, request: TraceId, answer: RestResult) -> Response {
-    let mut response = answer.unwrap_or_else(|error| problem::problem(&error, request));
-    problem::name_request(&mut response, request);
-    problem::state_durability(&mut response, assurance);
+pub fn finish(
+    durability: DurabilityGuarantee,
+    request_id: TraceId,
+    result: RestResult,
+) -> Response {
+    let mut response = result.unwrap_or_else(|error| problem::problem(&error, request_id));
+    problem::set_request_id(&mut response, request_id);
+    problem::set_durability(&mut response, durability);
     response
 }
 
 /// Answers a request that has no [`Call`] with an error.
-pub fn refused(backend: &Backend, brought: Option<TraceContext>, error: ApiError) -> Response {
-    let assurance = backend.service.assurance(Reach::Local);
-    finish(assurance, trace_of(backend, brought), Err(error))
+pub fn error_response(backend: &Backend, trace: Option<TraceContext>, error: ApiError) -> Response {
+    let durability = backend.service.durability(DurabilityScope::Local);
+    finish(durability, request_id(backend, trace), Err(error))
 }
 
 /// Names a request that has no [`Call`].
-pub fn trace_of(backend: &Backend, brought: Option<TraceContext>) -> TraceId {
-    brought.unwrap_or_else(|| backend.service.kit.recorder.new_trace()).trace
+pub fn request_id(backend: &Backend, trace: Option<TraceContext>) -> TraceId {
+    trace.unwrap_or_else(|| backend.service.system.recorder.new_trace()).trace
 }
 
 /// Refuses a percent sign that starts no escape, which nobody can mean.
 fn check_escapes(name: &'static str, raw: &str) -> Result<(), ApiError> {
     let bytes = raw.as_bytes();
-    let is_hex = |at: usize| bytes.get(at).is_some_and(u8::is_ascii_hexdigit);
-    let broken = raw.match_indices('%').find(|(at, _)| !is_hex(at + 1) || !is_hex(at + 2));
+    let is_hex = |index: usize| bytes.get(index).is_some_and(u8::is_ascii_hexdigit);
+    let broken = raw.match_indices('%').find(|(index, _)| !is_hex(index + 1) || !is_hex(index + 2));
     broken.map_or(Ok(()), |_| {
         let raw = shorten(raw);
         let detail = format!("{name} is {raw:?}, where a % starts no escape; write %25 for a %");

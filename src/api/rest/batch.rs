@@ -17,12 +17,12 @@ use warp::reply::Response;
 
 use super::{
     ask::{RestRequest, RestResult},
-    body::is_lines,
-    document::{BadInput, MediaType, Reused, TooLarge, WriteHeaders},
+    body::is_ndjson,
+    document::{BadInput, MediaType, RequestIdReused, TooLarge, WriteHeaders},
     game_object::{AsText, GameObject, RestObject},
     json::Members,
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -32,7 +32,7 @@ use crate::{
 use nomad_core::model::object::{ObjectId, Version};
 use nomad_service::{BATCH_MAX, BatchOperation};
 
-pub static BATCH: RouteRow = RouteRow::post(&["POST /nomad/v1/batch"], BodyKind::Batch);
+pub static BATCH: RestRoute = RestRoute::post(&["POST /nomad/v1/batch"], BodyKind::Batch);
 
 // ---- what it takes ----
 
@@ -41,13 +41,13 @@ pub static BATCH: RouteRow = RouteRow::post(&["POST /nomad/v1/batch"], BodyKind:
 #[serde(deny_unknown_fields)]
 struct Document<'a> {
     #[serde(borrow, deserialize_with = "operations")]
-    operations: Vec<AskedOperation<'a>>,
+    operations: Vec<RawOperation<'a>>,
 }
 
 /// An operation as it was given.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum AskedOperation<'a> {
+enum RawOperation<'a> {
     #[serde(borrow)]
     Put(Members<'a>),
     #[serde(borrow)]
@@ -56,7 +56,7 @@ enum AskedOperation<'a> {
     Delete(Members<'a>),
 }
 
-impl AskedOperation<'_> {
+impl RawOperation<'_> {
     fn read(&self) -> Result<BatchItem, ApiError> {
         let id = |members: &Members<'_>| -> Result<ObjectId, ApiError> {
             Ok(ObjectId::parse(members.text("id")?.unwrap_or_default())?)
@@ -77,11 +77,11 @@ impl AskedOperation<'_> {
 }
 
 /// Reads at most as many as a batch may have, however many there are.
-fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<AskedOperation<'de>>, D::Error> {
-    struct Operations;
+fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<RawOperation<'de>>, D::Error> {
+    struct OperationsVisitor;
 
-    impl<'de> Visitor<'de> for Operations {
-        type Value = Vec<AskedOperation<'de>>;
+    impl<'de> Visitor<'de> for OperationsVisitor {
+        type Value = Vec<RawOperation<'de>>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("an array of operations")
@@ -100,12 +100,12 @@ fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<AskedOperation<'
         }
     }
 
-    from.deserialize_seq(Operations)
+    from.deserialize_seq(OperationsVisitor)
 }
 
-fn read(body: &[u8], is_lines: bool) -> Result<Vec<AskedOperation<'_>>, ApiError> {
+fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError> {
     let wanted = r#"{"put":{"id":..,"value":..}}, {"get":{"id":..}} or {"delete":{"id":..}}"#;
-    if !is_lines {
+    if !is_ndjson {
         let document: Document<'_> = serde_json::from_slice(body).map_err(|error| {
             let detail = format!(
                 "the body is no batch: {error}. It is {{\"operations\":[..]}}, each of them {wanted}"
@@ -167,12 +167,12 @@ pub struct ShownResult<'a> {
 
 impl<'a> ShownResult<'a> {
     fn of(result: &'a OperationResult) -> Self {
-        let OperationResult { status, version, object, error, assurance } = result;
+        let OperationResult { status, version, object, error, durability } = result;
         Self {
             status: status.as_u16(),
             version: version.map(AsText),
             object: object.as_ref().map(GameObject::of),
-            durability: assurance.text(),
+            durability: durability.text(),
             code: error.as_ref().map(|error| error.code.as_str()),
             detail: error.as_ref().map(|error| &*error.detail),
             field: error.as_ref().and_then(|error| error.field),
@@ -180,7 +180,7 @@ impl<'a> ShownResult<'a> {
     }
 }
 
-// Only for the OpenAPI document: `AskedOperation::read` reads what they say.
+// Only for the OpenAPI document: `RawOperation::read` reads what they say.
 /// Up to 1,000 operations.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "it describes what is read by hand")]
@@ -254,21 +254,21 @@ pub struct OldObject {
     params(WriteHeaders), request_body = NewBatch,
     responses(
         (status = 200, description = "What became of each of them, in their order", body = BatchResults),
-        BadInput, TooLarge, MediaType, Reused
+        BadInput, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn batch(ask: RestRequest) -> Response {
-    ask.answer(answer).await
+pub async fn batch(request: RestRequest) -> Response {
+    request.respond(execute_batch).await
 }
 
-async fn answer(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let (mode, body) = (ask.storage_mode()?, ask.body()?);
-    let is_lines = is_lines(ask.headers());
-    let asked = read(&body, is_lines)?.iter().map(AskedOperation::read).collect();
-    let results = batch::run(call, asked, mode).await?;
+async fn execute_batch(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (mode, body) = (request.storage_mode()?, request.body()?);
+    let use_ndjson = is_ndjson(request.headers());
+    let items = read(&body, use_ndjson)?.iter().map(RawOperation::read).collect();
+    let results = batch::run(call, items, mode).await?;
     let shown = results.iter().map(ShownResult::of);
-    Ok(match is_lines {
-        true => problem::lines(shown),
+    Ok(match use_ndjson {
+        true => problem::ndjson(shown),
         false => problem::ok(&BatchResults { results: shown.collect() }),
     })
 }

@@ -8,18 +8,18 @@ use super::row::BodyKind;
 use crate::error::{ApiError, ErrorCode};
 
 /// The bytes that a JSON body may have beside its value: the other members, escaped.
-const BESIDE_VALUE_BYTES: u64 = 16 << 10;
+const JSON_OVERHEAD_BYTES: u64 = 16 << 10;
 
 /// The most bytes of a small JSON body.
 const SMALL_BYTES: u64 = 16 << 10;
 
 /// The most parts of a refused body that are read and thrown away, so that a client that sends before it reads still
 /// gets its answer. A part is what one read of the socket brings, 16 KiB as a rule.
-const DISCARDED_MAX: usize = 256;
+const DISCARDED_CHUNKS_MAX: usize = 256;
 
 /// Returns the most bytes that the body of a JSON object with a value of `value_bytes` may have.
 pub fn object_bytes_max(value_bytes: u64) -> u64 {
-    value_bytes.div_ceil(3) * 4 + BESIDE_VALUE_BYTES
+    value_bytes.div_ceil(3) * 4 + JSON_OVERHEAD_BYTES
 }
 
 /// Collects the body that a row reads.
@@ -36,7 +36,7 @@ where
     S: Stream<Item = Result<B, warp::Error>> + Unpin,
     B: Buf,
 {
-    let (max, of_what) = match kind {
+    let (max, limit_name) = match kind {
         BodyKind::Nothing => return Ok(Bytes::new()),
         BodyKind::Object => {
             (object_bytes_max(value_bytes_max), "a value of node.storage.maxObjectBytes in base64")
@@ -49,7 +49,7 @@ where
         BodyKind::Raw => (value_bytes_max, "node.storage.maxObjectBytes"),
     };
     let too_large = || {
-        let detail = format!("the body has more than the {max} bytes allowed for {of_what}");
+        let detail = format!("the body has more than the {max} bytes allowed for {limit_name}");
         ApiError { field: Some("body"), ..ApiError::new(ErrorCode::TooLarge, detail) }
     };
     let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok());
@@ -86,7 +86,7 @@ where
     let mut first = Bytes::new();
     let mut all = BytesMut::new();
     while let Some(part) = parts.next().await {
-        let mut part = part.map_err(|error| reason_of(&error))?;
+        let mut part = part.map_err(|error| to_api_error(&error))?;
         if (first.len() + all.len() + part.remaining()) as u64 > max {
             return Err(too_large());
         }
@@ -105,11 +105,11 @@ async fn discard<S, B>(parts: &mut S)
 where
     S: Stream<Item = Result<B, warp::Error>> + Unpin,
 {
-    for _ in 0..DISCARDED_MAX {
+    for _ in 0..DISCARDED_CHUNKS_MAX {
         match parts.next().await {
             None => return,
             Some(Ok(_)) => {}
-            Some(Err(error)) => match reason_of(&error).code {
+            Some(Err(error)) => match to_api_error(&error).code {
                 // Parts over the limit are errors too, and the next one can still be read.
                 ErrorCode::TooLarge | ErrorCode::ResourceExhausted => {}
                 _ => return,
@@ -118,7 +118,7 @@ where
     }
 }
 
-fn reason_of(error: &warp::Error) -> ApiError {
+fn to_api_error(error: &warp::Error) -> ApiError {
     let reason = std::error::Error::source(error).and_then(|source| source.downcast_ref());
     reason.cloned().unwrap_or_else(|| {
         ApiError::invalid("body", format!("the body did not arrive whole: {error}"))
@@ -143,14 +143,14 @@ fn check_types(kind: BodyKind, headers: &HeaderMap) -> Result<(), ApiError> {
     let essence = text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     let taken = matches!(&*essence, "application/json" | "application/x-www-form-urlencoded")
         || (essence.starts_with("application/") && essence.ends_with("+json"));
-    if taken || essence.is_empty() || kind == BodyKind::Batch && is_lines(headers) {
+    if taken || essence.is_empty() || kind == BodyKind::Batch && is_ndjson(headers) {
         return Ok(());
     }
     refuse(format!("the content type {text:?} is not taken here; send JSON as application/json"))
 }
 
 /// Tells whether a body says that it has a JSON value on each line.
-pub fn is_lines(headers: &HeaderMap) -> bool {
+pub fn is_ndjson(headers: &HeaderMap) -> bool {
     let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let essence = given.and_then(|text| text.split(';').next()).unwrap_or_default().trim();
     ["application/x-ndjson", "application/ndjson", "application/jsonl"]
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_whole_or_refused() {
+    async fn body_is_collected_whole_or_rejected() {
         let none = HeaderMap::new;
         assert_eq!(collected(BodyKind::Raw, none(), &["abc", "", "def"]).await, "abcdef");
         assert_eq!(collected(BodyKind::Raw, none(), &["abcdef"]).await, "abcdef");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn json_may_say_that_it_is_json_or_what_curl_says() {
+    async fn json_body_accepts_json_and_form_content_types() {
         let table = [
             ("application/json", true),
             ("Application/JSON; charset=utf-8", true),

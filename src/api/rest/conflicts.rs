@@ -12,7 +12,7 @@ use super::{
     game_object::{AsText, RawBytes},
     json::shorten,
     objects, problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -23,15 +23,16 @@ use nomad_core::{
     model::object::{ObjectId, Version},
 };
 
-pub static CONFLICTS: RouteRow =
-    RouteRow::get(&["GET /nomad/v1/conflicts"]).with_query(&["limit", "cursor"]);
-pub static LOST: RouteRow = RouteRow::get(&["GET /nomad/v1/lost"]).with_query(&["limit", "cursor"]);
-pub static LOST_ONE: RouteRow = RouteRow::new(
+pub static CONFLICTS: RestRoute =
+    RestRoute::get(&["GET /nomad/v1/conflicts"]).with_query(&["limit", "cursor"]);
+pub static LOST: RestRoute =
+    RestRoute::get(&["GET /nomad/v1/lost"]).with_query(&["limit", "cursor"]);
+pub static LOST_ONE: RestRoute = RestRoute::new(
     "GET, HEAD, DELETE",
     &["GET /nomad/v1/lost/{key}", "DELETE /nomad/v1/lost/{key}"],
     BodyKind::Nothing,
 );
-pub static CONFLICT: RouteRow = RouteRow::new(
+pub static CONFLICT: RestRoute = RestRoute::new(
     "GET, HEAD, DELETE",
     &["GET /nomad/v1/conflicts/{key}", "DELETE /nomad/v1/conflicts/{key}"],
     BodyKind::Nothing,
@@ -91,10 +92,10 @@ impl From<ConflictSide> for SideItem {
 
 impl ConflictItem {
     fn of((key, conflict): (ConflictKey, Conflict)) -> Self {
-        let Conflict { id, found_at, lost, stayed, cause } = conflict;
+        let Conflict { id, found_at, loser, winner, cause } = conflict;
         let (key, id) = (key.as_str().to_owned(), AsText(id));
         let cause = cause.as_str();
-        Self { key, id, found_at: found_at.0, lost: lost.into(), stayed: stayed.into(), cause }
+        Self { key, id, found_at: found_at.0, lost: loser.into(), stayed: winner.into(), cause }
     }
 }
 
@@ -110,23 +111,24 @@ impl ConflictItem {
     ),
     responses((status = 200, description = "A page", body = ConflictList), BadInput)
 )]
-pub async fn lost(ask: RestRequest) -> Response {
-    ask.answer(page).await
+pub async fn lost(request: RestRequest) -> Response {
+    request.respond(page).await
 }
 
 /// Answers all methods of an entry's URL.
-pub async fn lost_one(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| match *ask.method() {
-        Method::DELETE => delete(call, ask).await,
-        _ => get(call, ask).await,
-    })
-    .await
+pub async fn lost_one(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| match *request.method() {
+            Method::DELETE => delete(call, request).await,
+            _ => get(call, request).await,
+        })
+        .await
 }
 
-async fn page(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let limit = ask.query_number("limit", 1..=PAGE_DEFAULT as u64)?;
+async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
+    let limit = request.query_number("limit", 1..=PAGE_DEFAULT as u64)?;
     let limit = limit.map_or(PAGE_DEFAULT, |limit| limit as usize);
-    let after = ask.query("cursor")?.filter(|text| !text.is_empty());
+    let after = request.query("cursor")?.filter(|text| !text.is_empty());
     let after = after.map(|text| key("cursor", &text)).transpose()?;
     let page = call.conflicts(after.as_ref(), limit).await?;
     let items = page.items.into_iter().map(ConflictItem::of).collect();
@@ -144,11 +146,11 @@ async fn page(call: &mut Call, ask: &RestRequest) -> RestResult {
         BadInput, Missing
     )
 )]
-pub async fn get(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let key = key("key", &ask.name()?)?;
+pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
+    let key = key("key", &request.name()?)?;
     match call.conflict(&key).await? {
-        Some((_, Some(object))) => Ok(objects::whole(&object)),
-        Some((Conflict { lost: ConflictSide { size_bytes: None, .. }, .. }, None)) => {
+        Some((_, Some(object))) => Ok(objects::full_response(&object)),
+        Some((Conflict { loser: ConflictSide { size_bytes: None, .. }, .. }, None)) => {
             Ok(problem::empty(StatusCode::NO_CONTENT))
         }
         _ => Err(missing(&key)),
@@ -161,8 +163,8 @@ pub async fn get(call: &mut Call, ask: &RestRequest) -> RestResult {
     params(("key" = String, Path, description = "The entry's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses((status = 204, description = "It is removed"), BadInput, Missing)
 )]
-pub async fn delete(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let key = key("key", &ask.name()?)?;
+pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
+    let key = key("key", &request.name()?)?;
     match call.forget_conflict(&key).await? {
         true => Ok(problem::empty(StatusCode::NO_CONTENT)),
         false => Err(missing(&key)),

@@ -19,8 +19,10 @@ const EXPOSED: HeaderValue = HeaderValue::from_static(
 /// For how many seconds a browser need not ask again.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("600");
 /// How a browser asks for a page of the internet whether it may call a node in the local network, and is told.
-const ASKS_PRIVATE: HeaderName = HeaderName::from_static("access-control-request-private-network");
-const ALLOWS_PRIVATE: HeaderName = HeaderName::from_static("access-control-allow-private-network");
+const REQUEST_PRIVATE_NETWORK: HeaderName =
+    HeaderName::from_static("access-control-request-private-network");
+const ALLOW_PRIVATE_NETWORK: HeaderName =
+    HeaderName::from_static("access-control-allow-private-network");
 
 /// Tells whether an origin is one of these.
 pub fn is_listed(origins: &[String], origin: &HeaderValue) -> bool {
@@ -29,35 +31,39 @@ pub fn is_listed(origins: &[String], origin: &HeaderValue) -> bool {
 
 /// Answers a browser that asks what a page of these origins may do. `None` = that is not what is asked.
 pub fn preflight(origins: &[String], method: &Method, headers: &HeaderMap) -> Option<Response> {
-    let asks = *method == Method::OPTIONS
+    let is_preflight = *method == Method::OPTIONS
         && headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
         && headers.get(header::ORIGIN).is_some_and(|origin| is_listed(origins, origin));
-    if !asks {
+    if !is_preflight {
         return None;
     }
     let mut response = problem::empty(StatusCode::NO_CONTENT);
-    let told = response.headers_mut();
-    told.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
-    told.insert(header::ACCESS_CONTROL_MAX_AGE, MAX_AGE);
-    if let Some(wanted) = headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
-        told.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
+    let response_headers = response.headers_mut();
+    response_headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
+    response_headers.insert(header::ACCESS_CONTROL_MAX_AGE, MAX_AGE);
+    if let Some(requested) = headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        response_headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
     }
-    if headers.contains_key(ASKS_PRIVATE) {
-        told.insert(ALLOWS_PRIVATE, HeaderValue::from_static("true"));
+    if headers.contains_key(REQUEST_PRIVATE_NETWORK) {
+        response_headers.insert(ALLOW_PRIVATE_NETWORK, HeaderValue::from_static("true"));
     }
     Some(response)
 }
 
 /// Lets the page that has asked read the answer, if it is of one of these origins.
-pub fn open(origins: &[String], asked_by: Option<HeaderValue>, response: &mut Response) {
+pub fn set_headers(
+    origins: &[String],
+    request_origin: Option<HeaderValue>,
+    response: &mut Response,
+) {
     if origins.is_empty() {
         return;
     }
-    let told = response.headers_mut();
+    let response_headers = response.headers_mut();
     // Whoever keeps the answer for others has to know that it is not the same for all.
-    told.append(header::VARY, HeaderValue::from_static("Origin"));
-    if let Some(origin) = asked_by.filter(|origin| is_listed(origins, origin)) {
-        told.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-        told.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);
+    response_headers.append(header::VARY, HeaderValue::from_static("Origin"));
+    if let Some(origin) = request_origin.filter(|origin| is_listed(origins, origin)) {
+        response_headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        response_headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);
     }
 }

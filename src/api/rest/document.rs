@@ -80,19 +80,19 @@ problems! {
     /// The id is taken.
     Conflict: 409;
     /// A condition of the request does not hold; nothing was changed.
-    Unmet: 412;
+    PreconditionFailed: 412;
     /// The value is larger than `node.storage.maxObjectBytes`.
     TooLarge: 413;
     /// The request id belongs to another request; `detail` says when that came.
-    Reused: 422;
+    RequestIdReused: 422;
     /// The body is of a media type that is not taken here.
     MediaType: 415;
     /// No byte of the value is in the range.
-    NoSuchRange: 416;
+    RangeNotSatisfiable: 416;
     /// The node does not allow it.
     Forbidden: 403;
     /// The node does not offer this.
-    NotOffered: 501;
+    NotImplemented: 501;
     /// The node takes no requests at the moment; `detail` says why.
     Unready: 503;
 }

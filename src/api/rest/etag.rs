@@ -9,7 +9,7 @@ use crate::error::{ApiError, ErrorCode};
 use nomad_core::model::object::Version;
 
 /// Returns the entity tag of a version.
-pub fn of(version: Version) -> String {
+pub fn from_version(version: Version) -> String {
     let mut tag = String::with_capacity(35);
     // Writing into a string does not fail.
     let _ = write!(tag, "\"{version}\"");
@@ -22,7 +22,7 @@ pub enum Tags {
     /// `*`: any version.
     Any,
     /// These; not empty.
-    These(Vec<Tag>),
+    List(Vec<Tag>),
 }
 
 /// One entity tag.
@@ -58,17 +58,17 @@ impl Tags {
             if text == "*" {
                 return Ok(Some(Self::Any));
             }
-            tags.extend(list(text).ok_or_else(|| refuse(text))?);
+            tags.extend(parse_list(text).ok_or_else(|| refuse(text))?);
         }
-        if tags.is_empty() { Err(refuse("")) } else { Ok(Some(Self::These(tags))) }
+        if tags.is_empty() { Err(refuse("")) } else { Ok(Some(Self::List(tags))) }
     }
 
     /// Tells whether a version is named, when weak tags count (`If-None-Match`) or do not (`If-Match`).
-    pub fn name(&self, version: Version, weak_counts: bool) -> bool {
+    pub fn matches(&self, version: Version, weak_counts: bool) -> bool {
         let version = version.to_string();
         match self {
             Self::Any => true,
-            Self::These(tags) => {
+            Self::List(tags) => {
                 tags.iter().any(|tag| (weak_counts || !tag.weak) && tag.opaque == version)
             }
         }
@@ -76,7 +76,7 @@ impl Tags {
 
     /// Returns the versions that a write may replace; `None` = any. A weak tag, and one that no node gives, matches none.
     pub fn versions(&self) -> Option<Vec<Version>> {
-        let Self::These(tags) = self else { return None };
+        let Self::List(tags) = self else { return None };
         let strong = tags.iter().filter(|tag| !tag.weak);
         let version = |tag: &Tag| {
             let version: Version = tag.opaque.parse().ok()?;
@@ -87,23 +87,23 @@ impl Tags {
 }
 
 /// Shows a condition header as it was given.
-pub fn given(headers: &HeaderMap, name: &HeaderName) -> String {
+pub fn header_text(headers: &HeaderMap, name: &HeaderName) -> String {
     let values =
         headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
     shorten(&values.collect::<Vec<_>>().join(", ")).into_owned()
 }
 
 /// Says that a write can meet no version, since its `If-Match` names none that an object can have.
-pub fn matches_nothing(headers: &HeaderMap) -> ApiError {
-    let given = given(headers, &header::IF_MATCH);
+pub fn no_match_error(headers: &HeaderMap) -> ApiError {
+    let text = header_text(headers, &header::IF_MATCH);
     let detail = format!(
-        "If-Match is {given}, which no object can have; give the ETag of an answer as it stands there"
+        "If-Match is {text}, which no object can have; give the ETag of an answer as it stands there"
     );
     ApiError::new(ErrorCode::FailedPrecondition, detail)
 }
 
 /// Reads `"a", W/"b"`. A tag may hold a comma, so this is no mere splitting.
-fn list(text: &str) -> Option<Vec<Tag>> {
+fn parse_list(text: &str) -> Option<Vec<Tag>> {
     let mut tags = Vec::new();
     let mut rest = text.trim();
     while !rest.is_empty() {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_is_a_star_or_a_list_of_quoted_versions() {
+    fn condition_parses_star_or_quoted_tag_list() {
         assert_eq!(read(&[]), Ok(None));
         assert_eq!(read(&["*"]), Ok(Some(Tags::Any)));
         let weak = format!("W/{V1_TAG}");
@@ -151,7 +151,11 @@ mod tests {
         ];
         for (text, by_weak, by_strong) in table {
             let tags = read(&[&text]).unwrap().unwrap();
-            assert_eq!((tags.name(V1, true), tags.name(V1, false)), (by_weak, by_strong), "{text}");
+            assert_eq!(
+                (tags.matches(V1, true), tags.matches(V1, false)),
+                (by_weak, by_strong),
+                "{text}"
+            );
         }
         for broken in ["", "abc", "\"open", "\"a\" \"b\"", "w/\"a\"", "\"a\", *"] {
             let error = read(&[broken]).unwrap_err();
@@ -160,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn of_well_formed_tags_only_versions_can_match_a_write() {
-        assert_eq!(of(V1), V1_TAG);
+    fn only_strong_version_tags_match_a_write() {
+        assert_eq!(from_version(V1), V1_TAG);
         let gzip = V1_TAG.replace("2\"", "2-gzip\"");
         let table = [
             ("*".to_owned(), None),

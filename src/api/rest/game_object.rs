@@ -48,7 +48,7 @@ pub struct GameObject<'a> {
     content_type: Option<&'a str>,
     /// Where it stands, if it does.
     #[serde(skip_serializing_if = "Option::is_none")]
-    position: Option<ShownPoint>,
+    position: Option<PointJson>,
     /// The version of the last move: a move changes this one, and not `version`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -62,7 +62,7 @@ pub struct GameObject<'a> {
 /// A point of the world.
 #[derive(Debug, Clone, Copy, Serialize, ToSchema)]
 #[schema(as = Point)]
-pub struct ShownPoint {
+pub struct PointJson {
     /// From 0 to the world's width.
     pub x: f64,
     /// From 0 to the world's height.
@@ -72,7 +72,7 @@ pub struct ShownPoint {
     pub z: Option<f64>,
 }
 
-impl ShownPoint {
+impl PointJson {
     /// Shows where something stands.
     pub fn of(spot: &Spot) -> Self {
         Self { x: spot.at.x, y: spot.at.y, z: spot.z }
@@ -105,7 +105,7 @@ impl<'a> GameObject<'a> {
         let spot = object.position.as_ref().and_then(|position| position.spot.as_ref());
         let detail = spot.map(|spot| &spot.detail[..]).filter(|detail| !detail.is_empty());
         Self {
-            position: spot.map(ShownPoint::of),
+            position: spot.map(PointJson::of),
             position_version: object.position.as_ref().map(|position| AsText(position.version)),
             position_detail: detail.map(Base64),
             id: object.id.as_str(),
@@ -190,7 +190,7 @@ pub fn content_type(given: Option<&str>) -> Result<Option<Arc<str>>, ApiError> {
         .map_err(|error| ApiError::invalid("contentType", error.to_string()))
 }
 
-// Only for the OpenAPI document: `Given::read` reads what it says.
+// Only for the OpenAPI document: `JsonValue::read` reads what it says.
 /// An object to be kept.
 #[derive(Debug, ToSchema)]
 #[schema(
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_reads_as_the_contract_writes_it() {
+    fn object_json_parses_per_contract() {
         let body = r#"{"id":"item:99","creationTime":1700000000,"ttl":"1800000000","value":"eyJ4IjoxfQ==","x":[1]}"#;
         let RestObject { id, content, version } = RestObject::read(body.as_bytes()).unwrap();
         assert_eq!((id.as_str(), version), ("item:99", None));
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_value() {
+    fn invalid_member_is_reported_with_its_value() {
         let table = [
             ("{}", "id", "empty"),
             (r#"{"id":5}"#, "id", "5"),
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_written_with_numbers() {
+    fn object_serializes_times_as_numbers() {
         let object = Object {
             id: ObjectId::parse("a\"b").unwrap(),
             value: Bytes::from_static(b"{\"x\":1}"),

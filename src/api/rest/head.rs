@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Gives an HTTP/2 request the Host that it names in its target alone (RFC 9113, section 8.3.1), so that the rest is the same.
-pub fn name_host<B>(request: &mut Request<B>) {
+pub fn set_host_from_authority<B>(request: &mut Request<B>) {
     if request.version() < Version::HTTP_2 || request.headers().contains_key(header::HOST) {
         return;
     }
@@ -59,7 +59,7 @@ fn check_host(version: Version, target: &Uri, headers: &HeaderMap) -> Result<(),
     }
     // The target rules where it names a host too. They are to be the same, so that nobody needs to know that.
     match target.authority() {
-        Some(named) if !is_same(named.as_str(), &text) => {
+        Some(named) if !is_same_host(named.as_str(), &text) => {
             let (named, text) = (shorten(named.as_str()), shorten(&text));
             refuse(format!(
                 "the request is for {named:?}, but Host is {text:?}; they must be the same"
@@ -69,7 +69,7 @@ fn check_host(version: Version, target: &Uri, headers: &HeaderMap) -> Result<(),
     }
 }
 
-fn is_same(a: &str, b: &str) -> bool {
+fn is_same_host(a: &str, b: &str) -> bool {
     let bare = |host: &str| host.strip_suffix(":80").unwrap_or(host).to_ascii_lowercase();
     bare(a) == bare(b)
 }
@@ -83,7 +83,7 @@ fn check_coding(headers: &HeaderMap) -> Result<(), ApiError> {
     if is_known && codings.next().is_none() {
         return Ok(());
     }
-    let given = super::etag::given(headers, &header::TRANSFER_ENCODING);
+    let given = super::etag::header_text(headers, &header::TRANSFER_ENCODING);
     let detail = format!(
         "Transfer-Encoding is {given:?}, but only chunked is known here; send the bytes as they are"
     );
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_names_one_host() {
+    fn request_must_have_exactly_one_valid_host() {
         let table: [(&str, &[&'static str], u16); 13] = [
             ("/a", &["localhost:8080"], 200),
             ("/a", &["[::1]:8080"], 200),
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(status(Version::HTTP_10, "/a", &[]), 200, "HTTP/1.0 knows no Host");
         let host = |version, target: &str| {
             let mut request = Request::builder().version(version).uri(target).body(()).unwrap();
-            name_host(&mut request);
+            set_host_from_authority(&mut request);
             request.headers().get(header::HOST).map(|host| host.to_str().unwrap().to_owned())
         };
         assert_eq!(host(Version::HTTP_2, "http://h:81/a").unwrap(), "h:81");
@@ -142,14 +142,14 @@ mod tests {
     }
 
     #[test]
-    fn a_head_has_so_many_bytes_at_most_also_on_http_2() {
+    fn header_size_limit_applies_to_http2() {
         let headers = [(header::HOST, "h"), (header::USER_AGENT, "somebody who has much to say")];
         assert_eq!(status(Version::HTTP_2, "/a", &headers), 431);
         assert_eq!(status(Version::HTTP_2, "/a", &headers[..1]), 200);
     }
 
     #[test]
-    fn a_body_is_chunked_or_not_coded_at_all() {
+    fn only_chunked_transfer_encoding_is_accepted() {
         let host = (header::HOST, "h");
         let table: [(&[&'static str], u16); 8] = [
             (&[], 200),

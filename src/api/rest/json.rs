@@ -16,14 +16,14 @@ const MEMBERS_MAX: usize = 64;
 const ITEMS_MAX: usize = 10_000;
 
 /// The most characters of a refused value that are shown.
-const SHOWN_MAX: usize = 100;
+const SHOWN_CHARS_MAX: usize = 100;
 
 /// The greatest integer that a float can hold without doubt: 2^53.
-const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
+const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// A JSON value as it was given.
 #[derive(Debug, Clone, PartialEq)]
-enum Given<'a> {
+enum JsonValue<'a> {
     Null,
     Bool(bool),
     Unsigned(u64),
@@ -36,7 +36,7 @@ enum Given<'a> {
 
 /// The members of a JSON object.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Members<'a>(Vec<(Cow<'a, str>, Given<'a>)>);
+pub struct Members<'a>(Vec<(Cow<'a, str>, JsonValue<'a>)>);
 
 impl<'a> Members<'a> {
     /// Reads a body that must be one JSON object and nothing else.
@@ -53,9 +53,9 @@ impl<'a> Members<'a> {
     }
 
     /// Returns a member; `null` counts as absent.
-    fn get(&self, name: &str) -> Option<&Given<'a>> {
+    fn get(&self, name: &str) -> Option<&JsonValue<'a>> {
         let found = self.0.iter().find(|(key, _)| key == name).map(|(_, given)| given);
-        found.filter(|given| **given != Given::Null)
+        found.filter(|given| **given != JsonValue::Null)
     }
 
     /// Returns a text; absent = `None`.
@@ -65,7 +65,7 @@ impl<'a> Members<'a> {
     pub fn text(&self, name: &'static str) -> Result<Option<&str>, ApiError> {
         match self.get(name) {
             None => Ok(None),
-            Some(Given::Text(text)) => Ok(Some(text)),
+            Some(JsonValue::Text(text)) => Ok(Some(text)),
             Some(other) => Err(refuse(name, other, "must be a string")),
         }
     }
@@ -77,7 +77,7 @@ impl<'a> Members<'a> {
     pub fn flag(&self, name: &'static str) -> Result<Option<bool>, ApiError> {
         match self.get(name) {
             None => Ok(None),
-            Some(Given::Bool(flag)) => Ok(Some(*flag)),
+            Some(JsonValue::Bool(flag)) => Ok(Some(*flag)),
             Some(other) => Err(refuse(name, other, "must be true or false")),
         }
     }
@@ -88,7 +88,7 @@ impl<'a> Members<'a> {
     /// When it is none, or beyond 64 bits.
     pub fn number(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
         match self.get(name) {
-            Some(text @ Given::Text(_)) => Err(refuse(name, text, "must be a number")),
+            Some(text @ JsonValue::Text(_)) => Err(refuse(name, text, "must be a number")),
             _ => self.integer(name),
         }
     }
@@ -100,12 +100,14 @@ impl<'a> Members<'a> {
     pub fn integer(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
         let Some(given) = self.get(name) else { return Ok(None) };
         let integer = match given {
-            Given::Signed(number) => Some(*number),
-            Given::Unsigned(number) => i64::try_from(*number).ok(),
-            Given::Float(number) if number.fract() == 0.0 && number.abs() <= EXACT_MAX => {
+            JsonValue::Signed(number) => Some(*number),
+            JsonValue::Unsigned(number) => i64::try_from(*number).ok(),
+            JsonValue::Float(number)
+                if number.fract() == 0.0 && number.abs() <= EXACT_INTEGER_MAX =>
+            {
                 Some(*number as i64)
             }
-            Given::Text(text) => decimal(text),
+            JsonValue::Text(text) => decimal(text),
             _ => None,
         };
         let range = "must be an integer from 0 to 9223372036854775807, as a number or as a string of digits";
@@ -133,9 +135,9 @@ impl<'a> Members<'a> {
     pub fn float(&self, name: &'static str) -> Result<Option<f64>, ApiError> {
         match self.get(name) {
             None => Ok(None),
-            Some(Given::Unsigned(number)) => Ok(Some(*number as f64)),
-            Some(Given::Signed(number)) => Ok(Some(*number as f64)),
-            Some(Given::Float(number)) => Ok(Some(*number)),
+            Some(JsonValue::Unsigned(number)) => Ok(Some(*number as f64)),
+            Some(JsonValue::Signed(number)) => Ok(Some(*number as f64)),
+            Some(JsonValue::Float(number)) => Ok(Some(*number)),
             Some(other) => Err(refuse(name, other, "must be a number")),
         }
     }
@@ -147,7 +149,7 @@ impl<'a> Members<'a> {
     pub fn object(&self, name: &'static str) -> Result<Option<&Self>, ApiError> {
         match self.get(name) {
             None => Ok(None),
-            Some(Given::Object(members)) => Ok(Some(members)),
+            Some(JsonValue::Object(members)) => Ok(Some(members)),
             Some(other) => Err(refuse(name, other, "must be an object")),
         }
     }
@@ -170,13 +172,13 @@ impl<'a> Members<'a> {
 ///
 /// # Errors
 /// Says where the body stops being that, and when there are none or more than `max`.
-pub fn array(body: &[u8], is_lines: bool, max: usize) -> Result<Vec<Members<'_>>, ApiError> {
-    let failed = |place: &str, error: serde_json::Error| {
-        let detail = format!("{place} is no JSON as wanted: {error}");
+pub fn array(body: &[u8], is_ndjson: bool, max: usize) -> Result<Vec<Members<'_>>, ApiError> {
+    let failed = |location: &str, error: serde_json::Error| {
+        let detail = format!("{location} is no JSON as wanted: {error}");
         ApiError::invalid("body", detail)
     };
     let mut found = Vec::new();
-    if is_lines {
+    if is_ndjson {
         for (number, line) in (1..).zip(body.split(|byte| *byte == b'\n')) {
             if !line.trim_ascii().is_empty() && found.len() <= max {
                 let members = serde_json::from_slice(line);
@@ -184,7 +186,7 @@ pub fn array(body: &[u8], is_lines: bool, max: usize) -> Result<Vec<Members<'_>>
             }
         }
     } else {
-        let Few(members) =
+        let BoundedArray(members) =
             serde_json::from_slice(body).map_err(|error| failed("the body", error))?;
         found = members;
     }
@@ -196,35 +198,35 @@ pub fn array(body: &[u8], is_lines: bool, max: usize) -> Result<Vec<Members<'_>>
 }
 
 /// An array of objects, of which no more are read than any request may have, and one.
-struct Few<'a>(Vec<Members<'a>>);
+struct BoundedArray<'a>(Vec<Members<'a>>);
 
-impl<'de: 'a, 'a> Deserialize<'de> for Few<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for BoundedArray<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_seq(FewVisitor)
+        deserializer.deserialize_seq(BoundedArrayVisitor)
     }
 }
 
-struct FewVisitor;
+struct BoundedArrayVisitor;
 
-impl<'de> Visitor<'de> for FewVisitor {
-    type Value = Few<'de>;
+impl<'de> Visitor<'de> for BoundedArrayVisitor {
+    type Value = BoundedArray<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an array of JSON objects")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Few<'de>, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<BoundedArray<'de>, A::Error> {
         let mut found = Vec::new();
         while found.len() <= ITEMS_MAX {
-            let Some(item) = items.next_element()? else { return Ok(Few(found)) };
+            let Some(item) = items.next_element()? else { return Ok(BoundedArray(found)) };
             found.push(item);
         }
         while items.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(Few(found))
+        Ok(BoundedArray(found))
     }
 }
 
-fn refuse(name: &'static str, given: &Given<'_>, wanted: &str) -> ApiError {
+fn refuse(name: &'static str, given: &JsonValue<'_>, wanted: &str) -> ApiError {
     ApiError::invalid(name, format!("{name} is {given}, but {wanted}"))
 }
 
@@ -237,10 +239,10 @@ pub fn decimal(text: &str) -> Option<i64> {
 
 /// Cuts a refused value to what is worth showing.
 pub fn shorten(text: &str) -> Cow<'_, str> {
-    text::shorten(text, SHOWN_MAX)
+    text::truncate(text, SHOWN_CHARS_MAX)
 }
 
-impl fmt::Display for Given<'_> {
+impl fmt::Display for JsonValue<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Null => f.write_str("null"),
@@ -271,8 +273,8 @@ impl<'de> Visitor<'de> for MembersVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members<'de>, A::Error> {
-        let mut members: Vec<(Cow<'de, str>, Given<'de>)> = Vec::new();
-        while let Some(Given::Text(key)) = map.next_key::<Given<'de>>()? {
+        let mut members: Vec<(Cow<'de, str>, JsonValue<'de>)> = Vec::new();
+        while let Some(JsonValue::Text(key)) = map.next_key::<JsonValue<'de>>()? {
             if members.iter().any(|(known, _)| *known == key) {
                 let key = shorten(&key);
                 return Err(A::Error::custom(format_args!("the member {key:?} is there twice")));
@@ -287,66 +289,66 @@ impl<'de> Visitor<'de> for MembersVisitor {
     }
 }
 
-impl<'de> Deserialize<'de> for Given<'de> {
+impl<'de> Deserialize<'de> for JsonValue<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(GivenVisitor)
+        deserializer.deserialize_any(JsonValueVisitor)
     }
 }
 
-struct GivenVisitor;
+struct JsonValueVisitor;
 
-impl<'de> Visitor<'de> for GivenVisitor {
-    type Value = Given<'de>;
+impl<'de> Visitor<'de> for JsonValueVisitor {
+    type Value = JsonValue<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a JSON value")
     }
 
-    fn visit_unit<E>(self) -> Result<Given<'de>, E> {
-        Ok(Given::Null)
+    fn visit_unit<E>(self) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Null)
     }
 
-    fn visit_bool<E>(self, flag: bool) -> Result<Given<'de>, E> {
-        Ok(Given::Bool(flag))
+    fn visit_bool<E>(self, flag: bool) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Bool(flag))
     }
 
-    fn visit_u64<E>(self, number: u64) -> Result<Given<'de>, E> {
-        Ok(Given::Unsigned(number))
+    fn visit_u64<E>(self, number: u64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Unsigned(number))
     }
 
-    fn visit_i64<E>(self, number: i64) -> Result<Given<'de>, E> {
-        Ok(Given::Signed(number))
+    fn visit_i64<E>(self, number: i64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Signed(number))
     }
 
-    fn visit_f64<E>(self, number: f64) -> Result<Given<'de>, E> {
-        Ok(Given::Float(number))
+    fn visit_f64<E>(self, number: f64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Float(number))
     }
 
-    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Given<'de>, E> {
-        Ok(Given::Text(Cow::Borrowed(text)))
+    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Text(Cow::Borrowed(text)))
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Given<'de>, E> {
-        Ok(Given::Text(Cow::Owned(text.to_owned())))
+    fn visit_str<E>(self, text: &str) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Text(Cow::Owned(text.to_owned())))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Given<'de>, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<JsonValue<'de>, A::Error> {
         while items.next_element::<IgnoredAny>()?.is_some() {}
-        Ok(Given::Array)
+        Ok(JsonValue::Array)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Given<'de>, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonValue<'de>, A::Error> {
         let mut members = Vec::new();
         while members.len() < MEMBERS_MAX {
             let Some(member) = map.next_entry()? else {
-                return Ok(Given::Object(Members(members)));
+                return Ok(JsonValue::Object(Members(members)));
             };
-            if let (Given::Text(key), given) = member {
+            if let (JsonValue::Text(key), given) = member {
                 members.push((key, given));
             }
         }
         while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-        Ok(Given::Object(Members(members)))
+        Ok(JsonValue::Object(Members(members)))
     }
 }
 
@@ -361,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn an_integer_is_a_number_or_a_decimal_string_and_nothing_else() {
+    fn integer_accepts_only_numbers_and_decimal_strings() {
         let table = [
             ("5", Some(5)),
             ("\"5\"", Some(5)),
@@ -398,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_whole_object_with_distinct_members_is_read() {
+    fn body_must_be_one_object_with_unique_members() {
         let deep = format!(r#"{{"a":{}}}"#, "[".repeat(200));
         let wide =
             format!("{{{}\"z\":1}}", (0..64).map(|n| format!("\"{n}\":1,")).collect::<String>());
@@ -416,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_is_standard_and_padded() {
+    fn base64_must_be_standard_and_padded() {
         let value = |json: &str| {
             let body = format!(r#"{{"value":{json}}}"#);
             Members::read(body.as_bytes()).unwrap().base64("value").map_err(|error| error.detail)

@@ -7,14 +7,14 @@ use warp::reply::Response;
 
 use super::{
     ask::{RestRequest, RestResult},
-    document::{NotOffered, Unmet, Unready},
+    document::{NotImplemented, PreconditionFailed, Unready},
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::backend::Call;
 use nomad_core::group::control::ControlRequest;
 
-pub static LEAVE: RouteRow = RouteRow::post(&["POST /nomad/v1/leave"], BodyKind::Nothing);
+pub static LEAVE: RestRoute = RestRoute::post(&["POST /nomad/v1/leave"], BodyKind::Nothing);
 
 /// That the node is on its way out.
 #[derive(Debug, Serialize, ToSchema)]
@@ -32,14 +32,14 @@ pub struct Leaving {
     post, path = "/nomad/v1/leave", operation_id = "leave", tag = "node",
     responses(
         (status = 202, description = "It is on its way out", body = Leaving),
-        Unmet, NotOffered, Unready
+        PreconditionFailed, NotImplemented, Unready
     )
 )]
-pub async fn leave(ask: RestRequest) -> Response {
-    ask.answer(async |call, _| begin_to_leave(call).await).await
+pub async fn leave(request: RestRequest) -> Response {
+    request.respond(async |call, _| start_leave(call).await).await
 }
 
-async fn begin_to_leave(call: &mut Call) -> RestResult {
+async fn start_leave(call: &mut Call) -> RestResult {
     let group = call.backend().service.view.load().group().map(|table| table.name.clone());
     call.control(ControlRequest::Leave).await??;
     let mut response = problem::ok(&Leaving { group });

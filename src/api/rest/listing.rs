@@ -14,26 +14,26 @@ use super::{
     game_object::AsText,
     json::shorten,
     problem,
-    row::RouteRow,
+    row::RestRoute,
 };
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
-    ledger::ObjectHolders,
+    ledger::ObjectReplicas,
     model::object::{ObjectId, ObjectMeta, Tier, Version},
 };
 
-pub static OBJECTS: RouteRow =
-    RouteRow::get(&["GET /nomad/v1/objects"]).with_query(&["prefix", "limit", "cursor"]);
-pub static PEER_LEDGER: RouteRow =
-    RouteRow::get(&["GET /nomad/storage/get/peer-ledger"]).with_query(&["limit", "cursor"]);
-pub static OBJECT_LEDGER: RouteRow =
-    RouteRow::get(&["GET /nomad/storage/get/object-ledger"]).with_query(&["limit", "cursor"]);
+pub static OBJECTS: RestRoute =
+    RestRoute::get(&["GET /nomad/v1/objects"]).with_query(&["prefix", "limit", "cursor"]);
+pub static PEER_LEDGER: RestRoute =
+    RestRoute::get(&["GET /nomad/storage/get/peer-ledger"]).with_query(&["limit", "cursor"]);
+pub static OBJECT_LEDGER: RestRoute =
+    RestRoute::get(&["GET /nomad/storage/get/object-ledger"]).with_query(&["limit", "cursor"]);
 
 /// The objects of a page that asks for no number.
 const PAGE_DEFAULT: usize = 100;
 
 /// The most entries of one answer about a ledger.
-const LEDGER_MAX: usize = 10_000;
+const LEDGER_ENTRIES_MAX: usize = 10_000;
 
 /// Says where the rest of a ledger starts.
 const NEXT_CURSOR: HeaderName = HeaderName::from_static("nomad-next-cursor");
@@ -107,21 +107,21 @@ pub struct LedgerEntry {
     ),
     responses((status = 200, description = "A page", body = ObjectPage), BadInput)
 )]
-pub async fn objects(ask: RestRequest) -> Response {
-    ask.answer(page).await
+pub async fn objects(request: RestRequest) -> Response {
+    request.respond(page).await
 }
 
-async fn page(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let prefix = ask.query("prefix")?.unwrap_or_default();
-    let most = ask.backend().config.limits.page_size;
-    let limit = ask.query_number("limit", 1..=most as u64)?;
-    let limit = limit.map_or(PAGE_DEFAULT.min(most), |limit| limit as usize);
-    let after = cursor(ask)?;
+async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
+    let prefix = request.query("prefix")?.unwrap_or_default();
+    let page_size_max = request.backend().config.limits.page_size;
+    let limit = request.query_number("limit", 1..=page_size_max as u64)?;
+    let limit = limit.map_or(PAGE_DEFAULT.min(page_size_max), |limit| limit as usize);
+    let after = cursor(request)?;
     let page = call.list(Tier::Group, &prefix, after.as_deref(), limit).await?;
     let items = page.items.into_iter().map(ObjectItem::from).collect();
     Ok(problem::ok(&ObjectPage {
         items,
-        next: page.next.as_ref().map(|id| cursor_of(id.as_str())),
+        next: page.next.as_ref().map(|id| encode_cursor(id.as_str())),
     }))
 }
 
@@ -138,8 +138,10 @@ async fn page(call: &mut Call, ask: &RestRequest) -> RestResult {
         BadInput
     )
 )]
-pub async fn peer_ledger(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| ledger(call, ask, |object, peer| (peer, object)).await).await
+pub async fn peer_ledger(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| ledger(call, request, |object, peer| (peer, object)).await)
+        .await
 }
 
 /// Shows which peers of the group hold each object. The pages have an order of their own.
@@ -155,51 +157,55 @@ pub async fn peer_ledger(ask: RestRequest) -> Response {
         BadInput
     )
 )]
-pub async fn object_ledger(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| ledger(call, ask, |object, peer| (object, peer)).await).await
+pub async fn object_ledger(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| ledger(call, request, |object, peer| (object, peer)).await)
+        .await
 }
 
 /// Reads the ledger up to a bound, and puts each entry where it belongs: given are the object, the peer and the ttl.
 async fn ledger(
     call: &mut Call,
-    ask: &RestRequest,
-    sorted: fn(String, String) -> (String, String),
+    request: &RestRequest,
+    key_and_value: fn(String, String) -> (String, String),
 ) -> RestResult {
-    let limit = ask.query_number("limit", 1..=LEDGER_MAX as u64)?;
-    let limit = limit.map_or(LEDGER_MAX, |limit| limit as usize);
-    let page = call.ledger(cursor(ask)?.as_deref(), limit).await?;
+    let limit = request.query_number("limit", 1..=LEDGER_ENTRIES_MAX as u64)?;
+    let limit = limit.map_or(LEDGER_ENTRIES_MAX, |limit| limit as usize);
+    let page = call.ledger(cursor(request)?.as_deref(), limit).await?;
     let mut entries = BTreeMap::<String, Vec<LedgerEntry>>::new();
-    for ObjectHolders { id, holders } in page.items {
-        for holder in holders {
+    for ObjectReplicas { id, replicas } in page.items {
+        for holder in replicas {
             let ttl = holder.expires_at.unwrap_or_default().0;
-            let (of, id) = sorted(id.to_string(), holder.node.to_string());
+            let (of, id) = key_and_value(id.to_string(), holder.node.to_string());
             entries.entry(of).or_default().push(LedgerEntry { id, ttl });
         }
     }
     entries.values_mut().for_each(|of| of.sort_unstable_by(|a, b| a.id.cmp(&b.id)));
     let mut response = problem::ok(&entries);
-    let next = page.next.and_then(|id| HeaderValue::try_from(cursor_of(&id)).ok());
+    let next = page.next.and_then(|id| HeaderValue::try_from(encode_cursor(&id)).ok());
     if let Some(next) = next {
         response.headers_mut().insert(NEXT_CURSOR, next);
     }
     Ok(response)
 }
 
-fn cursor_of(id: &str) -> String {
+fn encode_cursor(id: &str) -> String {
     URL_SAFE_NO_PAD.encode(id)
 }
 
 /// Reads where to go on: a place in the order of ids, which need not be an id. An empty cursor is the start.
-fn cursor(ask: &RestRequest) -> Result<Option<String>, ApiError> {
-    let Some(text) = ask.query("cursor")?.filter(|text| !text.is_empty()) else { return Ok(None) };
-    let place = URL_SAFE_NO_PAD.decode(&text).ok();
-    let place = place.filter(|place| place.len() <= ObjectId::BYTES_MAX);
-    let place = place.ok_or_else(|| {
+fn cursor(request: &RestRequest) -> Result<Option<String>, ApiError> {
+    let Some(text) = request.query("cursor")?.filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
+    let decoded = URL_SAFE_NO_PAD.decode(&text).ok();
+    let decoded = decoded.filter(|decoded| decoded.len() <= ObjectId::BYTES_MAX);
+    let decoded = decoded.ok_or_else(|| {
         let text = shorten(&text);
         let detail = format!(
             "cursor is {text:?}, which no page of this node gave; leave it out to start anew"
         );
         ApiError::invalid("cursor", detail)
     })?;
-    Ok(Some(String::from_utf8_lossy(&place).into_owned()))
+    Ok(Some(String::from_utf8_lossy(&decoded).into_owned()))
 }

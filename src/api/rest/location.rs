@@ -13,22 +13,23 @@ use super::{
     game_object::AsText,
     json::{Members, shorten},
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
     group::offer::is_group_name,
     home::{
         HomeEpoch,
-        message::{Entry, Record, RecordCopy},
-        neighbour::ReplicaPlace,
+        message::{HomeClaim, PublishedObject, PublishedValue},
+        neighbour::ReplicaLocation,
     },
     model::{node_id::NodeId, object::Version},
 };
-use nomad_service::{HolderPlace, Location};
+use nomad_service::{HolderStatus, Location};
 
-pub static LOCATION: RouteRow = RouteRow::get(&["GET /nomad/v1/objects/{id}/location"]);
-pub static HOME: RouteRow = RouteRow::post(&["POST /nomad/v1/objects/{id}/home"], BodyKind::Small);
+pub static LOCATION: RestRoute = RestRoute::get(&["GET /nomad/v1/objects/{id}/location"]);
+pub static HOME: RestRoute =
+    RestRoute::post(&["POST /nomad/v1/objects/{id}/home"], BodyKind::Small);
 
 /// Where an object lives, and who knows.
 #[derive(Debug, Serialize, ToSchema)]
@@ -123,46 +124,46 @@ pub struct NewHome {
     group: String,
 }
 
-impl From<Entry> for HomeItem {
-    fn from(Entry { epoch: HomeEpoch(epoch), group }: Entry) -> Self {
+impl From<HomeClaim> for HomeItem {
+    fn from(HomeClaim { epoch: HomeEpoch(epoch), group }: HomeClaim) -> Self {
         Self { group, epoch: AsText(epoch) }
     }
 }
 
-impl From<Record> for RecordItem {
-    fn from(record: Record) -> Self {
+impl From<PublishedObject> for RecordItem {
+    fn from(record: PublishedObject) -> Self {
         let kind = match record.copy {
-            RecordCopy::Whole(_) => "object",
-            RecordCopy::Pointer { .. } => "pointer",
-            RecordCopy::Tombstone => "deleted",
+            PublishedValue::Whole(_) => "object",
+            PublishedValue::Pointer { .. } => "pointer",
+            PublishedValue::Tombstone => "deleted",
         };
-        Self { home: record.entry.into(), version: AsText(record.version), kind, at: record.at.0 }
+        Self { home: record.claim.into(), version: AsText(record.version), kind, at: record.at.0 }
     }
 }
 
-impl From<HolderPlace> for HolderItem {
-    fn from(HolderPlace { node, known }: HolderPlace) -> Self {
-        let answers = known.is_some();
-        let (entries, record) = known.map_or_else(Default::default, |word| {
-            let entries = word.entries.into_iter().map(HomeItem::from).collect();
-            (entries, word.record.map(RecordItem::from))
+impl From<HolderStatus> for HolderItem {
+    fn from(HolderStatus { node, known }: HolderStatus) -> Self {
+        let is_reachable = known.is_some();
+        let (entries, record) = known.map_or_else(Default::default, |location| {
+            let entries = location.entries.into_iter().map(HomeItem::from).collect();
+            (entries, location.record.map(RecordItem::from))
         });
-        Self { node_id: AsText(node), answers, entries, record }
+        Self { node_id: AsText(node), answers: is_reachable, entries, record }
     }
 }
 
-impl From<ReplicaPlace> for ReplicaItem {
-    fn from(ReplicaPlace { node, liveness, version }: ReplicaPlace) -> Self {
+impl From<ReplicaLocation> for ReplicaItem {
+    fn from(ReplicaLocation { node, liveness, version }: ReplicaLocation) -> Self {
         Self { node_id: AsText(node), state: liveness.as_str(), version: version.map(AsText) }
     }
 }
 
 impl From<Location> for ObjectLocation {
     fn from(location: Location) -> Self {
-        let Location { home, on_its_way, version, expires_at, replicas, holders } = location;
+        let Location { home, in_transfer, version, expires_at, replicas, holders } = location;
         Self {
             home: home.map(HomeItem::from),
-            on_its_way: on_its_way.map(|(from, to)| WayItem { from, to }),
+            on_its_way: in_transfer.map(|(from, to)| WayItem { from, to }),
             version: version.map(AsText),
             expires_at: expires_at.map(|at| at.secs),
             replicas: replicas.into_iter().map(ReplicaItem::from).collect(),
@@ -177,12 +178,13 @@ impl From<Location> for ObjectLocation {
     params(IdPath),
     responses((status = 200, description = "Where it lives, and who knows", body = ObjectLocation), BadInput, Unready)
 )]
-pub async fn location(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| {
-        let id = ask.id()?;
-        Ok(problem::ok(&ObjectLocation::from(call.locate(&id).await?)))
-    })
-    .await
+pub async fn location(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| {
+            let id = request.id()?;
+            Ok(problem::ok(&ObjectLocation::from(call.locate(&id).await?)))
+        })
+        .await
 }
 
 /// Has an object live in another group from now on.
@@ -194,13 +196,13 @@ pub async fn location(ask: RestRequest) -> Response {
     params(IdPath), request_body = NewHome,
     responses((status = 204, description = "It lives there"), BadInput, MediaType, Missing, Unready)
 )]
-pub async fn move_home(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| to_group(call, ask).await).await
+pub async fn move_home(request: RestRequest) -> Response {
+    request.respond(async |call, request| transfer_home(call, request).await).await
 }
 
-async fn to_group(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let id = ask.id()?;
-    let body = ask.body()?;
+async fn transfer_home(call: &mut Call, request: &RestRequest) -> RestResult {
+    let id = request.id()?;
+    let body = request.body()?;
     let members = Members::read(&body)?;
     let group = members.text("group")?.ok_or_else(|| {
         ApiError::invalid("group", "group is missing; write {\"group\": \"NAME\"}")

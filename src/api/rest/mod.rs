@@ -53,20 +53,20 @@ use warp::{Filter, Rejection, filters::BoxedFilter, reply::Response};
 pub use self::openapi::generate as generate_openapi;
 use self::{
     ask::{RestContext, RestRequest},
-    row::{At, NotAllowed, RawQuery, RequestHead, RouteRow, Unknown},
+    row::{MatchedPath, MethodNotAllowed, RawQuery, RequestHead, RestRoute, UnknownPath},
 };
 use super::{
     backend::{Backend, Call},
     body::LimitedBody,
     brought,
     error::{ApiError, ErrorCode},
-    listener::{Edge, Gate, HttpProtocol, ListenerArgs},
+    listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits},
 };
 use nomad_core::model::{
     node_id::NodeId,
     trace::{TraceContext, TraceId},
 };
-use nomad_service::Entrance;
+use nomad_service::Frontend;
 
 /// Filters that answer.
 type Routes = BoxedFilter<(Response,)>;
@@ -86,28 +86,28 @@ pub fn edge(backend: Arc<Backend>) -> RestEdge {
 
 /// Tells whether a path asks no more than that the process is alive.
 pub fn is_liveness(path: &str) -> bool {
-    about::HEALTHZ.is_at(path)
+    about::HEALTHZ.matches_path(path)
 }
 
 /// Says that a node is alive.
 pub fn alive(node: NodeId, request: TraceId) -> Response {
     let mut response = about::alive(node);
-    problem::name_request(&mut response, request);
+    problem::set_request_id(&mut response, request);
     response
 }
 
 /// Gives warp's body, which has no public name, one.
-pub trait Parts {
+pub trait HasBody {
     /// The body.
     type Body;
 }
 
-impl<B> Parts for http::Response<B> {
+impl<B> HasBody for http::Response<B> {
     type Body = B;
 }
 
 impl Edge for RestEdge {
-    type Body = <Response as Parts>::Body;
+    type Body = <Response as HasBody>::Body;
 
     const PROTOCOL: HttpProtocol = HttpProtocol::Http1;
 
@@ -123,14 +123,14 @@ impl Edge for RestEdge {
             &about::STORAGE_HEALTH,
             &about::STATUS,
         ];
-        path.starts_with("/nomad/debug/") || fixed.iter().any(|row| row.is_at(path))
+        path.starts_with("/nomad/debug/") || fixed.iter().any(|row| row.matches_path(path))
     }
 
     async fn call(&self, mut request: Request<LimitedBody<Incoming>>) -> Response {
-        head::name_host(&mut request);
+        head::set_host_from_authority(&mut request);
         let max_bytes = self.shared.backend.config.limits.header_bytes;
         match head::check(request.version(), request.uri(), request.headers(), max_bytes) {
-            Ok(()) => self.answer(request).await,
+            Ok(()) => self.handle_request(request).await,
             Err(error) => {
                 let trace = brought::trace(request.headers());
                 refuse(&self.shared, "a request that breaks HTTP", trace, error)
@@ -138,7 +138,7 @@ impl Edge for RestEdge {
         }
     }
 
-    fn explain(&self, status: StatusCode) -> Option<http::Response<Bytes>> {
+    fn parse_error_response(&self, status: StatusCode) -> Option<http::Response<Bytes>> {
         let backend = &self.shared.backend;
         let error = match status {
             StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => {
@@ -151,7 +151,7 @@ impl Edge for RestEdge {
             }
             _ => return None,
         };
-        let (head, body) = ask::refused(backend, None, error).into_parts();
+        let (head, body) = ask::error_response(backend, None, error).into_parts();
         // A problem is in memory as a whole.
         let body = body.collect().now_or_never()?.ok()?.to_bytes();
         Some(http::Response::from_parts(head, body))
@@ -159,9 +159,9 @@ impl Edge for RestEdge {
 
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> Response {
         let (headers, backend) = (request.headers(), &self.shared.backend);
-        let mut response = ask::refused(backend, brought::trace(headers), error.clone());
-        let asked_by = headers.get(header::ORIGIN).cloned();
-        cors::open(&backend.config.rest.cors.origins, asked_by, &mut response);
+        let mut response = ask::error_response(backend, brought::trace(headers), error.clone());
+        let request_origin = headers.get(header::ORIGIN).cloned();
+        cors::set_headers(&backend.config.rest.cors.origins, request_origin, &mut response);
         response
     }
 }
@@ -169,30 +169,35 @@ impl Edge for RestEdge {
 impl RestEdge {
     /// Has it answer on a socket. See [`ListenerArgs::with`].
     #[inline(never)]
-    pub fn listen(self, args: ListenerArgs, socket: Arc<TcpListener>, gate: Gate) -> ListenerArgs {
-        args.with(socket, gate, self)
+    pub fn listen(
+        self,
+        args: ListenerArgs,
+        socket: Arc<TcpListener>,
+        limits: ListenerLimits,
+    ) -> ListenerArgs {
+        args.with(socket, limits, self)
     }
 
     /// Answers a request, whatever its body comes from, and lets the pages read the answer that may.
-    async fn answer<B>(&self, request: Request<B>) -> Response
+    async fn handle_request<B>(&self, request: Request<B>) -> Response
     where
         B: http_body::Body<Error: Into<Box<dyn Error + Send + Sync>>> + Send + Sync + 'static,
         B::Data: Send + 'static,
     {
         let origins = &self.shared.backend.config.rest.cors.origins;
         let headers = request.headers();
-        let asked_by = headers.get(header::ORIGIN).cloned();
+        let request_origin = headers.get(header::ORIGIN).cloned();
         let mut response = match cors::preflight(origins, request.method(), headers) {
             Some(response) => {
                 record(&self.shared, "a preflight", brought::trace(headers), response)
             }
-            None => self.answer_any(request).await,
+            None => self.dispatch(request).await,
         };
-        cors::open(origins, asked_by, &mut response);
+        cors::set_headers(origins, request_origin, &mut response);
         response
     }
 
-    async fn answer_any<B>(&self, mut request: Request<B>) -> Response
+    async fn dispatch<B>(&self, mut request: Request<B>) -> Response
     where
         B: http_body::Body<Error: Into<Box<dyn Error + Send + Sync>>> + Send + Sync + 'static,
         B::Data: Send + 'static,
@@ -222,7 +227,7 @@ impl RestEdge {
         let method = request.method().clone();
         let trace = brought::trace(request.headers());
         let allow = "GET, HEAD, PUT, POST, DELETE";
-        not_taken(&self.shared, &NotAllowed { method, allow, trace })
+        method_not_allowed(&self.shared, &MethodNotAllowed { method, allow, trace })
     }
 }
 
@@ -231,8 +236,8 @@ impl RestEdge {
 fn routes(shared: &RestContext) -> Routes {
     let recovering = shared.clone();
     // Each `or` around a route is one more future to poll and to carry its answer: the most frequent has two, and no box.
-    with(shared, &objects::OBJECT, objects::object)
-        .or(with(shared, &storage::GET, storage::get).or(others(shared)).unify())
+    route_filter(shared, &objects::OBJECT, objects::object)
+        .or(route_filter(shared, &storage::GET, storage::get).or(other_routes(shared)).unify())
         .unify()
         .recover(move |rejection| {
             std::future::ready(Ok::<_, Infallible>(recover(&recovering, &rejection)))
@@ -242,81 +247,80 @@ fn routes(shared: &RestContext) -> Routes {
 }
 
 /// All other routes; those below `/nomad` are branched by the next segment.
-fn others(b: &RestContext) -> Routes {
-    let beneath =
-        |segment, routes| warp::path("nomad").and(warp::path(segment)).and(routes).boxed();
+fn other_routes(shared: &RestContext) -> Routes {
+    let nested = |segment, routes| warp::path("nomad").and(warp::path(segment)).and(routes).boxed();
     let v1 = first_of([
-        route(b, &listing::OBJECTS, listing::objects),
-        route(b, &batch::BATCH, batch::batch),
-        route(b, &location::LOCATION, location::location),
-        route(b, &location::HOME, location::move_home),
-        route(b, &positions::POSITION, positions::position),
-        route(b, &positions::POSITIONS, positions::positions),
-        route(b, &nearby::NEARBY, nearby::nearby),
-        route(b, &nearby::WITHIN, nearby::within),
-        route(b, &conflicts::CONFLICTS, conflicts::lost),
-        route(b, &conflicts::CONFLICT, conflicts::lost_one),
-        route(b, &conflicts::LOST, conflicts::lost),
-        route(b, &conflicts::LOST_ONE, conflicts::lost_one),
-        route(b, &about::STATUS, about::status),
-        route(b, &about::GROUPS, about::groups),
-        route(b, &adopt::ADOPT, adopt::adopt),
-        route(b, &about::GROUP, about::group),
-        route(b, &leave::LEAVE, leave::leave),
-        route(b, &log_level::LOG_LEVEL, log_level::level),
-        route(b, &repair::REPAIR, repair::repair),
-        route(b, &world::WORLD, world::world),
-        route(b, &world::DENSITY, world::density),
-        route(b, &world::POSITION, world::position),
+        route(shared, &listing::OBJECTS, listing::objects),
+        route(shared, &batch::BATCH, batch::batch),
+        route(shared, &location::LOCATION, location::location),
+        route(shared, &location::HOME, location::move_home),
+        route(shared, &positions::POSITION, positions::position),
+        route(shared, &positions::POSITIONS, positions::positions),
+        route(shared, &nearby::NEARBY, nearby::nearby),
+        route(shared, &nearby::WITHIN, nearby::within),
+        route(shared, &conflicts::CONFLICTS, conflicts::lost),
+        route(shared, &conflicts::CONFLICT, conflicts::lost_one),
+        route(shared, &conflicts::LOST, conflicts::lost),
+        route(shared, &conflicts::LOST_ONE, conflicts::lost_one),
+        route(shared, &about::STATUS, about::status),
+        route(shared, &about::GROUPS, about::groups),
+        route(shared, &adopt::ADOPT, adopt::adopt),
+        route(shared, &about::GROUP, about::group),
+        route(shared, &leave::LEAVE, leave::leave),
+        route(shared, &log_level::LOG_LEVEL, log_level::level),
+        route(shared, &repair::REPAIR, repair::repair),
+        route(shared, &world::WORLD, world::world),
+        route(shared, &world::DENSITY, world::density),
+        route(shared, &world::POSITION, world::position),
     ]);
     let storage = first_of([
-        route(b, &storage::PUT, storage::put),
-        route(b, &storage::UPDATE, storage::update),
-        route(b, &storage::DELETE, storage::delete),
-        route(b, &about::STORAGE_HEALTH, about::storage_health),
-        route(b, &listing::PEER_LEDGER, listing::peer_ledger),
-        route(b, &listing::OBJECT_LEDGER, listing::object_ledger),
+        route(shared, &storage::PUT, storage::put),
+        route(shared, &storage::UPDATE, storage::update),
+        route(shared, &storage::DELETE, storage::delete),
+        route(shared, &about::STORAGE_HEALTH, about::storage_health),
+        route(shared, &listing::PEER_LEDGER, listing::peer_ledger),
+        route(shared, &listing::OBJECT_LEDGER, listing::object_ledger),
     ]);
     let group_storage = first_of([
-        route(b, &storage::FAST_PUT, storage::fast_put),
-        route(b, &storage::SAFE_PUT, storage::safe_put),
-        route(b, &storage::FAST_GET, storage::fast_get),
-        route(b, &storage::PARALLEL_GET, storage::parallel_get),
-        route(b, &storage::SAFE_GET, storage::safe_get),
+        route(shared, &storage::FAST_PUT, storage::fast_put),
+        route(shared, &storage::SAFE_PUT, storage::safe_put),
+        route(shared, &storage::FAST_GET, storage::fast_get),
+        route(shared, &storage::PARALLEL_GET, storage::parallel_get),
+        route(shared, &storage::SAFE_GET, storage::safe_get),
     ]);
     let overlay_storage = first_of([
-        route(b, &storage::OVERLAY_PUT, storage::overlay_put),
-        route(b, &storage::OVERLAY_GET, storage::overlay_get),
+        route(shared, &storage::OVERLAY_PUT, storage::overlay_put),
+        route(shared, &storage::OVERLAY_GET, storage::overlay_get),
     ]);
     let config = first_of([
-        route(b, &settings::STORAGE, settings::storage),
-        route(b, &settings::RETRIEVAL, settings::retrieval),
-        route(b, &settings::MIGRATION, settings::migration),
-        route(b, &settings::REPLICATION_FACTOR, settings::replication_factor),
+        route(shared, &settings::STORAGE, settings::storage),
+        route(shared, &settings::RETRIEVAL, settings::retrieval),
+        route(shared, &settings::MIGRATION, settings::migration),
+        route(shared, &settings::REPLICATION_FACTOR, settings::replication_factor),
     ]);
     let debug = first_of([
-        route(b, &trace::TRACE, trace::trace),
-        route(b, &trace::CAPTURE, trace::capture),
-        route(b, &actors::ACTORS, actors::actors),
-        route(b, &actors::KILL, actors::kill),
+        route(shared, &trace::TRACE, trace::trace),
+        route(shared, &trace::CAPTURE, trace::capture),
+        route(shared, &actors::ACTORS, actors::actors),
+        route(shared, &actors::KILL, actors::kill),
     ]);
     first_of([
-        beneath("v1", v1),
-        beneath("storage", storage),
-        beneath("group-storage", group_storage),
-        beneath("overlay-storage", overlay_storage),
-        beneath("config", config),
-        beneath("debug", debug),
-        route(b, &about::HEALTHZ, about::healthz),
-        route(b, &about::READYZ, about::readyz),
-        route(b, &about::METRICS, about::metrics),
-        route(b, &world::PAGE, world::page),
-        route(b, &openapi::OPENAPI, openapi::document),
-        route(b, &openapi::SWAGGER, openapi::swagger),
-        route(b, &openapi::SWAGGER_UI, openapi::swagger),
-        route(b, &openapi::SWAGGER_BARE, openapi::to_swagger),
-        route(b, &openapi::SWAGGER_UI_BARE, openapi::to_swagger),
-        route(b, &openapi::ROOT, openapi::to_swagger),
+        nested("v1", v1),
+        nested("storage", storage),
+        nested("group-storage", group_storage),
+        nested("overlay-storage", overlay_storage),
+        nested("config", config),
+        nested("debug", debug),
+        route(shared, &about::HEALTHZ, about::healthz),
+        route(shared, &about::READYZ, about::readyz),
+        route(shared, &about::METRICS, about::metrics),
+        route(shared, &world::PAGE, world::page),
+        route(shared, &openapi::OPENAPI, openapi::document),
+        route(shared, &openapi::SWAGGER, openapi::swagger),
+        route(shared, &openapi::SWAGGER_UI, openapi::swagger),
+        route(shared, &openapi::SWAGGER_BARE, openapi::to_swagger),
+        route(shared, &openapi::SWAGGER_UI_BARE, openapi::to_swagger),
+        route(shared, &openapi::ROOT, openapi::to_swagger),
     ])
 }
 
@@ -327,26 +331,26 @@ fn first_of<const COUNT: usize>(routes: [Routes; COUNT]) -> Routes {
 }
 
 /// Makes the filter of a row.
-fn route<F, A>(shared: &RestContext, row: &'static RouteRow, handler: F) -> Routes
+fn route<F, A>(shared: &RestContext, rest_route: &'static RestRoute, handler: F) -> Routes
 where
     F: Fn(RestRequest) -> A + Clone + Send + Sync + 'static,
     A: Future<Output = Response> + Send + 'static,
 {
-    any_route(shared, row, Arc::new(move |ask| handler(ask).boxed()))
+    any_route(shared, rest_route, Arc::new(move |request| handler(request).boxed()))
 }
 
 /// A handler of any type.
 type AnyHandler = Arc<dyn Fn(RestRequest) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Not generic, so that the program has these filters once, and not once for each route.
-fn any_route(shared: &RestContext, row: &'static RouteRow, handler: AnyHandler) -> Routes {
-    with(shared, row, move |ask| handler(ask)).boxed()
+fn any_route(shared: &RestContext, rest_route: &'static RestRoute, handler: AnyHandler) -> Routes {
+    route_filter(shared, rest_route, move |request| handler(request)).boxed()
 }
 
 /// Path, then method, then query and body, then the handler.
-fn with<F, A>(
+fn route_filter<F, A>(
     shared: &RestContext,
-    row: &'static RouteRow,
+    rest_route: &'static RestRoute,
     handler: F,
 ) -> impl Filter<Extract = (Response,), Error = Rejection> + Clone + use<F, A>
 where
@@ -354,41 +358,43 @@ where
     A: Future<Output = Response> + Send + 'static,
 {
     let shared = shared.clone();
-    row::at(row).and(row::only(row)).and(row::query()).and(warp::body::stream()).then(
-        move |at: At, head: RequestHead, query: String, parts| {
+    row::match_path(rest_route)
+        .and(row::match_method(rest_route))
+        .and(row::query())
+        .and(warp::body::stream())
+        .then(move |matched_path: MatchedPath, head: RequestHead, query: String, parts| {
             let (shared, handler) = (shared.clone(), handler.clone());
-            let answer = async move {
-                if let Err(error) = row.check_query(&query) {
+            let response = async move {
+                if let Err(error) = rest_route.check_query(&query) {
                     let trace = brought::trace(&head.headers);
                     return refuse(&shared, head.call, trace, error);
                 }
                 let has_body = matches!(head.method, Method::PUT | Method::POST);
-                let mut ask = RestRequest::new(shared, at, head, query);
+                let mut request = RestRequest::new(shared, matched_path, head, query);
                 if has_body {
-                    ask.read(row.body, parts).await;
+                    request.read(rest_route.body, parts).await;
                 }
-                handler(ask).await
+                handler(request).await
             };
             // Each filter around it would copy it, some kilobytes.
-            answer.boxed()
-        },
-    )
+            response.boxed()
+        })
 }
 
 /// Answers what no row took.
 fn recover(shared: &RestContext, rejection: &Rejection) -> Response {
     if let Some(refused) = rejection.find() {
-        return not_taken(shared, refused);
+        return method_not_allowed(shared, refused);
     }
-    let unknown = rejection.find::<Unknown>();
+    let unknown = rejection.find::<UnknownPath>();
     let path = json::shorten(unknown.map_or("", |unknown| &unknown.path));
     let detail = format!("there is no path {path:?}; /nomad/openapi.json describes all");
     let trace = unknown.and_then(|unknown| unknown.trace);
     refuse(shared, "an unknown path", trace, ApiError::new(ErrorCode::NotFound, detail))
 }
 
-fn not_taken(shared: &RestContext, refused: &NotAllowed) -> Response {
-    let NotAllowed { method, allow, trace } = refused;
+fn method_not_allowed(shared: &RestContext, refused: &MethodNotAllowed) -> Response {
+    let MethodNotAllowed { method, allow, trace } = refused;
     let detail = format!("the path does not take {method}; it takes {allow}");
     let error = ApiError::new(ErrorCode::MethodNotAllowed, detail);
     let error = ApiError { allow: Some(allow), ..error };
@@ -401,8 +407,8 @@ fn refuse(
     trace: Option<TraceContext>,
     error: ApiError,
 ) -> Response {
-    let call = Call::begin(&shared.backend, Entrance::Rest, kind, trace, None);
-    let response = ask::finish(call.assurance(), call.request_id(), Err(error));
+    let call = Call::begin(&shared.backend, Frontend::Rest, kind, trace, None);
+    let response = ask::finish(call.durability(), call.request_id(), Err(error));
     call.finish(response.status().as_u16());
     response
 }
@@ -414,8 +420,8 @@ fn record(
     trace: Option<TraceContext>,
     mut response: Response,
 ) -> Response {
-    let call = Call::begin(&shared.backend, Entrance::Rest, kind, trace, None);
-    problem::name_request(&mut response, call.request_id());
+    let call = Call::begin(&shared.backend, Frontend::Rest, kind, trace, None);
+    problem::set_request_id(&mut response, call.request_id());
     call.finish(response.status().as_u16());
     response
 }

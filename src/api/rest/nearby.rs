@@ -10,25 +10,25 @@ use warp::reply::Response;
 use super::{
     ask::{RestRequest, RestResult},
     document::{BadInput, MediaType, ReadModeHeader, Unready},
-    game_object::{AsText, Base64, ShownPoint},
+    game_object::{AsText, Base64, PointJson},
     json::shorten,
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
     error::ApiError,
-    spatial::{self, AskedPlaces, FoundPlace, FoundPlaces},
+    spatial::{self, SpatialHit, SpatialHits, SpatialParams},
 };
 use nomad_core::{
     model::object::Version,
     world::{Bounds, Circle, Position, Shape},
 };
 
-pub static NEARBY: RouteRow = RouteRow::get(&["GET /nomad/v1/nearby"]).with_query(&[
+pub static NEARBY: RestRoute = RestRoute::get(&["GET /nomad/v1/nearby"]).with_query(&[
     "x", "y", "radius", "limit", "prefix", "minZ", "maxZ", "value", "cursor", "partial",
 ]);
-pub static WITHIN: RouteRow = RouteRow::new(
+pub static WITHIN: RestRoute = RestRoute::new(
     "GET, HEAD, POST",
     &["GET /nomad/v1/within", "POST /nomad/v1/within"],
     BodyKind::Object,
@@ -65,7 +65,7 @@ pub struct PlaceItem<'a> {
     #[schema(value_type = String)]
     version: AsText<Version>,
     /// Where it stands.
-    position: ShownPoint,
+    position: PointJson,
     /// The version of its last move.
     #[schema(value_type = String)]
     position_version: AsText<Version>,
@@ -137,22 +137,27 @@ pub struct AskedCircle {
     ),
     responses((status = 200, description = "A page", body = PlacePage, headers(("Nomad-Complete" = bool))), BadInput, Unready)
 )]
-pub async fn nearby(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| {
-        let coordinate = |name| {
-            number(ask, name)?
-                .ok_or_else(|| ApiError::invalid(name, format!("{name} is missing; give x and y")))
-        };
-        let centre = Position { x: coordinate("x")?, y: coordinate("y")? };
-        let radius = number(ask, "radius")?;
-        let shape = radius.map(|radius| Shape::Circle(Circle { centre, radius }));
-        if shape.is_none() && ask.query("limit")?.is_none() && ask.query("cursor")?.is_none() {
-            let detail = "neither a radius nor a limit is given; say how far, or how many";
-            return Err(ApiError::invalid("radius", detail));
-        }
-        answer(call, ask, (Some(centre), shape)).await
-    })
-    .await
+pub async fn nearby(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| {
+            let coordinate = |name| {
+                number(request, name)?.ok_or_else(|| {
+                    ApiError::invalid(name, format!("{name} is missing; give x and y"))
+                })
+            };
+            let centre = Position { x: coordinate("x")?, y: coordinate("y")? };
+            let radius = number(request, "radius")?;
+            let shape = radius.map(|radius| Shape::Circle(Circle { centre, radius }));
+            if shape.is_none()
+                && request.query("limit")?.is_none()
+                && request.query("cursor")?.is_none()
+            {
+                let detail = "neither a radius nor a limit is given; say how far, or how many";
+                return Err(ApiError::invalid("radius", detail));
+            }
+            run_query(call, request, (Some(centre), shape)).await
+        })
+        .await
 }
 
 /// Finds the objects in a rectangle, by id.
@@ -190,12 +195,14 @@ pub fn within_box() {}
     request_body = AskedArea,
     responses((status = 200, description = "A page", body = PlacePage, headers(("Nomad-Complete" = bool))), BadInput, MediaType, Unready)
 )]
-pub async fn within(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| {
-        let shape = if *ask.method() == Method::POST { body(ask)? } else { bbox(ask)? };
-        answer(call, ask, (None, Some(shape))).await
-    })
-    .await
+pub async fn within(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| {
+            let shape =
+                if *request.method() == Method::POST { body(request)? } else { bbox(request)? };
+            run_query(call, request, (None, Some(shape))).await
+        })
+        .await
 }
 
 fn point([x, y]: [f64; 2]) -> Position {
@@ -206,8 +213,8 @@ fn rectangle([min_x, min_y, max_x, max_y]: [f64; 4]) -> Shape {
     Shape::Box(Bounds { min: point([min_x, min_y]), max: point([max_x, max_y]) })
 }
 
-fn bbox(ask: &RestRequest) -> Result<Shape, ApiError> {
-    let text = ask.query("bbox")?.unwrap_or_default();
+fn bbox(request: &RestRequest) -> Result<Shape, ApiError> {
+    let text = request.query("bbox")?.unwrap_or_default();
     let numbers: Result<Vec<f64>, _> = text.split(',').map(|part| part.trim().parse()).collect();
     let corners = numbers.ok().and_then(|numbers| <[f64; 4]>::try_from(numbers).ok());
     corners.map(rectangle).ok_or_else(|| {
@@ -217,14 +224,14 @@ fn bbox(ask: &RestRequest) -> Result<Shape, ApiError> {
     })
 }
 
-fn body(ask: &RestRequest) -> Result<Shape, ApiError> {
-    let body = ask.body()?;
+fn body(request: &RestRequest) -> Result<Shape, ApiError> {
+    let body = request.body()?;
     let wanted =
         r#"{"polygon":[[x,y],..]}, {"circle":{"x":..,"y":..,"radius":..}} or {"bbox":[..]}"#;
     let refused = |why: &str| ApiError::invalid("body", format!("{why}; send {wanted}"));
-    let asked: AskedArea = serde_json::from_slice(&body)
+    let area: AskedArea = serde_json::from_slice(&body)
         .map_err(|error| refused(&format!("the body is no area: {error}")))?;
-    match asked {
+    match area {
         AskedArea { polygon: Some(corners), circle: None, bbox: None } => {
             Ok(Shape::Polygon(corners.into_iter().map(point).collect()))
         }
@@ -236,21 +243,21 @@ fn body(ask: &RestRequest) -> Result<Shape, ApiError> {
     }
 }
 
-fn number(ask: &RestRequest, name: &'static str) -> Result<Option<f64>, ApiError> {
-    let Some(text) = ask.query(name)? else { return Ok(None) };
+fn number(request: &RestRequest, name: &'static str) -> Result<Option<f64>, ApiError> {
+    let Some(text) = request.query(name)? else { return Ok(None) };
     let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
     number.map(Some).ok_or_else(|| {
         ApiError::invalid(name, format!("{name} is {:?}, but must be a number", shorten(&text)))
     })
 }
 
-async fn answer(
+async fn run_query(
     call: &mut Call,
-    ask: &RestRequest,
+    request: &RestRequest,
     (from, shape): (Option<Position>, Option<Shape>),
 ) -> RestResult {
-    let most = ask.backend().config.limits.page_size as u64;
-    let partial = match ask.query("partial")?.as_deref() {
+    let page_size_max = request.backend().config.limits.page_size as u64;
+    let partial = match request.query("partial")?.as_deref() {
         None => None,
         Some("allow") => Some(true),
         Some("refuse") => Some(false),
@@ -259,17 +266,17 @@ async fn answer(
             return Err(ApiError::invalid("partial", detail));
         }
     };
-    let asked = AskedPlaces {
+    let params = SpatialParams {
         from,
         shape,
-        prefix: ask.query("prefix")?.unwrap_or_default(),
-        heights: (number(ask, "minZ")?, number(ask, "maxZ")?),
-        limit: ask.query_number("limit", 1..=most)?.map(|limit| limit as usize),
-        cursor: ask.query("cursor")?.unwrap_or_default(),
-        with_values: ask.query_flag("value")?.unwrap_or_default(),
+        prefix: request.query("prefix")?.unwrap_or_default(),
+        heights: (number(request, "minZ")?, number(request, "maxZ")?),
+        limit: request.query_number("limit", 1..=page_size_max)?.map(|limit| limit as usize),
+        cursor: request.query("cursor")?.unwrap_or_default(),
+        with_values: request.query_flag("value")?.unwrap_or_default(),
         partial,
     };
-    let found = spatial::find(call, asked, ask.retrieval_mode()?).await?;
+    let found = spatial::find(call, params, request.retrieval_mode()?).await?;
     let mut response = problem::json(StatusCode::OK, &PlacePage::of(&found));
     let complete = if found.is_complete { "true" } else { "false" };
     response.headers_mut().insert(COMPLETE, HeaderValue::from_static(complete));
@@ -277,12 +284,12 @@ async fn answer(
 }
 
 impl<'a> PlacePage<'a> {
-    fn of(found: &'a FoundPlaces) -> Self {
-        let item = |FoundPlace { placed, distance, home, value }: &'a FoundPlace| PlaceItem {
-            id: placed.id.as_str(),
-            version: AsText(placed.version),
-            position: ShownPoint { x: placed.at.x, y: placed.at.y, z: placed.z },
-            position_version: AsText(placed.moved),
+    fn of(found: &'a SpatialHits) -> Self {
+        let item = |SpatialHit { object, distance, home, value }: &'a SpatialHit| PlaceItem {
+            id: object.id.as_str(),
+            version: AsText(object.version),
+            position: PointJson { x: object.at.x, y: object.at.y, z: object.z },
+            position_version: AsText(object.moved),
             distance: *distance,
             home,
             value: value.as_deref().map(Base64),

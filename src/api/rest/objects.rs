@@ -13,14 +13,14 @@ use warp::reply::Response;
 use super::{
     ask::{RestRequest, RestResult},
     document::{
-        BadInput, IdPath, IfMatch, Missing, NoSuchRange, ReadModeHeader, Reused, TooLarge, Unmet,
-        WriteHeaders,
+        BadInput, IdPath, IfMatch, Missing, PreconditionFailed, RangeNotSatisfiable,
+        ReadModeHeader, RequestIdReused, TooLarge, WriteHeaders,
     },
     etag::{self, Tags},
     game_object::{self, RawBytes},
     json, problem,
-    range::{self, RangeAnswer},
-    row::{BodyKind, RouteRow},
+    range::{self, ResolvedRange},
+    row::{BodyKind, RestRoute},
     storage::{missing, refused},
 };
 use crate::{
@@ -39,7 +39,7 @@ use nomad_core::{
 };
 use nomad_service::ServiceError;
 
-pub static OBJECT: RouteRow = RouteRow::new(
+pub static OBJECT: RestRoute = RestRoute::new(
     "GET, HEAD, PUT, DELETE",
     &[
         "GET /nomad/v1/objects/{id}",
@@ -49,7 +49,7 @@ pub static OBJECT: RouteRow = RouteRow::new(
     ],
     BodyKind::Raw,
 )
-.beside(&["/location", "/home", "/position"]);
+.except_suffixes(&["/location", "/home", "/position"]);
 
 /// The header with the time of expiry.
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
@@ -66,16 +66,17 @@ const SEGMENT: &AsciiSet =
 const TTL_SECS_MAX: u64 = 4_000_000_000;
 
 /// How often a write that names several versions is tried.
-const TRIES_MAX: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
 /// Answers all methods of an object's URL.
-pub async fn object(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| match *ask.method() {
-        Method::PUT => put(call, ask).await,
-        Method::DELETE => delete(call, ask).await,
-        _ => get(call, ask).await,
-    })
-    .await
+pub async fn object(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| match *request.method() {
+            Method::PUT => put(call, request).await,
+            Method::DELETE => delete(call, request).await,
+            _ => get(call, request).await,
+        })
+        .await
 }
 
 // ---- reading ----
@@ -102,41 +103,42 @@ pub async fn object(ask: RestRequest) -> Response {
         (status = 206, description = "The bytes of the range", body = inline(RawBytes), content_type = "application/octet-stream",
          headers(("Content-Range" = String))),
         (status = 304, description = "It still has the version"),
-        BadInput, Missing, Unmet, NoSuchRange
+        BadInput, Missing, PreconditionFailed, RangeNotSatisfiable
     )
 )]
-pub async fn get(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let (id, mode) = (ask.id()?, ask.retrieval_mode()?);
-    let (unless, only_if) = (tags(ask, &header::IF_NONE_MATCH)?, tags(ask, &header::IF_MATCH)?);
+pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (id, mode) = (request.id()?, request.retrieval_mode()?);
+    let (if_none_match, if_match) =
+        (tags(request, &header::IF_NONE_MATCH)?, tags(request, &header::IF_MATCH)?);
     let object = call.get(Tier::Group, &id, mode).await?;
     let object = match object {
         Some(object) => object,
-        None if only_if.is_some() => return Err(unmet(&id, WriteRefusal::Missing)),
+        None if if_match.is_some() => return Err(precondition_failed(&id, WriteRefusal::Missing)),
         None => return Err(missing(&id)),
     };
-    if only_if.is_some_and(|tags| !tags.name(object.version, false)) {
+    if if_match.is_some_and(|tags| !tags.matches(object.version, false)) {
         let detail = format!(
             "object {:?} is at version {}, which If-Match does not name; it is {}",
             id.as_str(),
             object.version,
-            etag::given(ask.headers(), &header::IF_MATCH)
+            etag::header_text(request.headers(), &header::IF_MATCH)
         );
         return Err(ApiError::new(ErrorCode::FailedPrecondition, detail));
     }
     let modified = LastModified::from(date(object.last_modified));
-    if !ask.headers().contains_key(header::IF_MATCH) {
-        check_unmodified(ask, &object)?;
+    if !request.headers().contains_key(header::IF_MATCH) {
+        check_unmodified(request, &object)?;
     }
-    let known = match &unless {
-        Some(tags) => tags.name(object.version, true),
-        None => is_known_by_date(ask, object.last_modified),
+    let known = match &if_none_match {
+        Some(tags) => tags.matches(object.version, true),
+        None => is_unmodified_since(request, object.last_modified),
     };
     let mut response = if known {
         problem::empty(StatusCode::NOT_MODIFIED)
     } else {
-        content(ask, call, &object, modified)
+        content(request, call, &object, modified)
     };
-    describe(response.headers_mut(), &object, modified);
+    set_object_headers(response.headers_mut(), &object, modified);
     Ok(response)
 }
 
@@ -155,8 +157,8 @@ pub async fn get(call: &mut Call, ask: &RestRequest) -> RestResult {
 #[expect(dead_code, reason = "for the document alone: get answers both methods")]
 pub fn head() {}
 
-fn tags(ask: &RestRequest, name: &HeaderName) -> Result<Option<Tags>, ApiError> {
-    Tags::read(ask.headers(), name)
+fn tags(request: &RestRequest, name: &HeaderName) -> Result<Option<Tags>, ApiError> {
+    Tags::read(request.headers(), name)
 }
 
 fn date(at: UnixSecs) -> SystemTime {
@@ -166,40 +168,47 @@ fn date(at: UnixSecs) -> SystemTime {
 
 /// Tells whether a date can say which version of an object somebody has. Dates have whole seconds: as long as that of the
 /// last change runs, another change may come within it (RFC 9110, section 8.8.2.2).
-fn has_settled(ask: &RestRequest, modified: UnixSecs) -> bool {
-    modified < ask.backend().service.kit.clock.wall().secs()
+fn is_date_strong_validator(request: &RestRequest, modified: UnixSecs) -> bool {
+    modified < request.backend().service.system.clock.wall().secs()
 }
 
 /// Tells whether `If-Modified-Since` names the object's last change or a later time. What is no date is ignored.
-fn is_known_by_date(ask: &RestRequest, modified: UnixSecs) -> bool {
-    let since = ask.headers().typed_get::<IfModifiedSince>();
-    since.is_some_and(|since| !since.is_modified(date(modified)) && has_settled(ask, modified))
+fn is_unmodified_since(request: &RestRequest, modified: UnixSecs) -> bool {
+    let since = request.headers().typed_get::<IfModifiedSince>();
+    since.is_some_and(|since| {
+        !since.is_modified(date(modified)) && is_date_strong_validator(request, modified)
+    })
 }
 
 /// Looks whether `If-Unmodified-Since` holds. What is no date is ignored.
-fn check_unmodified(ask: &RestRequest, object: &Object) -> Result<(), ApiError> {
+fn check_unmodified(request: &RestRequest, object: &Object) -> Result<(), ApiError> {
     let modified = object.last_modified;
-    let Some(since) = ask.headers().typed_get::<IfUnmodifiedSince>() else { return Ok(()) };
-    if since.precondition_passes(date(modified)) && has_settled(ask, modified) {
+    let Some(since) = request.headers().typed_get::<IfUnmodifiedSince>() else { return Ok(()) };
+    if since.precondition_passes(date(modified)) && is_date_strong_validator(request, modified) {
         return Ok(());
     }
     let detail = format!(
         "object {:?} has changed since {:?}, which If-Unmodified-Since names, or within that second; \
          If-Match with the ETag is exact",
         object.id.as_str(),
-        etag::given(ask.headers(), &header::IF_UNMODIFIED_SINCE)
+        etag::header_text(request.headers(), &header::IF_UNMODIFIED_SINCE)
     );
     Err(ApiError::new(ErrorCode::FailedPrecondition, detail))
 }
 
 /// Answers with the bytes, or with those of the range.
-fn content(ask: &RestRequest, call: &Call, object: &Object, modified: LastModified) -> Response {
+fn content(
+    request: &RestRequest,
+    call: &Call,
+    object: &Object,
+    modified: LastModified,
+) -> Response {
     let value = &object.value;
-    let whole = value.len() as u64;
-    match asked_range(ask, object, modified) {
-        RangeAnswer::Whole => Response::new(value.clone().into()),
-        RangeAnswer::Part(part) => {
-            let range = ContentRange::bytes(part.start as u64..part.end as u64, whole);
+    let size_bytes = value.len() as u64;
+    match requested_range(request, object, modified) {
+        ResolvedRange::Whole => Response::new(value.clone().into()),
+        ResolvedRange::Partial(part) => {
+            let range = ContentRange::bytes(part.start as u64..part.end as u64, size_bytes);
             let mut response = Response::new(value.slice(part).into());
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
             if let Ok(range) = range {
@@ -207,65 +216,74 @@ fn content(ask: &RestRequest, call: &Call, object: &Object, modified: LastModifi
             }
             response
         }
-        RangeAnswer::Unsatisfiable => {
+        ResolvedRange::Unsatisfiable => {
             let detail = format!(
                 "the value of {:?} has {} bytes, none of them in the range {:?}",
                 object.id.as_str(),
                 value.len(),
-                etag::given(ask.headers(), &header::RANGE)
+                etag::header_text(request.headers(), &header::RANGE)
             );
             let error = ApiError {
                 field: Some("Range"),
                 ..ApiError::new(ErrorCode::RangeNotSatisfiable, detail)
             };
             let mut response = problem::problem(&error, call.request_id());
-            response.headers_mut().typed_insert(ContentRange::unsatisfied_bytes(whole));
+            response.headers_mut().typed_insert(ContentRange::unsatisfied_bytes(size_bytes));
             response
         }
     }
 }
 
-fn asked_range(ask: &RestRequest, object: &Object, modified: LastModified) -> RangeAnswer {
-    let wanted = ask.headers().get(header::RANGE).and_then(|value| value.to_str().ok());
-    let Some(wanted) = wanted.filter(|_| ask.method() == Method::GET) else {
-        return RangeAnswer::Whole;
+fn requested_range(
+    request: &RestRequest,
+    object: &Object,
+    modified: LastModified,
+) -> ResolvedRange {
+    let range_header = request.headers().get(header::RANGE).and_then(|value| value.to_str().ok());
+    let Some(range_header) = range_header.filter(|_| request.method() == Method::GET) else {
+        return ResolvedRange::Whole;
     };
     // A part is of use only to who has the rest of the same version.
     // The type of this header takes a later date for the same version too (RFC 9110, 13.1.5, does not).
     let is_same = |known: &HeaderValue| {
-        *known == etag::of(object.version)
+        *known == etag::from_version(object.version)
             || LastModified::decode(&mut [known].into_iter()).is_ok_and(|known| known == modified)
-                && has_settled(ask, object.last_modified)
+                && is_date_strong_validator(request, object.last_modified)
     };
-    match ask.headers().get(header::IF_RANGE) {
-        Some(known) if !is_same(known) => RangeAnswer::Whole,
-        _ => range::resolve(wanted, object.value.len()),
+    match request.headers().get(header::IF_RANGE) {
+        Some(known) if !is_same(known) => ResolvedRange::Whole,
+        _ => range::resolve(range_header, object.value.len()),
     }
 }
 
 /// Answers with an object's bytes, whole whatever the request says.
-pub fn whole(object: &Object) -> Response {
+pub fn full_response(object: &Object) -> Response {
     let mut response = Response::new(object.value.clone().into());
-    describe(response.headers_mut(), object, LastModified::from(date(object.last_modified)));
+    set_object_headers(
+        response.headers_mut(),
+        object,
+        LastModified::from(date(object.last_modified)),
+    );
     response.headers_mut().remove(header::ACCEPT_RANGES);
     response
 }
 
-fn describe(headers: &mut HeaderMap, object: &Object, modified: LastModified) {
+fn set_object_headers(headers: &mut HeaderMap, object: &Object, modified: LastModified) {
     // All of them, with what every answer has.
     headers.reserve(12);
     // A problem document has its own type.
     if !headers.contains_key(header::CONTENT_TYPE) {
-        let kept = object.content_type.as_deref().and_then(|text| HeaderValue::from_str(text).ok());
+        let stored =
+            object.content_type.as_deref().and_then(|text| HeaderValue::from_str(text).ok());
         let unknown = HeaderValue::from_static("application/octet-stream");
-        headers.insert(header::CONTENT_TYPE, kept.unwrap_or(unknown));
+        headers.insert(header::CONTENT_TYPE, stored.unwrap_or(unknown));
     }
     // Anybody may have put the bytes: a browser is to run nothing of them in this node's name.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     let sandbox = HeaderValue::from_static("sandbox; default-src 'none'");
     headers.insert(header::CONTENT_SECURITY_POLICY, sandbox);
     headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-    set(headers, header::ETAG, etag::of(object.version));
+    set(headers, header::ETAG, etag::from_version(object.version));
     headers.typed_insert(modified);
     if let Some(at) = object.expires_at {
         headers.insert(EXPIRES, HeaderValue::from(at.secs));
@@ -277,12 +295,12 @@ fn describe(headers: &mut HeaderMap, object: &Object, modified: LastModified) {
                 set(headers, POSITION_DETAIL, STANDARD.encode(&spot.detail));
             }
         }
-        state_moved(headers, position.version);
+        set_position_version(headers, position.version);
     }
 }
 
 /// Names the version of a position.
-pub fn state_moved(headers: &mut HeaderMap, version: Version) {
+pub fn set_position_version(headers: &mut HeaderMap, version: Version) {
     set(headers, POSITION_VERSION, version.to_string());
 }
 
@@ -312,30 +330,30 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
     responses(
         (status = 201, description = "It is created", headers(("ETag" = String), ("Location" = String))),
         (status = 204, description = "It is replaced", headers(("ETag" = String))),
-        BadInput, Unmet, TooLarge, Reused
+        BadInput, PreconditionFailed, TooLarge, RequestIdReused
     )
 )]
-pub async fn put(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let (id, mode) = (ask.id()?, ask.storage_mode()?);
-    if ask.headers().contains_key(header::CONTENT_RANGE) {
-        let given = etag::given(ask.headers(), &header::CONTENT_RANGE);
+pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (id, mode) = (request.id()?, request.storage_mode()?);
+    if request.headers().contains_key(header::CONTENT_RANGE) {
+        let given = etag::header_text(request.headers(), &header::CONTENT_RANGE);
         let detail = format!(
             "Content-Range is {given:?}, but an object is only put whole; send all its bytes"
         );
         return Err(ApiError::invalid("Content-Range", detail));
     }
-    let expires_at = expiry(ask)?;
-    let content_type = game_object::content_type(ask.header("content-type")?)?;
-    let wanted = wanted(ask)?;
-    let spot = spot(ask)?;
-    let value = ask.body()?;
+    let expires_at = expiry(request)?;
+    let content_type = game_object::content_type(request.header("content-type")?)?;
+    let expected = precondition(request)?;
+    let spot = spot(request)?;
+    let value = request.body()?;
     let content = Content { value, creation_time: None, expires_at, content_type, spot };
     let make = |condition| Change::Write { content: content.clone(), condition };
-    Ok(match write(call, &id, wanted, mode, make).await? {
-        Written::Kept { version, created } => {
+    Ok(match write(call, &id, expected, mode, make).await? {
+        Written::Stored { version, created } => {
             let status = if created { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
             let mut response = problem::empty(status);
-            set(response.headers_mut(), header::ETAG, etag::of(version));
+            set(response.headers_mut(), header::ETAG, etag::from_version(version));
             if created {
                 set(response.headers_mut(), header::LOCATION, location(&id));
             }
@@ -346,9 +364,9 @@ pub async fn put(call: &mut Call, ask: &RestRequest) -> RestResult {
 }
 
 /// Reads where an object is to stand, and what is told with that.
-fn spot(ask: &RestRequest) -> Result<Option<Spot>, ApiError> {
+fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
     let name = "nomad-position-detail";
-    let detail = ask.header(name)?.map(|text| {
+    let detail = request.header(name)?.map(|text| {
         STANDARD.decode(text).map_err(|error| {
             let text = json::shorten(text);
             ApiError::invalid(
@@ -357,7 +375,7 @@ fn spot(ask: &RestRequest) -> Result<Option<Spot>, ApiError> {
             )
         })
     });
-    let spot = ask.header("nomad-position")?.map(str::parse::<Spot>).transpose();
+    let spot = request.header("nomad-position")?.map(str::parse::<Spot>).transpose();
     match (spot.map_err(ServiceError::Spot)?, detail.transpose()?) {
         (Some(spot), detail) => {
             Ok(Some(Spot { detail: detail.unwrap_or_default().into(), ..spot }))
@@ -374,20 +392,20 @@ fn spot(ask: &RestRequest) -> Result<Option<Spot>, ApiError> {
 #[utoipa::path(
     delete, path = "/nomad/v1/objects/{id}", operation_id = "deleteObject", tag = "objects",
     params(IdPath, WriteHeaders, IfMatch),
-    responses((status = 204, description = "It is removed"), BadInput, Missing, Unmet, Reused)
+    responses((status = 204, description = "It is removed"), BadInput, Missing, PreconditionFailed, RequestIdReused)
 )]
-pub async fn delete(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let (id, mode) = (ask.id()?, ask.storage_mode()?);
-    let wanted = wanted(ask)?;
-    write(call, &id, wanted, mode, |condition| Change::Delete { condition }).await?;
+pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (id, mode) = (request.id()?, request.storage_mode()?);
+    let expected = precondition(request)?;
+    write(call, &id, expected, mode, |condition| Change::Delete { condition }).await?;
     Ok(problem::empty(StatusCode::NO_CONTENT))
 }
 
 /// Which state of the object a write wants to meet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Wanted {
+enum Precondition {
     /// Whatever there is.
-    Anything,
+    Any,
     /// Nothing.
     Absent,
     /// Something.
@@ -396,30 +414,30 @@ enum Wanted {
     OneOf(Version, Vec<Version>),
 }
 
-fn wanted(ask: &RestRequest) -> Result<Wanted, ApiError> {
-    if ask.headers().contains_key(header::IF_UNMODIFIED_SINCE) {
-        let given = etag::given(ask.headers(), &header::IF_UNMODIFIED_SINCE);
+fn precondition(request: &RestRequest) -> Result<Precondition, ApiError> {
+    if request.headers().contains_key(header::IF_UNMODIFIED_SINCE) {
+        let given = etag::header_text(request.headers(), &header::IF_UNMODIFIED_SINCE);
         let detail = format!(
             "If-Unmodified-Since is {given:?}, but writes take none, since it is too coarse; use \
              If-Match"
         );
         return Err(ApiError::invalid("If-Unmodified-Since", detail));
     }
-    let only_if = tags(ask, &header::IF_MATCH)?.map(|tags| tags.versions());
-    match (only_if, tags(ask, &header::IF_NONE_MATCH)?) {
-        (None, None) => Ok(Wanted::Anything),
-        (Some(None), None) => Ok(Wanted::Present),
+    let if_match = tags(request, &header::IF_MATCH)?.map(|tags| tags.versions());
+    match (if_match, tags(request, &header::IF_NONE_MATCH)?) {
+        (None, None) => Ok(Precondition::Any),
+        (Some(None), None) => Ok(Precondition::Present),
         (Some(Some(versions)), None) => match versions.first() {
-            Some(first) => Ok(Wanted::OneOf(*first, versions)),
-            None => Err(etag::matches_nothing(ask.headers())),
+            Some(first) => Ok(Precondition::OneOf(*first, versions)),
+            None => Err(etag::no_match_error(request.headers())),
         },
-        (None, Some(Tags::Any)) if ask.method() == Method::PUT => Ok(Wanted::Absent),
+        (None, Some(Tags::Any)) if request.method() == Method::PUT => Ok(Precondition::Absent),
         (Some(_), Some(_)) => {
             let detail = format!(
                 "If-Match is {} and If-None-Match is {}, which cannot both hold here; give one of \
                  them",
-                etag::given(ask.headers(), &header::IF_MATCH),
-                etag::given(ask.headers(), &header::IF_NONE_MATCH)
+                etag::header_text(request.headers(), &header::IF_MATCH),
+                etag::header_text(request.headers(), &header::IF_NONE_MATCH)
             );
             Err(ApiError::invalid("If-None-Match", detail))
         }
@@ -427,7 +445,7 @@ fn wanted(ask: &RestRequest) -> Result<Wanted, ApiError> {
             let detail = format!(
                 "If-None-Match is {}, but a write takes it only as * and only with PUT; use \
                  If-Match",
-                etag::given(ask.headers(), &header::IF_NONE_MATCH)
+                etag::header_text(request.headers(), &header::IF_NONE_MATCH)
             );
             Err(ApiError::invalid("If-None-Match", detail))
         }
@@ -438,17 +456,17 @@ fn wanted(ask: &RestRequest) -> Result<Wanted, ApiError> {
 async fn write(
     call: &mut Call,
     id: &ObjectId,
-    wanted: Wanted,
+    precondition: Precondition,
     mode: Option<StorageMode>,
     make: impl Fn(Condition) -> Change,
 ) -> Result<Written, ApiError> {
-    let (mut condition, versions) = match wanted {
-        Wanted::Anything => (Condition::Any, Vec::new()),
-        Wanted::Absent => (Condition::Absent, Vec::new()),
-        Wanted::Present => (Condition::Present, Vec::new()),
-        Wanted::OneOf(first, versions) => (Condition::Version(first), versions),
+    let (mut condition, versions) = match precondition {
+        Precondition::Any => (Condition::Any, Vec::new()),
+        Precondition::Absent => (Condition::Absent, Vec::new()),
+        Precondition::Present => (Condition::Present, Vec::new()),
+        Precondition::OneOf(first, versions) => (Condition::Version(first), versions),
     };
-    for _ in 0..TRIES_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let refusal = match call.write(Tier::Group, id, make(condition), mode).await? {
             Ok(written) => return Ok(written),
             Err(refusal) => refusal,
@@ -458,22 +476,22 @@ async fn write(
                 condition = Condition::Version(current);
             }
             WriteRefusal::Missing if condition == Condition::Any => return Err(missing(id)),
-            refusal @ WriteRefusal::NameTaken { .. } => return Err(refusal.into()),
-            refusal => return Err(unmet(id, refusal)),
+            refusal @ WriteRefusal::IdempotencyKeyReused { .. } => return Err(refusal.into()),
+            refusal => return Err(precondition_failed(id, refusal)),
         }
     }
     let detail = format!("object {:?} changes faster than If-Match can be checked", id.as_str());
     Err(ApiError::new(ErrorCode::FailedPrecondition, detail))
 }
 
-fn unmet(id: &ObjectId, refusal: WriteRefusal) -> ApiError {
+fn precondition_failed(id: &ObjectId, refusal: WriteRefusal) -> ApiError {
     ApiError { code: ErrorCode::FailedPrecondition, ..refused(id, refusal) }
 }
 
 /// Reads when the object is to expire, given as a time or as seconds from now.
-fn expiry(ask: &RestRequest) -> Result<Option<Expiry>, ApiError> {
+fn expiry(request: &RestRequest) -> Result<Option<Expiry>, ApiError> {
     let number = |name: &'static str| {
-        let Some(text) = ask.header(name)? else { return Ok(None) };
+        let Some(text) = request.header(name)? else { return Ok(None) };
         let number = json::decimal(text).and_then(|number| u64::try_from(number).ok());
         number.map(Some).ok_or_else(|| {
             let text = json::shorten(text);
@@ -497,7 +515,7 @@ fn expiry(ask: &RestRequest) -> Result<Option<Expiry>, ApiError> {
                 );
                 return Err(ApiError::invalid("nomad-ttl", detail));
             }
-            Ok(Some(Expiry::after(ask.backend().service.kit.clock.wall(), seconds)))
+            Ok(Some(Expiry::after(request.backend().service.system.clock.wall(), seconds)))
         }
     }
 }

@@ -27,17 +27,18 @@ use super::{
     leave, listing, location, log_level, nearby, objects, positions,
     problem::{self, Problem},
     repair,
-    row::RouteRow,
+    row::RestRoute,
     settings, storage, trace, world,
 };
 use crate::error::{ApiError, ErrorCode};
 
-pub static OPENAPI: RouteRow = RouteRow::get(&["GET /nomad/openapi.json"]);
-pub static SWAGGER: RouteRow = RouteRow::get(&["GET /swagger/{file}"]).with_any_query();
-pub static SWAGGER_UI: RouteRow = RouteRow::get(&["GET /nomad/swagger-ui/{file}"]).with_any_query();
-pub static SWAGGER_BARE: RouteRow = RouteRow::get(&["GET /swagger"]).with_any_query();
-pub static SWAGGER_UI_BARE: RouteRow = RouteRow::get(&["GET /nomad/swagger-ui"]).with_any_query();
-pub static ROOT: RouteRow = RouteRow::get(&["GET /"]).with_any_query();
+pub static OPENAPI: RestRoute = RestRoute::get(&["GET /nomad/openapi.json"]);
+pub static SWAGGER: RestRoute = RestRoute::get(&["GET /swagger/{file}"]).with_any_query();
+pub static SWAGGER_UI: RestRoute =
+    RestRoute::get(&["GET /nomad/swagger-ui/{file}"]).with_any_query();
+pub static SWAGGER_BARE: RestRoute = RestRoute::get(&["GET /swagger"]).with_any_query();
+pub static SWAGGER_UI_BARE: RestRoute = RestRoute::get(&["GET /nomad/swagger-ui"]).with_any_query();
+pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
 
 #[derive(OpenApi)]
 #[openapi(
@@ -64,7 +65,7 @@ pub static ROOT: RouteRow = RouteRow::get(&["GET /"]).with_any_query();
         document,
     ),
     components(schemas(Problem)),
-    modifiers(&OtherProblems),
+    modifiers(&DefaultErrorResponse),
     tags(
         (name = "objects", description = "Objects as raw bytes under their own URLs"),
         (name = "storage", description = "Objects as JSON, in the group's storage"),
@@ -78,9 +79,9 @@ pub static ROOT: RouteRow = RouteRow::get(&["GET /"]).with_any_query();
 struct Api;
 
 /// Adds to every operation what any of them may answer.
-struct OtherProblems;
+struct DefaultErrorResponse;
 
-impl Modify for OtherProblems {
+impl Modify for DefaultErrorResponse {
     fn modify(&self, document: &mut Document) {
         let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
         let text = "Any other problem: 408, 429 or 503 with `Retry-After`, 504 where the outcome is unknown, 500 for a \
@@ -136,29 +137,29 @@ pub fn json(page_size: usize) -> Value {
     get, path = "/nomad/openapi.json", operation_id = "openapi", tag = "node",
     responses((status = 200, description = "The document", body = Object))
 )]
-pub async fn document(ask: RestRequest) -> Response {
-    let document = json(ask.backend().config.limits.page_size);
-    ask.show(Ok(problem::ok(&document)))
+pub async fn document(request: RestRequest) -> Response {
+    let document = json(request.backend().config.limits.page_size);
+    request.respond_untraced(Ok(problem::ok(&document)))
 }
 
 /// Shows a file of the Swagger UI.
-pub async fn swagger(ask: RestRequest) -> Response {
-    let answer = file(&ask);
-    ask.show(answer)
+pub async fn swagger(request: RestRequest) -> Response {
+    let result = file(&request);
+    request.respond_untraced(result)
 }
 
-fn file(ask: &RestRequest) -> RestResult {
+fn file(request: &RestRequest) -> RestResult {
     static CONFIG: LazyLock<Arc<Config<'static>>> = LazyLock::new(|| {
         Arc::new(Config::from("/nomad/openapi.json").validator_url("none").deep_linking(true))
     });
-    let name = ask.name()?;
+    let name = request.name()?;
     let found = utoipa_swagger_ui::serve(&name, Arc::clone(&CONFIG));
     let file = found.map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))?;
     let file = file.ok_or_else(|| {
         let detail = format!("the Swagger UI has no file {:?}", shorten(&name));
         ApiError::new(ErrorCode::NotFound, detail)
     })?;
-    let accepted = ask.headers().get(header::ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
+    let accepted = request.headers().get(header::ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
     let takes_gzip = accepted.is_some_and(|it| it.split(',').any(|it| it.trim() == "gzip"));
     let mut response = match file.gzpipped && !takes_gzip {
         true => Response::new(unpack(&file.bytes)?.into()),
@@ -184,11 +185,11 @@ fn unpack(packed: &[u8]) -> Result<Vec<u8>, ApiError> {
 }
 
 /// Sends a browser to the Swagger UI.
-pub async fn to_swagger(ask: RestRequest) -> Response {
+pub async fn to_swagger(request: RestRequest) -> Response {
     let mut response = problem::empty(StatusCode::TEMPORARY_REDIRECT);
     let page = HeaderValue::from_static("/swagger/index.html");
     response.headers_mut().insert(header::LOCATION, page);
-    ask.show(Ok(response))
+    request.respond_untraced(Ok(response))
 }
 
 #[cfg(test)]
@@ -199,7 +200,7 @@ mod tests {
     use crate::rest::tests::DOCUMENTED;
 
     #[test]
-    fn the_file_is_what_the_handlers_say() {
+    fn openapi_file_matches_handlers() {
         let expected = format!("{:#}\n", generate());
         if std::env::var_os("NOMAD_UPDATE_DOCUMENTS").is_some() && GENERATED != expected {
             let path = concat!(env!("CARGO_MANIFEST_DIR"), "/rest/openapi.json");
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_document_has_the_calls_of_the_route_table_and_no_others() {
+    fn document_paths_match_route_table() {
         let document = json(1000);
         let paths = document["paths"].as_object().unwrap();
         let described = paths.iter().flat_map(|(path, item)| {
@@ -220,31 +221,31 @@ mod tests {
             methods.map(move |method| format!("{} {path}", method.to_uppercase()))
         });
         let described: BTreeSet<_> = described.collect();
-        let calls = DOCUMENTED.iter().flat_map(|row| row.calls).map(|call| (*call).to_owned());
+        let calls = DOCUMENTED.iter().flat_map(|route| route.calls).map(|call| (*call).to_owned());
         assert_eq!(described, calls.collect());
         assert_eq!(document["openapi"], "3.1.0");
     }
 
     #[test]
-    fn the_document_has_the_query_parameters_of_the_route_table() {
+    fn document_query_parameters_match_route_table() {
         let document = json(1000);
-        for row in DOCUMENTED {
-            let operations = document["paths"][row.path()].as_object().unwrap().values();
+        for route in DOCUMENTED {
+            let operations = document["paths"][route.path()].as_object().unwrap().values();
             let parameters =
                 operations.filter_map(|operation| operation["parameters"].as_array()).flatten();
             let described: BTreeSet<_> = parameters
                 .filter(|parameter| parameter["in"] == "query")
                 .map(|parameter| parameter["name"].as_str().unwrap())
                 .collect();
-            let taken = BTreeSet::from_iter(row.query.unwrap_or_default().iter().copied());
+            let taken = BTreeSet::from_iter(route.query.unwrap_or_default().iter().copied());
             // What older clients give in the query is said in words.
-            let is_older = row.path().starts_with("/nomad/config/");
-            assert!(described == taken || is_older && described.is_empty(), "{}", row.path());
+            let is_older = route.path().starts_with("/nomad/config/");
+            assert!(described == taken || is_older && described.is_empty(), "{}", route.path());
         }
     }
 
     #[test]
-    fn every_operation_says_what_may_go_wrong_and_has_its_own_name() {
+    fn operations_have_unique_ids_and_default_error() {
         let document = json(7);
         let mut names = BTreeSet::new();
         for (path, item) in document["paths"].as_object().unwrap() {

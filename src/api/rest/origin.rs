@@ -24,12 +24,12 @@ pub fn check(
 ) -> Result<(), ApiError> {
     let host = headers.get(header::HOST);
     if let Some(foreign) = values(headers, &header::HOST)
-        .find(|host| listen.to_canonical().is_loopback() && !names_this_machine(host))
+        .find(|host| listen.to_canonical().is_loopback() && !is_ip_or_localhost(host))
     {
         let detail = format!(
             "the request was sent to the host {}, but this node listens on {listen} alone; send it \
              to that address, or to localhost",
-            shown(foreign)
+            quoted(foreign)
         );
         return refuse("Host", detail);
     }
@@ -50,8 +50,8 @@ pub fn check(
                 "the request comes from a page of the origin {}, and only pages of this node's own, \
                  {}, and those of rest.cors.origins may change it; send it from there, or from outside \
                  a browser",
-                shown(foreign),
-                host.map_or_else(|| "which the request does not name".to_owned(), shown)
+                quoted(foreign),
+                host.map_or_else(|| "which the request does not name".to_owned(), quoted)
             );
             refuse("Origin", detail)
         }
@@ -70,7 +70,7 @@ fn values<'a>(
 }
 
 /// Whether no name server can say what the host is.
-fn names_this_machine(host: &HeaderValue) -> bool {
+fn is_ip_or_localhost(host: &HeaderValue) -> bool {
     // Most often it is an address and a port.
     if host.to_str().is_ok_and(|host| host.parse::<SocketAddr>().is_ok()) {
         return true;
@@ -81,7 +81,7 @@ fn names_this_machine(host: &HeaderValue) -> bool {
     bare.parse::<IpAddr>().is_ok() || name.eq_ignore_ascii_case("localhost")
 }
 
-fn shown(value: &HeaderValue) -> String {
+fn quoted(value: &HeaderValue) -> String {
     format!("{:?}", shorten(&String::from_utf8_lossy(value.as_bytes())))
 }
 
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_page_of_this_node_may_write() {
+    fn writes_require_own_or_listed_origin() {
         let table = [
             ("http://127.0.0.1:8080", "127.0.0.1:8080", true),
             ("http://LocalHost:8080", "localhost:8080", true),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_somebody_points_at_the_loopback_address_is_refused() {
+    fn dns_rebinding_host_is_rejected_on_loopback() {
         for host in ["127.0.0.1", "127.0.0.1:80", "localhost", "LOCALHOST:9", "[::1]", "[::1]:80"] {
             assert_eq!(check(Method::GET, &[(header::HOST, host)], LOOPBACK), Ok(()), "{host}");
         }

@@ -10,15 +10,16 @@ use warp::reply::Response;
 
 use super::{
     ask::{RestRequest, RestResult},
-    body::is_lines,
+    body::is_ndjson,
     document::{
-        BadInput, IdPath, MediaType, Missing, ReadModeHeader, Reused, TooLarge, WriteHeaders,
+        BadInput, IdPath, MediaType, Missing, ReadModeHeader, RequestIdReused, TooLarge,
+        WriteHeaders,
     },
-    game_object::{AsText, ShownPoint, read_spot},
+    game_object::{AsText, PointJson, read_spot},
     json::{Members, array},
-    objects::state_moved,
+    objects::set_position_version,
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
     storage::missing,
 };
 use crate::{
@@ -33,7 +34,7 @@ use nomad_core::model::{
 };
 use nomad_service::BatchOperation;
 
-pub static POSITION: RouteRow = RouteRow::new(
+pub static POSITION: RestRoute = RestRoute::new(
     "GET, HEAD, PUT, DELETE",
     &[
         "GET /nomad/v1/objects/{id}/position",
@@ -42,7 +43,7 @@ pub static POSITION: RouteRow = RouteRow::new(
     ],
     BodyKind::Small,
 );
-pub static POSITIONS: RouteRow = RouteRow::post(&["POST /nomad/v1/positions"], BodyKind::Batch);
+pub static POSITIONS: RestRoute = RestRoute::post(&["POST /nomad/v1/positions"], BodyKind::Batch);
 
 /// The most moves of one request.
 const MOVES_MAX: usize = 10_000;
@@ -52,7 +53,7 @@ const MOVES_MAX: usize = 10_000;
 #[serde(rename_all = "camelCase")]
 pub struct PositionDocument {
     #[serde(flatten)]
-    point: ShownPoint,
+    point: PointJson,
     /// What was told with it, in standard base64.
     #[serde(skip_serializing_if = "String::is_empty")]
     detail: String,
@@ -123,13 +124,14 @@ pub struct MoveResult<'a> {
 }
 
 /// Answers all methods of an object's position.
-pub async fn position(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| match *ask.method() {
-        Method::PUT => put(call, ask).await,
-        Method::DELETE => delete(call, ask).await,
-        _ => get(call, ask).await,
-    })
-    .await
+pub async fn position(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| match *request.method() {
+            Method::PUT => put(call, request).await,
+            Method::DELETE => delete(call, request).await,
+            _ => get(call, request).await,
+        })
+        .await
 }
 
 /// Says where an object stands.
@@ -138,9 +140,9 @@ pub async fn position(ask: RestRequest) -> Response {
     params(IdPath, ReadModeHeader),
     responses((status = 200, description = "Where it stands", body = PositionDocument), BadInput, Missing)
 )]
-pub async fn get(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let (id, mode) = (ask.id()?, ask.retrieval_mode()?);
-    let object = call.get_placed(&id, mode).await?.ok_or_else(|| missing(&id))?;
+pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (id, mode) = (request.id()?, request.retrieval_mode()?);
+    let object = call.get_with_position(&id, mode).await?.ok_or_else(|| missing(&id))?;
     let nowhere = || {
         let detail = format!("object {:?} has no position; PUT one here", id.as_str());
         ApiError::new(ErrorCode::NotFound, detail)
@@ -148,7 +150,7 @@ pub async fn get(call: &mut Call, ask: &RestRequest) -> RestResult {
     let position = object.position.ok_or_else(nowhere)?;
     let spot = position.spot.as_ref().ok_or_else(nowhere)?;
     Ok(problem::ok(&PositionDocument {
-        point: ShownPoint::of(spot),
+        point: PointJson::of(spot),
         detail: STANDARD.encode(&spot.detail),
         position_version: AsText(position.version),
     }))
@@ -160,36 +162,36 @@ pub async fn get(call: &mut Call, ask: &RestRequest) -> RestResult {
     params(IdPath, WriteHeaders), request_body = NewPosition,
     responses(
         (status = 204, description = "It stands there", headers(("Nomad-Position-Version" = String))),
-        BadInput, Missing, MediaType, TooLarge, Reused
+        BadInput, Missing, MediaType, TooLarge, RequestIdReused
     )
 )]
-pub async fn put(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let body = ask.body()?;
+pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
+    let body = request.body()?;
     let spot = read(&Members::read(&body)?)?;
-    go(call, ask, Some(spot)).await
+    apply_move(call, request, Some(spot)).await
 }
 
 /// Takes an object's position away. The object stays.
 #[utoipa::path(
     delete, path = "/nomad/v1/objects/{id}/position", operation_id = "deletePosition", tag = "objects",
     params(IdPath, WriteHeaders),
-    responses((status = 204, description = "It stands nowhere"), BadInput, Missing, Reused)
+    responses((status = 204, description = "It stands nowhere"), BadInput, Missing, RequestIdReused)
 )]
-pub async fn delete(call: &mut Call, ask: &RestRequest) -> RestResult {
-    go(call, ask, None).await
+pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
+    apply_move(call, request, None).await
 }
 
 fn read(members: &Members<'_>) -> Result<Spot, ApiError> {
     read_spot(members, members.base64("detail")?)
 }
 
-async fn go(call: &mut Call, ask: &RestRequest, spot: Option<Spot>) -> RestResult {
-    let (id, mode) = (ask.id()?, ask.storage_mode()?);
+async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) -> RestResult {
+    let (id, mode) = (request.id()?, request.storage_mode()?);
     let change = Change::Move { spot, version: None };
     let written = call.write(Tier::Group, &id, change, mode).await?;
     let mut response = problem::empty(StatusCode::NO_CONTENT);
-    if let Written::Kept { version, .. } = written? {
-        state_moved(response.headers_mut(), version);
+    if let Written::Stored { version, .. } = written? {
+        set_position_version(response.headers_mut(), version);
     }
     Ok(response)
 }
@@ -203,11 +205,11 @@ async fn go(call: &mut Call, ask: &RestRequest, spot: Option<Spot>) -> RestResul
     params(WriteHeaders), request_body = Vec<NewMove>,
     responses(
         (status = 200, description = "What became of each of them, in their order", body = MoveResults),
-        BadInput, TooLarge, MediaType, Reused
+        BadInput, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn positions(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| move_many(call, ask).await).await
+pub async fn positions(request: RestRequest) -> Response {
+    request.respond(async |call, request| move_many(call, request).await).await
 }
 
 fn read_move(members: &Members<'_>) -> Result<BatchItem, ApiError> {
@@ -216,20 +218,20 @@ fn read_move(members: &Members<'_>) -> Result<BatchItem, ApiError> {
     Ok((id, BatchOperation::Change(change)))
 }
 
-async fn move_many(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let (mode, body) = (ask.storage_mode()?, ask.body()?);
-    let is_lines = is_lines(ask.headers());
-    let asked: Vec<_> = array(&body, is_lines, MOVES_MAX)?.iter().map(read_move).collect();
-    let results = batch::run_all(call, asked, mode).await?;
+async fn move_many(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (mode, body) = (request.storage_mode()?, request.body()?);
+    let use_ndjson = is_ndjson(request.headers());
+    let items: Vec<_> = array(&body, use_ndjson, MOVES_MAX)?.iter().map(read_move).collect();
+    let results = batch::run_all(call, items, mode).await?;
     let shown = results.iter().map(|result| MoveResult {
         status: result.status.as_u16(),
         position_version: result.version.map(AsText),
-        durability: result.assurance.text(),
+        durability: result.durability.text(),
         code: result.error.as_ref().map(|error| error.code.as_str()),
         detail: result.error.as_ref().map(|error| &*error.detail),
     });
-    Ok(match is_lines {
-        true => problem::lines(shown),
+    Ok(match use_ndjson {
+        true => problem::ndjson(shown),
         false => problem::ok(&MoveResults { results: shown.collect() }),
     })
 }

@@ -11,7 +11,7 @@ use crate::{
     error::{ApiError, ErrorCode},
 };
 use nomad_core::model::trace::TraceId;
-use nomad_service::Assurance;
+use nomad_service::DurabilityGuarantee;
 
 /// The header that says how durable what the answer tells is.
 pub const DURABILITY: HeaderName = HeaderName::from_static("nomad-durability");
@@ -46,7 +46,7 @@ pub struct Problem {
 }
 
 /// Answers with a problem document.
-pub fn problem(error: &ApiError, request: TraceId) -> Response {
+pub fn problem(error: &ApiError, request_id: TraceId) -> Response {
     let ApiError { code, detail, field, retry_after, allow } = error;
     let document = Problem {
         kind: format!("urn:nomad:error:{}", code.as_str().to_ascii_lowercase().replace('_', "-")),
@@ -54,16 +54,16 @@ pub fn problem(error: &ApiError, request: TraceId) -> Response {
         status: code.http().as_u16(),
         detail: detail.clone(),
         code: code.as_str(),
-        request_id: request.to_string(),
+        request_id: request_id.to_string(),
         field: *field,
     };
     let mut response = json(code.http(), &document);
     let headers = response.headers_mut();
     let problem_json = HeaderValue::from_static("application/problem+json");
     headers.insert(header::CONTENT_TYPE, problem_json);
-    if let Some(pause) = retry_after {
+    if let Some(delay) = retry_after {
         // Rounded up: nobody is to come back too early.
-        let seconds = pause.as_secs() + u64::from(pause.subsec_nanos() > 0);
+        let seconds = delay.as_secs() + u64::from(delay.subsec_nanos() > 0);
         headers.insert(header::RETRY_AFTER, seconds.max(1).into());
     }
     if let Some(allow) = allow {
@@ -73,7 +73,7 @@ pub fn problem(error: &ApiError, request: TraceId) -> Response {
         // The rest of the request may still come: this connection is of no more use.
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    name_request(&mut response, request);
+    set_request_id(&mut response, request_id);
     response
 }
 
@@ -94,7 +94,7 @@ pub fn ok(value: &impl Serialize) -> Response {
 }
 
 /// Answers 200 with a line of JSON for each value.
-pub fn lines(values: impl Iterator<Item = impl Serialize>) -> Response {
+pub fn ndjson(values: impl Iterator<Item = impl Serialize>) -> Response {
     let mut text = Vec::new();
     for value in values {
         // Writing into memory does not fail.
@@ -115,15 +115,15 @@ pub fn empty(status: StatusCode) -> Response {
 }
 
 /// Writes the request's name into the answer.
-pub fn name_request(response: &mut Response, request: TraceId) {
-    if let Ok(value) = HeaderValue::from_bytes(&request.digits()) {
+pub fn set_request_id(response: &mut Response, request_id: TraceId) {
+    if let Ok(value) = HeaderValue::from_bytes(&request_id.digits()) {
         response.headers_mut().insert(REQUEST_ID, value);
     }
 }
 
 /// Says how durable what the answer tells is.
-pub fn state_durability(response: &mut Response, assurance: Assurance) {
-    response.headers_mut().insert(DURABILITY, durability_header(assurance));
+pub fn set_durability(response: &mut Response, durability: DurabilityGuarantee) {
+    response.headers_mut().insert(DURABILITY, durability_header(durability));
 }
 
 #[cfg(test)]
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_problem_carries_what_the_contract_names() {
+    fn problem_response_has_contract_headers() {
         let mut error = ApiError::new(ErrorCode::ResourceExhausted, "full");
         error.retry_after = Some(Duration::from_millis(1_200));
         let id = TraceId(0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736);
@@ -143,6 +143,6 @@ mod tests {
         assert_eq!(header("retry-after"), "2");
         assert_eq!(header("content-type"), "application/problem+json");
         assert_eq!(header("nomad-request-id"), id.to_string());
-        name_request(&mut Response::default(), TraceId(1));
+        set_request_id(&mut Response::default(), TraceId(1));
     }
 }

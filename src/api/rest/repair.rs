@@ -9,10 +9,10 @@ use super::{
     ask::RestRequest,
     document::Unready,
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 
-pub static REPAIR: RouteRow = RouteRow::post(&["POST /nomad/v1/repair"], BodyKind::Nothing);
+pub static REPAIR: RestRoute = RestRoute::post(&["POST /nomad/v1/repair"], BodyKind::Nothing);
 
 /// That the comparisons have begun.
 #[derive(Debug, Serialize, ToSchema)]
@@ -29,10 +29,11 @@ pub struct RepairBegun {
     post, path = "/nomad/v1/repair", operation_id = "repair", tag = "node",
     responses((status = 202, description = "It has begun", body = RepairBegun), Unready)
 )]
-pub async fn repair(ask: RestRequest) -> Response {
-    ask.answer(async |call, _| {
-        let members = call.sweep().await?;
-        Ok(problem::json(StatusCode::ACCEPTED, &RepairBegun { members }))
-    })
-    .await
+pub async fn repair(request: RestRequest) -> Response {
+    request
+        .respond(async |call, _| {
+            let members = call.sweep().await?;
+            Ok(problem::json(StatusCode::ACCEPTED, &RepairBegun { members }))
+        })
+        .await
 }

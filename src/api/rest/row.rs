@@ -28,7 +28,7 @@ pub enum BodyKind {
 
 /// One path with all its methods.
 #[derive(Debug)]
-pub struct RouteRow {
+pub struct RestRoute {
     /// The calls, each as `METHOD path`; all of one path, which has at most one `{parameter}`.
     pub calls: &'static [&'static str],
     /// The methods, as the `Allow` header lists them. Where there is a GET there is a HEAD.
@@ -36,21 +36,21 @@ pub struct RouteRow {
     /// The body that it reads.
     pub body: BodyKind,
     /// What the parameter may not be, because another row has that path.
-    pub except: &'static [&'static str],
+    pub except_values: &'static [&'static str],
     /// What the parameter may not end with as it stands in the path, because other rows have these paths.
-    pub beside: &'static [&'static str],
+    pub except_suffixes: &'static [&'static str],
     /// The parameters of its query; `None` = any, and they are ignored.
     pub query: Option<&'static [&'static str]>,
 }
 
 /// What is given in a header, and is looked for in the query by mistake.
-const IN_HEADERS: [&str; 5] =
+const HEADER_NAMES: [&str; 5] =
     ["Nomad-Mode", "Nomad-Ttl", "Nomad-Expires", "Nomad-Position", "Nomad-Request-Id"];
 
-impl RouteRow {
+impl RestRoute {
     /// Describes a path with several methods.
     pub const fn new(allow: &'static str, calls: &'static [&'static str], body: BodyKind) -> Self {
-        Self { calls, allow, body, except: &[], beside: &[], query: Some(&[]) }
+        Self { calls, allow, body, except_values: &[], except_suffixes: &[], query: Some(&[]) }
     }
 
     /// Describes a path that only GET takes.
@@ -64,13 +64,13 @@ impl RouteRow {
     }
 
     /// Leaves some parameters to other rows.
-    pub const fn except(self, except: &'static [&'static str]) -> Self {
-        Self { except, ..self }
+    pub const fn except_values(self, except_values: &'static [&'static str]) -> Self {
+        Self { except_values, ..self }
     }
 
     /// Leaves what ends so to other rows. An id may end so too, if its slash is encoded.
-    pub const fn beside(self, beside: &'static [&'static str]) -> Self {
-        Self { beside, ..self }
+    pub const fn except_suffixes(self, except_suffixes: &'static [&'static str]) -> Self {
+        Self { except_suffixes, ..self }
     }
 
     /// Takes these parameters in the query.
@@ -93,18 +93,18 @@ impl RouteRow {
             query.split('&').map(|pair| pair.split_once('=').map_or(pair, |(name, _)| name));
         let mut unknown = names.filter(|name| !name.is_empty() && !known.contains(name));
         let Some(unknown) = unknown.next() else { return Ok(()) };
-        let letters = |name: &str| {
+        let edit_distance = |name: &str| {
             let name = name.strip_prefix("Nomad-").unwrap_or(name);
             strsim::levenshtein(&shorten(unknown).to_ascii_lowercase(), &name.to_ascii_lowercase())
         };
-        let nearest = known.iter().chain(&IN_HEADERS).min_by_key(|name| letters(name));
-        let way_out = match nearest.filter(|name| letters(name) <= 3) {
+        let nearest = known.iter().chain(&HEADER_NAMES).min_by_key(|name| edit_distance(name));
+        let hint = match nearest.filter(|name| edit_distance(name) <= 3) {
             Some(name) if known.contains(name) => format!("did you mean {name}?"),
             Some(name) => format!("did you mean the header {name}?"),
             None if known.is_empty() => "there are none here".to_owned(),
             None => format!("there are {}", known.join(", ")),
         };
-        let detail = format!("there is no query parameter {:?} here; {way_out}", shorten(unknown));
+        let detail = format!("there is no query parameter {:?} here; {hint}", shorten(unknown));
         Err(ApiError::invalid("query", detail))
     }
 
@@ -115,7 +115,7 @@ impl RouteRow {
     }
 
     /// Tells whether this is its path; one without a parameter.
-    pub fn is_at(&self, path: &str) -> bool {
+    pub fn matches_path(&self, path: &str) -> bool {
         let call = self.calls.first().and_then(|call| call.strip_suffix(path));
         call.is_some_and(|method| method.ends_with(' '))
     }
@@ -133,7 +133,7 @@ impl RouteRow {
 
 /// The path matches, the method does not.
 #[derive(Debug)]
-pub struct NotAllowed {
+pub struct MethodNotAllowed {
     /// The method.
     pub method: Method,
     /// The methods that the path takes.
@@ -142,27 +142,27 @@ pub struct NotAllowed {
     pub trace: Option<TraceContext>,
 }
 
-impl reject::Reject for NotAllowed {}
+impl reject::Reject for MethodNotAllowed {}
 
 /// No path matches.
 #[derive(Debug)]
-pub struct Unknown {
+pub struct UnknownPath {
     /// The path.
     pub path: String,
     /// The trace that the request brought.
     pub trace: Option<TraceContext>,
 }
 
-impl reject::Reject for Unknown {}
+impl reject::Reject for UnknownPath {}
 
 /// A path that matched, and where in it the parameter stands, still percent-encoded.
 #[derive(Debug)]
-pub struct At {
+pub struct MatchedPath {
     path: FullPath,
     parameter: Range<usize>,
 }
 
-impl At {
+impl MatchedPath {
     /// Returns the parameter as it stands in the path.
     pub fn parameter(&self) -> &str {
         self.path.as_str().get(self.parameter.clone()).unwrap_or_default()
@@ -171,23 +171,25 @@ impl At {
 
 /// Matches the path of a row. Works on the raw path, since a segment may hold an encoded slash, and an empty parameter is
 /// to be refused by name and not by a 404.
-pub fn at(row: &'static RouteRow) -> impl Filter<Extract = (At,), Error = Rejection> + Clone {
-    let (before, after) = match row.path().split_once('{') {
-        None => (row.path(), None),
+pub fn match_path(
+    route: &'static RestRoute,
+) -> impl Filter<Extract = (MatchedPath,), Error = Rejection> + Clone {
+    let (before, after) = match route.path().split_once('{') {
+        None => (route.path(), None),
         Some((before, rest)) => (before, Some(rest.split_once('}').map_or("", |(_, after)| after))),
     };
-    let parameter_of = move |path: &str| {
+    let parameter_range = move |path: &str| {
         let rest = path.strip_prefix(before)?;
         let Some(after) = after else { return rest.is_empty().then_some(0..0) };
         let parameter = rest.strip_suffix(after)?;
         let range = before.len()..before.len() + parameter.len();
-        let is_other = row.except.contains(&parameter)
-            || row.beside.iter().any(|end| parameter.ends_with(end));
+        let is_other = route.except_values.contains(&parameter)
+            || route.except_suffixes.iter().any(|end| parameter.ends_with(end));
         (!is_other).then_some(range)
     };
     warp::path::full().and_then(move |path: FullPath| {
-        future::ready(match parameter_of(path.as_str()) {
-            Some(parameter) => Ok(At { path, parameter }),
+        future::ready(match parameter_range(path.as_str()) {
+            Some(parameter) => Ok(MatchedPath { path, parameter }),
             None => Err(reject::not_found()),
         })
     })
@@ -205,16 +207,16 @@ pub struct RequestHead {
 }
 
 /// Lets the methods of a row pass; stands behind [`at`].
-pub fn only(
-    row: &'static RouteRow,
+pub fn match_method(
+    route: &'static RestRoute,
 ) -> impl Filter<Extract = (RequestHead,), Error = Rejection> + Clone {
     warp::method().and(warp::header::headers_cloned()).and_then(
         move |method: Method, headers: HeaderMap| {
-            future::ready(match row.call(&method) {
+            future::ready(match route.call(&method) {
                 Some(call) => Ok(RequestHead { call, method, headers }),
                 None => {
                     let trace = brought::trace(&headers);
-                    let refused = NotAllowed { method, allow: row.allow, trace };
+                    let refused = MethodNotAllowed { method, allow: route.allow, trace };
                     Err(reject::custom(refused))
                 }
             })
@@ -227,7 +229,7 @@ pub fn unknown() -> impl Filter<Extract = (warp::reply::Response,), Error = Reje
     warp::path::full().and(warp::header::headers_cloned()).and_then(
         |path: FullPath, headers: HeaderMap| {
             let trace = brought::trace(&headers);
-            let unknown = Unknown { path: path.as_str().to_owned(), trace };
+            let unknown = UnknownPath { path: path.as_str().to_owned(), trace };
             future::ready(Err(reject::custom(unknown)))
         },
     )
@@ -248,17 +250,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_parameter_that_nobody_knows_is_refused_with_the_nearest_one() {
-        let row = RouteRow::get(&["GET /a"]).with_query(&["prefix", "limit"]);
+    fn unknown_query_parameter_is_rejected_with_suggestion() {
+        let route = RestRoute::get(&["GET /a"]).with_query(&["prefix", "limit"]);
         for known in ["", "limit=1", "prefix=a&limit=2", "limit", "&limit=1&"] {
-            assert_eq!(row.check_query(known), Ok(()), "{known}");
+            assert_eq!(route.check_query(known), Ok(()), "{known}");
         }
-        let said = |row: &RouteRow, query| row.check_query(query).unwrap_err().detail;
-        assert!(said(&row, "prefix=a&limmit=1").contains("did you mean limit?"));
-        assert!(said(&row, "modee=safe").contains("did you mean the header Nomad-Mode?"));
-        assert!(said(&row, "somethingelse=1").contains("there are prefix, limit"));
-        assert!(said(&RouteRow::get(&["GET /a"]), "somethingelse").contains("there are none here"));
-        assert!(said(&row, &"x".repeat(9_000)).len() < 400);
-        assert_eq!(row.with_any_query().check_query("cache=7"), Ok(()));
+        let detail = |route: &RestRoute, query| route.check_query(query).unwrap_err().detail;
+        assert!(detail(&route, "prefix=a&limmit=1").contains("did you mean limit?"));
+        assert!(detail(&route, "modee=safe").contains("did you mean the header Nomad-Mode?"));
+        assert!(detail(&route, "somethingelse=1").contains("there are prefix, limit"));
+        assert!(
+            detail(&RestRoute::get(&["GET /a"]), "somethingelse").contains("there are none here")
+        );
+        assert!(detail(&route, &"x".repeat(9_000)).len() < 400);
+        assert_eq!(route.with_any_query().check_query("cache=7"), Ok(()));
     }
 }

@@ -9,20 +9,21 @@ use super::{
     document::{BadInput, MediaType},
     json::{Members, decimal, shorten},
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::error::ApiError;
 use nomad_core::group::SettingChange;
 
-pub static STORAGE: RouteRow =
-    RouteRow::post(&["POST /nomad/config/storage"], BodyKind::Small).with_query(&["storageMode"]);
-pub static RETRIEVAL: RouteRow = RouteRow::post(&["POST /nomad/config/retrieval"], BodyKind::Small)
-    .with_query(&["retrievalMode"]);
-pub static MIGRATION: RouteRow =
-    RouteRow::post(&["POST /nomad/config/groups/migration"], BodyKind::Small)
+pub static STORAGE: RestRoute =
+    RestRoute::post(&["POST /nomad/config/storage"], BodyKind::Small).with_query(&["storageMode"]);
+pub static RETRIEVAL: RestRoute =
+    RestRoute::post(&["POST /nomad/config/retrieval"], BodyKind::Small)
+        .with_query(&["retrievalMode"]);
+pub static MIGRATION: RestRoute =
+    RestRoute::post(&["POST /nomad/config/groups/migration"], BodyKind::Small)
         .with_query(&["enabled"]);
-pub static REPLICATION_FACTOR: RouteRow =
-    RouteRow::post(&["POST /nomad/config/groups/replication-factor"], BodyKind::Small)
+pub static REPLICATION_FACTOR: RestRoute =
+    RestRoute::post(&["POST /nomad/config/groups/replication-factor"], BodyKind::Small)
         .with_query(&["rf"]);
 
 /// The mode of writes that name none.
@@ -83,8 +84,11 @@ pub struct NewRetrievalMode {
     request_body = NewStorageMode,
     responses((status = 200, description = "The mode as it now is", body = StorageModeSet), BadInput, MediaType)
 )]
-pub async fn storage(ask: RestRequest) -> Response {
-    set(ask, |ask| Ok(SettingChange::StorageMode(word(ask, "storageMode")?.parse()?))).await
+pub async fn storage(request: RestRequest) -> Response {
+    set(request, |request| {
+        Ok(SettingChange::StorageMode(mode_text(request, "storageMode")?.parse()?))
+    })
+    .await
 }
 
 /// Sets the mode of reads that name none.
@@ -95,8 +99,11 @@ pub async fn storage(ask: RestRequest) -> Response {
     request_body = NewRetrievalMode,
     responses((status = 200, description = "The mode as it now is", body = RetrievalModeSet), BadInput, MediaType)
 )]
-pub async fn retrieval(ask: RestRequest) -> Response {
-    set(ask, |ask| Ok(SettingChange::RetrievalMode(word(ask, "retrievalMode")?.parse()?))).await
+pub async fn retrieval(request: RestRequest) -> Response {
+    set(request, |request| {
+        Ok(SettingChange::RetrievalMode(mode_text(request, "retrievalMode")?.parse()?))
+    })
+    .await
 }
 
 /// Sets whether nodes move to the group of the cell they are in.
@@ -107,10 +114,10 @@ pub async fn retrieval(ask: RestRequest) -> Response {
     request_body = Migration,
     responses((status = 200, description = "The setting as it now is", body = Migration), BadInput, MediaType)
 )]
-pub async fn migration(ask: RestRequest) -> Response {
-    let read = |ask: &RestRequest| {
+pub async fn migration(request: RestRequest) -> Response {
+    let read = |request: &RestRequest| {
         let on = value(
-            ask,
+            request,
             "migration",
             "enabled",
             |members, name| members.flag(name),
@@ -118,7 +125,7 @@ pub async fn migration(ask: RestRequest) -> Response {
         )?;
         Ok(SettingChange::Migration(on))
     };
-    set(ask, read).await
+    set(request, read).await
 }
 
 /// Sets how many members keep each object, for the whole group.
@@ -132,59 +139,65 @@ pub async fn migration(ask: RestRequest) -> Response {
     request_body = ReplicationFactor,
     responses((status = 200, description = "The setting as it now is", body = ReplicationFactor), BadInput, MediaType)
 )]
-pub async fn replication_factor(ask: RestRequest) -> Response {
-    let read = |ask: &RestRequest| {
-        let factor =
-            value(ask, "replicationFactor", "rf", |members, name| members.number(name), decimal)?;
+pub async fn replication_factor(request: RestRequest) -> Response {
+    let read = |request: &RestRequest| {
+        let factor = value(
+            request,
+            "replicationFactor",
+            "rf",
+            |members, name| members.number(name),
+            decimal,
+        )?;
         Ok(SettingChange::ReplicationFactor(factor))
     };
-    set(ask, read).await
+    set(request, read).await
 }
 
 async fn set(
-    ask: RestRequest,
+    request: RestRequest,
     read: impl FnOnce(&RestRequest) -> Result<SettingChange, ApiError> + Send,
 ) -> Response {
-    ask.answer(async |call, ask| {
-        let change = read(ask)?;
-        let settings = call.set(change).await?;
-        Ok(match change {
-            SettingChange::StorageMode(_) => {
-                problem::ok(&StorageModeSet { storage_mode: settings.storage_mode.as_str() })
-            }
-            SettingChange::RetrievalMode(_) => {
-                problem::ok(&RetrievalModeSet { retrieval_mode: settings.retrieval_mode.as_str() })
-            }
-            SettingChange::Migration(_) => {
-                problem::ok(&Migration { migration: settings.migration })
-            }
-            SettingChange::ReplicationFactor(_) => {
-                problem::ok(&ReplicationFactor { replication_factor: settings.replication_factor })
-            }
+    request
+        .respond(async |call, request| {
+            let change = read(request)?;
+            let settings = call.set(change).await?;
+            Ok(match change {
+                SettingChange::StorageMode(_) => {
+                    problem::ok(&StorageModeSet { storage_mode: settings.storage_mode.as_str() })
+                }
+                SettingChange::RetrievalMode(_) => problem::ok(&RetrievalModeSet {
+                    retrieval_mode: settings.retrieval_mode.as_str(),
+                }),
+                SettingChange::Migration(_) => {
+                    problem::ok(&Migration { migration: settings.migration })
+                }
+                SettingChange::ReplicationFactor(_) => problem::ok(&ReplicationFactor {
+                    replication_factor: settings.replication_factor,
+                }),
+            })
         })
-    })
-    .await
+        .await
 }
 
 // ---- decoding ----
 
-fn word(ask: &RestRequest, parameter: &'static str) -> Result<String, ApiError> {
+fn mode_text(request: &RestRequest, parameter: &'static str) -> Result<String, ApiError> {
     let in_body =
         |members: &Members<'_>, name| members.text(name).map(|text| text.map(str::to_owned));
-    value(ask, "mode", parameter, in_body, |text| Some(text.to_owned()))
+    value(request, "mode", parameter, in_body, |text| Some(text.to_owned()))
 }
 
 /// Reads the one value of a call: a member of the body, or a parameter of the query, but not both.
 fn value<T>(
-    ask: &RestRequest,
+    request: &RestRequest,
     member: &'static str,
     parameter: &'static str,
     in_body: impl Fn(&Members<'_>, &'static str) -> Result<Option<T>, ApiError>,
     in_query: impl Fn(&str) -> Option<T>,
 ) -> Result<T, ApiError> {
-    let body = ask.body()?;
+    let body = request.body()?;
     let from_body = if body.is_empty() { None } else { in_body(&Members::read(&body)?, member)? };
-    match (from_body, ask.query(parameter)?) {
+    match (from_body, request.query(parameter)?) {
         (Some(value), None) => Ok(value),
         (None, Some(text)) => in_query(&text).ok_or_else(|| {
             let text = shorten(&text);

@@ -8,13 +8,13 @@ use warp::reply::Response;
 use super::{
     ask::{RestRequest, RestResult},
     document::{
-        BadInput, Conflict, IdPath, IfMatch, MediaType, Missing, ReadModeHeader, Reused, TooLarge,
-        Unmet, WriteHeaders,
+        BadInput, Conflict, IdPath, IfMatch, MediaType, Missing, PreconditionFailed,
+        ReadModeHeader, RequestIdReused, TooLarge, WriteHeaders,
     },
     etag::{self, Tags},
     game_object::{GameObject, NewObject, RestObject},
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
@@ -27,19 +27,19 @@ use nomad_core::{
 
 // ---- routes ----
 
-pub static GET: RouteRow = RouteRow::get(&["GET /nomad/storage/get/{id}"]).except(&[
+pub static GET: RestRoute = RestRoute::get(&["GET /nomad/storage/get/{id}"]).except_values(&[
     "health",
     "peer-ledger",
     "object-ledger",
 ]);
-pub static PUT: RouteRow = RouteRow::post(&["POST /nomad/storage/put"], BodyKind::Object);
-pub static UPDATE: RouteRow = RouteRow::new(
+pub static PUT: RestRoute = RestRoute::post(&["POST /nomad/storage/put"], BodyKind::Object);
+pub static UPDATE: RestRoute = RestRoute::new(
     "PUT, POST",
     &["PUT /nomad/storage/update", "POST /nomad/storage/update"],
     BodyKind::Object,
 );
-pub static DELETE: RouteRow =
-    RouteRow::new("DELETE", &["DELETE /nomad/storage/delete/{id}"], BodyKind::Nothing);
+pub static DELETE: RestRoute =
+    RestRoute::new("DELETE", &["DELETE /nomad/storage/delete/{id}"], BodyKind::Nothing);
 
 // ---- handlers ----
 
@@ -56,8 +56,8 @@ pub struct Done {
     params(IdPath, ReadModeHeader),
     responses((status = 200, description = "The object", body = GameObject), BadInput, Missing)
 )]
-pub async fn get(ask: RestRequest) -> Response {
-    read(ask, Tier::Group, None).await
+pub async fn get(request: RestRequest) -> Response {
+    read(request, Tier::Group, None).await
 }
 
 /// Keeps a new object.
@@ -66,11 +66,11 @@ pub async fn get(ask: RestRequest) -> Response {
     params(WriteHeaders), request_body = NewObject,
     responses(
         (status = 200, description = "It is kept", body = Done),
-        BadInput, Conflict, TooLarge, MediaType, Reused
+        BadInput, Conflict, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn put(ask: RestRequest) -> Response {
-    create(ask, Tier::Group, None).await
+pub async fn put(request: RestRequest) -> Response {
+    create(request, Tier::Group, None).await
 }
 
 /// Replaces an object that is there. It keeps its creation time.
@@ -79,11 +79,11 @@ pub async fn put(ask: RestRequest) -> Response {
     params(WriteHeaders, IfMatch), request_body = NewObject,
     responses(
         (status = 200, description = "It is replaced", body = Done),
-        BadInput, Missing, Unmet, TooLarge, MediaType, Reused
+        BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
     )
 )]
-pub async fn update(ask: RestRequest) -> Response {
-    ask.answer(replace).await
+pub async fn update(request: RestRequest) -> Response {
+    request.respond(replace).await
 }
 
 /// Replaces an object that is there, as an older client asks for it.
@@ -92,7 +92,7 @@ pub async fn update(ask: RestRequest) -> Response {
     params(WriteHeaders, IfMatch), request_body = NewObject,
     responses(
         (status = 200, description = "It is replaced", body = Done),
-        BadInput, Missing, Unmet, TooLarge, MediaType, Reused
+        BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
     )
 )]
 #[expect(dead_code, reason = "for the document alone: update answers both methods")]
@@ -102,42 +102,42 @@ pub fn update_by_post() {}
 #[utoipa::path(
     delete, path = "/nomad/storage/delete/{id}", operation_id = "delete", tag = "storage",
     params(IdPath, WriteHeaders),
-    responses((status = 200, description = "Whether it was there", body = Done), BadInput, Reused)
+    responses((status = 200, description = "Whether it was there", body = Done), BadInput, RequestIdReused)
 )]
-pub async fn delete(ask: RestRequest) -> Response {
-    ask.answer(remove).await
+pub async fn delete(request: RestRequest) -> Response {
+    request.respond(remove).await
 }
 
 // ---- those whose paths name the tier and the mode ----
 
 /// Makes the row and the handler of each read, with its part of the document.
 macro_rules! reads {
-    ($($(#[$doc:meta])* $row:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
-        pub static $row: RouteRow = RouteRow::get(&[concat!("GET ", $path)]);
+    ($($(#[$doc:meta])* $route:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
+        pub static $route: RestRoute = RestRoute::get(&[concat!("GET ", $path)]);
 
         $(#[$doc])*
         #[utoipa::path(
             get, path = $path, operation_id = $name, tag = $tag, params(IdPath),
             responses((status = 200, description = "The object", body = GameObject), BadInput, Missing)
         )]
-        pub async fn $handler(ask: RestRequest) -> Response {
-            read(ask, $tier, $mode).await
+        pub async fn $handler(request: RestRequest) -> Response {
+            read(request, $tier, $mode).await
         }
     )+};
 }
 
 /// As `reads`, of writes that create an object.
 macro_rules! creates {
-    ($($(#[$doc:meta])* $row:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
-        pub static $row: RouteRow = RouteRow::post(&[concat!("POST ", $path)], BodyKind::Object);
+    ($($(#[$doc:meta])* $route:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
+        pub static $route: RestRoute = RestRoute::post(&[concat!("POST ", $path)], BodyKind::Object);
 
         $(#[$doc])*
         #[utoipa::path(
             post, path = $path, operation_id = $name, tag = $tag, request_body = NewObject,
             responses((status = 200, description = "It is kept", body = Done), BadInput, Conflict, TooLarge, MediaType)
         )]
-        pub async fn $handler(ask: RestRequest) -> Response {
-            create(ask, $tier, $mode).await
+        pub async fn $handler(request: RestRequest) -> Response {
+            create(request, $tier, $mode).await
         }
     )+};
 }
@@ -171,37 +171,39 @@ creates! {
 
 // ---- what they do ----
 
-async fn read(ask: RestRequest, tier: Tier, mode: Option<RetrievalMode>) -> Response {
-    ask.answer(async |call, ask| {
-        let id = ask.id()?;
-        let mode = match mode {
-            None => ask.retrieval_mode()?,
-            given => given,
-        };
-        let object = call.get(tier, &id, mode).await?.ok_or_else(|| missing(&id))?;
-        Ok(problem::ok(&GameObject::of(&object)))
-    })
-    .await
+async fn read(request: RestRequest, tier: Tier, mode: Option<RetrievalMode>) -> Response {
+    request
+        .respond(async |call, request| {
+            let id = request.id()?;
+            let mode = match mode {
+                None => request.retrieval_mode()?,
+                given => given,
+            };
+            let object = call.get(tier, &id, mode).await?.ok_or_else(|| missing(&id))?;
+            Ok(problem::ok(&GameObject::of(&object)))
+        })
+        .await
 }
 
-async fn create(ask: RestRequest, tier: Tier, mode: Option<StorageMode>) -> Response {
-    ask.answer(async |call, ask| {
-        let mode = match mode {
-            None => ask.storage_mode()?,
-            given => given,
-        };
-        let RestObject { id, content, .. } = RestObject::read(&ask.body()?)?;
-        let change = Change::Write { content, condition: Condition::Absent };
-        call.write(tier, &id, change, mode).await?.map_err(|refusal| refused(&id, refusal))?;
-        Ok(problem::ok(&Done { result: true }))
-    })
-    .await
+async fn create(request: RestRequest, tier: Tier, mode: Option<StorageMode>) -> Response {
+    request
+        .respond(async |call, request| {
+            let mode = match mode {
+                None => request.storage_mode()?,
+                given => given,
+            };
+            let RestObject { id, content, .. } = RestObject::read(&request.body()?)?;
+            let change = Change::Write { content, condition: Condition::Absent };
+            call.write(tier, &id, change, mode).await?.map_err(|refusal| refused(&id, refusal))?;
+            Ok(problem::ok(&Done { result: true }))
+        })
+        .await
 }
 
-async fn replace(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let mode = ask.storage_mode()?;
-    let RestObject { id, content, version } = RestObject::read(&ask.body()?)?;
-    let condition = condition(ask, version)?;
+async fn replace(call: &mut Call, request: &RestRequest) -> RestResult {
+    let mode = request.storage_mode()?;
+    let RestObject { id, content, version } = RestObject::read(&request.body()?)?;
+    let condition = condition(request, version)?;
     let change = Change::Write { content, condition };
     let written = call.write(Tier::Group, &id, change, mode).await?;
     written.map_err(|refusal| refused(&id, refusal))?;
@@ -209,8 +211,8 @@ async fn replace(call: &mut Call, ask: &RestRequest) -> RestResult {
 }
 
 /// An update names the version that it replaces in its body or in `If-Match`, if at all.
-fn condition(ask: &RestRequest, in_body: Option<Version>) -> Result<Condition, ApiError> {
-    let tags = Tags::read(ask.headers(), &header::IF_MATCH)?;
+fn condition(request: &RestRequest, in_body: Option<Version>) -> Result<Condition, ApiError> {
+    let tags = Tags::read(request.headers(), &header::IF_MATCH)?;
     let in_header = tags.and_then(|tags| tags.versions());
     match (in_header.as_deref(), in_body) {
         (None, None) => Ok(Condition::Present),
@@ -218,7 +220,7 @@ fn condition(ask: &RestRequest, in_body: Option<Version>) -> Result<Condition, A
         (Some([version]), body) if body.is_none_or(|body| body == *version) => {
             Ok(Condition::Version(*version))
         }
-        (Some([]), _) => Err(etag::matches_nothing(ask.headers())),
+        (Some([]), _) => Err(etag::no_match_error(request.headers())),
         (Some([version]), body) => {
             let body = body.unwrap_or_default();
             let detail = format!(
@@ -227,7 +229,7 @@ fn condition(ask: &RestRequest, in_body: Option<Version>) -> Result<Condition, A
             Err(ApiError::invalid("If-Match", detail))
         }
         (Some(_), _) => {
-            let given = etag::given(ask.headers(), &header::IF_MATCH);
+            let given = etag::header_text(request.headers(), &header::IF_MATCH);
             let detail = format!(
                 "If-Match is {given}, but an update takes one version in it; the resource API \
                  takes several"
@@ -237,8 +239,8 @@ fn condition(ask: &RestRequest, in_body: Option<Version>) -> Result<Condition, A
     }
 }
 
-async fn remove(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let (id, mode) = (ask.id()?, ask.storage_mode()?);
+async fn remove(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (id, mode) = (request.id()?, request.storage_mode()?);
     let change = Change::Delete { condition: Condition::Any };
     let result = match call.write(Tier::Group, &id, change, mode).await? {
         Ok(_) => true,

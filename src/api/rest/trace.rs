@@ -9,25 +9,25 @@ use warp::{Reply as _, reply::Response};
 
 use super::{
     ask::{RestRequest, RestResult},
-    document::{BadInput, Forbidden, MediaType, Missing, Unmet},
+    document::{BadInput, Forbidden, MediaType, Missing, PreconditionFailed},
     json::{Members, shorten},
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::{
     backend::NodePhase,
     error::{ApiError, ErrorCode},
 };
-use nomad_actors::recorder::{CAPTURE_MAX, CaptureState, Filter, TraceRecord, TraceRecorder};
+use nomad_actors::recorder::{CAPTURE_MAX, CaptureState, TraceFilter, TraceRecord, TraceRecorder};
 use nomad_core::model::trace::{SpanId, TraceId};
 
-pub static TRACE: RouteRow = RouteRow::new(
+pub static TRACE: RestRoute = RestRoute::new(
     "GET, HEAD, POST, DELETE",
     &["GET /nomad/debug/trace", "POST /nomad/debug/trace", "DELETE /nomad/debug/trace"],
     BodyKind::Small,
 )
 .with_query(&["object", "request", "actor", "own", "after", "limit", "wait"]);
-pub static CAPTURE: RouteRow = RouteRow::get(&["GET /nomad/debug/trace/capture"]);
+pub static CAPTURE: RestRoute = RestRoute::get(&["GET /nomad/debug/trace/capture"]);
 
 /// The steps of an answer that asks for no number.
 const STEPS_DEFAULT: usize = 200;
@@ -36,13 +36,13 @@ const STEPS_DEFAULT: usize = 200;
 const STEPS_MAX: usize = 10_000;
 
 /// The longest that an answer waits for a step, in seconds.
-const WAIT_MAX: u64 = 30;
+const WAIT_SECS_MAX: u64 = 30;
 
 /// How long a follower lets steps gather before it looks again, so that a busy node is not searched for each of them.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How many steps are written at a time.
-const STEPS_AT_ONCE: usize = 64;
+const STEPS_PER_CHUNK: usize = 64;
 
 /// Steps of requests.
 #[derive(Debug, ToSchema)]
@@ -125,7 +125,7 @@ pub struct NewCapture {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "it describes what is read by hand")]
-pub struct Wanted {
+pub struct TraceParams {
     /// Only requests that touched this object, with all their steps.
     object: Option<String>,
     /// Only this request.
@@ -150,7 +150,7 @@ impl Step {
     fn of(recorder: &TraceRecorder, record: &TraceRecord) -> Self {
         Self {
             seq: record.seq,
-            at: recorder.wall_of(record.at).0,
+            at: recorder.to_wall_time(record.at).0,
             request: record.trace.to_string(),
             span: record.span.to_string(),
             parent: (record.parent != SpanId(0)).then(|| record.parent.to_string()),
@@ -170,24 +170,24 @@ impl Step {
 // ---- handlers ----
 
 /// Answers all methods of the trace.
-pub async fn trace(ask: RestRequest) -> Response {
-    match ask.method().as_str() {
-        "POST" => start(ask).await,
-        "DELETE" => stop(ask).await,
-        _ => find(ask).await,
+pub async fn trace(request: RestRequest) -> Response {
+    match request.method().as_str() {
+        "POST" => start(request).await,
+        "DELETE" => stop(request).await,
+        _ => find(request).await,
     }
 }
 
 /// Shows recorded steps, and can wait for the next one.
 #[utoipa::path(
     get, path = "/nomad/debug/trace", operation_id = "trace", tag = "debug",
-    params(Wanted),
+    params(TraceParams),
     responses((status = 200, description = "The steps", body = Steps), BadInput)
 )]
-pub async fn find(ask: RestRequest) -> Response {
+pub async fn find(request: RestRequest) -> Response {
     // A look is not recorded: it would wake everybody who follows, themselves too.
-    let answer = steps(&ask).await;
-    ask.show(answer)
+    let result = steps(&request).await;
+    request.respond_untraced(result)
 }
 
 /// Starts to keep the next steps with what their messages said, in place of an earlier capture that is complete.
@@ -196,10 +196,10 @@ pub async fn find(ask: RestRequest) -> Response {
 #[utoipa::path(
     post, path = "/nomad/debug/trace", operation_id = "startCapture", tag = "debug",
     request_body = NewCapture,
-    responses((status = 202, description = "It has begun", body = Capture), BadInput, MediaType, Forbidden, Unmet)
+    responses((status = 202, description = "It has begun", body = Capture), BadInput, MediaType, Forbidden, PreconditionFailed)
 )]
-pub async fn start(ask: RestRequest) -> Response {
-    ask.answer(async |_, ask| begin_capture(ask)).await
+pub async fn start(request: RestRequest) -> Response {
+    request.respond(async |_, request| begin_capture(request)).await
 }
 
 /// Ends the capture and forgets what it kept.
@@ -207,12 +207,13 @@ pub async fn start(ask: RestRequest) -> Response {
     delete, path = "/nomad/debug/trace", operation_id = "stopCapture", tag = "debug",
     responses((status = 204, description = "There is no capture any more"))
 )]
-pub async fn stop(ask: RestRequest) -> Response {
-    ask.answer(async |_, ask| {
-        ask.backend().service.kit.recorder.stop_capture();
-        Ok(problem::empty(StatusCode::NO_CONTENT))
-    })
-    .await
+pub async fn stop(request: RestRequest) -> Response {
+    request
+        .respond(async |_, request| {
+            request.backend().service.system.recorder.stop_capture();
+            Ok(problem::empty(StatusCode::NO_CONTENT))
+        })
+        .await
 }
 
 /// Shows what the capture has kept.
@@ -220,35 +221,35 @@ pub async fn stop(ask: RestRequest) -> Response {
     get, path = "/nomad/debug/trace/capture", operation_id = "capture", tag = "debug",
     responses((status = 200, description = "The capture", body = Capture), Missing)
 )]
-pub async fn capture(ask: RestRequest) -> Response {
-    let recorder = &ask.backend().service.kit.recorder;
-    let answer = recorder.captured().map_or_else(
+pub async fn capture(request: RestRequest) -> Response {
+    let recorder = &request.backend().service.system.recorder;
+    let result = recorder.captured().map_or_else(
         || {
             let detail = "there is no capture; start one with POST /nomad/debug/trace";
             Err(ApiError::new(ErrorCode::NotFound, detail))
         },
-        |(CaptureState { limit, kept }, records)| {
-            let head = format!(r#"{{"limit":{limit},"kept":{kept},"steps":["#);
-            send(&ask, head, records, "]}".to_owned())
+        |(CaptureState { limit, captured }, records)| {
+            let head = format!(r#"{{"limit":{limit},"kept":{captured},"steps":["#);
+            send(&request, head, records, "]}".to_owned())
         },
     );
-    ask.show(answer)
+    request.respond_untraced(result)
 }
 
 // ---- what they do ----
 
-async fn steps(ask: &RestRequest) -> RestResult {
-    let recorder = &ask.backend().service.kit.recorder;
-    let trace = ask.query("request")?.map(|text| trace_id(&text)).transpose()?;
-    let after = ask.query_number("after", 0..=i64::MAX.unsigned_abs())?;
-    let (object, actor) = (ask.query("object")?, ask.query("actor")?);
-    let asked = !ask.query_flag("own")?.unwrap_or(true);
-    let filter = Filter { object, trace, actor, after, asked };
-    let limit = ask.query_number("limit", 1..=STEPS_MAX as u64)?;
+async fn steps(request: &RestRequest) -> RestResult {
+    let recorder = &request.backend().service.system.recorder;
+    let trace = request.query("request")?.map(|text| trace_id(&text)).transpose()?;
+    let after = request.query_number("after", 0..=i64::MAX.unsigned_abs())?;
+    let (object, actor) = (request.query("object")?, request.query("actor")?);
+    let clients_only = !request.query_flag("own")?.unwrap_or(true);
+    let filter = TraceFilter { object, trace, actor, after, from_client: clients_only };
+    let limit = request.query_number("limit", 1..=STEPS_MAX as u64)?;
     let limit = limit.map_or(STEPS_DEFAULT, |limit| limit as usize);
-    let wait = ask.query_number("wait", 0..=WAIT_MAX)?.unwrap_or_default();
-    let _place = if wait > 0 { Some(ask.begin_waiting()?) } else { None };
-    let mut phase = ask.backend().phase.clone();
+    let wait = request.query_number("wait", 0..=WAIT_SECS_MAX)?.unwrap_or_default();
+    let _permit = if wait > 0 { Some(request.acquire_long_poll()?) } else { None };
+    let mut phase = request.backend().phase.clone();
     // A node that stops waits for its requests, so none of them may wait for the node. A phase that nobody sets any more
     // is the end too.
     let stopping = async move {
@@ -258,7 +259,7 @@ async fn steps(ask: &RestRequest) -> RestResult {
         (pin!(tokio::time::sleep(Duration::from_secs(wait))), pin!(stopping));
     let records = loop {
         // Listening starts before the look, so that nothing recorded in between is missed.
-        let mut grown = pin!(recorder.grown());
+        let mut grown = pin!(recorder.record_added());
         grown.as_mut().enable();
         let mut records = recorder.find(&filter, limit);
         // An object brings its whole requests, also what was shown before.
@@ -270,26 +271,26 @@ async fn steps(ask: &RestRequest) -> RestResult {
             biased;
             () = &mut end => break records,
             () = &mut stopping => break records,
-            () = grown => tokio::time::sleep(LOOK_PAUSE).await,
+            () = grown => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
     let next = records.last().map_or(after.unwrap_or_default(), |record| record.seq);
-    send(ask, r#"{"steps":["#.to_owned(), records, format!(r#"],"next":{next}}}"#))
+    send(request, r#"{"steps":["#.to_owned(), records, format!(r#"],"next":{next}}}"#))
 }
 
 /// Answers with records between two texts. Each is written when its turn to be sent has come, so that an answer takes little more
 /// memory than the records do.
-fn send<R>(ask: &RestRequest, head: String, records: Vec<R>, tail: String) -> RestResult
+fn send<R>(request: &RestRequest, head: String, records: Vec<R>, tail: String) -> RestResult
 where
     R: Borrow<TraceRecord> + Send + Sync + 'static,
 {
-    let room = ask.begin_sending(records.len())?;
-    let recorder = Arc::clone(&ask.backend().service.kit.recorder);
+    let permit = request.acquire_trace_steps(records.len())?;
+    let recorder = Arc::clone(&request.backend().service.system.recorder);
     let (mut records, mut is_first) = (records.into_iter(), true);
     let parts = iter::from_fn(move || {
-        let _held = &room;
+        let _permit = &permit;
         let mut part = Vec::new();
-        for record in records.by_ref().take(STEPS_AT_ONCE) {
+        for record in records.by_ref().take(STEPS_PER_CHUNK) {
             if !std::mem::take(&mut is_first) {
                 part.push(b',');
             }
@@ -305,12 +306,12 @@ where
     Ok(response)
 }
 
-fn begin_capture(ask: &RestRequest) -> RestResult {
-    if !ask.backend().config.debug.allow_capture {
+fn begin_capture(request: &RestRequest) -> RestResult {
+    if !request.backend().config.debug.allow_capture {
         let detail = "this node lets nobody capture what messages say; start it with debug.allowCapture: true";
         return Err(ApiError::new(ErrorCode::PermissionDenied, detail));
     }
-    let body = ask.body()?;
+    let body = request.body()?;
     let members = Members::read(&body)?;
     let given = members.number("limit")?;
     let limit = given.and_then(|limit| usize::try_from(limit).ok());
@@ -322,12 +323,12 @@ fn begin_capture(ask: &RestRequest) -> RestResult {
     let text = |name| members.text(name).map(|text| text.map(str::to_owned));
     let trace = text("request")?.map(|text| trace_id(&text)).transpose()?;
     let (object, actor) = (text("object")?, text("actor")?);
-    let asked = !members.flag("own")?.unwrap_or(true);
-    let filter = Filter { object, trace, actor, after: None, asked };
-    let begun = ask.backend().service.kit.recorder.start_capture(filter, limit);
-    begun.map_err(|CaptureState { limit, kept }| {
+    let clients_only = !members.flag("own")?.unwrap_or(true);
+    let filter = TraceFilter { object, trace, actor, after: None, from_client: clients_only };
+    let begun = request.backend().service.system.recorder.start_capture(filter, limit);
+    begun.map_err(|CaptureState { limit, captured }| {
         let detail = format!(
-            "a capture is under way, with {kept} of {limit} steps; end it with DELETE /nomad/debug/trace, or wait"
+            "a capture is under way, with {captured} of {limit} steps; end it with DELETE /nomad/debug/trace, or wait"
         );
         ApiError::new(ErrorCode::FailedPrecondition, detail)
     })?;

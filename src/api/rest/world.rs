@@ -14,25 +14,25 @@ use super::{
     document::{BadInput, MediaType, Unready},
     json::Members,
     problem,
-    row::{BodyKind, RouteRow},
+    row::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
     error::ApiError,
     status::PositionStatus,
-    world::{WorldStatus, look},
+    world::{WorldStatus, world_status},
 };
 use nomad_core::{group::control::ControlRequest, home::GroupName, spatial::Density};
 
-pub static WORLD: RouteRow = RouteRow::get(&["GET /nomad/v1/world"]);
-pub static DENSITY: RouteRow =
-    RouteRow::get(&["GET /nomad/v1/world/density"]).with_query(&["cells"]);
-pub static POSITION: RouteRow = RouteRow::new(
+pub static WORLD: RestRoute = RestRoute::get(&["GET /nomad/v1/world"]);
+pub static DENSITY: RestRoute =
+    RestRoute::get(&["GET /nomad/v1/world/density"]).with_query(&["cells"]);
+pub static POSITION: RestRoute = RestRoute::new(
     "GET, HEAD, PUT",
     &["GET /nomad/v1/position", "PUT /nomad/v1/position"],
     BodyKind::Small,
 );
-pub static PAGE: RouteRow = RouteRow::get(&["GET /nomad/world"]).with_any_query();
+pub static PAGE: RestRoute = RestRoute::get(&["GET /nomad/world"]).with_any_query();
 
 /// The page. It has its script and its style in it, and asks the node that it comes from.
 static HTML: &str = include_str!("world.html");
@@ -85,8 +85,8 @@ pub struct GroupDensity {
     get, path = "/nomad/v1/world", operation_id = "world", tag = "node",
     responses((status = 200, description = "The world", body = WorldStatus))
 )]
-pub async fn world(ask: RestRequest) -> Response {
-    ask.answer(async |call, _| Ok(problem::ok(&look(call).await))).await
+pub async fn world(request: RestRequest) -> Response {
+    request.respond(async |call, _| Ok(problem::ok(&world_status(call).await))).await
 }
 
 /// Counts the objects by where they stand, on a grid: for maps.
@@ -97,31 +97,32 @@ pub async fn world(ask: RestRequest) -> Response {
     ),
     responses((status = 200, description = "How many objects stand where", body = DensityStatus), BadInput, Unready)
 )]
-pub async fn density(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| {
-        let side = ask.query_number("cells", 1..=64)?.unwrap_or(64);
-        if !side.is_power_of_two() {
-            let detail = format!("cells is {side}, but must be 1, 2, 4, 8, 16, 32 or 64");
-            return Err(ApiError::invalid("cells", detail));
-        }
-        let (side, page_size) = (side as u16, call.backend().config.limits.page_size);
-        let counted = call.densities().await?;
-        let group = |(group, density): (&GroupName, &Density)| GroupDensity {
-            group: group.as_ref().to_owned(),
-            objects: density.total(),
-            squares: density.squares(side).into_iter().map(|(at, n)| [at.into(), n]).collect(),
-        };
-        let groups = counted.iter().map(group).collect();
-        Ok(problem::ok(&DensityStatus { cells: side, page_size, groups }))
-    })
-    .await
+pub async fn density(request: RestRequest) -> Response {
+    request
+        .respond(async |call, request| {
+            let side = request.query_number("cells", 1..=64)?.unwrap_or(64);
+            if !side.is_power_of_two() {
+                let detail = format!("cells is {side}, but must be 1, 2, 4, 8, 16, 32 or 64");
+                return Err(ApiError::invalid("cells", detail));
+            }
+            let (side, page_size) = (side as u16, call.backend().config.limits.page_size);
+            let counted = call.densities().await?;
+            let group = |(group, density): (&GroupName, &Density)| GroupDensity {
+                group: group.as_ref().to_owned(),
+                objects: density.total(),
+                squares: density.squares(side).into_iter().map(|(at, n)| [at.into(), n]).collect(),
+            };
+            let groups = counted.iter().map(group).collect();
+            Ok(problem::ok(&DensityStatus { cells: side, page_size, groups }))
+        })
+        .await
 }
 
 /// Answers all methods.
-pub async fn position(ask: RestRequest) -> Response {
-    match ask.method().as_str() {
-        "PUT" => set_position(ask).await,
-        _ => get_position(ask).await,
+pub async fn position(request: RestRequest) -> Response {
+    match request.method().as_str() {
+        "PUT" => set_position(request).await,
+        _ => get_position(request).await,
     }
 }
 
@@ -130,12 +131,13 @@ pub async fn position(ask: RestRequest) -> Response {
     get, path = "/nomad/v1/position", operation_id = "nodePosition", tag = "node",
     responses((status = 200, description = "Its position", body = PositionStatus))
 )]
-pub async fn get_position(ask: RestRequest) -> Response {
-    ask.answer(async |call, _| {
-        let here = call.backend().service.view.load().this.position;
-        Ok(problem::ok(&PositionStatus::of(here)))
-    })
-    .await
+pub async fn get_position(request: RestRequest) -> Response {
+    request
+        .respond(async |call, _| {
+            let here = call.backend().service.view.load().this.position;
+            Ok(problem::ok(&PositionStatus::of(here)))
+        })
+        .await
 }
 
 /// Has this node stand elsewhere, until it is started again: then it stands where its configuration says.
@@ -146,12 +148,12 @@ pub async fn get_position(ask: RestRequest) -> Response {
     request_body = PositionStatus,
     responses((status = 200, description = "Its position as it now is", body = PositionStatus), BadInput, MediaType, Unready)
 )]
-pub async fn set_position(ask: RestRequest) -> Response {
-    ask.answer(async |call, ask| stand(call, ask).await).await
+pub async fn set_position(request: RestRequest) -> Response {
+    request.respond(async |call, request| update_position(call, request).await).await
 }
 
-async fn stand(call: &mut Call, ask: &RestRequest) -> RestResult {
-    let body = ask.body()?;
+async fn update_position(call: &mut Call, request: &RestRequest) -> RestResult {
+    let body = request.body()?;
     let members = Members::read(&body)?;
     let coordinate = |name| {
         let missing = || {
@@ -167,7 +169,7 @@ async fn stand(call: &mut Call, ask: &RestRequest) -> RestResult {
 }
 
 /// Shows the map.
-pub async fn page(ask: RestRequest) -> Response {
+pub async fn page(request: RestRequest) -> Response {
     let mut response = Response::new(HTML.into());
     let headers = response.headers_mut();
     let kind = HeaderValue::from_static("text/html; charset=utf-8");
@@ -176,5 +178,5 @@ pub async fn page(ask: RestRequest) -> Response {
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     }
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    ask.show(Ok(response))
+    request.respond_untraced(Ok(response))
 }

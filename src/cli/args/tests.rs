@@ -13,7 +13,7 @@ fn parse(line: &[&str]) -> Result<Command, String> {
 }
 
 #[test]
-fn a_start_is_that_of_a_peer_unless_it_says_otherwise() {
+fn start_defaults_to_peer_role() {
     let Ok(Command::Start(plain)) = parse(&["start"]) else { panic!() };
     assert_eq!((plain.role, plain.config.file, plain.data_dir), (RoleArg::Peer, None, None));
     assert!(plain.bootstrap.is_empty());
@@ -26,13 +26,13 @@ fn a_start_is_that_of_a_peer_unless_it_says_otherwise() {
 }
 
 #[test]
-fn a_network_is_one_super_peer_and_three_peers_unless_it_says_otherwise() {
+fn dev_defaults_to_one_super_peer_and_three_peers() {
     let Ok(Command::Dev(plain)) = parse(&["dev"]) else { panic!() };
     assert_eq!((plain.super_peers, plain.peers, plain.data_dir), (1, 3, None));
 }
 
 #[test]
-fn values_and_ids_may_look_odd() {
+fn ids_and_values_may_contain_dashes_and_spaces() {
     let Ok(Command::Put(put)) = parse(&["put", "a b", "-12.5", "--ttl", "90s"]) else { panic!() };
     assert_eq!((&*put.content.id, put.content.value), ("a b", Some("-12.5".into())));
     assert_eq!(put.content.ttl, Some(Duration::from_secs(90)));
@@ -46,7 +46,7 @@ fn values_and_ids_may_look_odd() {
 }
 
 #[test]
-fn a_trace_is_of_all_or_of_some_and_a_capture_is_below_it() {
+fn trace_parses_filters_and_capture_subcommand() {
     let Ok(Command::Trace(trace)) = parse(&["trace"]) else { panic!() };
     assert_eq!((trace.limit, trace.follow, trace.only), (50, false, TraceFilter::default()));
     let Ok(Command::Trace(trace)) = parse(&["trace", "--object", "a", "--actor", "rest"]) else {
@@ -62,7 +62,7 @@ fn a_trace_is_of_all_or_of_some_and_a_capture_is_below_it() {
 }
 
 #[test]
-fn a_line_that_cannot_be_meant_is_refused_and_names_the_value() {
+fn invalid_command_line_is_rejected_with_value() {
     let cases: [(&[&str], &str); 22] = [
         (&["start", "--type", "hyper-peer"], "hyper-peer"),
         (&["start", "--bootstrap"], "--bootstrap"),

@@ -127,10 +127,10 @@ mod tests {
     }
 
     fn parse(flags: &[&str]) -> Result<BenchArgs, String> {
-        let words = ["bench"].iter().chain(flags);
+        let argv = ["bench"].iter().chain(flags);
         // Whatever NOMAD_URL says where the tests run is none of their business.
         let command = Cli::command().mut_arg("url", |arg| arg.env(None));
-        let matches = command.try_get_matches_from(words).map_err(|error| error.to_string())?;
+        let matches = command.try_get_matches_from(argv).map_err(|error| error.to_string())?;
         Ok(Cli::from_arg_matches(&matches).unwrap().bench)
     }
 
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn all_flags_reach_the_plan() {
+    fn all_flags_are_applied_to_plan() {
         let flags = "--protocol rest --url http://127.0.0.1:8080 --mix put=3,update=1 --value-size 1KiB \
                      --keys 5 --preload --concurrency 8 --duration 1m --warmup 500ms --rate 99.5 --mode safe \
                      --api storage --seed 7 --timeout 3s --key-prefix k --output json --progress";
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_load_the_storage_listener_that_is_found() {
+    fn defaults_target_discovered_storage_listener() {
         let args = parse(&[]).unwrap();
         let plan = args.plan(|_| Ok("127.0.0.1:6735".to_owned())).unwrap();
         let defaults =
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_protocol_follows_from_the_address_given() {
+    fn protocol_is_inferred_from_address() {
         let protocol = |flags: &[&str]| parse(flags).unwrap().protocol();
         let (url, storage) = (["--url", "http://a"], ["--storage", "a:1"]);
         assert_eq!(protocol(&url), BenchProtocol::Rest);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_node_is_a_failure_and_a_bad_plan_bad_usage() {
+    fn missing_node_and_invalid_plan_have_distinct_exit_codes() {
         let error = parse(&[]).unwrap().plan(no_node).unwrap_err();
         assert_eq!(
             (error.to_string().as_str(), error.exit_code()),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_examples_in_the_help_parse() {
+    fn help_examples_parse() {
         let examples = EXAMPLES.lines().filter_map(|line| line.trim().strip_prefix("nomad bench "));
         let parsed: Vec<_> =
             examples.map(|line| parse(&line.split(' ').collect::<Vec<_>>()).unwrap()).collect();
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_value_is_named_by_the_parser() {
+    fn parser_error_names_bad_value() {
         for (flag, value, part) in [
             (
                 "--mix",

@@ -40,14 +40,17 @@ pub(super) struct OpFailure {
 
 impl OpFailure {
     /// An error that the node answered.
-    pub(super) fn answered(code: impl Into<Cow<'static, str>>, detail: impl Into<String>) -> Self {
+    pub(super) fn from_response(
+        code: impl Into<Cow<'static, str>>,
+        detail: impl Into<String>,
+    ) -> Self {
         OpFailure { code: code.into(), detail: detail.into(), is_connection_lost: false }
     }
 
     /// The node answered `result=false`: it has not done what was asked.
     pub(super) fn refused(op: &BenchOperation) -> Self {
         let code = if op.kind == OpKind::Put { "ALREADY_EXISTS" } else { "NOT_FOUND" };
-        Self::answered(code, format!("{} {:?} answered result=false", op.kind.name(), op.key))
+        Self::from_response(code, format!("{} {:?} answered result=false", op.kind.name(), op.key))
     }
 
     /// The connection is gone.
@@ -58,7 +61,7 @@ impl OpFailure {
 }
 
 /// An error with its causes, which hyper and tonic leave out of their own texts.
-pub(super) fn causes(error: &dyn std::error::Error) -> String {
+pub(super) fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {

@@ -110,7 +110,7 @@ impl BenchReport {
         }
         let (sent, received) = (self.overall.value_bytes_sent, self.overall.value_bytes_received);
         let _ = writeln!(text, "\nvalue bytes: {sent} written, {received} read");
-        let _ = writeln!(text, "{}", self.meaning());
+        let _ = writeln!(text, "{}", self.latency_note());
         for (code, count) in &self.errors {
             let example = self.error_examples.get(code).map_or("", String::as_str);
             let _ = writeln!(text, "{count} errors {code}: {example}");
@@ -121,7 +121,7 @@ impl BenchReport {
         text
     }
 
-    fn meaning(&self) -> String {
+    fn latency_note(&self) -> String {
         match (self.latency_kind, self.open_loop) {
             (LatencyKind::Response, Some(open)) if open.unsent > 0 => format!(
                 "latency counts from each request's intended start; {} of {} requests were never sent, so the true \
@@ -177,15 +177,15 @@ mod tests {
     }
 
     async fn output(flags: &str) -> String {
-        let words = ["bench"].into_iter().chain(flags.split_whitespace());
-        let args = Cli::try_parse_from(words).unwrap().bench;
+        let argv = ["bench"].into_iter().chain(flags.split_whitespace());
+        let args = Cli::try_parse_from(argv).unwrap().bench;
         let mut out = Vec::new();
         execute(&args, |_| Err("no node".to_owned()), pending(), &mut out).await.unwrap();
         String::from_utf8(out).unwrap()
     }
 
     #[tokio::test]
-    async fn a_grpc_load_of_all_operations_runs_without_an_error() {
+    async fn grpc_load_of_all_operations_has_no_errors() {
         let (plan, _serving) = grpc::tests::serve().await;
         let BenchTarget::Grpc { storage } = plan.target else { panic!("a gRPC plan") };
         let load = "--mix get=4,put=3,update=2,delete=1 --keys 20 --preload --concurrency 8 --connections 2 \
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_rest_load_runs_and_its_text_has_a_row_per_operation() {
+    async fn rest_load_reports_one_row_per_operation() {
         use warp::Filter as _;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_says_what_its_figures_leave_out() {
+    fn report_explains_latency_caveats() {
         let target = BenchTarget::Grpc { storage: "127.0.0.1:1".parse().unwrap() };
         let measured = Measured { span: Duration::from_secs(1), scheduled: Some(10) };
         let plan = BenchPlan { rate: Some(10.0), ..BenchPlan::new(target) };
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_progress_line_names_phase_time_and_errors() {
+    fn progress_line_shows_phase_time_and_errors() {
         let progress = Progress {
             phase: BenchPhase::Measure,
             elapsed: Duration::from_millis(3004),

@@ -19,7 +19,7 @@ use super::{
     clock,
     pacer::{Pacer, Timetable},
     plan::BenchPlan,
-    record::Shards,
+    record::RecorderShards,
     report::Measured,
     worker::{BenchWorker, Schedule},
     workload::{ValuePool, Workload},
@@ -98,21 +98,21 @@ impl Window {
 }
 
 /// The workers of one run and what they have recorded.
-struct Crew<C> {
+struct WorkerPool<C> {
     plan: Arc<BenchPlan>,
     workers: Vec<BenchWorker<C>>,
-    shards: Arc<Shards>,
+    shards: Arc<RecorderShards>,
 }
 
-impl<C: Client> Crew<C> {
-    fn new(plan: BenchPlan, clients: Vec<C>) -> Crew<C> {
+impl<C: Client> WorkerPool<C> {
+    fn new(plan: BenchPlan, clients: Vec<C>) -> WorkerPool<C> {
         let (run, values) = (clock::run_name(), ValuePool::new(&plan));
-        let shards = Arc::new(Shards::new());
+        let shards = Arc::new(RecorderShards::new());
         let workers = clients.into_iter().enumerate().map(|(id, client)| {
             let workload = Workload::new(&plan, values.clone(), &run, id);
             BenchWorker::new(id, client, workload, Arc::clone(&shards), plan.timeout)
         });
-        Crew { workers: workers.collect(), shards, plan: Arc::new(plan) }
+        WorkerPool { workers: workers.collect(), shards, plan: Arc::new(plan) }
     }
 }
 
@@ -123,17 +123,17 @@ pub(super) async fn drive<C: Client>(
     stop: impl Future<Output = ()>,
     mut progress: impl FnMut(Progress),
 ) -> Result<BenchReport, BenchError> {
-    let mut crew = Crew::new(plan, clients);
+    let mut pool = WorkerPool::new(plan, clients);
     let mut stop = pin!(stop);
     let mut is_stopped = false;
-    if crew.plan.preload {
-        is_stopped = !fill_keys(&mut crew, stop.as_mut(), &mut progress).await?;
+    if pool.plan.preload {
+        is_stopped = !fill_keys(&mut pool, stop.as_mut(), &mut progress).await?;
     }
-    let window = Arc::new(Window::new(clock::now(), &crew.plan));
+    let window = Arc::new(Window::new(clock::now(), &pool.plan));
     if is_stopped {
         window.cut(window.begin);
     }
-    measure(crew, window, stop, progress, Pacer::start).await
+    measure(pool, window, stop, progress, Pacer::start).await
 }
 
 /// Only writes the key space.
@@ -142,52 +142,57 @@ pub(super) async fn fill<C: Client>(
     clients: Vec<C>,
     mut progress: impl FnMut(Progress),
 ) -> Result<(), BenchError> {
-    let mut crew = Crew::new(plan, clients);
-    fill_keys(&mut crew, pin!(pending()), &mut progress).await.map(|_| ())
+    let mut pool = WorkerPool::new(plan, clients);
+    fill_keys(&mut pool, pin!(pending()), &mut progress).await.map(|_| ())
 }
 
 /// Writes every key of the key space once. `false` when `stop` came first.
 async fn fill_keys<C: Client>(
-    crew: &mut Crew<C>,
+    pool: &mut WorkerPool<C>,
     mut stop: Pin<&mut impl Future<Output = ()>>,
     progress: &mut impl FnMut(Progress),
 ) -> Result<bool, BenchError> {
     let next = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
-    for worker in crew.workers.drain(..) {
-        tasks.spawn(worker.fill(Arc::clone(&next), crew.plan.key_count));
+    for worker in pool.workers.drain(..) {
+        tasks.spawn(worker.fill(Arc::clone(&next), pool.plan.key_count));
     }
-    let mut ticker = Ticker::new(Arc::clone(&crew.shards));
+    let mut sampler = ProgressSampler::new(Arc::clone(&pool.shards));
     let (begin, mut ticks) = (clock::now(), ticks());
     loop {
         tokio::select! {
             biased;
             joined = tasks.join_next() => match joined {
                 None => break,
-                Some(Ok(result)) => crew.workers.push(result?),
+                Some(Ok(result)) => pool.workers.push(result?),
                 Some(Err(died)) => return Err(BenchError::WorkerDied(died.to_string())),
             },
             () = &mut stop => return Ok(false),
-            _ = ticks.tick() => progress(ticker.look(BenchPhase::Fill, begin, None)),
+            _ = ticks.tick() => progress(sampler.sample(BenchPhase::Fill, begin, None)),
         }
     }
-    crew.workers.sort_by_key(|worker| worker.id);
+    pool.workers.sort_by_key(|worker| worker.id);
     Ok(true)
 }
 
 /// Warms up and measures. `pace` starts the releasing of an open loop's requests.
 async fn measure<C: Client>(
-    crew: Crew<C>,
+    pool: WorkerPool<C>,
     window: Arc<Window>,
     mut stop: Pin<&mut impl Future<Output = ()>>,
     mut progress: impl FnMut(Progress),
-    pace: impl FnOnce(Timetable, Instant, Arc<Semaphore>, usize) -> Pacer,
+    start_pacer: impl FnOnce(Timetable, Instant, Arc<Semaphore>, usize) -> Pacer,
 ) -> Result<BenchReport, BenchError> {
-    let Crew { plan, workers, shards } = crew;
+    let WorkerPool { plan, workers, shards } = pool;
     let timetable = plan.rate.map(|rate| Timetable::new(rate, plan.warmup + plan.duration));
     let schedule = timetable.map(|timetable| Arc::new(Schedule::new(timetable)));
     let mut pacer = schedule.as_ref().map(|schedule| {
-        pace(schedule.timetable, window.begin, Arc::clone(&schedule.permits), plan.concurrency)
+        start_pacer(
+            schedule.timetable,
+            window.begin,
+            Arc::clone(&schedule.permits),
+            plan.concurrency,
+        )
     });
     let mut tasks = JoinSet::new();
     for worker in workers {
@@ -197,7 +202,7 @@ async fn measure<C: Client>(
             None => tasks.spawn(worker.closed_loop(window)),
         };
     }
-    let (mut ticker, mut ticks) = (Ticker::new(Arc::clone(&shards)), ticks());
+    let (mut sampler, mut ticks) = (ProgressSampler::new(Arc::clone(&shards)), ticks());
     let mut is_stopped = false;
     loop {
         tokio::select! {
@@ -212,7 +217,7 @@ async fn measure<C: Client>(
                 window.cut(clock::now());
                 pacer = None;
             }
-            _ = ticks.tick() => progress(ticker.look_at(&window, &plan)),
+            _ = ticks.tick() => progress(sampler.sample_window(&window, &plan)),
         }
     }
     drop(pacer);
@@ -229,27 +234,27 @@ fn ticks() -> tokio::time::Interval {
 }
 
 /// Turns totals into progress.
-struct Ticker {
-    shards: Arc<Shards>,
+struct ProgressSampler {
+    shards: Arc<RecorderShards>,
     last: Instant,
     last_done: u64,
 }
 
-impl Ticker {
-    fn new(shards: Arc<Shards>) -> Ticker {
+impl ProgressSampler {
+    fn new(shards: Arc<RecorderShards>) -> ProgressSampler {
         let (last_done, _) = shards.totals();
-        Ticker { shards, last: clock::now(), last_done }
+        ProgressSampler { shards, last: clock::now(), last_done }
     }
 
-    fn look_at(&mut self, window: &Window, plan: &BenchPlan) -> Progress {
+    fn sample_window(&mut self, window: &Window, plan: &BenchPlan) -> Progress {
         if clock::now() < window.measure_from {
-            self.look(BenchPhase::Warmup, window.begin, Some(plan.warmup))
+            self.sample(BenchPhase::Warmup, window.begin, Some(plan.warmup))
         } else {
-            self.look(BenchPhase::Measure, window.measure_from, Some(plan.duration))
+            self.sample(BenchPhase::Measure, window.measure_from, Some(plan.duration))
         }
     }
 
-    fn look(&mut self, phase: BenchPhase, since: Instant, planned: Option<Duration>) -> Progress {
+    fn sample(&mut self, phase: BenchPhase, since: Instant, planned: Option<Duration>) -> Progress {
         let now = clock::now();
         let (done, errors) = self.shards.totals();
         let seconds = (now - self.last).as_secs_f64().max(1e-3);

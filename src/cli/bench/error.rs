@@ -2,14 +2,14 @@
 
 use std::io;
 
-use super::problem::PlanProblem;
+use super::problem::PlanError;
 
 /// Why a load run did not happen or did not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     /// The plan contradicts itself or leaves a limit; nothing was sent.
     #[error("this load cannot run: {}", join(.0))]
-    InvalidPlan(Vec<PlanProblem>),
+    InvalidPlan(Vec<PlanError>),
     /// Neither an address was given nor a running node found.
     #[error("no target: {0}")]
     NoTarget(String),
@@ -50,6 +50,6 @@ impl BenchError {
     }
 }
 
-fn join(problems: &[PlanProblem]) -> String {
+fn join(problems: &[PlanError]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }

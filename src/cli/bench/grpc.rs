@@ -11,7 +11,7 @@ use tonic::{
 
 use super::{
     BenchError,
-    client::{BAD_RESPONSE, Client, OpFailure, OpReply, causes},
+    client::{BAD_RESPONSE, Client, OpFailure, OpReply, error_chain},
     mix::OpKind,
     plan::{BenchPlan, Mode},
     target::StorageAddress,
@@ -47,7 +47,7 @@ pub(super) async fn connect_all(
         .tcp_nodelay(true);
     let mut clients = Vec::new();
     for _ in 0..plan.connection_count() {
-        let channel = endpoint.connect().await.map_err(|error| refuse(causes(&error)))?;
+        let channel = endpoint.connect().await.map_err(|error| refuse(error_chain(&error)))?;
         let limit_bytes = plan.value_size_bytes + MESSAGE_EXTRA_BYTES;
         let spatial = SpatialServiceClient::new(channel.clone());
         let client = GroupStorageServiceClient::new(channel)
@@ -80,40 +80,40 @@ impl GrpcClient {
 impl Client for GrpcClient {
     async fn call(&mut self, op: &BenchOperation) -> Result<OpReply, OpFailure> {
         let id = || op.key.clone();
-        let place = || op.at.map(|(x, y)| Position { x, y, z: None });
+        let proto_position = || op.at.map(|(x, y)| Position { x, y, z: None });
         let object = || {
-            let (value, position) = (op.value.clone(), place());
+            let (value, position) = (op.value.clone(), proto_position());
             Some(GameObjectGrpc { id: id(), value, position, ..GameObjectGrpc::default() })
         };
         let (x, y) = op.at.unwrap_or_default();
         let (is_done, value_bytes) = match op.kind {
             OpKind::Get => {
                 let request = self.request(op.kind, GetObjectRequest { id: id() });
-                let answer = self.client.get(request).await.map_err(failure)?.into_inner();
-                (answer.result, read_bytes(op, answer.result, answer.object)?)
+                let response = self.client.get(request).await.map_err(failure)?.into_inner();
+                (response.result, read_bytes(op, response.result, response.object)?)
             }
             OpKind::Put => {
                 let request = self.request(op.kind, PutObjectRequest { object: object() });
-                let answer = self.client.put(request).await.map_err(failure)?;
-                (answer.into_inner().result, 0)
+                let response = self.client.put(request).await.map_err(failure)?;
+                (response.into_inner().result, 0)
             }
             OpKind::Update => {
                 let request = self.request(op.kind, UpdateObjectRequest { object: object() });
-                let answer = self.client.update(request).await.map_err(failure)?;
-                (answer.into_inner().result, 0)
+                let response = self.client.update(request).await.map_err(failure)?;
+                (response.into_inner().result, 0)
             }
             OpKind::Delete => {
                 let message = DeleteObjectRequest { id: id(), ..DeleteObjectRequest::default() };
                 let request = self.request(op.kind, message);
-                let answer = self.client.delete(request).await.map_err(failure)?;
-                (answer.into_inner().result, 0)
+                let response = self.client.delete(request).await.map_err(failure)?;
+                (response.into_inner().result, 0)
             }
             OpKind::Move => {
-                let (position, detail) = (place(), Default::default());
+                let (position, detail) = (proto_position(), Default::default());
                 let message = SetPositionRequest { id: id(), position, detail };
                 let request = self.request(op.kind, message);
-                let answer = self.spatial.set_position(request).await.map_err(failure)?;
-                (answer.into_inner().result, 0)
+                let response = self.spatial.set_position(request).await.map_err(failure)?;
+                (response.into_inner().result, 0)
             }
             OpKind::Nearby => {
                 let message = NearbyRequest { x, y, limit: 10, ..NearbyRequest::default() };
@@ -144,7 +144,7 @@ fn read_bytes(
         Some(object) if is_found => Ok(object.value.len() as u64),
         None if is_found => {
             let detail = format!("get {:?} answered result=true without an object", op.key);
-            Err(OpFailure::answered(BAD_RESPONSE, detail))
+            Err(OpFailure::from_response(BAD_RESPONSE, detail))
         }
         _ => Ok(0),
     }
@@ -153,19 +153,19 @@ fn read_bytes(
 /// A status that tonic made itself has a cause; one that the node sent has none.
 fn failure(status: Status) -> OpFailure {
     let Some(cause) = std::error::Error::source(&status) else {
-        return OpFailure::answered(name(status.code()), status.message());
+        return OpFailure::from_response(code_name(status.code()), status.message());
     };
-    let detail = format!("{}: {}", status.message(), causes(cause));
+    let detail = format!("{}: {}", status.message(), error_chain(cause));
     match status.code() {
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal => {
             OpFailure::connection(detail)
         }
-        code => OpFailure::answered(name(code), detail),
+        code => OpFailure::from_response(code_name(code), detail),
     }
 }
 
 /// A code as the contract writes it, such as `NOT_FOUND`.
-fn name(code: Code) -> String {
+fn code_name(code: Code) -> String {
     format!("{code:?}").to_shouty_snake_case()
 }
 

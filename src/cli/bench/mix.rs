@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::Serialize;
 
-use super::problem::PlanProblem;
+use super::problem::PlanError;
 
 const MAX_WEIGHT: u32 = 1_000_000;
 
@@ -83,7 +83,7 @@ impl Mix {
     pub const PUTS: Mix = Mix { put: 1, ..Mix::NONE };
 
     /// Whether objects have to stand somewhere.
-    pub fn needs_places(&self) -> bool {
+    pub fn needs_positions(&self) -> bool {
         self.moves > 0 || self.nearby > 0 || self.within > 0
     }
 
@@ -132,40 +132,40 @@ impl Mix {
     }
 
     /// The first thing that is wrong with the mix, if any.
-    pub(super) fn problem(&self) -> Option<PlanProblem> {
+    pub(super) fn problem(&self) -> Option<PlanError> {
         let too_heavy = OpKind::ALL.iter().map(|kind| self.weight(*kind)).find(|w| *w > MAX_WEIGHT);
         if let Some(weight) = too_heavy {
-            return Some(PlanProblem::MixWeight(weight.to_string()));
+            return Some(PlanError::MixWeight(weight.to_string()));
         }
         if self.total() == 0 {
-            return Some(PlanProblem::MixEmpty);
+            return Some(PlanError::MixEmpty);
         }
         (self.delete > self.put)
-            .then_some(PlanProblem::MixDeletesTooMuch { delete: self.delete, put: self.put })
+            .then_some(PlanError::MixDeletesTooMuch { delete: self.delete, put: self.put })
     }
 }
 
 impl FromStr for Mix {
-    type Err = PlanProblem;
+    type Err = PlanError;
 
-    fn from_str(text: &str) -> Result<Mix, PlanProblem> {
+    fn from_str(text: &str) -> Result<Mix, PlanError> {
         let mut mix = Mix::NONE;
         let mut seen = Vec::new();
         for entry in text.split(',') {
-            let bad_entry = || PlanProblem::MixEntry(entry.to_owned());
+            let bad_entry = || PlanError::MixEntry(entry.to_owned());
             let (name, weight) = entry.split_once('=').ok_or_else(bad_entry)?;
             let name = name.trim();
             let kind = OpKind::ALL
                 .into_iter()
                 .find(|kind| kind.name() == name)
-                .ok_or_else(|| PlanProblem::MixOperation(name.to_owned()))?;
+                .ok_or_else(|| PlanError::MixOperation(name.to_owned()))?;
             if seen.contains(&kind) {
-                return Err(PlanProblem::MixRepeated(name.to_owned()));
+                return Err(PlanError::MixRepeated(name.to_owned()));
             }
             seen.push(kind);
             let weight = weight.trim();
             let parsed = weight.parse().ok().filter(|w| *w <= MAX_WEIGHT);
-            mix.set(kind, parsed.ok_or_else(|| PlanProblem::MixWeight(weight.to_owned()))?);
+            mix.set(kind, parsed.ok_or_else(|| PlanError::MixWeight(weight.to_owned()))?);
         }
         mix.problem().map_or(Ok(mix), Err)
     }
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mix_reads_back_as_it_prints() {
+    fn mix_round_trips_through_text() {
         let all = "get=7,put=2,update=3,delete=1,move=4,nearby=5,within=6";
         for text in ["get=90,put=10", "put=1", all] {
             assert_eq!(text.parse::<Mix>().unwrap().to_string(), text);
@@ -194,16 +194,16 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_mix_is_refused_with_the_part_that_is_bad() {
+    fn invalid_mix_is_rejected_with_bad_part() {
         let cases = [
-            ("", PlanProblem::MixEntry(String::new())),
-            ("get", PlanProblem::MixEntry("get".to_owned())),
-            ("read=1", PlanProblem::MixOperation("read".to_owned())),
-            ("get=1,get=2", PlanProblem::MixRepeated("get".to_owned())),
-            ("get=-1", PlanProblem::MixWeight("-1".to_owned())),
-            ("get=1000001", PlanProblem::MixWeight("1000001".to_owned())),
-            ("get=0", PlanProblem::MixEmpty),
-            ("put=1,delete=2", PlanProblem::MixDeletesTooMuch { delete: 2, put: 1 }),
+            ("", PlanError::MixEntry(String::new())),
+            ("get", PlanError::MixEntry("get".to_owned())),
+            ("read=1", PlanError::MixOperation("read".to_owned())),
+            ("get=1,get=2", PlanError::MixRepeated("get".to_owned())),
+            ("get=-1", PlanError::MixWeight("-1".to_owned())),
+            ("get=1000001", PlanError::MixWeight("1000001".to_owned())),
+            ("get=0", PlanError::MixEmpty),
+            ("put=1,delete=2", PlanError::MixDeletesTooMuch { delete: 2, put: 1 }),
         ];
         for (text, expected) in cases {
             assert_eq!(text.parse::<Mix>(), Err(expected), "mix {text:?}");
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn every_ticket_of_a_mix_belongs_to_the_operation_of_its_weight() {
+    fn pick_distributes_tickets_by_weight() {
         let mix: Mix = "get=2,put=3,delete=1".parse().unwrap();
         let picked: Vec<_> = (0..mix.total()).map(|ticket| mix.pick(ticket).name()).collect();
         assert_eq!(picked, ["get", "get", "put", "put", "put", "delete"]);

@@ -36,7 +36,7 @@ pub use drive::{BenchPhase, Progress};
 pub use error::BenchError;
 pub use mix::{Mix, OpKind};
 pub use plan::{BenchPlan, Mode};
-pub use problem::PlanProblem;
+pub use problem::PlanError;
 pub use report::{BenchReport, LatencyKind, LatencyReport, OpReport, OpenLoopReport, PlanSummary};
 pub use target::{BenchApi, BenchTarget, RestBase, StorageAddress};
 

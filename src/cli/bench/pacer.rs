@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_due_exactly_from_its_intended_start() {
+    fn request_is_due_from_its_intended_start() {
         for rate in [0.5, 1.0, 3.0, 1000.0, 33_333.3] {
             let timetable = Timetable::new(rate, Duration::from_secs(4));
             for index in 0..timetable.total.min(5000) {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_side_by_side_hold_every_request_once() {
+    fn adjacent_windows_count_each_request_once() {
         let timetable = Timetable::new(1000.0, Duration::from_secs(5));
         let seconds = Duration::from_secs;
         assert_eq!(timetable.total, 5000);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_pacer_releases_every_request_and_wakes_every_worker() {
+    async fn pacer_releases_all_requests_and_wakes_workers() {
         let permits = Arc::new(Semaphore::new(0));
         let timetable = Timetable::new(10_000.0, Duration::from_millis(20));
         let _pacer = Pacer::start(timetable, clock::now(), Arc::clone(&permits), 3);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn dropping_the_pacer_ends_its_thread_and_frees_the_workers() {
+    fn dropping_pacer_stops_thread_and_wakes_workers() {
         let permits = Arc::new(Semaphore::new(0));
         let timetable = Timetable::new(0.001, Duration::from_secs(1_000_000));
         let pacer = Pacer::start(timetable, clock::now(), Arc::clone(&permits), 7);

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{
     BenchError,
     mix::{Mix, OpKind},
-    problem::PlanProblem,
+    problem::PlanError,
     target::{BenchTarget, StorageAddress},
 };
 use nomad_config::UnitError;
@@ -127,27 +127,27 @@ impl BenchPlan {
     ///
     /// [`BenchError::InvalidPlan`] with every problem, not only the first.
     pub fn validate(&self) -> Result<(), BenchError> {
-        let mut problems: Vec<PlanProblem> = self.mix.problem().into_iter().collect();
+        let mut problems: Vec<PlanError> = self.mix.problem().into_iter().collect();
         problems.extend(self.number_problems());
         problems.extend(self.span_problems());
         if let Some(rate) = self.rate.filter(|rate| !(*rate > 0.0 && *rate <= MAX_RATE)) {
-            problems.push(PlanProblem::Rate(rate));
+            problems.push(PlanError::Rate(rate));
         }
         let prefix = &self.key_prefix;
         if prefix.is_empty()
             || prefix.len() > MAX_PREFIX_BYTES
             || prefix.chars().any(char::is_control)
         {
-            problems.push(PlanProblem::KeyPrefix(prefix.clone()));
+            problems.push(PlanError::KeyPrefix(prefix.clone()));
         }
         if problems.is_empty() { Ok(()) } else { Err(BenchError::InvalidPlan(problems)) }
     }
 
-    fn number_problems(&self) -> Vec<PlanProblem> {
+    fn number_problems(&self) -> Vec<PlanError> {
         let mut problems = Vec::new();
         let mut check = |name, value: u64, max: u64| {
             if value < 1 || value > max {
-                problems.push(PlanProblem::OutOfRange { name, value, min: 1, max });
+                problems.push(PlanError::OutOfRange { name, value, min: 1, max });
             }
         };
         check("keys", self.key_count, MAX_KEYS);
@@ -158,18 +158,18 @@ impl BenchPlan {
                 check("connections", connections as u64, concurrency as u64)
             }
             BenchTarget::Rest { .. } if connections != concurrency => {
-                problems.push(PlanProblem::RestConnections { connections, concurrency });
+                problems.push(PlanError::RestConnections { connections, concurrency });
             }
             BenchTarget::Rest { .. } => {}
         }
         if self.value_size_bytes > MAX_VALUE_BYTES {
             let (size_bytes, size_bytes_max) = (self.value_size_bytes, MAX_VALUE_BYTES);
-            problems.push(PlanProblem::ValueTooLarge { size_bytes, size_bytes_max });
+            problems.push(PlanError::ValueTooLarge { size_bytes, size_bytes_max });
         }
         problems
     }
 
-    fn span_problems(&self) -> Vec<PlanProblem> {
+    fn span_problems(&self) -> Vec<PlanError> {
         let millisecond = Duration::from_millis(1);
         let limits = [
             ("duration", self.duration, millisecond, 7 * 24 * HOUR),
@@ -179,7 +179,7 @@ impl BenchPlan {
         limits
             .into_iter()
             .filter(|(_, value, min, max)| value < min || value > max)
-            .map(|(name, value, min, max)| PlanProblem::SpanOutOfRange { name, value, min, max })
+            .map(|(name, value, min, max)| PlanError::SpanOutOfRange { name, value, min, max })
             .collect()
     }
 }
@@ -198,7 +198,7 @@ mod tests {
         BenchPlan::new(BenchTarget::Rest { base, api: BenchApi::Objects })
     }
 
-    fn problems(plan: &BenchPlan) -> Vec<PlanProblem> {
+    fn problems(plan: &BenchPlan) -> Vec<PlanError> {
         match plan.validate() {
             Err(BenchError::InvalidPlan(problems)) => problems,
             other => panic!("expected problems, got {other:?}"),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_valid() {
+    fn default_plans_are_valid() {
         grpc_plan().validate().unwrap();
         rest_plan().validate().unwrap();
         assert_eq!(grpc_plan().connection_count(), 1);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn all_problems_of_a_plan_are_reported_together() {
+    fn all_plan_errors_are_reported_together() {
         let plan = BenchPlan {
             key_count: 0,
             concurrency: 0,
@@ -234,13 +234,13 @@ mod tests {
     #[test]
     fn rest_connections_must_equal_concurrency() {
         let plan = BenchPlan { connections: Some(4), ..rest_plan() };
-        let expected = PlanProblem::RestConnections { connections: 4, concurrency: 64 };
+        let expected = PlanError::RestConnections { connections: 4, concurrency: 64 };
         assert_eq!(problems(&plan), [expected]);
         BenchPlan { connections: Some(4), ..grpc_plan() }.validate().unwrap();
     }
 
     #[test]
-    fn parallel_reads_ask_for_parallel_and_writes_for_safe() {
+    fn parallel_mode_uses_safe_for_writes() {
         assert_eq!(Mode::Parallel.for_operation(OpKind::Get), "parallel");
         assert_eq!(Mode::Parallel.for_operation(OpKind::Put), "safe");
         assert_eq!(Mode::Fast.for_operation(OpKind::Get), "fast");

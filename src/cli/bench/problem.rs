@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// One reason why a plan is refused.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-pub enum PlanProblem {
+pub enum PlanError {
     /// An entry of a mix is not `name=weight`.
     #[error("mix entry {0:?} is not NAME=WEIGHT, such as get=90")]
     MixEntry(String),

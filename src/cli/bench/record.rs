@@ -152,8 +152,8 @@ impl BenchRecorder {
     }
 
     fn add_error(&mut self, code: Cow<'static, str>, error: ErrorRecord) {
-        let is_room = self.errors.len() < ERROR_CODES_MAX || self.errors.contains_key(&code);
-        let code = if is_room { code } else { Cow::Borrowed(OTHER) };
+        let has_capacity = self.errors.len() < ERROR_CODES_MAX || self.errors.contains_key(&code);
+        let code = if has_capacity { code } else { Cow::Borrowed(OTHER) };
         self.errors
             .entry(code)
             .and_modify(|known| known.count += error.count)
@@ -162,13 +162,13 @@ impl BenchRecorder {
 }
 
 /// The recorders of a run. Workers are spread over a few of them, so that a lock is almost never waited for.
-pub(super) struct Shards(Vec<Mutex<BenchRecorder>>);
+pub(super) struct RecorderShards(Vec<Mutex<BenchRecorder>>);
 
-impl Shards {
+impl RecorderShards {
     /// One recorder per processor.
-    pub(super) fn new() -> Shards {
+    pub(super) fn new() -> RecorderShards {
         let count = std::thread::available_parallelism().map_or(2, usize::from);
-        Shards((0..count).map(|_| Mutex::default()).collect())
+        RecorderShards((0..count).map(|_| Mutex::default()).collect())
     }
 
     /// The recorder of worker `worker`.
@@ -204,14 +204,17 @@ mod tests {
     }
 
     #[test]
-    fn latencies_keep_three_digits_from_a_microsecond_to_ten_minutes() {
+    fn latencies_have_three_significant_digits() {
         for exact_ns in [1_000_u64, 93_500, 180_000, 4_000_000, 59_999_000_000, HIGHEST_NS] {
             let mut latencies = Latencies::default();
             latencies.record(Duration::from_nanos(exact_ns));
-            let kept = latencies.histogram().value_at_quantile(0.5);
-            let error = kept.abs_diff(exact_ns) as f64 / exact_ns as f64;
+            let recorded = latencies.histogram().value_at_quantile(0.5);
+            let error = recorded.abs_diff(exact_ns) as f64 / exact_ns as f64;
             // The lowest values are exact to LOWEST_NS, the others to a thousandth.
-            assert!(error < 0.1 && (exact_ns < 65_000 || error < 0.001), "{exact_ns} as {kept}");
+            assert!(
+                error < 0.1 && (exact_ns < 65_000 || error < 0.001),
+                "{exact_ns} as {recorded}"
+            );
         }
         let mut latencies = Latencies::default();
         latencies.record(Duration::MAX);
@@ -220,10 +223,14 @@ mod tests {
 
     #[test]
     fn merging_shards_loses_nothing() {
-        let shards = Shards::new();
+        let shards = RecorderShards::new();
         for worker in 0..100_usize {
             shards.of(worker).succeeded(OpKind::Get, measured(worker as u64 + 1), 0, 100);
-            shards.of(worker).failed(OpKind::Put, true, OpFailure::answered("UNAVAILABLE", "x"));
+            shards.of(worker).failed(
+                OpKind::Put,
+                true,
+                OpFailure::from_response("UNAVAILABLE", "x"),
+            );
         }
         let all = shards.merged();
         let get = &all.ops[&OpKind::Get];
@@ -247,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_across_the_window_s_edge_counts_on_one_side_each() {
+    fn operation_across_window_edge_counts_on_one_side() {
         let mut recorder = BenchRecorder::default();
         let ends_in = Timing { is_measured: false, ..measured(1) };
         let starts_in = Timing { ended_in_window: false, ..measured(1) };
@@ -262,7 +269,7 @@ mod tests {
     fn error_codes_and_texts_are_bounded() {
         let mut recorder = BenchRecorder::default();
         for code in 0..1000 {
-            let failure = OpFailure::answered(format!("CODE_{code}"), "x".repeat(5000));
+            let failure = OpFailure::from_response(format!("CODE_{code}"), "x".repeat(5000));
             recorder.failed(OpKind::Get, true, failure);
         }
         assert_eq!(recorder.errors.len(), ERROR_CODES_MAX + 1);

@@ -260,13 +260,13 @@ mod tests {
             let kind = if micros % 10 == 0 { OpKind::Put } else { OpKind::Get };
             recorder.succeeded(kind, timing, u64::from(kind == OpKind::Put), 100);
         }
-        recorder.failed(OpKind::Put, true, OpFailure::answered("UNAVAILABLE", "no quorum"));
+        recorder.failed(OpKind::Put, true, OpFailure::from_response("UNAVAILABLE", "no quorum"));
         let measured = Measured { span: Duration::from_secs(2), scheduled: rate.map(|_| 1200) };
         BenchReport::new(&plan, &recorder, measured)
     }
 
     #[test]
-    fn figures_are_those_recorded() {
+    fn report_matches_recorded_values() {
         let report = report(None);
         let overall = &report.overall;
         assert_eq!((overall.count, overall.errors, overall.throughput), (1000, 1, 500.0));
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_loop_reports_both_latencies_and_what_was_not_sent() {
+    fn open_loop_reports_both_latencies_and_unsent_count() {
         let report = report(Some(600.0));
         assert_eq!(report.latency_kind, LatencyKind::Response);
         assert_eq!(report.open_loop, Some(OpenLoopReport { scheduled: 1200, unsent: 199 }));
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn the_json_keys_are_stable() {
+    fn report_json_keys_are_stable() {
         fn keys(value: &Value) -> Vec<&str> {
             value.as_object().unwrap().keys().map(String::as_str).collect()
         }
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_without_a_single_answer_has_a_report() {
+    fn run_without_responses_has_empty_report() {
         let target = BenchTarget::Grpc { storage: "127.0.0.1:6735".parse().unwrap() };
         let measured = Measured { span: Duration::ZERO, scheduled: None };
         let report = BenchReport::new(&BenchPlan::new(target), &BenchRecorder::default(), measured);

@@ -23,15 +23,15 @@ use tokio::{net::TcpStream, time::timeout};
 
 use super::{
     BenchError,
-    client::{BAD_RESPONSE, Client, OpFailure, OpReply, causes},
+    client::{BAD_RESPONSE, Client, OpFailure, OpReply, error_chain},
     plan::BenchPlan,
-    rest_api::{RestApi, answer_limit_bytes},
+    rest_api::{RestApi, response_limit_bytes},
     target::{BenchApi, RestBase},
     workload::BenchOperation,
 };
 
 /// How many connections are opened at the same time before a run.
-const OPENING_MAX: usize = 64;
+const CONCURRENT_CONNECTS_MAX: usize = 64;
 
 /// Opens one connection per worker.
 pub(super) async fn connect_all(
@@ -47,12 +47,12 @@ pub(super) async fn connect_all(
         authority: base.authority.clone(),
         host,
         api: RestApi { api, path_prefix: base.path_prefix.clone(), mode: plan.mode },
-        connect_limit: plan.timeout,
-        answer_limit_bytes: answer_limit_bytes(plan.value_size_bytes),
+        connect_timeout: plan.timeout,
+        response_limit_bytes: response_limit_bytes(plan.value_size_bytes),
     });
     stream::iter(0..plan.concurrency)
         .map(|_| RestClient::open(Arc::clone(&shared)))
-        .buffered(OPENING_MAX)
+        .buffered(CONCURRENT_CONNECTS_MAX)
         .try_collect()
         .await
 }
@@ -62,8 +62,8 @@ struct Shared {
     authority: String,
     host: HeaderValue,
     api: RestApi,
-    connect_limit: Duration,
-    answer_limit_bytes: usize,
+    connect_timeout: Duration,
+    response_limit_bytes: usize,
 }
 
 /// One worker's HTTP client.
@@ -100,9 +100,9 @@ impl Client for RestClient {
         let mut request = self.shared.api.request(op)?;
         request.headers_mut().insert(HOST, self.shared.host.clone());
         let mut connection = self.connection().await?;
-        let (status, body) = connection.exchange(request, self.shared.answer_limit_bytes).await?;
+        let (status, body) = connection.exchange(request, self.shared.response_limit_bytes).await?;
         self.connection = Some(connection);
-        self.shared.api.judge(op, status, &body)
+        self.shared.api.interpret(op, status, &body)
     }
 }
 
@@ -114,15 +114,16 @@ struct Connection {
 
 impl Connection {
     async fn open(shared: &Shared) -> Result<Connection, OpFailure> {
-        let stream = timeout(shared.connect_limit, TcpStream::connect(&shared.authority))
+        let stream = timeout(shared.connect_timeout, TcpStream::connect(&shared.authority))
             .await
             .map_err(|_| {
-                OpFailure::connection(format!("not connected in {:?}", shared.connect_limit))
+                OpFailure::connection(format!("not connected in {:?}", shared.connect_timeout))
             })?
             .map_err(OpFailure::connection)?;
         stream.set_nodelay(true).map_err(OpFailure::connection)?;
-        let (sender, driver) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| lost(&error))?;
+        let (sender, driver) = http1::handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| connection_failure(&error))?;
         Ok(Connection { sender, driver: Box::pin(driver) })
     }
 
@@ -140,8 +141,9 @@ impl Connection {
     ) -> Result<(StatusCode, Bytes), OpFailure> {
         let Connection { sender, driver } = self;
         let mut work = pin!(async move {
-            sender.ready().await.map_err(|error| lost(&error))?;
-            let response = sender.send_request(request).await.map_err(|error| lost(&error))?;
+            sender.ready().await.map_err(|error| connection_failure(&error))?;
+            let response =
+                sender.send_request(request).await.map_err(|error| connection_failure(&error))?;
             let status = response.status();
             Ok((status, read_body(response.into_body(), limit_bytes).await?))
         });
@@ -173,12 +175,12 @@ async fn read_body(body: Incoming, limit_bytes: usize) -> Result<Bytes, OpFailur
             let detail = format!("an answer of more than {limit_bytes} bytes");
             Err(OpFailure { code: BAD_RESPONSE.into(), detail, is_connection_lost: true })
         }
-        Err(error) => Err(OpFailure::connection(causes(&*error))),
+        Err(error) => Err(OpFailure::connection(error_chain(&*error))),
     }
 }
 
-fn lost(error: &hyper::Error) -> OpFailure {
-    OpFailure::connection(causes(error))
+fn connection_failure(error: &hyper::Error) -> OpFailure {
+    OpFailure::connection(error_chain(error))
 }
 
 #[cfg(test)]
@@ -206,11 +208,11 @@ mod tests {
             let mut requests = Vec::new();
             for script in scripts {
                 let (mut stream, _) = listener.accept().await.unwrap();
-                for answer in script {
+                for response in script {
                     let mut buffer = vec![0; 64 * 1024];
                     let read = stream.read(&mut buffer).await.unwrap();
                     requests.push(String::from_utf8_lossy(&buffer[..read]).into_owned());
-                    stream.write_all(answer.as_bytes()).await.unwrap();
+                    stream.write_all(response.as_bytes()).await.unwrap();
                 }
             }
             requests
@@ -218,7 +220,7 @@ mod tests {
         (address, serving)
     }
 
-    fn answer(status: &str, body: &str) -> String {
+    fn response(status: &str, body: &str) -> String {
         format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
     }
 
@@ -233,8 +235,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_follow_each_other_on_one_connection() {
-        let script = vec![answer("200 OK", "0123456789"), answer("404 Not Found", "{}")];
+    async fn requests_reuse_one_connection() {
+        let script = vec![response("200 OK", "0123456789"), response("404 Not Found", "{}")];
         let (address, serving) = scripted(vec![script]).await;
         let (mut client, mut workload) = client(address).await;
         assert_eq!(client.call(&workload.next()).await, Ok(OpReply { value_bytes: 10 }));
@@ -246,9 +248,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_closed_between_requests_is_replaced_without_an_error() {
+    async fn closed_connection_is_replaced_without_error() {
         let closing = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi";
-        let scripts = vec![vec![closing.to_owned()], vec![answer("200 OK", "hi")]];
+        let scripts = vec![vec![closing.to_owned()], vec![response("200 OK", "hi")]];
         let (address, serving) = scripted(scripts).await;
         let (mut client, mut workload) = client(address).await;
         for _ in 0..2 {
@@ -258,9 +260,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_broken_answer_is_an_error_and_the_next_request_connects_again() {
+    async fn truncated_response_fails_and_client_reconnects() {
         let half = "HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf".to_owned();
-        let (address, serving) = scripted(vec![vec![half], vec![answer("200 OK", "whole")]]).await;
+        let (address, serving) =
+            scripted(vec![vec![half], vec![response("200 OK", "whole")]]).await;
         let (mut client, mut workload) = client(address).await;
         let failure = client.call(&workload.next()).await.unwrap_err();
         assert_eq!((failure.code.as_ref(), failure.is_connection_lost), ("CONNECTION", true));
@@ -269,8 +272,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_is_gone_is_an_error_each_time() {
-        let (address, serving) = scripted(vec![vec![answer("200 OK", "hi")]]).await;
+    async fn every_request_fails_while_server_is_down() {
+        let (address, serving) = scripted(vec![vec![response("200 OK", "hi")]]).await;
         let (mut client, mut workload) = client(address).await;
         client.call(&workload.next()).await.unwrap();
         serving.await.unwrap();
@@ -281,8 +284,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_dropped_half_way_does_not_spoil_the_next() {
-        let scripts = vec![vec![String::new()], vec![answer("200 OK", "hi")]];
+    async fn cancelled_request_does_not_affect_next() {
+        let scripts = vec![vec![String::new()], vec![response("200 OK", "hi")]];
         let (address, serving) = scripted(scripts).await;
         let (mut client, mut workload) = client(address).await;
         let op = workload.next();
@@ -298,7 +301,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_in_many_parts_is_read_whole_and_an_endless_one_is_not() {
+    async fn chunked_response_is_read_up_to_limit() {
         let head = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
         let chunk = format!("1000\r\n{}\r\n", "x".repeat(0x1000));
         let parts = format!("{head}{}0\r\n\r\n", chunk.repeat(3));
@@ -312,7 +315,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connecting_to_nobody_names_the_address() {
+    async fn connect_error_names_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         drop(listener);

@@ -25,7 +25,7 @@ const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
 
 /// The largest answer that is read: the value as base64, and room for the rest or for an error's text.
-pub(super) fn answer_limit_bytes(value_size_bytes: usize) -> usize {
+pub(super) fn response_limit_bytes(value_size_bytes: usize) -> usize {
     value_size_bytes.saturating_mul(4) / 3 + 64 * 1024
 }
 
@@ -42,11 +42,11 @@ struct JsonObject<'a> {
     id: &'a str,
     value: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    position: Option<JsonPlace>,
+    position: Option<JsonPosition>,
 }
 
 #[derive(Clone, Copy, Serialize)]
-struct JsonPlace {
+struct JsonPosition {
     x: f64,
     y: f64,
 }
@@ -72,23 +72,23 @@ struct ProblemBody {
 impl RestApi {
     /// The request for one operation, without its `Host` header.
     pub(super) fn request(&self, op: &BenchOperation) -> Result<Request<Full<Bytes>>, OpFailure> {
-        let (method, path) = self.line(op);
+        let (method, path) = self.method_and_path(op);
         let mut request = Request::builder().method(method).uri(path);
         if let Some(mode) = self.mode {
             let mode = HeaderValue::from_static(mode.for_operation(op.kind));
             request = request.header("nomad-mode", mode);
         }
         let is_write = matches!(op.kind, OpKind::Put | OpKind::Update);
-        let place = op.at.filter(|_| is_write || op.kind == OpKind::Move);
-        let place = place.map(|(x, y)| JsonPlace { x, y });
+        let position = op.at.filter(|_| is_write || op.kind == OpKind::Move);
+        let position = position.map(|(x, y)| JsonPosition { x, y });
         let body = match self.api {
             _ if op.kind == OpKind::Move => {
                 request = request.header(CONTENT_TYPE, "application/json");
-                json(&place)?
+                json(&position)?
             }
             _ if !is_write => Bytes::new(),
             BenchApi::Objects => {
-                if let Some(JsonPlace { x, y }) = place {
+                if let Some(JsonPosition { x, y }) = position {
                     request = request.header("nomad-position", format!("{x},{y}"));
                 }
                 if op.kind == OpKind::Put {
@@ -100,14 +100,14 @@ impl RestApi {
             BenchApi::Storage => {
                 request = request.header(CONTENT_TYPE, "application/json");
                 let value = BASE64.encode(&op.value);
-                json(&JsonObject { id: &op.key, value, position: place })?
+                json(&JsonObject { id: &op.key, value, position })?
             }
         };
         let request = request.body(Full::new(body));
-        request.map_err(|error| OpFailure::answered(BAD_RESPONSE, error.to_string()))
+        request.map_err(|error| OpFailure::from_response(BAD_RESPONSE, error.to_string()))
     }
 
-    fn line(&self, op: &BenchOperation) -> (Method, String) {
+    fn method_and_path(&self, op: &BenchOperation) -> (Method, String) {
         let id = utf8_percent_encode(&op.key, ESCAPED);
         let (x, y) = op.at.unwrap_or_default();
         let (method, path) = match (self.api, op.kind) {
@@ -129,7 +129,7 @@ impl RestApi {
     }
 
     /// What an answer means for its operation.
-    pub(super) fn judge(
+    pub(super) fn interpret(
         &self,
         op: &BenchOperation,
         status: StatusCode,
@@ -156,23 +156,23 @@ impl RestApi {
 
 fn json(body: &impl Serialize) -> Result<Bytes, OpFailure> {
     let json = serde_json::to_vec(body);
-    json.map(Bytes::from).map_err(|error| OpFailure::answered(BAD_RESPONSE, error.to_string()))
+    json.map(Bytes::from).map_err(|error| OpFailure::from_response(BAD_RESPONSE, error.to_string()))
 }
 
 fn parse<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, OpFailure> {
     serde_json::from_slice(body).map_err(|error| {
         let text = String::from_utf8_lossy(body);
-        OpFailure::answered(BAD_RESPONSE, format!("{error} in answer {text:?}"))
+        OpFailure::from_response(BAD_RESPONSE, format!("{error} in answer {text:?}"))
     })
 }
 
 /// The node's error code, or the bare status of an answer that has none.
 fn problem(status: StatusCode, body: &Bytes) -> OpFailure {
     match serde_json::from_slice::<ProblemBody>(body) {
-        Ok(problem) => OpFailure::answered(problem.code, problem.detail),
+        Ok(problem) => OpFailure::from_response(problem.code, problem.detail),
         Err(_) => {
             let text = String::from_utf8_lossy(body).into_owned();
-            OpFailure::answered(format!("HTTP_{}", status.as_u16()), text)
+            OpFailure::from_response(format!("HTTP_{}", status.as_u16()), text)
         }
     }
 }
@@ -195,7 +195,7 @@ mod tests {
         workload::{ValuePool, Workload},
     };
 
-    fn rest(api: BenchApi, mode: Option<Mode>) -> RestApi {
+    fn rest_api(api: BenchApi, mode: Option<Mode>) -> RestApi {
         RestApi { api, path_prefix: "/edge".to_owned(), mode }
     }
 
@@ -211,9 +211,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_objects_api_sends_raw_bytes_and_creates_conditionally() {
+    async fn objects_api_sends_raw_bytes_and_creates_conditionally() {
         let path = "/edge/nomad/v1/objects/a%20b%2F%C3%BC:k000000007";
-        let rest = rest(BenchApi::Objects, Some(Mode::Parallel));
+        let api = rest_api(BenchApi::Objects, Some(Mode::Parallel));
         let cases = [
             (OpKind::Get, Method::GET, None, "parallel"),
             (OpKind::Put, Method::PUT, Some("*"), "safe"),
@@ -222,7 +222,7 @@ mod tests {
         ];
         for (kind, method, condition, mode) in cases {
             let op = op(kind);
-            let request = rest.request(&op).unwrap();
+            let request = api.request(&op).unwrap();
             assert_eq!((request.method(), request.uri().to_string().as_str()), (&method, path));
             assert_eq!(text(&request, "if-none-match"), condition);
             assert_eq!(text(&request, "nomad-mode"), Some(mode));
@@ -232,8 +232,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_storage_api_sends_json_with_base64() {
-        let rest = rest(BenchApi::Storage, None);
+    async fn storage_api_sends_json_with_base64() {
+        let api = rest_api(BenchApi::Storage, None);
         let id = "a%20b%2F%C3%BC:k000000007";
         let cases = [
             (OpKind::Get, Method::GET, format!("/edge/nomad/storage/get/{id}")),
@@ -243,7 +243,7 @@ mod tests {
         ];
         for (kind, method, path) in cases {
             let op = op(kind);
-            let request = rest.request(&op).unwrap();
+            let request = api.request(&op).unwrap();
             assert_eq!((request.method(), request.uri().to_string()), (&method, path));
             assert_eq!(text(&request, "nomad-mode"), None);
             let body = request.into_body().collect().await.unwrap().to_bytes();
@@ -257,12 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn answers_mean_what_the_contract_says() {
-        let (objects, storage) = (rest(BenchApi::Objects, None), rest(BenchApi::Storage, None));
+    fn responses_map_to_outcomes_per_contract() {
+        let (objects, storage) =
+            (rest_api(BenchApi::Objects, None), rest_api(BenchApi::Storage, None));
         let ok = |value_bytes| Ok(OpReply { value_bytes });
         let judge = |api: &RestApi, kind, status: u16, body: &'static str| {
             let status = StatusCode::from_u16(status).unwrap();
-            api.judge(&op(kind), status, &Bytes::from_static(body.as_bytes()))
+            api.interpret(&op(kind), status, &Bytes::from_static(body.as_bytes()))
                 .map_err(|failure| failure.code.into_owned())
         };
         assert_eq!(judge(&objects, OpKind::Get, 200, "12345"), ok(5));
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_length_of_a_value_is_read_from_its_base64() {
+    fn decoded_len_matches_base64_input() {
         for length in 0..20 {
             let text = BASE64.encode(vec![1; length]);
             assert_eq!(decoded_len(&text), length as u64);

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use http::Uri;
 use serde::Serialize;
 
-use super::problem::PlanProblem;
+use super::problem::PlanError;
 use nomad_core::model::address::is_host_and_port;
 
 /// Which of the two REST APIs carries the load.
@@ -37,11 +37,11 @@ impl RestBase {
 }
 
 impl FromStr for RestBase {
-    type Err = PlanProblem;
+    type Err = PlanError;
 
-    fn from_str(url: &str) -> Result<RestBase, PlanProblem> {
+    fn from_str(url: &str) -> Result<RestBase, PlanError> {
         let refuse =
-            |reason: &str| PlanProblem::Url { url: url.to_owned(), reason: reason.to_owned() };
+            |reason: &str| PlanError::Url { url: url.to_owned(), reason: reason.to_owned() };
         let uri: Uri = url.parse().map_err(|error| refuse(&format!("{error}")))?;
         match uri.scheme_str() {
             Some("http") => {}
@@ -68,12 +68,12 @@ impl fmt::Display for RestBase {
 pub struct StorageAddress(pub(super) String);
 
 impl FromStr for StorageAddress {
-    type Err = PlanProblem;
+    type Err = PlanError;
 
-    fn from_str(text: &str) -> Result<StorageAddress, PlanProblem> {
+    fn from_str(text: &str) -> Result<StorageAddress, PlanError> {
         match is_host_and_port(text) {
             true => Ok(StorageAddress(text.to_owned())),
-            false => Err(PlanProblem::Address(text.to_owned())),
+            false => Err(PlanError::Address(text.to_owned())),
         }
     }
 }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rest_base_keeps_its_path_and_gets_the_default_port() {
+    fn rest_base_preserves_path_and_defaults_port() {
         let cases = [
             ("http://127.0.0.1:8080", "127.0.0.1:8080", ""),
             ("http://127.0.0.1:8080/", "127.0.0.1:8080", ""),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_storage_address_is_host_and_port() {
+    fn storage_address_requires_host_and_port() {
         for text in ["127.0.0.1:6735", "node-0:1", "[::1]:6735"] {
             assert_eq!(text.parse::<StorageAddress>().unwrap().to_string(), text);
         }

@@ -58,7 +58,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(10);
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_gets_the_whole_limit_from_its_own_start() {
+    async fn timeout_counts_from_each_request_start() {
         let mut watchdog = Watchdog::new(LIMIT);
         let begin = clock::now();
         for _ in 0..3 {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_watchdog_that_fired_watches_the_next_request() {
+    async fn watchdog_is_reusable_after_firing() {
         let mut watchdog = Watchdog::new(LIMIT);
         assert_eq!(watchdog.watch(clock::now(), pending::<()>()).await, None);
         let started = clock::now();

@@ -21,13 +21,13 @@ use super::{
     drive::Window,
     mix::OpKind,
     pacer::Timetable,
-    record::{Shards, Timing},
+    record::{RecorderShards, Timing},
     watchdog::Watchdog,
     workload::{BenchOperation, Workload},
 };
 
 /// How long a worker waits after it lost its connection, so that a node that is gone is not asked in a busy loop.
-const LOST_CONNECTION_PAUSE: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// Requests of the timetable's last moments may start this much after the end.
 const END_GRACE: Duration = Duration::from_millis(10);
 
@@ -57,7 +57,7 @@ pub(super) struct BenchWorker<C> {
     pub id: usize,
     client: C,
     workload: Workload,
-    shards: Arc<Shards>,
+    shards: Arc<RecorderShards>,
     watchdog: Watchdog,
     timeout: Duration,
 }
@@ -67,7 +67,7 @@ impl<C: Client> BenchWorker<C> {
         id: usize,
         client: C,
         workload: Workload,
-        shards: Arc<Shards>,
+        shards: Arc<RecorderShards>,
         timeout: Duration,
     ) -> BenchWorker<C> {
         BenchWorker { id, client, workload, shards, watchdog: Watchdog::new(timeout), timeout }
@@ -121,7 +121,7 @@ impl<C: Client> BenchWorker<C> {
             }
             let mut op = self.workload.fill(OpKind::Put, index);
             let mut result = self.send(&op, clock::now()).await;
-            if result.as_ref().is_err_and(is_already_there) {
+            if result.as_ref().is_err_and(is_already_exists) {
                 op = self.workload.fill(OpKind::Update, index);
                 result = self.send(&op, clock::now()).await;
             }
@@ -134,8 +134,8 @@ impl<C: Client> BenchWorker<C> {
     }
 
     async fn send(&mut self, op: &BenchOperation, started: Instant) -> Result<OpReply, OpFailure> {
-        let answer = self.watchdog.watch(started, self.client.call(op)).await;
-        answer.unwrap_or_else(|| {
+        let result = self.watchdog.watch(started, self.client.call(op)).await;
+        result.unwrap_or_else(|| {
             let detail =
                 format!("no answer to {} {:?} in {:?}", op.kind.name(), op.key, self.timeout);
             Err(OpFailure { code: Cow::Borrowed(TIMEOUT), detail, is_connection_lost: false })
@@ -170,7 +170,7 @@ impl<C: Client> BenchWorker<C> {
                 let is_connection_lost = failure.is_connection_lost;
                 self.shards.of(self.id).failed(op.kind, is_measured, failure);
                 if is_connection_lost {
-                    sleep(LOST_CONNECTION_PAUSE).await;
+                    sleep(RECONNECT_DELAY).await;
                 }
             }
         }
@@ -178,6 +178,6 @@ impl<C: Client> BenchWorker<C> {
 }
 
 /// A create over REST is refused with either code, depending on the API.
-fn is_already_there(failure: &OpFailure) -> bool {
+fn is_already_exists(failure: &OpFailure) -> bool {
     failure.code == "ALREADY_EXISTS" || failure.code == "FAILED_PRECONDITION"
 }

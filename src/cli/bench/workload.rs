@@ -12,7 +12,7 @@ use super::{
 };
 
 /// How many of its own objects a worker remembers for deletion.
-const REMEMBERED_MAX: usize = 1024;
+const DELETABLE_MAX: usize = 1024;
 /// Values are cut from a pool of this many random bytes more than one value needs.
 const POOL_EXTRA_BYTES: usize = 64 * 1024;
 
@@ -34,7 +34,7 @@ pub(super) struct BenchOperation {
 }
 
 /// How large a part of each side of the world `within` asks about.
-const ASKED_PART: f64 = 0.1;
+const QUERY_SIDE_FRACTION: f64 = 0.1;
 
 /// Random bytes that all values are cut from, so that no two values are alike and none is computed while measuring.
 #[derive(Debug, Clone)]
@@ -111,7 +111,7 @@ impl Workload {
     /// Learns that `op` succeeded, so that what it created can be deleted.
     pub(super) fn succeeded(&mut self, op: &BenchOperation) {
         if op.kind == OpKind::Put && self.mix.delete > 0 {
-            if self.deletable.len() == REMEMBERED_MAX {
+            if self.deletable.len() == DELETABLE_MAX {
                 self.deletable.pop_front();
             }
             self.deletable.push_back(op.own);
@@ -133,15 +133,15 @@ impl Workload {
             OpKind::Put | OpKind::Update => self.values.cut(self.rng.next_u64()),
             _ => Bytes::new(),
         };
-        let has_place = match kind {
+        let has_position = match kind {
             OpKind::Get | OpKind::Delete => false,
-            OpKind::Put | OpKind::Update => self.mix.needs_places(),
+            OpKind::Put | OpKind::Update => self.mix.needs_positions(),
             OpKind::Move | OpKind::Nearby | OpKind::Within => true,
         };
         let (width, height) = self.world;
-        let at = has_place
+        let at = has_position
             .then(|| (self.rng.random_range(0.0..=width), self.rng.random_range(0.0..=height)));
-        let size = (ASKED_PART * width, ASKED_PART * height);
+        let size = (QUERY_SIDE_FRACTION * width, QUERY_SIDE_FRACTION * height);
         BenchOperation { kind, key, value, at, size, own }
     }
 }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_and_worker_give_the_same_operations() {
+    fn same_seed_and_worker_give_same_operations() {
         let plan = plan("get=5,put=3,update=2");
         let (mut one, mut two) = (workload(&plan, 3), workload(&plan, 3));
         let mut other = workload(&plan, 4);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_never_repeats_a_key_of_any_worker_or_of_the_key_space() {
+    fn put_keys_are_unique_across_workers() {
         let plan = plan("get=1,put=1,update=1");
         let (mut created, mut shared) = (BTreeSet::new(), BTreeSet::new());
         for worker in 0..8 {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delete_takes_what_was_put_and_only_once() {
+    fn delete_targets_each_created_key_once() {
         let plan = plan("put=1,delete=1");
         let mut workload = workload(&plan, 0);
         let mut present = BTreeSet::new();
@@ -218,18 +218,18 @@ mod tests {
     }
 
     #[test]
-    fn what_a_worker_remembers_is_bounded() {
+    fn deletable_keys_are_bounded() {
         let plan = plan("put=1000,delete=1");
         let mut workload = workload(&plan, 0);
         for _ in 0..5000 {
             let op = workload.next();
             workload.succeeded(&op);
         }
-        assert_eq!(workload.deletable.len(), REMEMBERED_MAX);
+        assert_eq!(workload.deletable.len(), DELETABLE_MAX);
     }
 
     #[test]
-    fn values_have_the_size_of_the_plan_and_differ() {
+    fn values_have_planned_size_and_differ() {
         let plan = BenchPlan { value_size_bytes: 100, ..plan("put=1") };
         let mut workload = workload(&plan, 0);
         let mut seen = BTreeMap::new();

@@ -17,53 +17,53 @@ use crate::{
 };
 
 /// What a request was: its method and path, its headers as `name: value`, its body.
-type Asked = (String, Vec<String>, Vec<u8>);
+type RecordedRequest = (String, Vec<String>, Vec<u8>);
 
 /// A node that gives every request the same answer.
-struct Node {
-    rest: Rest,
-    asked: Arc<Mutex<Vec<Asked>>>,
+struct MockNode {
+    client: ApiClient,
+    requests: Arc<Mutex<Vec<RecordedRequest>>>,
     server: JoinHandle<()>,
 }
 
-impl Drop for Node {
+impl Drop for MockNode {
     fn drop(&mut self) {
         self.server.abort();
     }
 }
 
-impl Node {
-    async fn answering(status: u16, headers: &[(&str, &str)], body: &str) -> Self {
-        let mut answer = Response::new(Bytes::from(body.to_owned()));
-        *answer.status_mut() = StatusCode::from_u16(status).unwrap();
+impl MockNode {
+    async fn responding(status: u16, headers: &[(&str, &str)], body: &str) -> Self {
+        let mut response = Response::new(Bytes::from(body.to_owned()));
+        *response.status_mut() = StatusCode::from_u16(status).unwrap();
         for (name, value) in headers {
             let name: HeaderName = name.parse().unwrap();
-            answer.headers_mut().insert(name, value.parse().unwrap());
+            response.headers_mut().insert(name, value.parse().unwrap());
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let remembered = Arc::clone(&asked);
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let remembered = Arc::clone(&requests);
         let server = tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                let (answer, asked) = (answer.clone(), Arc::clone(&remembered));
+                let (response, requests) = (response.clone(), Arc::clone(&remembered));
                 let service = service_fn(move |request| {
-                    let (answer, asked) = (answer.clone(), Arc::clone(&asked));
+                    let (response, requests) = (response.clone(), Arc::clone(&requests));
                     async move {
-                        asked.lock().await.push(read(request).await);
-                        Ok::<_, Infallible>(answer.map(Full::new))
+                        requests.lock().await.push(read(request).await);
+                        Ok::<_, Infallible>(response.map(Full::new))
                     }
                 });
                 tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
             }
         });
-        let rest = Rest::new(base, std::time::Duration::from_secs(30));
-        Self { rest, asked, server }
+        let client = ApiClient::new(base, std::time::Duration::from_secs(30));
+        Self { client, requests, server }
     }
 
     /// Runs a command line, and returns what it printed and what it asked.
-    async fn run(&self, line: &[&str]) -> (Result<String, CliError>, Vec<Asked>) {
+    async fn run(&self, line: &[&str]) -> (Result<String, CliError>, Vec<RecordedRequest>) {
         let matches = help::command().get_matches_from([&["nomad"], line].concat());
         let written = RefCell::new(Vec::new());
         let write = |bytes: &[u8]| {
@@ -71,20 +71,20 @@ impl Node {
             Ok(())
         };
         let done = match Cli::from_arg_matches(&matches).unwrap().command {
-            Command::Put(args) => put(&self.rest, &args).await,
-            Command::Update(args) => update(&self.rest, &args).await,
-            Command::Get(args) => get(&self.rest, &args, write).await.map(|()| written.take()),
+            Command::Put(args) => put(&self.client, &args).await,
+            Command::Update(args) => update(&self.client, &args).await,
+            Command::Get(args) => get(&self.client, &args, write).await.map(|()| written.take()),
             Command::Delete(args) => {
-                delete(&self.rest, &args, write).await.map(|()| written.take())
+                delete(&self.client, &args, write).await.map(|()| written.take())
             }
             other => panic!("{other:?}"),
         };
         let printed = done.map(|bytes| String::from_utf8(bytes).unwrap());
-        (printed, std::mem::take(&mut *self.asked.lock().await))
+        (printed, std::mem::take(&mut *self.requests.lock().await))
     }
 }
 
-async fn read(request: Request<Incoming>) -> Asked {
+async fn read(request: Request<Incoming>) -> RecordedRequest {
     let line = format!("{} {}", request.method(), request.uri());
     let shown =
         |(name, value): (&HeaderName, &HeaderValue)| format!("{name}: {}", value.to_str().unwrap());
@@ -93,38 +93,41 @@ async fn read(request: Request<Incoming>) -> Asked {
     (line, headers, body)
 }
 
-fn has(asked: &Asked, header: &str) -> bool {
-    asked.1.iter().any(|own| own == header)
+fn has_header(request: &RecordedRequest, header: &str) -> bool {
+    request.1.iter().any(|own| own == header)
 }
 
 #[tokio::test]
-async fn put_creates_with_all_that_the_flags_say() {
+async fn put_sends_all_flags_as_headers() {
     let headers = [("etag", "\"v-1\""), ("nomad-durability", "quorum")];
-    let node = Node::answering(201, &headers, "").await;
+    let node = MockNode::responding(201, &headers, "").await;
     let line = "put a/b {} --ttl 1h --content-type application/json --mode safe";
-    let (printed, asked) = node.run(&line.split(' ').collect::<Vec<_>>()).await;
+    let (printed, requests) = node.run(&line.split(' ').collect::<Vec<_>>()).await;
     assert_eq!(printed.unwrap(), "created a/b, version v-1, durable: quorum\n");
-    let [asked] = &asked[..] else { panic!("{asked:?}") };
-    assert_eq!((&*asked.0, &*asked.2), ("PUT /nomad/v1/objects/a%2Fb", &b"{}"[..]));
+    let [requests] = &requests[..] else { panic!("{requests:?}") };
+    assert_eq!((&*requests.0, &*requests.2), ("PUT /nomad/v1/objects/a%2Fb", &b"{}"[..]));
     for header in [
         "if-none-match: *",
         "nomad-ttl: 3600",
         "content-type: application/json",
         "nomad-mode: safe",
     ] {
-        assert!(has(asked, header), "{header} in {asked:?}");
+        assert!(has_header(requests, header), "{header} in {requests:?}");
     }
-    let (printed, asked) =
+    let (printed, requests) =
         node.run(&["put", "a", "-1", "--expires", "99", "--output", "json"]).await;
     let document: Value = serde_json::from_str(&printed.unwrap()).unwrap();
     assert_eq!((&document["id"], &document["version"]), (&json!("a"), &json!("v-1")));
-    assert!(has(&asked[0], "nomad-expires: 99") && asked[0].2 == b"-1", "{asked:?}");
+    assert!(
+        has_header(&requests[0], "nomad-expires: 99") && requests[0].2 == b"-1",
+        "{requests:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_condition_that_does_not_hold_says_what_to_do_instead() {
+async fn failed_precondition_suggests_alternative_command() {
     let problem = r#"{"detail":"it holds not","code":"FAILED_PRECONDITION","requestId":"4bf9"}"#;
-    let node = Node::answering(412, &[], problem).await;
+    let node = MockNode::responding(412, &[], problem).await;
     let cases: [(&[&str], &str); 4] = [
         (&["put", "a", "x"], "nomad update replaces it"),
         (&["update", "a", "x"], "nomad put creates it"),
@@ -132,7 +135,7 @@ async fn a_condition_that_does_not_hold_says_what_to_do_instead() {
         (&["delete", "a", "--if-version", "v-1"], "(FAILED_PRECONDITION, request 4bf9)"),
     ];
     for (line, end) in cases {
-        let (printed, asked) = node.run(line).await;
+        let (printed, requests) = node.run(line).await;
         let error = printed.unwrap_err().to_string();
         assert!(error.starts_with(&format!("cannot {} \"a\": it holds not", line[0])), "{error}");
         assert!(error.ends_with(end), "{error}");
@@ -141,54 +144,57 @@ async fn a_condition_that_does_not_hold_says_what_to_do_instead() {
             [_, _, "x"] => "if-match: *",
             _ => "if-match: \"v-1\"",
         };
-        assert!(has(&asked[0], condition), "{asked:?}");
+        assert!(has_header(&requests[0], condition), "{requests:?}");
     }
 }
 
 #[tokio::test]
-async fn several_objects_are_read_and_deleted_in_their_order() {
+async fn multiple_objects_are_read_and_deleted_in_order() {
     let listing = r#"{"items":[{"id":"a"},{"id":"b"}],"next":null}"#;
-    let node = Node::answering(200, &[], listing).await;
-    let (printed, asked) = node.run(&["get", "x", "y"]).await;
+    let node = MockNode::responding(200, &[], listing).await;
+    let (printed, requests) = node.run(&["get", "x", "y"]).await;
     assert_eq!(printed.unwrap(), listing.repeat(2));
-    assert_eq!(asked.len(), 2);
-    let (printed, asked) = node.run(&["delete", "--prefix", "&", "--yes"]).await;
+    assert_eq!(requests.len(), 2);
+    let (printed, requests) = node.run(&["delete", "--prefix", "&", "--yes"]).await;
     assert_eq!(printed.unwrap(), "deleted a\ndeleted b\n");
-    assert_eq!(asked[0].0, "GET /nomad/v1/objects?prefix=%26");
-    let mut deleted: Vec<_> = asked[1..].iter().map(|(line, ..)| line.as_str()).collect();
+    assert_eq!(requests[0].0, "GET /nomad/v1/objects?prefix=%26");
+    let mut deleted: Vec<_> = requests[1..].iter().map(|(line, ..)| line.as_str()).collect();
     deleted.sort_unstable();
     assert_eq!(deleted, ["DELETE /nomad/v1/objects/a", "DELETE /nomad/v1/objects/b"]);
-    let (refused, asked) = node.run(&["delete", "x", "y", "--if-version", "v-1"]).await;
-    assert!(matches!(refused, Err(CliError::VersionOfSeveral)) && asked.is_empty(), "{refused:?}");
+    let (refused, requests) = node.run(&["delete", "x", "y", "--if-version", "v-1"]).await;
+    assert!(
+        matches!(refused, Err(CliError::VersionWithMultipleIds)) && requests.is_empty(),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test]
-async fn an_error_has_the_exit_code_of_what_happened() {
+async fn http_status_maps_to_exit_code() {
     for (status, code) in
         [(400, 1), (404, 3), (409, 3), (412, 3), (429, 4), (500, 1), (503, 4), (504, 4)]
     {
-        let node = Node::answering(status, &[], "").await;
+        let node = MockNode::responding(status, &[], "").await;
         let (refused, _) = node.run(&["get", "a"]).await;
         assert_eq!(refused.unwrap_err().exit_code(), code.into(), "{status}");
     }
-    let node = Node::answering(404, &[], "").await;
-    let (refused, asked) = node.run(&["get", "a", "b"]).await;
+    let node = MockNode::responding(404, &[], "").await;
+    let (refused, requests) = node.run(&["get", "a", "b"]).await;
     assert_eq!(refused.unwrap_err().to_string(), "2 of 2 objects are not there");
-    assert_eq!(asked.len(), 2);
+    assert_eq!(requests.len(), 2);
 }
 
 #[tokio::test]
-async fn get_gives_the_bytes_or_the_object() {
-    let node = Node::answering(200, &[], r#"{"id":"a","creationTime":7}"#).await;
-    let (printed, asked) = node.run(&["get", "a", "--mode", "parallel"]).await;
+async fn get_prints_raw_bytes_or_json() {
+    let node = MockNode::responding(200, &[], r#"{"id":"a","creationTime":7}"#).await;
+    let (printed, requests) = node.run(&["get", "a", "--mode", "parallel"]).await;
     assert_eq!(printed.unwrap(), r#"{"id":"a","creationTime":7}"#);
-    assert!(has(&asked[0], "nomad-mode: parallel"), "{asked:?}");
-    let (printed, asked) = node.run(&["get", "a", "--output", "json"]).await;
+    assert!(has_header(&requests[0], "nomad-mode: parallel"), "{requests:?}");
+    let (printed, requests) = node.run(&["get", "a", "--output", "json"]).await;
     let document: Value = serde_json::from_str(&printed.unwrap()).unwrap();
     // What is empty may be absent in the node's answer, but not in ours.
     let whole = json!({"id": "a", "creationTime": 7, "lastModified": 0, "ttl": 0, "value": ""});
     assert_eq!(document, whole);
-    assert_eq!(asked[0].0, "GET /nomad/storage/get/a");
+    assert_eq!(requests[0].0, "GET /nomad/storage/get/a");
     for (line, paths) in [
         (
             &["get", "a", "--output", "json", "--mode", "safe"][..],
@@ -200,32 +206,32 @@ async fn get_gives_the_bytes_or_the_object() {
             &["/nomad/v1/status", "/nomad/group-storage/fast-get/health"],
         ),
     ] {
-        let (_, asked) = node.run(line).await;
-        let asked: Vec<_> =
-            asked.iter().map(|(line, ..)| line.trim_start_matches("GET ")).collect();
-        assert_eq!(asked, paths, "{line:?}");
+        let (_, requests) = node.run(line).await;
+        let requests: Vec<_> =
+            requests.iter().map(|(line, ..)| line.trim_start_matches("GET ")).collect();
+        assert_eq!(requests, paths, "{line:?}");
     }
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_there_or_is_none_is_named() {
-    let node = Node::answering(200, &[], "<html>").await;
+async fn unreachable_or_foreign_server_is_named_in_error() {
+    let node = MockNode::responding(200, &[], "<html>").await;
     let (printed, _) = node.run(&["get", "a", "--output", "json"]).await;
     let error = printed.unwrap_err().to_string();
     assert!(error.contains("/nomad/storage/get/a is not that of a nomad node"), "{error}");
     // A port that was just given up: nobody listens there.
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
     let base = format!("http://127.0.0.1:{port}").parse().unwrap();
-    let nobody = Rest::new(base, std::time::Duration::from_secs(30));
+    let nobody = ApiClient::new(base, std::time::Duration::from_secs(30));
     let error = nobody.send(CliRequest::get("/", "look")).await.unwrap_err().to_string();
     assert!(error.contains(&format!("127.0.0.1:{port}")) && error.contains("refused"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_does_not_come_is_not_waited_for_for_ever() {
+async fn request_times_out_without_response() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
-    let silent = Rest::new(base, std::time::Duration::from_secs(10));
+    let silent = ApiClient::new(base, std::time::Duration::from_secs(10));
     let error = silent.send(CliRequest::get("/", "look")).await.unwrap_err().to_string();
     assert!(error.contains("within 10s"), "{error}");
 }

@@ -13,7 +13,7 @@ use std::{
 use serde_json::Value;
 
 use self::{
-    follow::HeldSteps,
+    follow::StepBuffer,
     step::{TracePage, TraceStep},
 };
 use super::{
@@ -21,29 +21,29 @@ use super::{
     error::CliError,
     objects::pretty,
     output,
-    rest::{CliRequest, Rest},
+    rest::{ApiClient, CliRequest},
     status::StatusPage,
 };
 use nomad_ports::{Clock as _, SystemClock};
 
 const PATH: &str = "/nomad/debug/trace";
 /// How long the node may hold back an answer that has nothing to tell yet.
-const WAIT: Duration = Duration::from_secs(1);
+const LONG_POLL_WAIT: Duration = Duration::from_secs(1);
 /// How many steps are taken at once while following.
 const FOLLOWED_MAX: u32 = 1000;
 
 /// Runs `nomad trace`.
-pub(super) async fn run(rest: &Rest, args: &TraceArgs) -> Result<(), CliError> {
+pub(super) async fn run(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
     if args.follow {
-        return follow(rest, args).await;
+        return follow(client, args).await;
     }
-    let answer = rest.send(ask(&args.only, args.limit, None)).await?;
+    let response = client.send(trace_request(&args.only, args.limit, None)).await?;
     output::write(&match args.output {
-        Output::Json => pretty(&answer.json::<Value>()?),
+        Output::Json => pretty(&response.json::<Value>()?),
         Output::Text => {
-            let mut steps = answer.json::<TracePage>()?.steps();
+            let mut steps = response.json::<TracePage>()?.steps();
             if args.only.request.is_some() {
-                steps.extend(steps_of_members(rest, args).await);
+                steps.extend(fetch_member_steps(client, args).await);
             }
             if steps.is_empty() {
                 let hint =
@@ -56,18 +56,21 @@ pub(super) async fn run(rest: &Rest, args: &TraceArgs) -> Result<(), CliError> {
 }
 
 /// What the other members of the node's group recorded of a request. Those that do not answer are named.
-async fn steps_of_members(rest: &Rest, args: &TraceArgs) -> Vec<TraceStep> {
-    let status = rest.send(CliRequest::get("/nomad/v1/status", "show the members")).await;
-    let Ok(status) = status.and_then(|answer| answer.json::<StatusPage>()) else {
+async fn fetch_member_steps(client: &ApiClient, args: &TraceArgs) -> Vec<TraceStep> {
+    let status = client.send(CliRequest::get("/nomad/v1/status", "show the members")).await;
+    let Ok(status) = status.and_then(|response| response.json::<StatusPage>()) else {
         return Vec::new();
     };
     let others = status.members.iter().filter(|member| member.node_id != status.node_id);
-    let asked = others.map(async |member| {
+    let fetches = others.map(async |member| {
         let tail = member.node_id.get(member.node_id.len().saturating_sub(6)..).unwrap_or_default();
         let name = member.name.as_deref().unwrap_or(tail);
         let found = async {
-            let answer = rest.to(&member.rest).send(ask(&args.only, args.limit, None)).await?;
-            answer.json::<TracePage>()
+            let response = client
+                .with_authority(&member.rest)
+                .send(trace_request(&args.only, args.limit, None))
+                .await?;
+            response.json::<TracePage>()
         };
         match found.await {
             Ok(page) => page
@@ -81,25 +84,26 @@ async fn steps_of_members(rest: &Rest, args: &TraceArgs) -> Vec<TraceStep> {
             }
         }
     });
-    futures::future::join_all(asked).await.concat()
+    futures::future::join_all(fetches).await.concat()
 }
 
 /// Shows the last steps, then what happens, until the process is told to end.
-async fn follow(rest: &Rest, args: &TraceArgs) -> Result<(), CliError> {
+async fn follow(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
     let clock = SystemClock::new();
-    let (mut held, mut after) = (HeldSteps::default(), None);
+    let (mut buffer, mut after) = (StepBuffer::default(), None);
     loop {
         let limit = if after.is_none() { args.limit } else { FOLLOWED_MAX };
-        let answer = rest.send_held(ask(&args.only, limit, after), WAIT).await?;
-        let page: TracePage = answer.json()?;
+        let response =
+            client.send_long_poll(trace_request(&args.only, limit, after), LONG_POLL_WAIT).await?;
+        let page: TracePage = response.json()?;
         let is_first = after.is_none();
         after = page.next.or(after).or(Some(0));
         let now = clock.monotonic();
         output::write(&match (args.output, is_first) {
-            (Output::Json, _) => lines(&mut held, &page),
+            (Output::Json, _) => lines(&mut buffer, &page),
             // What is there when it begins is shown at once, however whole it is.
-            (Output::Text, true) => spaced(&held.flush(now, page.steps())),
-            (Output::Text, false) => spaced(&held.step(now, page.steps())),
+            (Output::Text, true) => spaced(&buffer.flush(now, page.steps())),
+            (Output::Text, false) => spaced(&buffer.step(now, page.steps())),
         })?;
     }
 }
@@ -111,9 +115,9 @@ fn spaced(steps: &[TraceStep]) -> Vec<u8> {
 }
 
 /// The records that are new, one a line.
-fn lines(held: &mut HeldSteps, page: &TracePage) -> Vec<u8> {
+fn lines(buffer: &mut StepBuffer, page: &TracePage) -> Vec<u8> {
     let is_new = |record: &&Value| {
-        record.get("seq").and_then(Value::as_u64).is_none_or(|seq| held.take(seq))
+        record.get("seq").and_then(Value::as_u64).is_none_or(|seq| buffer.mark_seen(seq))
     };
     page.records
         .iter()
@@ -122,8 +126,8 @@ fn lines(held: &mut HeldSteps, page: &TracePage) -> Vec<u8> {
         .collect()
 }
 
-fn ask(only: &TraceFilter, limit: u32, after: Option<u64>) -> CliRequest {
-    let wait = after.map(|_| WAIT.as_secs().to_string());
+fn trace_request(only: &TraceFilter, limit: u32, after: Option<u64>) -> CliRequest {
+    let wait = after.map(|_| LONG_POLL_WAIT.as_secs().to_string());
     CliRequest::get(PATH, "show what was recorded").query([
         ("object", only.object.clone()),
         ("request", only.request.clone()),
@@ -141,11 +145,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn followed_records_are_written_once_each() {
+    fn followed_records_are_written_once() {
         let page: TracePage =
             serde_json::from_str(r#"{"steps":[{"seq":1},{"seq":2}],"next":2}"#).unwrap();
-        let mut held = HeldSteps::default();
-        assert_eq!(lines(&mut held, &page), b"{\"seq\":1}\n{\"seq\":2}\n");
-        assert!(lines(&mut held, &page).is_empty());
+        let mut buffer = StepBuffer::default();
+        assert_eq!(lines(&mut buffer, &page), b"{\"seq\":1}\n{\"seq\":2}\n");
+        assert!(lines(&mut buffer, &page).is_empty());
     }
 }

@@ -17,7 +17,8 @@ pub(super) struct TracePage {
     /// How many steps a capture keeps.
     pub limit: u64,
     /// How many it has.
-    pub kept: u64,
+    #[serde(rename = "kept")]
+    pub captured: u64,
 }
 
 impl TracePage {
@@ -56,12 +57,12 @@ pub(super) struct TraceStep {
 
 impl TraceStep {
     /// Sorts steps by when they began, as far as the node's times tell, else by when they ended.
-    pub(super) fn begin(&self) -> (String, &str, u64) {
+    pub(super) fn sort_key(&self) -> (String, &str, u64) {
         (time(&self.at), &self.node, self.seq)
     }
 
     /// Whether it is an edge's answer to a client, which is recorded after all that it waited for.
-    pub(super) fn is_answer(&self) -> bool {
+    pub(super) fn is_response(&self) -> bool {
         self.from == "client"
     }
 }

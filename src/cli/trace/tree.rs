@@ -12,20 +12,20 @@ pub(super) fn render(steps: &[TraceStep]) -> String {
         requests.entry(&step.request).or_default().push(step);
     }
     let mut requests: Vec<Vec<&TraceStep>> = requests.into_values().collect();
-    requests.sort_by_cached_key(|steps| steps.iter().map(|step| step.begin()).min());
+    requests.sort_by_cached_key(|steps| steps.iter().map(|step| step.sort_key()).min());
     let pages: Vec<String> = requests.into_iter().map(request).collect();
     pages.join("\n")
 }
 
 /// A step and how deep it stands in its request.
-type Placed<'a> = (usize, &'a TraceStep);
+type NestedStep<'a> = (usize, &'a TraceStep);
 
 /// One request: a line about all of it, and its steps.
 fn request(mut steps: Vec<&TraceStep>) -> String {
-    steps.sort_by_cached_key(|step| step.begin());
-    let placed = placed(&steps);
+    steps.sort_by_cached_key(|step| step.sort_key());
+    let nested_steps = nested(&steps);
     let roots: Vec<&TraceStep> =
-        placed.iter().filter(|(depth, _)| *depth == 0).map(|p| p.1).collect();
+        nested_steps.iter().filter(|(depth, _)| *depth == 0).map(|p| p.1).collect();
     let mut text = match &roots[..] {
         [] => return String::new(),
         [root] => {
@@ -39,49 +39,49 @@ fn request(mut steps: Vec<&TraceStep>) -> String {
             format!("request {}  in {} parts  from {at}\n", one_line(&first.request), roots.len())
         }
     };
-    rows(&placed, &mut text);
+    rows(&nested_steps, &mut text);
     text
 }
 
 /// Each step below the one that caused it. A step whose cause is not among them stands at the top.
-fn placed<'a>(steps: &[&'a TraceStep]) -> Vec<Placed<'a>> {
+fn nested<'a>(steps: &[&'a TraceStep]) -> Vec<NestedStep<'a>> {
     let spans: BTreeSet<&str> = steps.iter().map(|step| &*step.span).collect();
     let mut children: BTreeMap<&str, Vec<&'a TraceStep>> = BTreeMap::new();
-    let mut tops = Vec::new();
+    let mut roots = Vec::new();
     for step in steps {
         match step.parent.as_deref().filter(|parent| spans.contains(parent)) {
             Some(parent) => children.entry(parent).or_default().push(step),
-            None => tops.push(*step),
+            None => roots.push(*step),
         }
     }
-    let mut placed = Vec::new();
+    let mut nested = Vec::new();
     let mut done = BTreeSet::new();
     // Behind the tops come all others: those in a circle have no top, and nobody is lost.
-    for step in tops.into_iter().chain(steps.iter().copied()) {
-        place(0, step, &children, &mut done, &mut placed);
+    for step in roots.into_iter().chain(steps.iter().copied()) {
+        push_subtree(0, step, &children, &mut done, &mut nested);
     }
-    placed
+    nested
 }
 
-fn place<'a>(
+fn push_subtree<'a>(
     depth: usize,
     step: &'a TraceStep,
     children: &BTreeMap<&str, Vec<&'a TraceStep>>,
     done: &mut BTreeSet<(&'a str, u64)>,
-    placed: &mut Vec<Placed<'a>>,
+    nested: &mut Vec<NestedStep<'a>>,
 ) {
     if !done.insert((&step.node, step.seq)) {
         return;
     }
-    placed.push((depth, step));
+    nested.push((depth, step));
     for child in children.get(&*step.span).into_iter().flatten() {
-        place(depth + 1, child, children, done, placed);
+        push_subtree(depth + 1, child, children, done, nested);
     }
 }
 
 /// The rows, their columns aligned within the request.
-fn rows(placed: &[Placed<'_>], text: &mut String) {
-    let cells: Vec<[String; 5]> = placed.iter().map(|(depth, step)| cells(*depth, step)).collect();
+fn rows(nested: &[NestedStep<'_>], text: &mut String) {
+    let cells: Vec<[String; 5]> = nested.iter().map(|(depth, step)| cells(*depth, step)).collect();
     let mut widths = [0; 4];
     for row in &cells {
         for (width, cell) in widths.iter_mut().zip(row) {
@@ -89,7 +89,7 @@ fn rows(placed: &[Placed<'_>], text: &mut String) {
         }
     }
     let [path_width, what_width, wait_width, run_width] = widths;
-    for ([path, what, wait, run, end], (depth, step)) in cells.iter().zip(placed) {
+    for ([path, what, wait, run, end], (depth, step)) in cells.iter().zip(nested) {
         text.push_str(&format!(
             "{path:<path_width$}  {what:<what_width$}  waited {wait:>wait_width$}  ran {run:>run_width$}  {end}\n"
         ));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_reads_from_the_client_to_the_disk() {
+    fn put_renders_as_tree_from_client_to_writer() {
         let steps = [
             TraceStep {
                 wait_micros: 12,
@@ -182,7 +182,7 @@ request 4bf92f3577b34da6a3ce929d0e0e4736  POST /nomad/storage/put  item:99  answ
     }
 
     #[test]
-    fn requests_stand_oldest_first_whatever_their_ids() {
+    fn requests_are_sorted_oldest_first() {
         let mut late = step(9, "a", NONE, ("client", "rest"), "GET");
         late.request = "0".repeat(32);
         late.at = 1_700_000_000_001u64.into();
@@ -196,7 +196,7 @@ request 4bf92f3577b34da6a3ce929d0e0e4736  POST /nomad/storage/put  item:99  answ
     }
 
     #[test]
-    fn no_step_is_lost_or_shown_twice() {
+    fn every_step_is_rendered_exactly_once() {
         let path = ("x", "y");
         let steps = [
             step(1, "a", "gone", path, "Orphan"),

@@ -103,7 +103,7 @@ pub enum ControlError {
     #[error(
         "the super-peer of the group {group}, at {super_peer}, does not answer: it is to carry this out"
     )]
-    SilentSuperPeer {
+    SuperPeerUnreachable {
         /// The group.
         group: String,
         /// The peer address of its super-peer.
@@ -154,7 +154,7 @@ pub enum ControlError {
     #[error(
         "the group of the super-peer {super_peer} has no free place; GET /nomad/v1/groups shows which groups have"
     )]
-    NoPlace {
+    NoFreeSlot {
         /// The other super-peer.
         super_peer: NodeId,
     },
@@ -207,16 +207,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_group_names_the_next_candidate_where_there_is_one() {
+    fn full_error_names_next_candidate_if_known() {
         let full = |next: Option<&str>| ControlError::Full {
             group: "group-a".into(),
             members: 5,
             capacity: 5,
             next: next.map(Into::into),
         };
-        let alone = full(None).to_string();
-        assert_eq!(alone, "the group group-a is full: it has 5 of 5 members");
+        let without_next = full(None).to_string();
+        assert_eq!(without_next, "the group group-a is full: it has 5 of 5 members");
         let next = full(Some("b:6731")).to_string();
-        assert_eq!(next, format!("{alone}; ask the super-peer at b:6731"));
+        assert_eq!(next, format!("{without_next}; ask the super-peer at b:6731"));
     }
 }

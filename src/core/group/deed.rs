@@ -2,7 +2,7 @@
 //! else does. So members that do not know each other yet recognise each other by it.
 //!
 //! The group's key in it is for whoever leads: to show to nodes outside that he speaks for the group. What they see of the deed is
-//! its [`GroupTitle`]; see [`seal`](super::seal).
+//! its [`GroupCertificate`]; see [`seal`](super::seal).
 
 use std::{cell::RefCell, collections::VecDeque, fmt};
 
@@ -10,24 +10,24 @@ use libp2p_identity::ed25519::{Keypair, PublicKey, SecretKey};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::membership::name_of;
+use super::membership::group_name;
 use crate::model::node_id::NodeId;
 
 /// The deed of one group.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupDeed {
+pub struct GroupCredentials {
     /// Who founded the group.
     pub founder: NodeId,
     /// The claim under which it did.
-    pub claim: u64,
+    pub incarnation: u64,
     /// The group's own secret key (ed25519).
     pub secret: [u8; 32],
-    /// The founder's signature of [`certificate`].
+    /// The founder's signature of [`certificate_payload`].
     pub signature: Vec<u8>,
 }
 
 /// Returns what a founder signs: the name of its group, and the group's public key.
-pub fn certificate(group: &str, public: &[u8; 32]) -> Vec<u8> {
+pub fn certificate_payload(group: &str, public: &[u8; 32]) -> Vec<u8> {
     [b"nomad group, version 1\0", group.as_bytes(), &[0], public].concat()
 }
 
@@ -37,69 +37,73 @@ pub(crate) fn is_signed(key: &[u8; 32], text: &[u8], signature: &[u8]) -> bool {
 }
 
 /// How many titles a thread remembers.
-const TRUE_TITLES_MAX: usize = 64;
+const VERIFIED_CERTIFICATES_MAX: usize = 64;
 
 thread_local! {
     /// The titles that were found true last. One comes with every word of its group, and takes as long to check as the word. No answer depends
     /// on what is here.
-    static TRUE_TITLES: RefCell<VecDeque<GroupTitle>> = const { RefCell::new(VecDeque::new()) };
+    static VERIFIED_CERTIFICATES: RefCell<VecDeque<GroupCertificate>> = const { RefCell::new(VecDeque::new()) };
 }
 
 /// What everybody may see of a deed: by which key a group speaks, and that its founder says so.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupTitle {
+pub struct GroupCertificate {
     /// Who founded the group.
     pub founder: NodeId,
     /// The claim under which it did.
-    pub claim: u64,
+    #[serde(rename = "claim")]
+    pub incarnation: u64,
     /// The group's public key.
     pub key: [u8; 32],
-    /// The founder's signature of [`certificate`].
+    /// The founder's signature of [`certificate_payload`].
     pub signature: Vec<u8>,
 }
 
-impl GroupTitle {
+impl GroupCertificate {
     /// Tells whether the founder of the group of this name says that the key is the group's.
-    pub fn is_of(&self, group: &str) -> bool {
-        if name_of(&self.founder, self.claim) != group {
+    pub fn is_valid_for(&self, group: &str) -> bool {
+        if group_name(&self.founder, self.incarnation) != group {
             return false;
         }
-        TRUE_TITLES.with_borrow_mut(|known| {
+        VERIFIED_CERTIFICATES.with_borrow_mut(|known| {
             if known.contains(self) {
                 return true;
             }
-            let is_true =
-                is_signed(self.founder.key(), &certificate(group, &self.key), &self.signature);
-            if is_true {
-                known.truncate(TRUE_TITLES_MAX - 1);
+            let is_valid = is_signed(
+                self.founder.key(),
+                &certificate_payload(group, &self.key),
+                &self.signature,
+            );
+            if is_valid {
+                known.truncate(VERIFIED_CERTIFICATES_MAX - 1);
                 known.push_front(self.clone());
             }
-            is_true
+            is_valid
         })
     }
 }
 
-impl GroupDeed {
+impl GroupCredentials {
     /// Returns the name of the group that this is the deed of.
     pub fn group(&self) -> String {
-        name_of(&self.founder, self.claim)
+        group_name(&self.founder, self.incarnation)
     }
 
     /// Signs a text with the group's key, and shows whose key that is. `None` if the secret is no key.
-    pub fn sign(&self, text: &[u8]) -> Option<(GroupTitle, Vec<u8>)> {
+    pub fn sign(&self, text: &[u8]) -> Option<(GroupCertificate, Vec<u8>)> {
         let key = Keypair::from(SecretKey::try_from_bytes(self.secret).ok()?);
-        let Self { founder, claim, ref signature, .. } = *self;
+        let Self { founder, incarnation, ref signature, .. } = *self;
         let (signature, public) = (signature.clone(), key.public().to_bytes());
-        Some((GroupTitle { founder, claim, key: public, signature }, key.sign(text)))
+        Some((GroupCertificate { founder, incarnation, key: public, signature }, key.sign(text)))
     }
 
     /// Returns the word by which members recognise each other. It says nothing useful about the secret.
-    pub fn word(&self) -> u128 {
+    pub fn token(&self) -> u128 {
         xxh3_128(&self.secret)
     }
 }
 
-impl fmt::Debug for GroupDeed {
+impl fmt::Debug for GroupCredentials {
     /// Without the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "GroupDeed({})", self.group())

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    group::{deed::GroupDeed, table::GroupTable},
+    group::{deed::GroupCredentials, table::GroupTable},
     model::node_id::NodeId,
 };
 
@@ -22,7 +22,7 @@ pub struct LogState {
     /// Who votes. While the voters change, those of before and those of after.
     pub voters: BTreeSet<NodeId>,
     /// The sets of voters of which a majority is needed. While the voters change, these are the voters before the change.
-    pub settled_voters: BTreeSet<NodeId>,
+    pub stable_voters: BTreeSet<NodeId>,
     /// Who follows without a vote.
     pub learners: BTreeSet<NodeId>,
     /// On a leader: milliseconds since a majority last confirmed it. `None` elsewhere.
@@ -32,7 +32,7 @@ pub struct LogState {
     /// On a leader: the members that have all entries but the last few.
     pub caught_up: BTreeSet<NodeId>,
     /// The group's deed; `None` for a group that an earlier version has founded.
-    pub deed: Option<Arc<GroupDeed>>,
+    pub credentials: Option<Arc<GroupCredentials>>,
     /// Set when the log's store has failed.
     pub failed: Option<String>,
 }

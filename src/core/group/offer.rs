@@ -3,14 +3,14 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::seal::OfferSeal;
+use super::seal::AdvertSignature;
 use crate::{
-    model::{address, node_id::NodeId, text::shorten, time::UnixSecs},
+    model::{address, node_id::NodeId, text::truncate, time::UnixSecs},
     world::{Extent, Position, World},
 };
 
 /// The most offers in one answer.
-pub const OFFERS_MAX: usize = 64;
+pub const ADVERTS_MAX: usize = 64;
 /// The most members that a group may have, as `node.maxPeers` allows.
 pub const CAPACITY_MAX: u32 = 1024;
 /// The longest name of a group.
@@ -23,7 +23,7 @@ const SIDE_MAX: f64 = 1e9;
 
 /// One group, as its super-peer announces it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Offer {
+pub struct GroupAdvert {
     /// The group's name.
     pub group: String,
     /// Its super-peer.
@@ -58,7 +58,8 @@ pub struct Offer {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Announcement {
     /// It leads this group.
-    Offer(Offer),
+    #[serde(rename = "Offer")]
+    Advert(GroupAdvert),
     /// It leads no group any more.
     Withdrawn {
         /// The super-peer that was.
@@ -72,7 +73,7 @@ impl Announcement {
     /// Returns the super-peer that it describes. Only that node may send it.
     pub fn super_peer(&self) -> NodeId {
         match self {
-            Self::Offer(offer) => offer.super_peer,
+            Self::Advert(advert) => advert.super_peer,
             Self::Withdrawn { super_peer, .. } => *super_peer,
         }
     }
@@ -80,7 +81,7 @@ impl Announcement {
 
 /// An offer that no correct node makes.
 #[derive(Debug, Clone, PartialEq, Error)]
-pub enum OfferError {
+pub enum AdvertError {
     /// The name.
     #[error("the group name {given:?} is not 1 to {GROUP_NAME_MAX} of a-z A-Z 0-9 . _ -")]
     Name {
@@ -116,20 +117,20 @@ pub enum OfferError {
     },
 }
 
-impl AsRef<Offer> for Offer {
-    fn as_ref(&self) -> &Offer {
+impl AsRef<GroupAdvert> for GroupAdvert {
+    fn as_ref(&self) -> &GroupAdvert {
         self
     }
 }
 
-impl Offer {
+impl GroupAdvert {
     /// Returns how many more members the group takes.
-    pub fn free(&self) -> u32 {
+    pub fn free_slots(&self) -> u32 {
         self.capacity.saturating_sub(self.members)
     }
 
     /// Tells whether the group ends: then it takes nobody, and no objects.
-    pub fn is_ending(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         self.capacity == 0
     }
 
@@ -137,25 +138,25 @@ impl Offer {
     ///
     /// # Errors
     /// Names the first value that cannot be.
-    pub fn check(&self) -> Result<(), OfferError> {
-        let shown = |text| shorten(text, 80).into_owned();
+    pub fn check(&self) -> Result<(), AdvertError> {
+        let truncated = |text| truncate(text, 80).into_owned();
         if !is_group_name(&self.group) {
-            return Err(OfferError::Name { given: shown(&self.group) });
+            return Err(AdvertError::Name { given: truncated(&self.group) });
         }
         if !is_address(&self.peer) {
-            return Err(OfferError::Address { given: shown(&self.peer) });
+            return Err(AdvertError::Address { given: truncated(&self.peer) });
         }
         let Position { x, y } = self.site;
         if !(0.0..=SIDE_MAX).contains(&x) || !(0.0..=SIDE_MAX).contains(&y) {
-            return Err(OfferError::Site { x, y });
+            return Err(AdvertError::Site { x, y });
         }
         let World { width, height } = self.world;
         if ![width, height].into_iter().all(|side| side > 0.0 && side <= SIDE_MAX) {
-            return Err(OfferError::World(self.world));
+            return Err(AdvertError::World(self.world));
         }
         let Self { members, capacity, .. } = *self;
         if !(1..=CAPACITY_MAX).contains(&members) || capacity > CAPACITY_MAX {
-            return Err(OfferError::Size { members, capacity });
+            return Err(AdvertError::Size { members, capacity });
         }
         Ok(())
     }
@@ -182,12 +183,14 @@ pub struct Seeker {
 
 /// What one node answers to the question for groups near a position.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub struct OverlayAnswer {
-    /// The groups it knows, at most [`OFFERS_MAX`]: first those whose super-peer it has a link to, of either kind the nearest first.
-    pub offers: Vec<Offer>,
+pub struct OverlayResponse {
+    /// The groups it knows, at most [`ADVERTS_MAX`]: first those whose super-peer it has a link to, of either kind the nearest first.
+    #[serde(rename = "offers")]
+    pub adverts: Vec<GroupAdvert>,
     /// What shows that these offers are true, in their order.
     #[serde(default)]
-    pub seals: Vec<Option<OfferSeal>>,
+    #[serde(rename = "seals")]
+    pub signatures: Vec<Option<AdvertSignature>>,
     /// Set when the node itself looks for a group.
     pub seeker: Option<Seeker>,
     /// Where the node can be reached now, and to which group it belongs.
@@ -217,13 +220,13 @@ impl Whereabouts {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct FoundGroups {
     /// The groups.
-    pub offers: Vec<Offer>,
+    pub adverts: Vec<GroupAdvert>,
     /// The nodes that look for a group too.
     pub seekers: Vec<Seeker>,
     /// Where nodes that have answered are now.
     pub whereabouts: Vec<Whereabouts>,
     /// How many nodes have answered.
-    pub answered: usize,
+    pub responders: usize,
     /// Whether there is a configured place that has not answered, and was not tried for the whole discovery window yet.
     pub is_trying: bool,
 }
@@ -231,8 +234,8 @@ pub struct FoundGroups {
 impl FoundGroups {
     /// Tells whether a member of this group has answered. Each node belongs to one group, so that this cannot be said of many
     /// groups that are not there.
-    pub fn is_there(&self, group: &str) -> bool {
-        self.whereabouts.iter().any(|place| place.group == group)
+    pub fn has_live_member(&self, group: &str) -> bool {
+        self.whereabouts.iter().any(|member| member.group == group)
     }
 }
 
@@ -241,11 +244,11 @@ mod tests {
     use super::*;
 
     /// Changes one thing about an offer.
-    type Spoil = fn(&mut Offer);
+    type Mutation = fn(&mut GroupAdvert);
 
     #[test]
-    fn what_no_honest_node_offers_is_refused() {
-        let good = Offer {
+    fn invalid_adverts_are_rejected() {
+        let good = GroupAdvert {
             group: "group-x".into(),
             super_peer: NodeId::from_key([1; 32]),
             peer: "[::1]:5001".into(),
@@ -262,29 +265,29 @@ mod tests {
             extent: None,
         };
         assert_eq!(good.check(), Ok(()));
-        assert_eq!(good.free(), 0);
-        let spoils: [Spoil; 16] = [
-            |offer| offer.group = String::new(),
-            |offer| offer.group = "a b".into(),
-            |offer| offer.group = "a".repeat(65),
-            |offer| offer.group = "gr\u{fc}ppe".into(),
-            |offer| offer.peer = "nowhere".into(),
-            |offer| offer.peer = ":80".into(),
-            |offer| offer.peer = "host:0".into(),
-            |offer| offer.peer = "host:+1".into(),
-            |offer| offer.peer = format!("{}:80", "a".repeat(300)),
-            |offer| offer.site.x = f64::NAN,
-            |offer| offer.site.y = f64::INFINITY,
-            |offer| offer.site.y = -1.0,
-            |offer| offer.world.width = 0.0,
-            |offer| offer.world.height = f64::NAN,
-            |offer| offer.members = 0,
-            |offer| offer.capacity = 1025,
+        assert_eq!(good.free_slots(), 0);
+        let mutations: [Mutation; 16] = [
+            |advert| advert.group = String::new(),
+            |advert| advert.group = "a b".into(),
+            |advert| advert.group = "a".repeat(65),
+            |advert| advert.group = "gr\u{fc}ppe".into(),
+            |advert| advert.peer = "nowhere".into(),
+            |advert| advert.peer = ":80".into(),
+            |advert| advert.peer = "host:0".into(),
+            |advert| advert.peer = "host:+1".into(),
+            |advert| advert.peer = format!("{}:80", "a".repeat(300)),
+            |advert| advert.site.x = f64::NAN,
+            |advert| advert.site.y = f64::INFINITY,
+            |advert| advert.site.y = -1.0,
+            |advert| advert.world.width = 0.0,
+            |advert| advert.world.height = f64::NAN,
+            |advert| advert.members = 0,
+            |advert| advert.capacity = 1025,
         ];
-        for (index, spoil) in spoils.iter().enumerate() {
-            let mut offer = good.clone();
-            spoil(&mut offer);
-            assert!(offer.check().is_err(), "{index}: {offer:?}");
+        for (index, mutate) in mutations.iter().enumerate() {
+            let mut advert = good.clone();
+            mutate(&mut advert);
+            assert!(advert.check().is_err(), "{index}: {advert:?}");
         }
     }
 }

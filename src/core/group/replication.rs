@@ -7,7 +7,7 @@ use thiserror::Error;
 use crate::{
     group::{
         PeerError,
-        view::{LOOKING, Liveness, View},
+        view::{DISCOVERING, Liveness, View},
     },
     home::GroupName,
     model::{
@@ -20,7 +20,7 @@ use crate::{
 
 /// Why an operation on an object of the group was not done, or not known to be.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum NotDone {
+pub enum ReplicationError {
     /// There is no group whose object it could be.
     #[error("no group yet: {reason}")]
     NoGroup {
@@ -29,11 +29,11 @@ pub enum NotDone {
     },
     /// Too few of the members that keep it answered. Nothing has changed.
     #[error(
-        "{answered} of the object's replicas answered, and {needed} are needed: a safe operation needs a majority of them. Try again once they are back, or use the mode fast"
+        "{responded} of the object's replicas answered, and {needed} are needed: a safe operation needs a majority of them. Try again once they are back, or use the mode fast"
     )]
     NoQuorum {
         /// How many answered.
-        answered: u32,
+        responded: u32,
         /// How many are needed.
         needed: u32,
     },
@@ -63,10 +63,10 @@ pub enum NotDone {
     #[error(
         "the object does not read back at any of its replicas: its disks have been damaged. Write it anew without a condition, or delete it"
     )]
-    Lost,
+    Unrecoverable,
     /// It does not live in this group. Nothing has changed.
     #[error("the object lives in {}, and this node cannot ask there; try again in a moment", .home.as_deref().unwrap_or("no group that this one knows of"))]
-    Elsewhere {
+    NotHome {
         /// The group where it lives, or is on its way to, as far as this one knows.
         home: Option<GroupName>,
     },
@@ -78,11 +78,11 @@ pub enum NotDone {
     },
     /// Too few of the group's members say what they keep: an object may have no replica among them.
     #[error(
-        "{answered} of the group's {members} members say what they keep, too few for a whole list; try again once more are back"
+        "{responded} of the group's {members} members say what they keep, too few for a whole list; try again once more are back"
     )]
     TooFewMembers {
         /// How many do.
-        answered: usize,
+        responded: usize,
         /// How many there are.
         members: usize,
     },
@@ -110,14 +110,14 @@ impl RegisterOutcome {
     ///
     /// # Errors
     /// When it was not done, or not known to be.
-    pub fn written(self) -> Result<Result<Written, WriteRefusal>, NotDone> {
+    pub fn written(self) -> Result<Result<Written, WriteRefusal>, ReplicationError> {
         match self {
             Self::Written { version: Some(version), created } => {
-                Ok(Ok(Written::Kept { version, created }))
+                Ok(Ok(Written::Stored { version, created }))
             }
             Self::Written { version: None, .. } => Ok(Ok(Written::Removed)),
             Self::Refused(refusal) => Ok(Err(refusal)),
-            other => Err(other.not_done()),
+            other => Err(other.into_error()),
         }
     }
 
@@ -125,10 +125,10 @@ impl RegisterOutcome {
     ///
     /// # Errors
     /// When it was not done.
-    pub fn read(self) -> Result<Option<Object>, NotDone> {
+    pub fn read(self) -> Result<Option<Object>, ReplicationError> {
         match self {
             Self::Read(object) => Ok(object),
-            other => Err(other.not_done()),
+            other => Err(other.into_error()),
         }
     }
 
@@ -136,31 +136,37 @@ impl RegisterOutcome {
     ///
     /// # Errors
     /// When it was not done, or not known to be.
-    pub fn done(self) -> Result<(), NotDone> {
+    pub fn done(self) -> Result<(), ReplicationError> {
         match self {
             Self::Done => Ok(()),
-            other => Err(other.not_done()),
+            other => Err(other.into_error()),
         }
     }
 
-    fn not_done(self) -> NotDone {
+    fn into_error(self) -> ReplicationError {
         match self {
-            Self::NoQuorum { answered, needed } if answered >= needed => NotDone::NoAgreement,
-            Self::NoQuorum { answered, needed } => NotDone::NoQuorum { answered, needed },
-            Self::Declined { reason } => NotDone::Declined { reason },
-            Self::Lost => NotDone::Lost,
-            Self::NotReady => NotDone::NotReady,
-            Self::Busy => NotDone::Busy,
-            Self::Elsewhere(tenure) => NotDone::Elsewhere { home: tenure.whereabouts().cloned() },
+            Self::NoQuorum { responded, needed } if responded >= needed => {
+                ReplicationError::NoAgreement
+            }
+            Self::NoQuorum { responded, needed } => {
+                ReplicationError::NoQuorum { responded, needed }
+            }
+            Self::Declined { reason } => ReplicationError::Declined { reason },
+            Self::Unrecoverable => ReplicationError::Unrecoverable,
+            Self::NotReady => ReplicationError::NotReady,
+            Self::Busy => ReplicationError::Busy,
+            Self::NotHome(ownership) => {
+                ReplicationError::NotHome { home: ownership.destination().cloned() }
+            }
             // An answer to another order says nothing about this one.
             Self::Unknown
             | Self::Written { .. }
             | Self::Refused(_)
             | Self::Read(_)
             | Self::Done
-            | Self::Stands(_)
-            | Self::Ahead { .. }
-            | Self::Parted(_) => NotDone::Unknown,
+            | Self::Ownership(_)
+            | Self::FutureVersion { .. }
+            | Self::Concurrent(_) => ReplicationError::Unknown,
         }
     }
 }
@@ -168,11 +174,11 @@ impl RegisterOutcome {
 /// Checks whether objects are served at all.
 ///
 /// # Errors
-/// [`NotDone::NoGroup`].
-pub fn serves(view: &View) -> Result<(), NotDone> {
+/// [`ReplicationError::NoGroup`].
+pub fn ensure_serving(view: &View) -> Result<(), ReplicationError> {
     if view.group().is_none() {
-        let reason = view.unready().unwrap_or(LOOKING.into());
-        return Err(NotDone::NoGroup { reason });
+        let reason = view.unready_reason().unwrap_or(DISCOVERING.into());
+        return Err(ReplicationError::NoGroup { reason });
     }
     Ok(())
 }
@@ -182,12 +188,12 @@ pub fn serves(view: &View) -> Result<(), NotDone> {
 ///
 /// # Errors
 /// When the peer is this node, or a member that is there.
-pub fn may_be_forgotten(view: &View, peer: &str) -> Result<Option<NodeId>, PeerError> {
-    if view.names_this(peer) {
+pub fn forgettable_member(view: &View, peer: &str) -> Result<Option<NodeId>, PeerError> {
+    if view.is_own_name(peer) {
         return Err(PeerError::Alive { node: view.this.node });
     }
     match view.member(peer).map(|member| member.node) {
-        Ok(node) if view.sighting(&node).liveness == Liveness::Alive => {
+        Ok(node) if view.observation(&node).liveness == Liveness::Alive => {
             Err(PeerError::Alive { node })
         }
         named => Ok(named.ok()),
@@ -200,57 +206,58 @@ mod tests {
 
     use super::*;
     use crate::group::{
-        table::{Seat, TableCommand},
-        view::{Founder, Sighting},
+        table::{MemberEntry, TableCommand},
+        view::{Founder, LivenessObservation},
     };
 
-    fn alone() -> View {
+    fn single_member_view() -> View {
         View::founded("group-x".into(), &Founder::example(7))
     }
 
-    fn with_another() -> View {
-        let mut view = alone();
-        let seat = Seat { member: Founder::example(8).this, claim: 1, permanent: false };
+    fn two_member_view() -> View {
+        let mut view = single_member_view();
+        let entry =
+            MemberEntry { member: Founder::example(8).this, incarnation: 1, permanent: false };
         let table = Arc::make_mut(view.table.as_mut().unwrap());
-        table.apply(&TableCommand::Change { add: vec![seat], remove: Vec::new() });
+        table.apply(&TableCommand::Change { add: vec![entry], remove: Vec::new() });
         view
     }
 
     #[test]
-    fn a_group_without_its_majority_names_both_ways_out() {
-        let text = NotDone::NoMajority { group: "group-x".into() }.to_string();
+    fn no_majority_error_names_both_remedies() {
+        let text = ReplicationError::NoMajority { group: "group-x".into() }.to_string();
         assert!(text.contains("Start the members again"), "{text}");
         assert!(text.contains("`nomad adopt group-x`"), "{text}");
     }
 
     #[test]
-    fn replicas_are_called_too_few_only_if_they_are() {
-        let read = |answered| RegisterOutcome::NoQuorum { answered, needed: 2 }.read();
-        assert_eq!(read(1), Err(NotDone::NoQuorum { answered: 1, needed: 2 }));
-        assert_eq!(read(2), Err(NotDone::NoAgreement));
+    fn no_quorum_is_reported_only_below_quorum() {
+        let read = |responded| RegisterOutcome::NoQuorum { responded, needed: 2 }.read();
+        assert_eq!(read(1), Err(ReplicationError::NoQuorum { responded: 1, needed: 2 }));
+        assert_eq!(read(2), Err(ReplicationError::NoAgreement));
     }
 
     #[test]
-    fn without_a_group_nothing_is_served() {
-        let mut view = alone();
-        assert_eq!(serves(&view), Ok(()));
+    fn node_without_group_serves_nothing() {
+        let mut view = single_member_view();
+        assert_eq!(ensure_serving(&view), Ok(()));
         view.table = None;
-        let refused = serves(&view).unwrap_err();
+        let refused = ensure_serving(&view).unwrap_err();
         assert_eq!(refused.to_string(), "no group yet: looking for a group");
     }
 
     #[test]
-    fn only_a_member_that_is_not_there_may_be_forgotten() {
-        let mut view = with_another();
+    fn only_unreachable_member_is_forgettable() {
+        let mut view = two_member_view();
         for name in ["a:71", "a:72", &view.this.node.to_string()] {
-            assert!(may_be_forgotten(&view, name).is_err(), "{name}");
+            assert!(forgettable_member(&view, name).is_err(), "{name}");
         }
         // The other member is suspect, since it was never seen.
         let other = Founder::example(8).this.node;
-        assert_eq!(may_be_forgotten(&view, "a:81"), Ok(Some(other)));
-        assert_eq!(may_be_forgotten(&view, "you"), Ok(None));
-        let seen = Sighting { liveness: Liveness::Alive, last_seen: None };
-        view.sightings.insert(other, seen);
-        assert_eq!(may_be_forgotten(&view, "a:81"), Err(PeerError::Alive { node: other }));
+        assert_eq!(forgettable_member(&view, "a:81"), Ok(Some(other)));
+        assert_eq!(forgettable_member(&view, "you"), Ok(None));
+        let seen = LivenessObservation { liveness: Liveness::Alive, last_seen: None };
+        view.observations.insert(other, seen);
+        assert_eq!(forgettable_member(&view, "a:81"), Err(PeerError::Alive { node: other }));
     }
 }

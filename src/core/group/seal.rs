@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    deed::{GroupDeed, GroupTitle, is_signed},
-    offer::Offer,
+    deed::{GroupCertificate, GroupCredentials, is_signed},
+    offer::GroupAdvert,
     settings::founded_name,
 };
 use crate::{model::node_id::NodeId, world::Extent};
@@ -18,33 +18,34 @@ const DOMAIN: &[u8] = b"nomad offer, version 3\0";
 
 /// The signatures of an offer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OfferSeal {
+pub struct AdvertSignature {
     /// The name of the super-peer's start (rule 16).
-    pub start: u64,
+    #[serde(rename = "start")]
+    pub boot: u64,
     /// Whose key the group's is, and what that key has signed. `None` for a group that an earlier version has founded.
-    pub by_group: Option<(GroupTitle, Vec<u8>)>,
+    pub by_group: Option<(GroupCertificate, Vec<u8>)>,
     /// What the super-peer has signed.
     pub by_super_peer: Vec<u8>,
 }
 
 /// An offer with what shows that it is true.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SealedOffer {
+pub struct SignedAdvert {
     /// The offer.
-    pub offer: Offer,
+    pub advert: GroupAdvert,
     /// Its signatures. `None` from a node of an earlier version.
-    pub seal: Option<OfferSeal>,
+    pub signature: Option<AdvertSignature>,
 }
 
-impl AsRef<Offer> for SealedOffer {
-    fn as_ref(&self) -> &Offer {
-        &self.offer
+impl AsRef<GroupAdvert> for SignedAdvert {
+    fn as_ref(&self) -> &GroupAdvert {
+        &self.advert
     }
 }
 
 /// Why an offer does not count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum SealError {
+pub enum SignatureError {
     /// Somebody else may have made it.
     #[error("the super-peer that it names has not signed it")]
     SuperPeer,
@@ -53,65 +54,69 @@ pub enum SealError {
     Group,
 }
 
-impl SealedOffer {
-    /// Signs an offer. `start` is the name of the super-peer's start, `sign` signs with its key.
+impl SignedAdvert {
+    /// Signs an offer. `boot` is the name of the super-peer's start, `sign` signs with its key.
     pub fn new(
-        offer: Offer,
-        start: u64,
-        deed: Option<&GroupDeed>,
+        advert: GroupAdvert,
+        boot: u64,
+        credentials: Option<&GroupCredentials>,
         sign: impl FnOnce(&[u8]) -> Option<Vec<u8>>,
     ) -> Self {
-        let text = statement(&offer, start);
-        let deed = deed.filter(|deed| deed.group() == offer.group);
-        let by_group = deed.and_then(|deed| deed.sign(&text));
-        let seal = sign(&text).map(|by_super_peer| OfferSeal { start, by_group, by_super_peer });
-        Self { offer, seal }
+        let text = statement(&advert, boot);
+        let credentials = credentials.filter(|credentials| credentials.group() == advert.group);
+        let by_group = credentials.and_then(|credentials| credentials.sign(&text));
+        let signature =
+            sign(&text).map(|by_super_peer| AdvertSignature { boot, by_group, by_super_peer });
+        Self { advert, signature }
     }
 
     /// Tells whether two offers differ in nothing but their numbers.
-    pub fn says_the_same_as(&self, other: &Self) -> bool {
-        let offer = Offer { seq: other.offer.seq, ..self.offer.clone() };
-        offer == other.offer && self.seal == other.seal
+    pub fn has_same_content(&self, other: &Self) -> bool {
+        let advert = GroupAdvert { seq: other.advert.seq, ..self.advert.clone() };
+        advert == other.advert && self.signature == other.signature
     }
 
-    /// Looks whether the super-peer and the group have made this offer. `said_by` has proved who it is.
+    /// Looks whether the super-peer and the group have made this offer. `sender` has proved who it is.
     ///
     /// # Errors
     /// Says who has not.
-    pub fn check(&self, said_by: NodeId) -> Result<(), SealError> {
-        let Self { offer, seal } = self;
-        let Some(OfferSeal { start, by_group, by_super_peer }) = seal else {
-            return match offer.super_peer == said_by {
-                true => is_of_founder(offer).then_some(()).ok_or(SealError::Group),
-                false => Err(SealError::SuperPeer),
+    pub fn check(&self, sender: NodeId) -> Result<(), SignatureError> {
+        let Self { advert, signature } = self;
+        let Some(AdvertSignature { boot, by_group, by_super_peer }) = signature else {
+            return match advert.super_peer == sender {
+                true => is_from_founder(advert).then_some(()).ok_or(SignatureError::Group),
+                false => Err(SignatureError::SuperPeer),
             };
         };
-        let text = statement(offer, *start);
-        if !is_signed(offer.super_peer.key(), &text, by_super_peer) {
-            return Err(SealError::SuperPeer);
+        let text = statement(advert, *boot);
+        if !is_signed(advert.super_peer.key(), &text, by_super_peer) {
+            return Err(SignatureError::SuperPeer);
         }
         let is_of_group = match by_group {
-            Some((title, signature)) => {
-                title.is_of(&offer.group) && is_signed(&title.key, &text, signature)
+            Some((certificate, group_signature)) => {
+                certificate.is_valid_for(&advert.group)
+                    && is_signed(&certificate.key, &text, group_signature)
             }
-            None => is_of_founder(offer),
+            None => is_from_founder(advert),
         };
-        is_of_group.then_some(()).ok_or(SealError::Group)
+        is_of_group.then_some(()).ok_or(SignatureError::Group)
     }
 }
 
 /// Tells whether the group has its name from the super-peer that offers it: then that one speaks for it without a deed.
-fn is_of_founder(offer: &Offer) -> bool {
-    let of_claim = offer.group.strip_prefix(&founded_name(&offer.super_peer));
-    of_claim.is_some_and(|claim| {
-        claim.is_empty()
-            || claim.strip_prefix('-').is_some_and(|claim| claim.parse::<u64>().is_ok())
+fn is_from_founder(advert: &GroupAdvert) -> bool {
+    let suffix = advert.group.strip_prefix(&founded_name(&advert.super_peer));
+    suffix.is_some_and(|incarnation| {
+        incarnation.is_empty()
+            || incarnation
+                .strip_prefix('-')
+                .is_some_and(|incarnation| incarnation.parse::<u64>().is_ok())
     })
 }
 
 /// What is signed: all that an offer says but for its number, and who says it. Texts stand with their lengths.
-fn statement(offer: &Offer, start: u64) -> Vec<u8> {
-    let Offer {
+fn statement(advert: &GroupAdvert, boot: u64) -> Vec<u8> {
+    let GroupAdvert {
         group,
         super_peer,
         peer,
@@ -125,7 +130,7 @@ fn statement(offer: &Offer, start: u64) -> Vec<u8> {
         seq: _,
         world,
         extent,
-    } = offer;
+    } = advert;
     let mut text = DOMAIN.to_vec();
     for part in [group.as_bytes(), super_peer.key(), peer.as_bytes()] {
         text.extend((part.len() as u64).to_be_bytes());
@@ -140,7 +145,7 @@ fn statement(offer: &Offer, start: u64) -> Vec<u8> {
         since.0,
         (*is_published).into(),
         *epoch,
-        start,
+        boot,
         world.width.to_bits(),
         world.height.to_bits(),
     ];
@@ -155,7 +160,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        group::{deed::certificate, membership::name_of},
+        group::{deed::certificate_payload, membership::group_name},
         model::time::UnixSecs,
         world::Position,
     };
@@ -171,15 +176,19 @@ mod tests {
             NodeId::from_key(self.0.public().to_bytes())
         }
 
-        fn founds(&self, claim: u64, secret: u8) -> GroupDeed {
-            let group = name_of(&self.id(), claim);
+        fn credentials_for(&self, incarnation: u64, secret: u8) -> GroupCredentials {
+            let group = group_name(&self.id(), incarnation);
             let signature =
-                self.0.sign(&certificate(&group, &Self::new(secret).0.public().to_bytes()));
-            GroupDeed { founder: self.id(), claim, secret: [secret; 32], signature }
+                self.0.sign(&certificate_payload(&group, &Self::new(secret).0.public().to_bytes()));
+            GroupCredentials { founder: self.id(), incarnation, secret: [secret; 32], signature }
         }
 
-        fn offers(&self, group: &str, deed: Option<&GroupDeed>) -> SealedOffer {
-            let offer = Offer {
+        fn signed_advert(
+            &self,
+            group: &str,
+            credentials: Option<&GroupCredentials>,
+        ) -> SignedAdvert {
+            let advert = GroupAdvert {
                 group: group.into(),
                 super_peer: self.id(),
                 peer: "a:1".into(),
@@ -194,73 +203,80 @@ mod tests {
                 world: crate::world::World { width: 10.0, height: 10.0 },
                 extent: None,
             };
-            SealedOffer::new(offer, 7, deed, |text| Some(self.0.sign(text)))
+            SignedAdvert::new(advert, 7, credentials, |text| Some(self.0.sign(text)))
         }
     }
 
     #[test]
-    fn a_member_speaks_for_its_group_whoever_hands_it_on() {
-        let (founder, heir, other) = (Node::new(1), Node::new(2), Node::new(3));
-        let deed = founder.founds(2, 9);
-        let group = deed.group();
-        let offer = heir.offers(&group, Some(&deed));
-        assert_eq!(offer.check(other.id()), Ok(()));
-        let again =
-            SealedOffer { offer: Offer { seq: 99, ..offer.offer.clone() }, ..offer.clone() };
+    fn forwarded_advert_verifies_unless_modified() {
+        let (founder, successor, other) = (Node::new(1), Node::new(2), Node::new(3));
+        let credentials = founder.credentials_for(2, 9);
+        let group = credentials.group();
+        let advert = successor.signed_advert(&group, Some(&credentials));
+        assert_eq!(advert.check(other.id()), Ok(()));
+        let again = SignedAdvert {
+            advert: GroupAdvert { seq: 99, ..advert.advert.clone() },
+            ..advert.clone()
+        };
         assert_eq!(again.check(other.id()), Ok(()));
-        let changes: [fn(&mut Offer); 7] = [
-            |offer| offer.peer = "b:1".into(),
-            |offer| offer.site.x = 9.0,
-            |offer| offer.members = 1,
-            |offer| offer.capacity = 9,
-            |offer| offer.permanent = true,
-            |offer| offer.since = UnixSecs(2),
-            |offer| offer.epoch = u64::MAX,
+        let changes: [fn(&mut GroupAdvert); 7] = [
+            |advert| advert.peer = "b:1".into(),
+            |advert| advert.site.x = 9.0,
+            |advert| advert.members = 1,
+            |advert| advert.capacity = 9,
+            |advert| advert.permanent = true,
+            |advert| advert.since = UnixSecs(2),
+            |advert| advert.epoch = u64::MAX,
         ];
         for change in changes {
-            let mut changed = offer.clone();
-            change(&mut changed.offer);
-            assert_eq!(changed.check(heir.id()), Err(SealError::SuperPeer), "{changed:?}");
+            let mut changed = advert.clone();
+            change(&mut changed.advert);
+            assert_eq!(
+                changed.check(successor.id()),
+                Err(SignatureError::SuperPeer),
+                "{changed:?}"
+            );
         }
-        let mut of_other_start = offer.clone();
-        of_other_start.seal.as_mut().unwrap().start += 1;
-        assert_eq!(of_other_start.check(heir.id()), Err(SealError::SuperPeer));
+        let mut other_boot = advert.clone();
+        other_boot.signature.as_mut().unwrap().boot += 1;
+        assert_eq!(other_boot.check(successor.id()), Err(SignatureError::SuperPeer));
     }
 
     #[test]
-    fn nobody_else_offers_a_group_of_that_name() {
-        let (founder, stranger) = (Node::new(1), Node::new(2));
-        let deed = founder.founds(1, 9);
-        let group = deed.group();
-        let refused =
-            |offer: SealedOffer| assert_eq!(offer.check(stranger.id()), Err(SealError::Group));
-        refused(stranger.offers(&group, None));
+    fn non_member_cannot_advertise_group() {
+        let (founder, unknown_peer) = (Node::new(1), Node::new(2));
+        let credentials = founder.credentials_for(1, 9);
+        let group = credentials.group();
+        let refused = |advert: SignedAdvert| {
+            assert_eq!(advert.check(unknown_peer.id()), Err(SignatureError::Group))
+        };
+        refused(unknown_peer.signed_advert(&group, None));
         // With a deed of its own, and with one that it has made for the other's name.
-        refused(stranger.offers(&group, Some(&stranger.founds(1, 8))));
-        let signature = stranger.founds(1, 8).signature;
-        refused(
-            stranger
-                .offers(&group, Some(&GroupDeed { secret: [8; 32], signature, ..deed.clone() })),
-        );
+        refused(unknown_peer.signed_advert(&group, Some(&unknown_peer.credentials_for(1, 8))));
+        let signature = unknown_peer.credentials_for(1, 8).signature;
+        refused(unknown_peer.signed_advert(
+            &group,
+            Some(&GroupCredentials { secret: [8; 32], signature, ..credentials.clone() }),
+        ));
         // With the true title, which everybody has seen.
-        let mut copied = stranger.offers(&group, None);
-        copied.seal.as_mut().unwrap().by_group =
-            founder.offers(&group, Some(&deed)).seal.unwrap().by_group;
+        let mut copied = unknown_peer.signed_advert(&group, None);
+        copied.signature.as_mut().unwrap().by_group =
+            founder.signed_advert(&group, Some(&credentials)).signature.unwrap().by_group;
         refused(copied);
-        refused(SealedOffer { seal: None, ..stranger.offers(&group, None) });
+        refused(SignedAdvert { signature: None, ..unknown_peer.signed_advert(&group, None) });
     }
 
     #[test]
-    fn a_founder_speaks_for_its_group_without_a_deed() {
+    fn founder_advertises_without_credentials() {
         let (founder, other) = (Node::new(1), Node::new(2));
-        for claim in [1, 12] {
-            let offer = founder.offers(&name_of(&founder.id(), claim), None);
-            assert_eq!(offer.check(other.id()), Ok(()));
-            let bare = SealedOffer { seal: None, ..offer };
+        for incarnation in [1, 12] {
+            let advert = founder.signed_advert(&group_name(&founder.id(), incarnation), None);
+            assert_eq!(advert.check(other.id()), Ok(()));
+            let bare = SignedAdvert { signature: None, ..advert };
             assert_eq!(bare.check(founder.id()), Ok(()));
-            assert_eq!(bare.check(other.id()), Err(SealError::SuperPeer));
+            assert_eq!(bare.check(other.id()), Err(SignatureError::SuperPeer));
         }
-        let offer = founder.offers(&format!("{}-x", name_of(&founder.id(), 1)), None);
-        assert_eq!(offer.check(other.id()), Err(SealError::Group));
+        let advert = founder.signed_advert(&format!("{}-x", group_name(&founder.id(), 1)), None);
+        assert_eq!(advert.check(other.id()), Err(SignatureError::Group));
     }
 }

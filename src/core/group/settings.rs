@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_read_back_from_their_words_and_other_words_are_refused_by_name() {
+    fn modes_round_trip_and_unknown_names_are_rejected() {
         for mode in [RetrievalMode::Fast, RetrievalMode::Safe, RetrievalMode::Parallel] {
             assert_eq!(mode.as_str().parse(), Ok(mode));
         }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_named_after_the_end_of_its_founders_id() {
+    fn group_name_ends_with_founder_id_suffix() {
         let founder = NodeId::from_key([7; 32]);
         let name = founded_name(&founder);
         assert!(founder.to_string().ends_with(name.strip_prefix("group-").unwrap()), "{name}");

@@ -20,27 +20,27 @@ pub const CHAIN_MAX: usize = 1_000;
 
 /// A member of the table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct MemberEntry {
     /// What it is and where it can be reached.
     pub member: Member,
     /// The member's claim: the number under which it asked this group, and only this one, for a place.
-    pub claim: u64,
+    pub incarnation: u64,
     /// Whether it was started as a super-peer.
     pub permanent: bool,
 }
 
 /// A group, and the claim under which a node is its member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupClaim {
+pub struct GroupIncarnation {
     /// The group.
     pub group: String,
     /// The claim.
-    pub claim: u64,
+    pub incarnation: u64,
 }
 
 /// Who keeps the objects: one configuration of the group, numbered by its epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "WrittenConfiguration", into = "WrittenConfiguration")]
+#[serde(from = "EncodedConfiguration", into = "EncodedConfiguration")]
 pub struct Configuration {
     /// Its number.
     pub epoch: u64,
@@ -49,56 +49,56 @@ pub struct Configuration {
     /// How many of them keep each object.
     pub replication_factor: u32,
     /// In a joint configuration, what it comes from.
-    pub old: Option<Old>,
+    pub old: Option<OldConfiguration>,
     /// `None` = the group is alone: it knows of no other one, and objects are born in it without asking anybody. Else it is open, and
     /// its registers may have forgotten what they had, promised or refused up to this number (home rule 9).
-    pub open: Option<HomeEpoch>,
+    pub federated: Option<HomeEpoch>,
 }
 
 /// A configuration as it is written: that of a group that is alone as it was before groups knew of each other.
 #[derive(Serialize, Deserialize)]
-struct WrittenConfiguration {
+struct EncodedConfiguration {
     epoch: u64,
     members: BTreeSet<NodeId>,
     replication_factor: u32,
-    rest: WrittenRest,
+    rest: EncodedKind,
 }
 
 /// The order is that of the encoding: an option of what a joint configuration comes from came first.
 #[derive(Serialize, Deserialize)]
-enum WrittenRest {
+enum EncodedKind {
     Stable,
-    Joint(Old),
-    Open(HomeEpoch, Option<Old>),
+    Joint(OldConfiguration),
+    Federated(HomeEpoch, Option<OldConfiguration>),
 }
 
-impl From<Configuration> for WrittenConfiguration {
+impl From<Configuration> for EncodedConfiguration {
     fn from(configuration: Configuration) -> Self {
-        let Configuration { epoch, members, replication_factor, old, open } = configuration;
-        let rest = match (open, old) {
-            (None, None) => WrittenRest::Stable,
-            (None, Some(old)) => WrittenRest::Joint(old),
-            (Some(floor), old) => WrittenRest::Open(floor, old),
+        let Configuration { epoch, members, replication_factor, old, federated } = configuration;
+        let rest = match (federated, old) {
+            (None, None) => EncodedKind::Stable,
+            (None, Some(old)) => EncodedKind::Joint(old),
+            (Some(floor), old) => EncodedKind::Federated(floor, old),
         };
         Self { epoch, members, replication_factor, rest }
     }
 }
 
-impl From<WrittenConfiguration> for Configuration {
-    fn from(written: WrittenConfiguration) -> Self {
-        let WrittenConfiguration { epoch, members, replication_factor, rest } = written;
-        let (open, old) = match rest {
-            WrittenRest::Stable => (None, None),
-            WrittenRest::Joint(old) => (None, Some(old)),
-            WrittenRest::Open(floor, old) => (Some(floor), old),
+impl From<EncodedConfiguration> for Configuration {
+    fn from(written: EncodedConfiguration) -> Self {
+        let EncodedConfiguration { epoch, members, replication_factor, rest } = written;
+        let (federated, old) = match rest {
+            EncodedKind::Stable => (None, None),
+            EncodedKind::Joint(old) => (None, Some(old)),
+            EncodedKind::Federated(floor, old) => (Some(floor), old),
         };
-        Self { epoch, members, replication_factor, old, open }
+        Self { epoch, members, replication_factor, old, federated }
     }
 }
 
 /// The configuration that a joint one comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Old {
+pub struct OldConfiguration {
     /// Its members, the lost ones included.
     pub members: BTreeSet<NodeId>,
     /// Its replication factor.
@@ -113,7 +113,7 @@ pub struct GroupTable {
     /// The group's name, unique to its founding.
     pub name: String,
     /// Every node that the present configuration names, old members of a joint one included.
-    pub seats: BTreeMap<NodeId, Seat>,
+    pub entries: BTreeMap<NodeId, MemberEntry>,
     /// The last configurations, oldest first; never empty.
     pub chain: VecDeque<Configuration>,
     /// Who has finished the rescan of the present joint configuration; empty in a stable one.
@@ -132,14 +132,14 @@ pub struct GroupTable {
     pub dissolved: Option<Dissolved>,
     /// The members that nobody reaches while a change is under way, each with the number of its mark. Nobody lets them take part (rule
     /// 14). Stands last: what an earlier version has kept ends before it.
-    pub silent: BTreeMap<NodeId, u64>,
-    /// Whether the holders of its objects know of all that it has. Until then it may be the home of any object. As `silent`, it is not in
+    pub unreachable: BTreeMap<NodeId, u64>,
+    /// Whether the holders of its objects know of all that it has. Until then it may be the home of any object. As `unreachable`, it is not in
     /// what an earlier version has kept.
     pub is_published: bool,
     /// The world that its members stand in; `None` in what an earlier version has kept.
     pub world: Option<World>,
     /// Set while the group ends (home rule 19): the group where its objects go. It, too, is not in what an earlier version has kept.
-    pub closing: Option<String>,
+    pub draining_into: Option<String>,
 }
 
 /// The end of a group.
@@ -155,7 +155,7 @@ pub enum TableCommand {
     /// Adds and removes members as one change. Removals name the claim that ends, so that a late one removes no newcomer.
     Change {
         /// Who comes.
-        add: Vec<Seat>,
+        add: Vec<MemberEntry>,
         /// Who goes, and under which claim it had come.
         remove: Vec<(NodeId, u64)>,
     },
@@ -179,14 +179,14 @@ pub enum TableCommand {
     /// Changes a setting for the whole group.
     Set(SettingChange),
     /// A member has other addresses or another position.
-    Describe {
+    UpdateMember {
         /// What it is now.
         member: Member,
         /// Under which claim it is here.
-        claim: u64,
+        incarnation: u64,
     },
     /// A new super-peer has taken over.
-    Lead {
+    SetSuperPeer {
         /// The super-peer.
         node: NodeId,
     },
@@ -196,30 +196,30 @@ pub enum TableCommand {
         into: Option<String>,
     },
     /// While a change is under way: these members are silent, and all others are not (rule 14).
-    Mark {
+    MarkUnreachable {
         /// The joint epoch.
         epoch: u64,
         /// Who is silent.
-        silent: BTreeSet<NodeId>,
+        unreachable: BTreeSet<NodeId>,
         /// The number of the marks that are new. It is greater than any before.
         number: u64,
     },
     /// There are other groups: objects are born, and go, as the home rules say. Also raises the number up to which registers may be
     /// forgotten (home rule 9).
-    Open {
+    Federate {
         /// That number.
         floor: HomeEpoch,
     },
     /// The holders of the group's objects know of all of them.
     Published,
     /// The group stands here from now on.
-    Settle {
+    SetSite {
         /// Its site.
         site: Position,
     },
     /// The group ends: it becomes no object's home any more, and gives away those that it has (home rule 19). One that is alone is
     /// dissolved at once.
-    Close {
+    Drain {
         /// The group where they go.
         into: String,
     },
@@ -231,7 +231,7 @@ pub enum Applied {
     /// The table is as the entry wanted it.
     Done,
     /// It was so already.
-    Nothing,
+    Unchanged,
     /// The entry was refused and changed nothing.
     Refused(TableRefusal),
 }
@@ -243,7 +243,7 @@ pub enum TableRefusal {
     #[error("the group was dissolved")]
     Dissolved,
     /// A change is under way; the next one waits for its end.
-    #[error("the group is between two configurations (joint epoch {epoch}) and waits for {}", names(.waits_for))]
+    #[error("the group is between two configurations (joint epoch {epoch}) and waits for {}", format_nodes(.waits_for))]
     Joint {
         /// The joint epoch.
         epoch: u64,
@@ -275,7 +275,7 @@ pub enum TableRefusal {
     },
     /// The entry is about an epoch that is over.
     #[error("the epoch {given} is over; the group is in {epoch}")]
-    Over {
+    StaleEpoch {
         /// The entry's epoch.
         given: u64,
         /// The present one.
@@ -287,22 +287,22 @@ pub enum TableRefusal {
 }
 
 /// Names nodes in a text for people.
-fn names(nodes: &BTreeSet<NodeId>) -> String {
-    let names: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
-    if names.is_empty() { "nobody".to_owned() } else { names.join(", ") }
+fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
+    let format_nodes: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
+    if format_nodes.is_empty() { "nobody".to_owned() } else { format_nodes.join(", ") }
 }
 
 impl Configuration {
     /// Returns that of a group before its first one.
-    pub fn nobody() -> &'static Self {
-        static NOBODY: Configuration = Configuration {
+    pub fn empty() -> &'static Self {
+        static EMPTY: Configuration = Configuration {
             epoch: 0,
             members: BTreeSet::new(),
             replication_factor: 0,
             old: None,
-            open: None,
+            federated: None,
         };
-        &NOBODY
+        &EMPTY
     }
 
     /// Tells whether a change is under way.
@@ -311,17 +311,17 @@ impl Configuration {
     }
 
     /// Tells whether the group knows of others.
-    pub fn is_open(&self) -> bool {
-        self.open.is_some()
+    pub fn is_federated(&self) -> bool {
+        self.federated.is_some()
     }
 
     /// Returns the number up to which registers may have been forgotten (home rule 9).
     pub fn home_floor(&self) -> HomeEpoch {
-        self.open.unwrap_or(HomeEpoch::NONE)
+        self.federated.unwrap_or(HomeEpoch::NONE)
     }
 
     /// Returns every node that takes part in it, old members included.
-    pub fn everybody(&self) -> BTreeSet<NodeId> {
+    pub fn participants(&self) -> BTreeSet<NodeId> {
         let old = self.old.iter().flat_map(|old| old.members.difference(&old.lost));
         self.members.iter().chain(old).copied().collect()
     }
@@ -329,11 +329,11 @@ impl Configuration {
     /// Tells whether a joint configuration may end: the old members that have not finished the rescan are at most half of
     /// an old replica set (rule 9), whichever object it is the set of. Where objects may have lost their majority, nobody
     /// is missing (rule 14).
-    fn may_settle(&self, acknowledged: &BTreeSet<NodeId>) -> bool {
+    fn can_leave_joint(&self, acknowledged: &BTreeSet<NodeId>) -> bool {
         let Some(old) = &self.old else { return false };
-        let missing = self.unfinished(acknowledged).len() + old.lost.len();
-        missing <= replicas_of(&old.members, old.replication_factor) / 2
-            || (self.is_forced() && self.unfinished(acknowledged).is_empty())
+        let missing = self.pending_rescans(acknowledged).len() + old.lost.len();
+        missing <= replica_count(&old.members, old.replication_factor) / 2
+            || (self.is_forced() && self.pending_rescans(acknowledged).is_empty())
     }
 
     /// Tells whether this is a joint configuration in which objects may have lost the majority of their old replicas.
@@ -345,13 +345,13 @@ impl Configuration {
 
     /// Returns those whose rescan a joint configuration still wants: the old members, and where objects may have lost
     /// their majority the new ones too, since one of them may have the last copy.
-    fn unfinished(&self, acknowledged: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        let wanted = self.everybody().into_iter().filter(|node| self.rescans(node));
+    fn pending_rescans(&self, acknowledged: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let wanted = self.participants().into_iter().filter(|node| self.needs_rescan_by(node));
         wanted.filter(|node| !acknowledged.contains(node)).collect()
     }
 
     /// Tells whether this configuration wants the rescan of a node.
-    pub fn rescans(&self, node: &NodeId) -> bool {
+    pub fn needs_rescan_by(&self, node: &NodeId) -> bool {
         let Some(old) = &self.old else { return false };
         let is_old = old.members.contains(node) && !old.lost.contains(node);
         is_old || (self.is_forced() && self.members.contains(node))
@@ -361,26 +361,32 @@ impl Configuration {
     /// a majority of their old replicas, or of their new ones, and so cannot be rescanned.
     pub fn needs_force(&self, gone: &BTreeSet<NodeId>) -> bool {
         let Some(old) = &self.old else { return false };
-        let is_news = self.everybody().iter().any(|node| gone.contains(node));
+        let is_new = self.participants().iter().any(|node| gone.contains(node));
         let lost = &old.lost | gone;
-        is_news
+        is_new
             && (loses_majority(&old.members, old.replication_factor, &lost)
                 || loses_majority(&self.members, self.replication_factor, &lost))
     }
 
     /// Makes the joint configuration that follows this stable one.
     fn joint(&self, members: BTreeSet<NodeId>, replication_factor: u32) -> Self {
-        let old = Old {
+        let old = OldConfiguration {
             members: self.members.clone(),
             replication_factor: self.replication_factor,
             lost: BTreeSet::new(),
         };
-        Self { epoch: self.epoch + 1, members, replication_factor, old: Some(old), open: self.open }
+        Self {
+            epoch: self.epoch + 1,
+            members,
+            replication_factor,
+            old: Some(old),
+            federated: self.federated,
+        }
     }
 }
 
 /// Returns how many of these members keep each object.
-fn replicas_of(members: &BTreeSet<NodeId>, replication_factor: u32) -> usize {
+fn replica_count(members: &BTreeSet<NodeId>, replication_factor: u32) -> usize {
     members.len().min(replication_factor as usize)
 }
 
@@ -391,13 +397,13 @@ fn loses_majority(
     lost: &BTreeSet<NodeId>,
 ) -> bool {
     let lost = members.intersection(lost).count();
-    lost > replicas_of(members, replication_factor).saturating_sub(1) / 2
+    lost > replica_count(members, replication_factor).saturating_sub(1) / 2
 }
 
 impl GroupTable {
     /// Returns those whose rescan the change under way still wants; empty without a change.
-    pub fn unfinished(&self) -> BTreeSet<NodeId> {
-        self.configuration().unfinished(&self.acknowledged)
+    pub fn pending_rescans(&self) -> BTreeSet<NodeId> {
+        self.configuration().pending_rescans(&self.acknowledged)
     }
 
     /// Returns the changes that were forced after this epoch (rule 14), oldest first: the epoch that followed, who was lost, and
@@ -407,11 +413,11 @@ impl GroupTable {
         let pairs = newest.clone().zip(newest.skip(1)).take_while(|(now, _)| now.epoch > epoch);
         // Only a force leads from one joint configuration to another.
         let forced = pairs.filter(|(now, before)| now.is_joint() && before.is_joint());
-        let told = |(now, before): (&Configuration, &Configuration)| {
-            let lost = &before.everybody() - &now.everybody();
+        let summarize = |(now, before): (&Configuration, &Configuration)| {
+            let lost = &before.participants() - &now.participants();
             (now.epoch, lost, now.is_forced())
         };
-        let mut forces: Vec<_> = forced.map(told).collect();
+        let mut forces: Vec<_> = forced.map(summarize).collect();
         forces.reverse();
         forces
     }
@@ -419,36 +425,36 @@ impl GroupTable {
     /// Returns who was lost in the change under way: it goes on without them (rule 14).
     pub fn lost(&self) -> BTreeSet<NodeId> {
         let change = self.chain.iter().rev().take_while(|configuration| configuration.is_joint());
-        let before = change.last().map(Configuration::everybody).unwrap_or_default();
-        &before - &self.configuration().everybody()
+        let before = change.last().map(Configuration::participants).unwrap_or_default();
+        &before - &self.configuration().participants()
     }
 
     /// Returns why there can be no other change now: one is under way.
-    pub fn under_way(&self) -> Option<TableRefusal> {
+    pub fn change_in_progress(&self) -> Option<TableRefusal> {
         let epoch = self.configuration().is_joint().then(|| self.epoch())?;
-        Some(TableRefusal::Joint { epoch, waits_for: self.unfinished() })
+        Some(TableRefusal::Joint { epoch, waits_for: self.pending_rescans() })
     }
 
     /// Returns the claim under which a node is a member; `None` = it is none.
-    pub fn claim_of(&self, node: &NodeId) -> Option<GroupClaim> {
-        let seat = self.seats.get(node)?;
-        Some(GroupClaim { group: self.name.clone(), claim: seat.claim })
+    pub fn incarnation_of(&self, node: &NodeId) -> Option<GroupIncarnation> {
+        let entry = self.entries.get(node)?;
+        Some(GroupIncarnation { group: self.name.clone(), incarnation: entry.incarnation })
     }
 
     /// Makes the table of a group that one node founds.
-    pub fn found(name: String, founder: Seat, settings: Settings, capacity: u32) -> Self {
+    pub fn found(name: String, founder: MemberEntry, settings: Settings, capacity: u32) -> Self {
         let node = founder.member.node;
         let first = Configuration {
             epoch: 1,
             members: BTreeSet::from([node]),
             replication_factor: settings.replication_factor,
             old: None,
-            open: None,
+            federated: None,
         };
         Self {
             name,
             site: founder.member.position,
-            seats: BTreeMap::from([(node, founder)]),
+            entries: BTreeMap::from([(node, founder)]),
             chain: VecDeque::from([first]),
             acknowledged: BTreeSet::new(),
             settings,
@@ -456,31 +462,36 @@ impl GroupTable {
             super_peer: node,
             forced: 0,
             dissolved: None,
-            silent: BTreeMap::new(),
+            unreachable: BTreeMap::new(),
             is_published: false,
             world: None,
-            closing: None,
+            draining_into: None,
         }
     }
 
     /// Makes the table of a group that one node founds beside others: it is open from the first object on, and has none yet.
-    pub fn found_beside(name: String, founder: Seat, settings: Settings, capacity: u32) -> Self {
+    pub fn found_federated(
+        name: String,
+        founder: MemberEntry,
+        settings: Settings,
+        capacity: u32,
+    ) -> Self {
         let mut table = Self::found(name, founder, settings, capacity);
-        table.chain.iter_mut().for_each(|first| first.open = Some(HomeEpoch::NONE));
+        table.chain.iter_mut().for_each(|first| first.federated = Some(HomeEpoch::NONE));
         table.is_published = true;
         table
     }
 
     /// Says which world the group is in.
     #[must_use]
-    pub fn within(mut self, world: World) -> Self {
+    pub fn with_world(mut self, world: World) -> Self {
         self.world = Some(world);
         self
     }
 
     /// Returns the present configuration. The chain is never empty; an empty one reads as a table of nobody.
     pub fn configuration(&self) -> &Configuration {
-        self.chain.back().unwrap_or(Configuration::nobody())
+        self.chain.back().unwrap_or(Configuration::empty())
     }
 
     /// Returns the present epoch.
@@ -494,13 +505,13 @@ impl GroupTable {
     }
 
     /// Returns the member of this name: its id, or one of its addresses.
-    pub fn named(&self, name: &str) -> Option<&Seat> {
-        let is_it = |seat: &&Seat| {
-            let Member { peer, storage, .. } = &seat.member;
+    pub fn find_member(&self, name: &str) -> Option<&MemberEntry> {
+        let is_match = |entry: &&MemberEntry| {
+            let Member { peer, storage, .. } = &entry.member;
             name == peer || name == storage
         };
-        let by_id = name.parse::<NodeId>().ok().and_then(|node| self.seats.get(&node));
-        by_id.or_else(|| self.seats.values().find(is_it))
+        let by_id = name.parse::<NodeId>().ok().and_then(|node| self.entries.get(&node));
+        by_id.or_else(|| self.entries.values().find(is_match))
     }
 
     /// Applies an entry of the log. Nothing changes when it is refused.
@@ -513,53 +524,61 @@ impl GroupTable {
             TableCommand::Acknowledge { node, epoch } => self.acknowledge(*node, *epoch),
             TableCommand::Force { epoch, lost, by } => self.force(*epoch, lost, *by),
             TableCommand::Set(change) => self.set(*change),
-            TableCommand::Describe { member, claim } => self.describe(member, *claim),
-            TableCommand::Lead { node } => self.lead(*node),
+            TableCommand::UpdateMember { member, incarnation } => {
+                self.update_member(member, *incarnation)
+            }
+            TableCommand::SetSuperPeer { node } => self.set_super_peer(*node),
             TableCommand::Dissolve { into } => {
                 self.dissolved = Some(Dissolved { into: into.clone() });
                 Ok(true)
             }
-            TableCommand::Mark { epoch, silent, number } => self.mark(*epoch, silent, *number),
-            TableCommand::Open { floor } => self.open(*floor),
-            TableCommand::Close { into } => self.close(into),
+            TableCommand::MarkUnreachable { epoch, unreachable, number } => {
+                self.mark_unreachable(*epoch, unreachable, *number)
+            }
+            TableCommand::Federate { floor } => self.federate(*floor),
+            TableCommand::Drain { into } => self.drain(into),
             // One that is alone has nothing to do with holders.
             TableCommand::Published => {
-                let is_open = self.configuration().is_open();
-                Ok(is_open && !std::mem::replace(&mut self.is_published, is_open))
+                let is_federated = self.configuration().is_federated();
+                Ok(is_federated && !std::mem::replace(&mut self.is_published, is_federated))
             }
-            TableCommand::Settle { site } => Ok(std::mem::replace(&mut self.site, *site) != *site),
+            TableCommand::SetSite { site } => Ok(std::mem::replace(&mut self.site, *site) != *site),
         };
         match done {
             Ok(true) => Applied::Done,
-            Ok(false) => Applied::Nothing,
+            Ok(false) => Applied::Unchanged,
             Err(refused) => Applied::Refused(refused),
         }
     }
 
     fn stable(&self) -> Result<&Configuration, TableRefusal> {
-        self.under_way().map_or_else(|| Ok(self.configuration()), Err)
+        self.change_in_progress().map_or_else(|| Ok(self.configuration()), Err)
     }
 
-    fn change(&mut self, add: &[Seat], remove: &[(NodeId, u64)]) -> Result<bool, TableRefusal> {
+    fn change(
+        &mut self,
+        add: &[MemberEntry],
+        remove: &[(NodeId, u64)],
+    ) -> Result<bool, TableRefusal> {
         let last = self.stable()?;
         let mut members = last.members.clone();
-        let mut seats = self.seats.clone();
-        for (node, claim) in remove {
+        let mut entries = self.entries.clone();
+        for (node, incarnation) in remove {
             // A removal of another claim is late: whoever sits there now came after it.
-            if seats.get(node).is_some_and(|seat| seat.claim == *claim) {
+            if entries.get(node).is_some_and(|entry| entry.incarnation == *incarnation) {
                 members.remove(node);
             }
         }
         if !members.contains(&self.super_peer) {
             return Err(TableRefusal::SuperPeer);
         }
-        for seat in add {
-            let node = seat.member.node;
-            if seats.get(&node).is_some_and(|held| held.claim != seat.claim) {
+        for entry in add {
+            let node = entry.member.node;
+            if entries.get(&node).is_some_and(|held| held.incarnation != entry.incarnation) {
                 // It sits here under an older claim, which has to end first: what it promised under that one is gone.
                 return Err(TableRefusal::NotAMember { node });
             }
-            if seats.keys().any(|other| *other != node && other.tag() == node.tag()) {
+            if entries.keys().any(|other| *other != node && other.tag() == node.tag()) {
                 return Err(TableRefusal::SameTag { node });
             }
             if !members.contains(&node) {
@@ -568,51 +587,51 @@ impl GroupTable {
                     return Err(TableRefusal::Full { members, capacity: self.capacity });
                 }
                 members.insert(node);
-                seats.insert(node, seat.clone());
+                entries.insert(node, entry.clone());
             }
         }
         if members == last.members {
             return Ok(false);
         }
         let next = last.joint(members, last.replication_factor);
-        self.seats = seats;
+        self.entries = entries;
         self.push(next);
         Ok(true)
     }
 
     /// A change like any other: no round that began before it ends after it (rule 3).
-    fn open(&mut self, floor: HomeEpoch) -> Result<bool, TableRefusal> {
+    fn federate(&mut self, floor: HomeEpoch) -> Result<bool, TableRefusal> {
         let last = self.stable()?;
-        if last.open >= Some(floor) {
+        if last.federated >= Some(floor) {
             return Ok(false);
         }
         let joint = last.joint(last.members.clone(), last.replication_factor);
-        self.push(Configuration { open: Some(floor), ..joint });
+        self.push(Configuration { federated: Some(floor), ..joint });
         Ok(true)
     }
 
     /// Once there is no way back: registers that are vacant count as having refused every number.
-    fn close(&mut self, into: &str) -> Result<bool, TableRefusal> {
-        let is_news = self.closing.as_deref() != Some(into);
-        if !self.stable()?.is_open() || !is_news {
+    fn drain(&mut self, into: &str) -> Result<bool, TableRefusal> {
+        let is_new = self.draining_into.as_deref() != Some(into);
+        if !self.stable()?.is_federated() || !is_new {
             return Ok(false);
         }
-        self.open(HomeEpoch::LAST)?;
-        self.closing = Some(into.to_owned());
+        self.federate(HomeEpoch::LAST)?;
+        self.draining_into = Some(into.to_owned());
         Ok(true)
     }
 
     fn acknowledge(&mut self, node: NodeId, epoch: u64) -> Result<bool, TableRefusal> {
         let last = self.configuration();
         if last.epoch != epoch || !last.is_joint() {
-            return Err(TableRefusal::Over { given: epoch, epoch: last.epoch });
+            return Err(TableRefusal::StaleEpoch { given: epoch, epoch: last.epoch });
         }
-        if !last.everybody().contains(&node) {
+        if !last.participants().contains(&node) {
             return Err(TableRefusal::NotAMember { node });
         }
         let is_new = self.acknowledged.insert(node);
-        if self.configuration().may_settle(&self.acknowledged) {
-            self.settle();
+        if self.configuration().can_leave_joint(&self.acknowledged) {
+            self.leave_joint();
         }
         Ok(is_new)
     }
@@ -625,13 +644,13 @@ impl GroupTable {
     ) -> Result<bool, TableRefusal> {
         let last = self.configuration();
         let Some(old) = last.old.as_ref().filter(|_| last.epoch == epoch) else {
-            return Err(TableRefusal::Over { given: epoch, epoch: last.epoch });
+            return Err(TableRefusal::StaleEpoch { given: epoch, epoch: last.epoch });
         };
-        if last.everybody().is_disjoint(gone) {
+        if last.participants().is_disjoint(gone) {
             return Ok(false);
         }
         let lost = old.members.iter().filter(|node| old.lost.contains(node) || gone.contains(node));
-        let old = Old { lost: lost.copied().collect(), ..old.clone() };
+        let old = OldConfiguration { lost: lost.copied().collect(), ..old.clone() };
         let mut members = &last.members - gone;
         if members.is_empty() {
             // Nobody is left to go on to: the change is taken back.
@@ -641,43 +660,44 @@ impl GroupTable {
             return Err(TableRefusal::SuperPeer);
         }
         let next = Configuration { epoch: last.epoch + 1, members, old: Some(old), ..last.clone() };
-        let everybody = next.everybody();
-        self.seats.retain(|node, _| everybody.contains(node));
+        let participants = next.participants();
+        self.entries.retain(|node, _| participants.contains(node));
         self.forced += u64::from(next.is_forced());
         self.push(next);
-        self.lead(by)?;
+        self.set_super_peer(by)?;
         Ok(true)
     }
 
-    fn settle(&mut self) {
+    fn leave_joint(&mut self) {
         let next =
             Configuration { epoch: self.epoch() + 1, old: None, ..self.configuration().clone() };
-        self.seats.retain(|node, _| next.members.contains(node));
+        self.entries.retain(|node, _| next.members.contains(node));
         self.push(next);
     }
 
-    fn mark(
+    fn mark_unreachable(
         &mut self,
         epoch: u64,
-        silent: &BTreeSet<NodeId>,
+        unreachable: &BTreeSet<NodeId>,
         number: u64,
     ) -> Result<bool, TableRefusal> {
         let last = self.configuration();
         if last.epoch != epoch || !last.is_joint() {
-            return Err(TableRefusal::Over { given: epoch, epoch: last.epoch });
+            return Err(TableRefusal::StaleEpoch { given: epoch, epoch: last.epoch });
         }
-        let everybody = last.everybody();
-        let marks = silent.iter().filter(|node| everybody.contains(node));
-        let marks =
-            marks.map(|node| (*node, self.silent.get(node).copied().unwrap_or(number))).collect();
-        let before = std::mem::replace(&mut self.silent, marks);
-        Ok(before != self.silent)
+        let participants = last.participants();
+        let marked = unreachable.iter().filter(|node| participants.contains(node));
+        let marked = marked
+            .map(|node| (*node, self.unreachable.get(node).copied().unwrap_or(number)))
+            .collect();
+        let before = std::mem::replace(&mut self.unreachable, marked);
+        Ok(before != self.unreachable)
     }
 
     fn push(&mut self, next: Configuration) {
         self.acknowledged.clear();
-        let everybody = next.everybody();
-        self.silent.retain(|node, _| next.is_joint() && everybody.contains(node));
+        let participants = next.participants();
+        self.unreachable.retain(|node, _| next.is_joint() && participants.contains(node));
         self.chain.push_back(next);
         while self.chain.len() > CHAIN_MAX {
             self.chain.pop_front();
@@ -700,21 +720,21 @@ impl GroupTable {
         Ok(true)
     }
 
-    fn describe(&mut self, member: &Member, claim: u64) -> Result<bool, TableRefusal> {
+    fn update_member(&mut self, member: &Member, incarnation: u64) -> Result<bool, TableRefusal> {
         let node = member.node;
-        let seat = self.seats.get_mut(&node).filter(|seat| seat.claim == claim);
-        let seat = seat.ok_or(TableRefusal::NotAMember { node })?;
-        if seat.member == *member {
+        let entry = self.entries.get_mut(&node).filter(|entry| entry.incarnation == incarnation);
+        let entry = entry.ok_or(TableRefusal::NotAMember { node })?;
+        if entry.member == *member {
             return Ok(false);
         }
-        seat.member = member.clone();
+        entry.member = member.clone();
         Ok(true)
     }
 
-    fn lead(&mut self, node: NodeId) -> Result<bool, TableRefusal> {
+    fn set_super_peer(&mut self, node: NodeId) -> Result<bool, TableRefusal> {
         // One that is on its way out may win an election, but its name must not stay when its seat is gone.
         let stays = self.configuration().members.contains(&node);
-        if !stays || !self.seats.contains_key(&node) {
+        if !stays || !self.entries.contains_key(&node) {
             return Err(TableRefusal::NotAMember { node });
         }
         Ok(std::mem::replace(&mut self.super_peer, node) != node)

@@ -13,11 +13,11 @@ use crate::{
     group::{
         Member, PeerError, RetrievalMode, Settings, StorageMode,
         control::ControlError,
-        membership::{AwayFromGroup, GroupWait},
-        offer::Offer,
-        table::{GroupTable, Seat},
+        membership::{ForeignCell, JoinStatus},
+        offer::GroupAdvert,
+        table::{GroupTable, MemberEntry},
     },
-    home::neighbour::MemberPlace,
+    home::neighbour::MemberPosition,
     model::{
         node_id::NodeId,
         time::{MonotonicUs, UnixMs},
@@ -83,7 +83,7 @@ impl Liveness {
 
 /// How and when a member was seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sighting {
+pub struct LivenessObservation {
     /// How it looks.
     pub liveness: Liveness,
     /// When this node last heard of it; `None` = never.
@@ -94,7 +94,7 @@ pub struct Sighting {
 pub const WRONG_CLOCK: &str = "its clock is wrong";
 
 /// Why a node is not ready that has heard of no group yet.
-pub const LOOKING: &str = "looking for a group";
+pub const DISCOVERING: &str = "looking for a group";
 
 /// The view.
 #[derive(Debug, Clone, PartialEq)]
@@ -106,11 +106,11 @@ pub struct View {
     /// Where it stands.
     pub state: RoleState,
     /// The group that it waits for a place in.
-    pub waits_for: Option<GroupWait>,
+    pub waits_for: Option<JoinStatus>,
     /// The last group that did not take it in, and why, while it has none.
     pub refused: Option<String>,
     /// The cell that it stands in, if it is to go to the group of that.
-    pub away: Option<AwayFromGroup>,
+    pub away: Option<ForeignCell>,
     /// Its group's table as far as this node has it; `None` while it has no group.
     pub table: Option<Arc<GroupTable>>,
     /// Who leads the group now, as far as this node knows; `None` during an election.
@@ -120,7 +120,7 @@ pub struct View {
     /// Who votes. While the voters change, those of before.
     pub voters: BTreeSet<NodeId>,
     /// The other members as they look from here.
-    pub sightings: BTreeMap<NodeId, Sighting>,
+    pub observations: BTreeMap<NodeId, LivenessObservation>,
     /// Whether a majority of the voters was heard of lately. A group without one says so.
     pub has_majority: bool,
     /// Whether this node's clock shows another time than those of the group (rule 22).
@@ -144,7 +144,7 @@ pub struct Founder {
     /// Whether it was started as a super-peer.
     pub permanent: bool,
     /// The claim under which it sits in the group that it founds.
-    pub claim: u64,
+    pub incarnation: u64,
     /// The most members that this group may have.
     pub capacity: u32,
     /// The world that positions lie in.
@@ -166,7 +166,7 @@ impl Founder {
                 position: Position::default(),
             },
             permanent: false,
-            claim: 1,
+            incarnation: 1,
             capacity: 5,
             world: World { width: 10.0, height: 10.0 },
             settings: Settings {
@@ -193,7 +193,7 @@ impl View {
             super_peer: None,
             term: 0,
             voters: BTreeSet::new(),
-            sightings: BTreeMap::new(),
+            observations: BTreeMap::new(),
             has_majority: false,
             has_wrong_clock: false,
             has_voters: false,
@@ -205,15 +205,15 @@ impl View {
 
     /// Returns the view of a node that leads the group of one that it has founded under this name.
     pub fn founded(name: String, founder: &Founder) -> Self {
-        let Founder { this, permanent, claim, capacity, settings, .. } = founder.clone();
+        let Founder { this, permanent, incarnation, capacity, settings, .. } = founder.clone();
         let node = this.node;
-        let seat = Seat { member: this, claim, permanent };
+        let entry = MemberEntry { member: this, incarnation, permanent };
         let state =
             if permanent { RoleState::PermanentSuperPeer } else { RoleState::ProvisionalSuperPeer };
         Self {
             state,
             table: Some(Arc::new(
-                GroupTable::found(name, seat, settings, capacity).within(founder.world),
+                GroupTable::found(name, entry, settings, capacity).with_world(founder.world),
             )),
             super_peer: Some(node),
             term: 1,
@@ -236,39 +236,39 @@ impl View {
     pub fn group(&self) -> Option<&Arc<GroupTable>> {
         let outside = [RoleState::Discovering, RoleState::Joining, RoleState::Dissolved];
         let table = self.table.as_ref().filter(|_| !outside.contains(&self.state))?;
-        (table.dissolved.is_none() && table.seats.contains_key(&self.this.node)).then_some(table)
+        (table.dissolved.is_none() && table.entries.contains_key(&self.this.node)).then_some(table)
     }
 
     /// Tells whether this node alone keeps the objects of its group: then it is every quorum that there is.
-    pub fn is_alone(&self) -> bool {
-        self.group().is_none_or(|table| table.seats.len() == 1)
+    pub fn is_single_member(&self) -> bool {
+        self.group().is_none_or(|table| table.entries.len() == 1)
     }
 
     /// Tells whether its group knows of others, where objects may live.
-    pub fn is_open(&self) -> bool {
-        self.group().is_some_and(|table| table.configuration().is_open())
+    pub fn is_federated(&self) -> bool {
+        self.group().is_some_and(|table| table.configuration().is_federated())
     }
 
     /// Returns the members of the group, this node included; without a group there are none.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
-        self.group().into_iter().flat_map(|table| table.seats.values().map(|seat| &seat.member))
+        self.group().into_iter().flat_map(|table| table.entries.values().map(|entry| &entry.member))
     }
 
     /// Returns where each member stands, as other groups are told.
-    pub fn places(&self) -> Vec<MemberPlace> {
+    pub fn member_positions(&self) -> Vec<MemberPosition> {
         let Some(table) = self.group() else { return Vec::new() };
         let stay = &table.configuration().members;
-        let place = |(node, seat): (&NodeId, &Seat)| MemberPlace {
+        let member_position = |(node, entry): (&NodeId, &MemberEntry)| MemberPosition {
             node: *node,
             position: match *node == self.this.node {
                 true => self.this.position,
-                false => seat.member.position,
+                false => entry.member.position,
             },
             leads: self.super_peer == Some(*node),
-            liveness: self.sighting(node).liveness,
+            liveness: self.observation(node).liveness,
             is_leaving: !stay.contains(node),
         };
-        table.seats.iter().map(place).collect()
+        table.entries.iter().map(member_position).collect()
     }
 
     /// Returns the epoch; 0 without a group.
@@ -277,12 +277,12 @@ impl View {
     }
 
     /// Returns how a member looks from here. This node is alive; one that was not looked at yet is suspect.
-    pub fn sighting(&self, node: &NodeId) -> Sighting {
+    pub fn observation(&self, node: &NodeId) -> LivenessObservation {
         let unseen = || match *node == self.this.node {
-            true => Sighting { liveness: Liveness::Alive, last_seen: None },
-            false => Sighting { liveness: Liveness::Suspect, last_seen: None },
+            true => LivenessObservation { liveness: Liveness::Alive, last_seen: None },
+            false => LivenessObservation { liveness: Liveness::Suspect, last_seen: None },
         };
-        self.sightings.get(node).copied().unwrap_or_else(unseen)
+        self.observations.get(node).copied().unwrap_or_else(unseen)
     }
 
     /// Returns the word for the node's role.
@@ -291,7 +291,7 @@ impl View {
     }
 
     /// Tells whether a caller names this node: by its id, or by one of its addresses.
-    pub fn names_this(&self, name: &str) -> bool {
+    pub fn is_own_name(&self, name: &str) -> bool {
         let Member { node, peer, storage, .. } = &self.this;
         name.parse() == Ok(*node) || name == peer || name == storage
     }
@@ -302,11 +302,11 @@ impl View {
     /// When there is none of that name, which tells who there is, and without a group.
     pub fn member(&self, name: &str) -> Result<&Member, ControlError> {
         let table = self.group().ok_or_else(|| self.no_group())?;
-        let named = table.named(name).map(|seat| &seat.member);
+        let named = table.find_member(name).map(|entry| &entry.member);
         // The addresses of this node may be newer than the table.
-        let named = named.or_else(|| self.names_this(name).then_some(&self.this));
+        let named = named.or_else(|| self.is_own_name(name).then_some(&self.this));
         named.ok_or_else(|| {
-            let members: Vec<_> = table.seats.keys().map(ToString::to_string).collect();
+            let members: Vec<_> = table.entries.keys().map(ToString::to_string).collect();
             let (peer, group) = (name.to_owned(), table.name.clone());
             PeerError::NotAMember { peer, group, members: members.join(", ") }.into()
         })
@@ -314,7 +314,7 @@ impl View {
 
     /// Says that there is no group, as an answer.
     pub fn no_group(&self) -> ControlError {
-        ControlError::NoGroup { reason: self.unready().unwrap_or(LOOKING.into()) }
+        ControlError::NoGroup { reason: self.unready_reason().unwrap_or(DISCOVERING.into()) }
     }
 
     /// Returns how many more members the group can lose now, whichever they are, and still have a majority of its voters and
@@ -324,12 +324,12 @@ impl View {
         let now = table.configuration();
         let is_gone = |node: &&NodeId| {
             let is_lost = now.old.as_ref().is_some_and(|old| old.lost.contains(*node));
-            is_lost || self.sighting(node).liveness != Liveness::Alive
+            is_lost || self.observation(node).liveness != Liveness::Alive
         };
-        let spare = |members: &BTreeSet<NodeId>, most: usize| {
+        let spare = |members: &BTreeSet<NodeId>, limit: usize| {
             // All who are gone may be replicas of the same object.
             let gone = members.iter().filter(is_gone).count();
-            (members.len().min(most).saturating_sub(1) / 2).saturating_sub(gone)
+            (members.len().min(limit).saturating_sub(1) / 2).saturating_sub(gone)
         };
         let old = now.old.as_ref();
         let old = old.map(|old| spare(&old.members, old.replication_factor as usize));
@@ -341,7 +341,7 @@ impl View {
     /// Says why the node is not ready, if it is not. Ready is who is in a group and stays: it takes reads and writes in
     /// fast mode, also while its group elects, or has no majority. A newcomer is ready once as many members vote as can. Nobody is
     /// whose clock is wrong.
-    pub fn unready(&self) -> Option<Cow<'static, str>> {
+    pub fn unready_reason(&self) -> Option<Cow<'static, str>> {
         let reason = match (self.state, self.group()) {
             (RoleState::Leaving, Some(_)) => "leaving its group",
             (RoleState::Leaving, None) => {
@@ -356,8 +356,8 @@ impl View {
             (_, None) => match &self.waits_for {
                 Some(wait) => return Some(wait.to_string().into()),
                 None => match &self.refused {
-                    Some(refused) => return Some(format!("{LOOKING}; {refused}").into()),
-                    None => LOOKING,
+                    Some(refused) => return Some(format!("{DISCOVERING}; {refused}").into()),
+                    None => DISCOVERING,
                 },
             },
         };
@@ -365,13 +365,13 @@ impl View {
     }
 
     /// Says what the group of a node that is ready cannot do, if there is something.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn degradation(&self) -> Option<String> {
         let table = self.group()?;
         if !self.has_majority {
-            let is_there = |voter: &&NodeId| self.sighting(voter).liveness == Liveness::Alive;
-            let there = self.voters.iter().filter(is_there).count();
+            let is_alive = |voter: &&NodeId| self.observation(voter).liveness == Liveness::Alive;
+            let alive = self.voters.iter().filter(is_alive).count();
             return Some(format!(
-                "the group has no majority: {there} of its {} voters are there; fast reads and \
+                "the group has no majority: {alive} of its {} voters are there; fast reads and \
                  writes go on, its members and settings do not change",
                 self.voters.len()
             ));
@@ -383,7 +383,7 @@ impl View {
 
 /// The group whose site is nearest to a position.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Nearest {
+pub struct NearestGroup {
     /// The group.
     pub group: String,
     /// Its super-peer.
@@ -392,20 +392,21 @@ pub struct Nearest {
 
 /// Returns the nearest of this node's own group and the groups that it has heard of. Of equally near ones it is the own
 /// one, else the first by name. `None` when there is no group.
-pub fn nearest(view: &View, known: &[Offer], to: Position) -> Option<Nearest> {
+pub fn nearest(view: &View, known: &[GroupAdvert], to: Position) -> Option<NearestGroup> {
     let square = |site: Position| (site.x - to.x).powi(2) + (site.y - to.y).powi(2);
     let own = view.group().map(|table| {
         let super_peer = view.super_peer.unwrap_or(table.super_peer);
-        (square(table.site), None, Nearest { group: table.name.clone(), super_peer })
+        (square(table.site), None, NearestGroup { group: table.name.clone(), super_peer })
     });
     let own_name = own.as_ref().map(|(_, _, own)| own.group.clone());
-    let others = known.iter().filter(|offer| Some(&offer.group) != own_name.as_ref());
-    let others = others.map(|offer| {
-        let Offer { group, super_peer, site, .. } = offer;
-        let nearest = Nearest { group: group.clone(), super_peer: *super_peer };
+    let others = known.iter().filter(|advert| Some(&advert.group) != own_name.as_ref());
+    let others = others.map(|advert| {
+        let GroupAdvert { group, super_peer, site, .. } = advert;
+        let nearest = NearestGroup { group: group.clone(), super_peer: *super_peer };
         (square(*site), Some(group.clone()), nearest)
     });
-    let order = |a: &(f64, Option<String>, Nearest), b: &(f64, Option<String>, Nearest)| {
+    let order = |a: &(f64, Option<String>, NearestGroup),
+                 b: &(f64, Option<String>, NearestGroup)| {
         a.0.total_cmp(&b.0).then_with(|| a.1.cmp(&b.1))
     };
     own.into_iter().chain(others).min_by(order).map(|(_, _, nearest)| nearest)
@@ -426,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_of_one_knows_its_only_member() {
+    fn single_member_view_resolves_only_itself() {
         let mut view = View::founded("group-x".into(), &founder(7, 1.0));
         let me = view.this.node.to_string();
         for name in [me.as_str(), "a:71", "a:72"] {
@@ -437,17 +438,17 @@ mod tests {
             error,
             format!(r#"the peer "you" is not a member of group-x, whose members are: {me}"#)
         );
-        assert_eq!((view.unready(), view.trouble(), view.epoch()), (None, None, 1));
+        assert_eq!((view.unready_reason(), view.degradation(), view.epoch()), (None, None, 1));
         assert!(view.state.leads());
         view.has_wrong_clock = true;
-        assert_eq!(view.unready().as_deref(), Some(WRONG_CLOCK));
+        assert_eq!(view.unready_reason().as_deref(), Some(WRONG_CLOCK));
     }
 
     #[test]
-    fn a_newcomer_is_ready_once_the_others_vote() {
+    fn newcomer_is_unready_until_voters_are_set() {
         let mut view = View::founded("group-x".into(), &founder(7, 1.0));
         view.has_voters = false;
-        assert!(view.unready().unwrap().contains("vote"), "{:?}", view.unready());
+        assert!(view.unready_reason().unwrap().contains("vote"), "{:?}", view.unready_reason());
     }
 
     /// Of `members`, those below `voters` vote, and those in `gone` do not answer.
@@ -455,9 +456,13 @@ mod tests {
         let node = |key| Founder::example(key).this.node;
         let mut view = View::founded("group-x".into(), &founder(0, 1.0));
         let table = Arc::make_mut(view.table.as_mut().unwrap());
-        let seat = |key| Seat { member: Founder::example(key).this, claim: 1, permanent: false };
+        let entry = |key| MemberEntry {
+            member: Founder::example(key).this,
+            incarnation: 1,
+            permanent: false,
+        };
         table.apply(&TableCommand::Change {
-            add: (1..members).map(seat).collect(),
+            add: (1..members).map(entry).collect(),
             remove: Vec::new(),
         });
         assert!(members == 1 || view.tolerates() == 0, "the founder has the only copies");
@@ -466,13 +471,13 @@ mod tests {
         view.voters = (0..voters).map(node).collect();
         for key in 0..members {
             let liveness = if gone.contains(&key) { Liveness::Dead } else { Liveness::Alive };
-            view.sightings.insert(node(key), Sighting { liveness, last_seen: None });
+            view.observations.insert(node(key), LivenessObservation { liveness, last_seen: None });
         }
         view.tolerates()
     }
 
     #[test]
-    fn a_group_can_lose_as_many_as_leave_a_majority_of_voters_and_of_replicas() {
+    fn tolerated_failures_preserve_voter_and_replica_majorities() {
         // With a replication factor of 3.
         assert_eq!([1, 2, 3, 4, 5].map(|n| tolerated(n, n - 1 + n % 2, &[])), [0, 0, 1, 1, 1]);
         assert_eq!(tolerated(5, 1, &[]), 0, "the others do not vote yet");
@@ -480,42 +485,49 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_group_says_what_it_does() {
+    fn node_without_group_reports_unready_reason() {
         let founder = founder(7, 1.0);
         let mut view = View::discovering(&founder);
         assert_eq!((view.epoch(), view.members().count()), (0, 0));
-        assert_eq!(view.unready().as_deref(), Some(LOOKING));
+        assert_eq!(view.unready_reason().as_deref(), Some(DISCOVERING));
         assert!(matches!(view.member("a:71"), Err(ControlError::NoGroup { .. })));
         // A table that is still being filled is no group yet, one that has ended no longer.
         view.table = View::founded("group-x".into(), &founder).table;
         view.state = RoleState::Joining;
         let (group, address) = ("group-x".into(), "a:91".into());
-        view.waits_for = Some(GroupWait { group, address, wait: JoinWait::Election });
+        view.waits_for = Some(JoinStatus { group, address, wait: JoinWait::Election });
         let waits =
             "waiting for a place in group-x, and for its next super-peer (last asked: a:91)";
-        assert_eq!(view.unready().as_deref(), Some(waits));
+        assert_eq!(view.unready_reason().as_deref(), Some(waits));
         (view.state, view.waits_for) = (RoleState::Leaving, None);
-        assert_eq!((view.unready().as_deref(), view.epoch()), (Some("leaving its group"), 1));
+        assert_eq!(
+            (view.unready_reason().as_deref(), view.epoch()),
+            (Some("leaving its group"), 1)
+        );
         view.table = None;
-        assert!(view.unready().unwrap().contains("has left"));
+        assert!(view.unready_reason().unwrap().contains("has left"));
         assert_eq!(view.settings().replication_factor, 3);
     }
 
     #[test]
-    fn a_group_without_a_majority_is_ready_and_says_what_it_cannot_do() {
+    fn group_without_majority_is_ready_but_degraded() {
         let mut view = View::founded("group-x".into(), &founder(7, 1.0));
         view.voters.extend([NodeId::from_key([8; 32]), NodeId::from_key([9; 32])]);
         view.super_peer = None;
-        assert!(view.trouble().unwrap().contains("elects"));
+        assert!(view.degradation().unwrap().contains("elects"));
         view.has_majority = false;
-        assert_eq!(view.unready(), None);
-        assert!(view.trouble().unwrap().contains("1 of its 3 voters"), "{:?}", view.trouble());
+        assert_eq!(view.unready_reason(), None);
+        assert!(
+            view.degradation().unwrap().contains("1 of its 3 voters"),
+            "{:?}",
+            view.degradation()
+        );
     }
 
     #[test]
-    fn the_nearest_site_wins_and_of_equals_the_own_group() {
+    fn nearest_site_wins_and_ties_favor_own_group() {
         let view = View::founded("group-m".into(), &founder(7, 1.0));
-        let offer = |group: &str, key: u8, x: f64| Offer {
+        let advert = |group: &str, key: u8, x: f64| GroupAdvert {
             group: group.into(),
             super_peer: NodeId::from_key([key; 32]),
             peer: "b:1".into(),
@@ -530,14 +542,15 @@ mod tests {
             world: crate::world::World { width: 10.0, height: 10.0 },
             extent: None,
         };
-        let known = [offer("group-z", 1, 5.0), offer("group-a", 2, 5.0), offer("group-b", 3, 1.0)];
+        let known =
+            [advert("group-z", 1, 5.0), advert("group-a", 2, 5.0), advert("group-b", 3, 1.0)];
         let at = |x: f64| nearest(&view, &known, Position { x, y: 3.0 }).unwrap().group;
         assert_eq!((at(1.0), at(4.0)), ("group-m".into(), "group-a".into()));
-        let lost = View::discovering(&founder(7, 1.0));
-        assert_eq!(nearest(&lost, &known, Position::default()).unwrap().group, "group-b");
-        assert_eq!(nearest(&lost, &[], Position::default()), None);
+        let groupless = View::discovering(&founder(7, 1.0));
+        assert_eq!(nearest(&groupless, &known, Position::default()).unwrap().group, "group-b");
+        assert_eq!(nearest(&groupless, &[], Position::default()), None);
         // What others say of the own group is older than what it knows itself.
-        let stale = [offer("group-m", 9, 9.0)];
+        let stale = [advert("group-m", 9, 9.0)];
         let nearest = nearest(&view, &stale, Position { x: 9.0, y: 0.0 }).unwrap();
         assert_eq!(nearest.super_peer, view.this.node);
     }

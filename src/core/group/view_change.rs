@@ -39,7 +39,7 @@ pub enum ViewChange {
         joint: bool,
     },
     /// The group ends, and gives its objects away first (home rule 19).
-    Closing {
+    Draining {
         /// The group that takes them.
         into: String,
     },
@@ -74,10 +74,12 @@ pub fn changes(old: &View, new: &View) -> Vec<ViewChange> {
         let (to, members, joint) = (now.epoch, is.count(), now.is_joint());
         changes.push(ViewChange::Epoch { to, members, joint });
     }
-    if let Some(into) =
-        is.closing.clone().filter(|_| was.is_none_or(|was| was.closing != is.closing))
+    if let Some(into) = is
+        .draining_into
+        .clone()
+        .filter(|_| was.is_none_or(|was| was.draining_into != is.draining_into))
     {
-        changes.push(ViewChange::Closing { into });
+        changes.push(ViewChange::Draining { into });
     }
     if let (Some(was), true) = (was, same_group) {
         let (old_members, new_members) = (&was.configuration().members, &now.members);
@@ -98,27 +100,28 @@ mod tests {
 
     use super::*;
     use crate::group::{
-        table::{Seat, TableCommand},
+        table::{MemberEntry, TableCommand},
         view::Founder,
     };
 
-    fn with_another(view: &View) -> (View, NodeId) {
+    fn with_second_member(view: &View) -> (View, NodeId) {
         let mut view = view.clone();
-        let seat = Seat { member: Founder::example(8).this, claim: 1, permanent: false };
-        let node = seat.member.node;
+        let entry =
+            MemberEntry { member: Founder::example(8).this, incarnation: 1, permanent: false };
+        let node = entry.member.node;
         let table = Arc::make_mut(view.table.as_mut().unwrap());
-        table.apply(&TableCommand::Change { add: vec![seat], remove: Vec::new() });
+        table.apply(&TableCommand::Change { add: vec![entry], remove: Vec::new() });
         (view, node)
     }
 
     #[test]
-    fn nothing_is_told_of_views_that_tell_the_same() {
+    fn equal_views_have_no_changes() {
         let view = View::founded("group-x".into(), &Founder::example(7));
         assert_eq!(changes(&view, &view), []);
     }
 
     #[test]
-    fn a_group_that_is_found_is_told_with_its_leader_and_its_epoch() {
+    fn new_group_reports_leader_and_epoch() {
         let founder = Founder::example(7);
         let (old, new) = (View::discovering(&founder), View::founded("group-x".into(), &founder));
         let expected = [
@@ -134,27 +137,30 @@ mod tests {
     }
 
     #[test]
-    fn members_come_and_go_within_a_group_and_not_with_it() {
+    fn member_changes_are_reported_within_one_group_only() {
         let founder = Founder::example(7);
-        let alone = View::founded("group-x".into(), &founder);
-        let (both, node) = with_another(&alone);
+        let single = View::founded("group-x".into(), &founder);
+        let (both, node) = with_second_member(&single);
         let epoch = ViewChange::Epoch { to: 2, members: 2, joint: true };
-        assert_eq!(changes(&alone, &both), [epoch, ViewChange::Joined(node)]);
-        assert!(changes(&both, &alone).contains(&ViewChange::Removed(node)));
-        let (other, _) = with_another(&View::founded("group-y".into(), &founder));
-        let told = changes(&alone, &other);
-        assert!(!told.iter().any(|change| matches!(change, ViewChange::Joined(_))), "{told:?}");
+        assert_eq!(changes(&single, &both), [epoch, ViewChange::Joined(node)]);
+        assert!(changes(&both, &single).contains(&ViewChange::Removed(node)));
+        let (other, _) = with_second_member(&View::founded("group-y".into(), &founder));
+        let reported = changes(&single, &other);
+        assert!(
+            !reported.iter().any(|change| matches!(change, ViewChange::Joined(_))),
+            "{reported:?}"
+        );
     }
 
     #[test]
-    fn an_election_and_a_lost_majority_are_told() {
+    fn election_and_majority_loss_are_reported() {
         let old = View::founded("group-x".into(), &Founder::example(7));
         let mut new = old.clone();
         (new.super_peer, new.has_majority, new.term) = (None, false, 4);
         let expected = [ViewChange::SuperPeer { to: None, term: 4 }, ViewChange::Majority(false)];
         assert_eq!(changes(&old, &new), expected);
         new.state = RoleState::Leaving;
-        let told = changes(&old, &new);
-        assert!(!told.contains(&ViewChange::Majority(false)), "the node stops: {told:?}");
+        let reported = changes(&old, &new);
+        assert!(!reported.contains(&ViewChange::Majority(false)), "the node stops: {reported:?}");
     }
 }

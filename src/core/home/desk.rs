@@ -4,56 +4,56 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{
     GroupName,
-    errand::{Carrying, Errand, ErrandContext, ErrandEnd, ErrandJob, Input},
-    event::{HomeEffect, HomeEnd, HomeEvent, HomeOptions, HomeShelf},
-    request::{GroupAnswer, GroupRequest, HomeOrder, HomeRefusal},
+    errand::{HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, Transfer},
+    event::{HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
+    request::{GroupRequest, GroupResponse, HomeError, ObjectOp},
     serving,
-    silence::SilentGroups,
+    silence::UnreachableGroups,
 };
 use crate::{
-    home::Stance,
-    machine::{Core, Now, Ticket},
+    home::OwnershipPhase,
+    machine::{Now, StateMachine, Ticket},
     model::{hlc::HybridClock, object::ObjectId, time::MonotonicUs},
     register::{OpId, RegisterOutcome},
 };
 
 /// How many objects of which nobody has asked for anything are seen to at a time.
-const UNASKED_MAX: usize = 32;
+const BACKGROUND_TRANSFERS_MAX: usize = 32;
 
 /// Names an errand.
-type Number = u64;
+type HomeOpId = u64;
 
 /// The desk.
 #[derive(Debug)]
-pub struct HomeDesk {
+pub struct HomeCoordinator {
     options: HomeOptions,
     clock: HybridClock,
     tickets: Ticket,
-    numbers: Number,
-    errands: BTreeMap<Number, (Errand, Asker)>,
+    last_home_op_id: HomeOpId,
+    home_ops: BTreeMap<HomeOpId, (HomeOp, Caller)>,
     /// The errand of each request.
-    requests: BTreeMap<OpId, Number>,
+    requests: BTreeMap<OpId, HomeOpId>,
     /// What each question is for.
-    asked: BTreeMap<Ticket, For>,
-    timers: BTreeSet<(MonotonicUs, Number)>,
+    pending: BTreeMap<Ticket, PendingRequest>,
+    timers: BTreeSet<(MonotonicUs, HomeOpId)>,
     /// The objects that are seen to on their way from here.
-    carried: BTreeMap<ObjectId, Number>,
+    transfers: BTreeMap<ObjectId, HomeOpId>,
     /// Those that wait for that.
-    unsettled: VecDeque<ObjectId>,
-    known: KnownHomes,
-    silent: SilentGroups,
-    counts: ErrandCounts,
+    unfinished_transfers: VecDeque<ObjectId>,
+    home_cache: HomeCache,
+    unreachable: UnreachableGroups,
+    stats: HomeOpStats,
 }
 
 /// What the errands of a desk have done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ErrandCounts {
+pub struct HomeOpStats {
     /// Errands that had to ask the holders where their object lives (home rule 10), and have ended.
-    pub look_ups: u64,
+    pub lookups: u64,
     /// How often these have waited for other nodes from then on: for the holders, or for a group.
-    pub look_up_hops: u64,
+    pub lookup_hops: u64,
     /// How long they took from then on.
-    pub look_up_us: u64,
+    pub lookup_us: u64,
     /// Times that another group was taken for the home, and the object had gone on.
     pub redirects: u64,
     /// Claims that enough holders have granted.
@@ -61,130 +61,147 @@ pub struct ErrandCounts {
     /// Claims that they have not.
     pub claims_denied: u64,
     /// Objects that were taken to another group.
-    pub moves: u64,
+    pub transfers: u64,
 }
 
 /// Who waits for an errand.
 #[derive(Debug, Clone)]
-enum Asker {
-    Nobody,
+enum Caller {
+    Background,
     Request(OpId),
     Group(OpId),
 }
 
 /// What a question is for.
 #[derive(Debug)]
-enum For {
-    Errand(Number),
+enum PendingRequest {
+    HomeOp(HomeOpId),
     /// The answer to another group.
-    Answer(OpId, Box<GroupRequest>),
+    GroupRequest(OpId, Box<GroupRequest>),
 }
 
 /// Where objects were found last. It may be wrong: that costs one question more.
 #[derive(Debug, Default)]
-struct KnownHomes {
+struct HomeCache {
     /// Each with its place in the order.
     homes: BTreeMap<ObjectId, (u64, GroupName)>,
     /// The oldest first.
-    order: BTreeMap<u64, ObjectId>,
-    last: u64,
+    by_age: BTreeMap<u64, ObjectId>,
+    last_seq: u64,
 }
 
-impl KnownHomes {
-    fn note(&mut self, id: &ObjectId, home: Option<GroupName>, most: usize) {
-        if let Some((place, _)) = self.homes.remove(id) {
-            self.order.remove(&place);
+impl HomeCache {
+    fn record(&mut self, id: &ObjectId, home: Option<GroupName>, capacity: usize) {
+        if let Some((seq, _)) = self.homes.remove(id) {
+            self.by_age.remove(&seq);
         }
         let Some(home) = home else { return };
-        self.last += 1;
-        self.order.insert(self.last, id.clone());
-        self.homes.insert(id.clone(), (self.last, home));
-        while self.order.len() > most {
-            self.order.pop_first().map(|(_, oldest)| self.homes.remove(&oldest));
+        self.last_seq += 1;
+        self.by_age.insert(self.last_seq, id.clone());
+        self.homes.insert(id.clone(), (self.last_seq, home));
+        while self.by_age.len() > capacity {
+            self.by_age.pop_first().map(|(_, oldest)| self.homes.remove(&oldest));
         }
     }
 }
 
-impl HomeDesk {
+impl HomeCoordinator {
     /// Opens the desk of a node.
     pub fn new(options: HomeOptions) -> Self {
         Self {
             clock: HybridClock::new(options.tag, None),
             options,
             tickets: Ticket::default(),
-            numbers: 0,
-            errands: BTreeMap::new(),
+            last_home_op_id: 0,
+            home_ops: BTreeMap::new(),
             requests: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            pending: BTreeMap::new(),
             timers: BTreeSet::new(),
-            carried: BTreeMap::new(),
-            unsettled: VecDeque::new(),
-            known: KnownHomes::default(),
-            silent: SilentGroups::default(),
-            counts: ErrandCounts::default(),
+            transfers: BTreeMap::new(),
+            unfinished_transfers: VecDeque::new(),
+            home_cache: HomeCache::default(),
+            unreachable: UnreachableGroups::default(),
+            stats: HomeOpStats::default(),
         }
     }
 
     /// Returns the same, which counts on from what earlier desks have done.
     #[must_use]
-    pub fn counting_from(self, counts: ErrandCounts) -> Self {
-        Self { counts, ..self }
+    pub fn with_stats(self, stats: HomeOpStats) -> Self {
+        Self { stats, ..self }
     }
 
     /// Returns what its errands have done.
-    pub fn counts(&self) -> ErrandCounts {
-        self.counts
+    pub fn stats(&self) -> HomeOpStats {
+        self.stats
     }
 
     /// Returns how many errands are under way.
     pub fn len(&self) -> usize {
-        self.errands.len()
+        self.home_ops.len()
     }
 
     /// Tells whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
-        self.errands.is_empty()
+        self.home_ops.is_empty()
     }
 }
 
-impl Core for HomeDesk {
+impl StateMachine for HomeCoordinator {
     type Event = HomeEvent;
     type Effect = HomeEffect;
-    type Shelf<'a> = dyn HomeShelf + 'a;
+    type Env<'a> = dyn HomeEnv + 'a;
 
-    fn step(&mut self, now: Now, event: HomeEvent, shelf: &Self::Shelf<'_>) -> Vec<HomeEffect> {
-        let mut desk = DeskStep { desk: self, now, shelf, out: Vec::new() };
+    fn step(&mut self, now: Now, event: HomeEvent, env: &Self::Env<'_>) -> Vec<HomeEffect> {
+        let mut coordinator = CoordinatorStep { coordinator: self, now, env, out: Vec::new() };
         match event {
-            HomeEvent::Begin { op, id, order, name, tenure, deadline } => {
-                let known = desk.desk.known.homes.get(&id).map(|(_, home)| home.clone());
-                let errand = Errand::new(id, ErrandJob::Order(order), name, known, deadline);
-                desk.start(errand, Asker::Request(op), |errand, cx| match &tenure {
-                    Some(tenure) => errand.go_on_from(cx, tenure),
-                    None => errand.begin_there(cx),
+            HomeEvent::Begin { op, id, operation, idempotency_key, ownership, deadline } => {
+                let known =
+                    coordinator.coordinator.home_cache.homes.get(&id).map(|(_, home)| home.clone());
+                let home_op = HomeOp::new(
+                    id,
+                    HomeOpKind::Object(operation),
+                    idempotency_key,
+                    known,
+                    deadline,
+                );
+                coordinator.start(home_op, Caller::Request(op), |home_op, cx| match &ownership {
+                    Some(ownership) => home_op.resume_from(cx, ownership),
+                    None => home_op.begin_at_cached_home(cx),
                 });
             }
-            HomeEvent::Abandon { op } => desk.abandon(op),
-            HomeEvent::Asked { op, from, request, deadline } => {
-                desk.asked(op, &from, request, deadline);
+            HomeEvent::Abandon { op } => coordinator.abandon(op),
+            HomeEvent::GroupRequest { op, from, request, deadline } => {
+                coordinator.on_group_request(op, &from, request, deadline);
             }
-            HomeEvent::Unsettled { ids } => desk.desk.unsettled = ids.into(),
-            HomeEvent::Rival { id, home } if !desk.desk.options.faults().forks_go_on => {
-                desk.carry(&id, Carrying::compares(home));
+            HomeEvent::UnfinishedTransfers { ids } => {
+                coordinator.coordinator.unfinished_transfers = ids.into()
             }
-            HomeEvent::Kept { ticket, is_kept } => desk.hear(ticket, Input::Kept(is_kept)),
+            HomeEvent::RivalHome { id, home }
+                if !coordinator.coordinator.options.faults().ignores_forks =>
+            {
+                coordinator.start_transfer(&id, Transfer::fork_check(home));
+            }
+            HomeEvent::LoserPersisted { ticket, is_persisted } => {
+                coordinator.on_input(ticket, HomeOpInput::Persisted(is_persisted))
+            }
             HomeEvent::HoldersFound { ticket, nodes, are_new } => {
-                desk.hear(ticket, Input::Holders { nodes, are_new });
+                coordinator.on_input(ticket, HomeOpInput::Holders { nodes, are_new });
             }
-            HomeEvent::HolderAnswered { ticket, answer } => {
-                desk.hear(ticket, Input::Holder(answer));
+            HomeEvent::HolderResponded { ticket, response } => {
+                coordinator.on_input(ticket, HomeOpInput::Holder(response));
             }
-            HomeEvent::GroupAnswered { ticket, answer } => desk.hear(ticket, Input::Group(answer)),
-            HomeEvent::Ran { ticket, outcome } => desk.hear(ticket, Input::Own(outcome)),
-            HomeEvent::Rival { .. } | HomeEvent::Tick => {}
+            HomeEvent::GroupResponded { ticket, response } => {
+                coordinator.on_input(ticket, HomeOpInput::Group(response))
+            }
+            HomeEvent::Executed { ticket, outcome } => {
+                coordinator.on_input(ticket, HomeOpInput::LocalRegister(outcome))
+            }
+            HomeEvent::RivalHome { .. } | HomeEvent::Tick => {}
         }
-        desk.run_timers();
-        desk.go_on_unasked();
-        desk.out
+        coordinator.run_timers();
+        coordinator.resume_transfers();
+        coordinator.out
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
@@ -193,120 +210,122 @@ impl Core for HomeDesk {
 }
 
 /// One step of the desk.
-struct DeskStep<'a> {
-    desk: &'a mut HomeDesk,
+struct CoordinatorStep<'a> {
+    coordinator: &'a mut HomeCoordinator,
     now: Now,
-    shelf: &'a dyn HomeShelf,
+    env: &'a dyn HomeEnv,
     out: Vec<HomeEffect>,
 }
 
-impl DeskStep<'_> {
+impl CoordinatorStep<'_> {
     /// Begins an errand, if there is room.
     fn start(
         &mut self,
-        errand: Errand,
-        asker: Asker,
-        begin: impl FnOnce(&mut Errand, &mut ErrandContext<'_>) -> Option<ErrandEnd>,
+        home_op: HomeOp,
+        caller: Caller,
+        begin: impl FnOnce(&mut HomeOp, &mut HomeOpContext<'_>) -> Option<HomeOpResult>,
     ) {
-        if self.desk.errands.len() >= self.desk.options.in_hand_max {
-            let end = ErrandEnd::Order(HomeEnd::refused(HomeRefusal::Busy));
-            return self.end(errand.id(), &asker, end);
+        if self.coordinator.home_ops.len() >= self.coordinator.options.in_flight_max {
+            let end = HomeOpResult::Object(HomeOutcome::refused(HomeError::Busy));
+            return self.finish(home_op.id(), &caller, end);
         }
-        self.desk.numbers += 1;
-        let number = self.desk.numbers;
-        if let Asker::Request(op) | Asker::Group(op) = asker {
-            self.desk.requests.insert(op, number);
+        self.coordinator.last_home_op_id += 1;
+        let home_op_id = self.coordinator.last_home_op_id;
+        if let Caller::Request(op) | Caller::Group(op) = caller {
+            self.coordinator.requests.insert(op, home_op_id);
         }
-        self.advance(number, errand, asker, begin);
+        self.advance(home_op_id, home_op, caller, begin);
     }
 
     /// Lets an errand do a step, and keeps it unless it has ended.
     fn advance(
         &mut self,
-        number: Number,
-        mut errand: Errand,
-        asker: Asker,
-        step: impl FnOnce(&mut Errand, &mut ErrandContext<'_>) -> Option<ErrandEnd>,
+        home_op_id: HomeOpId,
+        mut home_op: HomeOp,
+        caller: Caller,
+        step: impl FnOnce(&mut HomeOp, &mut HomeOpContext<'_>) -> Option<HomeOpResult>,
     ) {
-        let desk = &mut *self.desk;
-        let mut cx = ErrandContext {
+        let coordinator = &mut *self.coordinator;
+        let mut cx = HomeOpContext {
             now: self.now,
-            shelf: self.shelf,
-            options: &desk.options,
-            clock: &mut desk.clock,
-            tickets: &mut desk.tickets,
-            silent: &mut desk.silent,
-            counts: &mut desk.counts,
+            env: self.env,
+            options: &coordinator.options,
+            clock: &mut coordinator.clock,
+            tickets: &mut coordinator.tickets,
+            unreachable: &mut coordinator.unreachable,
+            stats: &mut coordinator.stats,
             out: &mut self.out,
-            asked: Vec::new(),
-            besides: Vec::new(),
+            issued: Vec::new(),
+            follow_ups: Vec::new(),
         };
-        let end = step(&mut errand, &mut cx);
-        let (asked, besides) = (cx.asked, cx.besides);
-        let id = errand.id().clone();
+        let end = step(&mut home_op, &mut cx);
+        let (issued, follow_ups) = (cx.issued, cx.follow_ups);
+        let id = home_op.id().clone();
         match end {
             None => {
-                desk.asked.extend(asked.into_iter().map(|ticket| (ticket, For::Errand(number))));
-                desk.timers.insert((errand.next_due(), number));
-                desk.errands.insert(number, (errand, asker));
+                coordinator.pending.extend(
+                    issued.into_iter().map(|ticket| (ticket, PendingRequest::HomeOp(home_op_id))),
+                );
+                coordinator.timers.insert((home_op.next_due(), home_op_id));
+                coordinator.home_ops.insert(home_op_id, (home_op, caller));
             }
             Some(end) => {
-                errand.count_look_up(self.now.monotonic, &mut desk.counts);
-                if let Asker::Request(op) | Asker::Group(op) = asker {
-                    desk.requests.remove(&op);
+                home_op.record_lookup_stats(self.now.monotonic, &mut coordinator.stats);
+                if let Caller::Request(op) | Caller::Group(op) = caller {
+                    coordinator.requests.remove(&op);
                 }
-                if desk.carried.get(&id) == Some(&number) {
-                    desk.carried.remove(&id);
+                if coordinator.transfers.get(&id) == Some(&home_op_id) {
+                    coordinator.transfers.remove(&id);
                 }
-                self.end(&id, &asker, end);
+                self.finish(&id, &caller, end);
             }
         }
-        for job in besides {
-            self.see_to(&id, job);
+        for kind in follow_ups {
+            self.start_background(&id, kind);
         }
     }
 
-    fn take(&mut self, number: Number) -> Option<(Errand, Asker)> {
-        let (errand, asker) = self.desk.errands.remove(&number)?;
-        self.desk.timers.remove(&(errand.next_due(), number));
-        Some((errand, asker))
+    fn take(&mut self, home_op_id: HomeOpId) -> Option<(HomeOp, Caller)> {
+        let (home_op, caller) = self.coordinator.home_ops.remove(&home_op_id)?;
+        self.coordinator.timers.remove(&(home_op.next_due(), home_op_id));
+        Some((home_op, caller))
     }
 
-    fn end(&mut self, id: &ObjectId, asker: &Asker, end: ErrandEnd) {
-        if let ErrandEnd::Order(HomeEnd { home, ended: Ok(_), .. }) = &end {
-            let home = home.clone().filter(|home| *home != self.desk.options.group);
-            self.desk.known.note(id, home, self.desk.options.known_max);
+    fn finish(&mut self, id: &ObjectId, caller: &Caller, end: HomeOpResult) {
+        if let HomeOpResult::Object(HomeOutcome { home, result: Ok(_), .. }) = &end {
+            let home = home.clone().filter(|home| *home != self.coordinator.options.group);
+            self.coordinator.home_cache.record(id, home, self.coordinator.options.home_cache_max);
         }
-        match (asker, end) {
-            (Asker::Request(op), ErrandEnd::Order(end)) => {
-                self.out.push(HomeEffect::End { op: *op, end });
+        match (caller, end) {
+            (Caller::Request(op), HomeOpResult::Object(end)) => {
+                self.out.push(HomeEffect::Complete { op: *op, outcome: end });
             }
-            (Asker::Group(op), ErrandEnd::Order(HomeEnd { ended, .. })) => {
-                let answer = match ended {
-                    Ok(outcome) => GroupAnswer::Ran(Box::new(outcome)),
-                    Err(refusal) => GroupAnswer::NotDone(refusal),
+            (Caller::Group(op), HomeOpResult::Object(HomeOutcome { result, .. })) => {
+                let response = match result {
+                    Ok(outcome) => GroupResponse::Executed(Box::new(outcome)),
+                    Err(refusal) => GroupResponse::Failed(refusal),
                 };
-                self.out.push(HomeEffect::Answer { op: *op, answer });
+                self.out.push(HomeEffect::Respond { op: *op, response });
             }
-            (Asker::Group(op), ErrandEnd::Arrival(answer)) => {
-                self.out.push(HomeEffect::Answer { op: *op, answer });
+            (Caller::Group(op), HomeOpResult::TransferIn(response)) => {
+                self.out.push(HomeEffect::Respond { op: *op, response });
             }
             _ => {}
         }
     }
 
-    fn hear(&mut self, ticket: Ticket, input: Input) {
-        match self.desk.asked.remove(&ticket) {
-            Some(For::Errand(number)) => {
-                if let Some((errand, asker)) = self.take(number) {
-                    self.advance(number, errand, asker, |errand, cx| {
-                        errand.hear(cx, ticket, input)
+    fn on_input(&mut self, ticket: Ticket, input: HomeOpInput) {
+        match self.coordinator.pending.remove(&ticket) {
+            Some(PendingRequest::HomeOp(home_op_id)) => {
+                if let Some((home_op, caller)) = self.take(home_op_id) {
+                    self.advance(home_op_id, home_op, caller, |home_op, cx| {
+                        home_op.on_input(cx, ticket, input)
                     });
                 }
             }
-            Some(For::Answer(op, request)) => {
-                let Input::Own(outcome) = input else { return };
-                self.answer(op, &request, outcome);
+            Some(PendingRequest::GroupRequest(op, request)) => {
+                let HomeOpInput::LocalRegister(outcome) = input else { return };
+                self.respond(op, &request, outcome);
             }
             // An errand that has ended.
             None => {}
@@ -315,58 +334,59 @@ impl DeskStep<'_> {
 
     fn run_timers(&mut self) {
         // What begins anew now wants to be woken later.
-        while let Some((due, number)) = self.desk.timers.first().copied()
+        while let Some((due, home_op_id)) = self.coordinator.timers.first().copied()
             && due <= self.now.monotonic
         {
-            let Some((errand, asker)) = self.take(number) else { return };
-            self.advance(number, errand, asker, Errand::wake);
+            let Some((home_op, caller)) = self.take(home_op_id) else { return };
+            self.advance(home_op_id, home_op, caller, HomeOp::wake);
         }
     }
 
     fn abandon(&mut self, op: OpId) {
-        if let Some(number) = self.desk.requests.remove(&op) {
-            self.take(number);
+        if let Some(home_op_id) = self.coordinator.requests.remove(&op) {
+            self.take(home_op_id);
         }
     }
 
     // ---- what is done besides ----
 
-    fn see_to(&mut self, id: &ObjectId, job: ErrandJob) {
-        match job {
-            ErrandJob::Carry(carrying) => self.carry(id, carrying),
-            job => {
-                let deadline = self.now.monotonic.plus_us(self.desk.options.carry_us);
-                let errand = Errand::new(id.clone(), job, None, None, deadline);
-                self.start(errand, Asker::Nobody, Errand::begin);
+    fn start_background(&mut self, id: &ObjectId, kind: HomeOpKind) {
+        match kind {
+            HomeOpKind::TransferOut(transfer) => self.start_transfer(id, transfer),
+            kind => {
+                let deadline =
+                    self.now.monotonic.plus_us(self.coordinator.options.transfer_timeout_us);
+                let home_op = HomeOp::new(id.clone(), kind, None, None, deadline);
+                self.start(home_op, Caller::Background, HomeOp::begin);
             }
         }
     }
 
     /// Sees to objects of which nobody has asked for anything, a few at a time.
-    fn go_on_unasked(&mut self) {
-        while self.desk.carried.len() < UNASKED_MAX
-            && let Some(id) = self.desk.unsettled.pop_front()
+    fn resume_transfers(&mut self) {
+        while self.coordinator.transfers.len() < BACKGROUND_TRANSFERS_MAX
+            && let Some(id) = self.coordinator.unfinished_transfers.pop_front()
         {
-            self.carry(&id, Carrying::default());
+            self.start_transfer(&id, Transfer::default());
         }
     }
 
     /// Sees to an object that is on its way from here, has come from elsewhere, or lives elsewhere too, unless somebody does.
-    fn carry(&mut self, id: &ObjectId, carrying: Carrying) {
-        let is_full = self.desk.errands.len() >= self.desk.options.in_hand_max;
-        if is_full || self.desk.carried.contains_key(id) {
+    fn start_transfer(&mut self, id: &ObjectId, transfer: Transfer) {
+        let is_full = self.coordinator.home_ops.len() >= self.coordinator.options.in_flight_max;
+        if is_full || self.coordinator.transfers.contains_key(id) {
             return;
         }
-        self.desk.carried.insert(id.clone(), self.desk.numbers + 1);
-        let deadline = self.now.monotonic.plus_us(self.desk.options.carry_us);
-        let job = ErrandJob::Carry(carrying);
-        let errand = Errand::new(id.clone(), job, None, None, deadline);
-        self.start(errand, Asker::Nobody, Errand::begin);
+        self.coordinator.transfers.insert(id.clone(), self.coordinator.last_home_op_id + 1);
+        let deadline = self.now.monotonic.plus_us(self.coordinator.options.transfer_timeout_us);
+        let kind = HomeOpKind::TransferOut(transfer);
+        let home_op = HomeOp::new(id.clone(), kind, None, None, deadline);
+        self.start(home_op, Caller::Background, HomeOp::begin);
     }
 
     // ---- what other groups ask ----
 
-    fn asked(
+    fn on_group_request(
         &mut self,
         op: OpId,
         from: &GroupName,
@@ -374,43 +394,52 @@ impl DeskStep<'_> {
         deadline: MonotonicUs,
     ) {
         if let Err(reason) = request.check(self.now.wall, from) {
-            let answer = GroupAnswer::NotDone(HomeRefusal::Malformed { reason: reason.to_owned() });
-            return self.out.push(HomeEffect::Answer { op, answer });
+            let response =
+                GroupResponse::Failed(HomeError::Malformed { reason: reason.to_owned() });
+            return self.out.push(HomeEffect::Respond { op, response });
         }
         let id = request.id().clone();
-        let name = match &*request {
-            GroupRequest::Run { name, .. } | GroupRequest::Host { name, .. } => *name,
+        let idempotency_key = match &*request {
+            GroupRequest::Execute { idempotency_key, .. }
+            | GroupRequest::ExecuteOrCreate { idempotency_key, .. } => *idempotency_key,
             _ => None,
         };
-        if let Some(order) = serving::order_for(&request, self.desk.options.faults()) {
-            let ticket = self.desk.tickets.draw();
-            self.desk.asked.insert(ticket, For::Answer(op, request));
-            return self.out.push(HomeEffect::Run { ticket, id, order, name, deadline });
+        if let Some(operation) = serving::register_op(&request, self.coordinator.options.faults()) {
+            let ticket = self.coordinator.tickets.issue();
+            self.coordinator.pending.insert(ticket, PendingRequest::GroupRequest(op, request));
+            return self.out.push(HomeEffect::Execute {
+                ticket,
+                id,
+                operation,
+                idempotency_key,
+                deadline,
+            });
         }
-        let job = match *request {
-            GroupRequest::Install(parcel) => ErrandJob::Arrive(parcel),
-            GroupRequest::Run { order: HomeOrder::Move { to }, .. } => {
-                ErrandJob::Carry(Carrying::from_here(to))
+        let kind = match *request {
+            GroupRequest::Install(payload) => HomeOpKind::TransferIn(payload),
+            GroupRequest::Execute { operation: ObjectOp::Transfer { to }, .. } => {
+                HomeOpKind::TransferOut(Transfer::from_local(to))
             }
-            GroupRequest::Host { order, .. } => ErrandJob::Order(order),
+            GroupRequest::ExecuteOrCreate { operation, .. } => HomeOpKind::Object(operation),
             _ => return,
         };
-        let errand = Errand::new(id, job, name, None, deadline).placed();
-        self.start(errand, Asker::Group(op), Errand::begin);
+        let home_op = HomeOp::new(id, kind, idempotency_key, None, deadline).with_host_chosen();
+        self.start(home_op, Caller::Group(op), HomeOp::begin);
     }
 
-    fn answer(&mut self, op: OpId, request: &GroupRequest, outcome: RegisterOutcome) {
-        let tenure = match &outcome {
-            RegisterOutcome::Elsewhere(tenure) => Some(&**tenure),
-            RegisterOutcome::Stands(standing) => Some(&standing.tenure),
+    fn respond(&mut self, op: OpId, request: &GroupRequest, outcome: RegisterOutcome) {
+        let ownership = match &outcome {
+            RegisterOutcome::NotHome(ownership) => Some(&**ownership),
+            RegisterOutcome::Ownership(state) => Some(&state.ownership),
             _ => None,
         };
-        let is_on_its_way =
-            tenure.is_some_and(|tenure| matches!(tenure.stance, Stance::Sealed { .. }));
-        let answer = serving::answer(self.shelf, &self.desk.options.group, request, outcome);
-        self.out.push(HomeEffect::Answer { op, answer });
-        if is_on_its_way {
-            self.carry(request.id(), Carrying::default());
+        let is_in_transfer = ownership
+            .is_some_and(|ownership| matches!(ownership.phase, OwnershipPhase::Sealed { .. }));
+        let response =
+            serving::build_response(self.env, &self.coordinator.options.group, request, outcome);
+        self.out.push(HomeEffect::Respond { op, response });
+        if is_in_transfer {
+            self.start_transfer(request.id(), Transfer::default());
         }
     }
 }

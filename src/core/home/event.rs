@@ -2,38 +2,38 @@
 
 use super::{
     Adopted, GroupName, HomeFaults,
-    message::{Entry, EntryRefusal, HolderAnswer, HolderRequest, ObjectEntry, Signed},
-    request::{GroupAnswer, GroupRequest, HomeOrder, HomeRefusal},
-    tenure::Tenure,
+    message::{ClaimRefusal, HolderRequest, HolderResponse, HomeClaim, ObjectClaim, Signed},
+    request::{GroupRequest, GroupResponse, HomeError, ObjectOp},
+    tenure::Ownership,
 };
 use crate::{
-    group::deed::GroupDeed,
-    machine::{NoAnswer, Ticket},
+    group::deed::GroupCredentials,
+    machine::{NoResponse, Ticket},
     model::{
         node_id::NodeId,
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
-        trace::RequestName,
+        trace::IdempotencyKey,
     },
-    register::{OpId, RegisterOrder, RegisterOutcome, Value},
+    register::{OpId, RegisterOp, RegisterOutcome, Value},
     world::Position,
 };
 
 /// What happened.
 #[derive(Debug, Clone, PartialEq)]
 pub enum HomeEvent {
-    /// Somebody here wants something of an object that does not live in this group, or not yet. Ends with [`HomeEffect::End`].
+    /// Somebody here wants something of an object that does not live in this group, or not yet. Ends with [`HomeEffect::Complete`].
     Begin {
         /// Names the request.
         op: OpId,
         /// The object.
         id: ObjectId,
         /// What is wanted.
-        order: HomeOrder,
+        operation: ObjectOp,
         /// What the client calls its request.
-        name: Option<RequestName>,
-        /// What the object's register in this group has said ([`RegisterOutcome::Elsewhere`]), if it was asked.
-        tenure: Option<Box<Tenure>>,
+        idempotency_key: Option<IdempotencyKey>,
+        /// What the object's register in this group has said ([`RegisterOutcome::NotHome`]), if it was asked.
+        ownership: Option<Box<Ownership>>,
         /// When the request is given up.
         deadline: MonotonicUs,
     },
@@ -42,8 +42,8 @@ pub enum HomeEvent {
         /// The request.
         op: OpId,
     },
-    /// Another group asks. Ends with [`HomeEffect::Answer`].
-    Asked {
+    /// Another group asks. Ends with [`HomeEffect::Respond`].
+    GroupRequest {
         /// Names the question, among the requests too.
         op: OpId,
         /// Who asks.
@@ -55,16 +55,16 @@ pub enum HomeEvent {
     },
     /// All objects of this group of which other groups have still to hear, as far as this node looks after them: they are on their way
     /// from here, or have come from there. Perhaps nobody sees to it.
-    Unsettled {
+    UnfinishedTransfers {
         /// The objects.
         ids: Vec<ObjectId>,
     },
     /// This group has published the object, and holders have named another home that they go by (home rule 18).
-    Rival {
+    RivalHome {
         /// The object.
         id: ObjectId,
         /// That home.
-        home: Entry,
+        home: HomeClaim,
     },
     /// A [`HomeEffect::FindHolders`] has ended.
     HoldersFound {
@@ -76,32 +76,32 @@ pub enum HomeEvent {
         are_new: bool,
     },
     /// A [`HomeEffect::AskHolder`] has ended.
-    HolderAnswered {
+    HolderResponded {
         /// Its ticket.
         ticket: Ticket,
-        /// The answer, checked ([`HolderAnswer::check`]).
-        answer: Result<HolderAnswer, NoAnswer>,
+        /// The answer, checked ([`HolderResponse::check`]).
+        response: Result<HolderResponse, NoResponse>,
     },
     /// A [`HomeEffect::AskGroup`] has ended.
-    GroupAnswered {
+    GroupResponded {
         /// Its ticket.
         ticket: Ticket,
         /// The answer.
-        answer: Result<GroupAnswer, GroupSilence>,
+        response: Result<GroupResponse, GroupRpcError>,
     },
-    /// A [`HomeEffect::Run`] has ended.
-    Ran {
+    /// A [`HomeEffect::Execute`] has ended.
+    Executed {
         /// Its ticket.
         ticket: Ticket,
         /// How.
         outcome: RegisterOutcome,
     },
-    /// A [`HomeEffect::Keep`] has ended.
-    Kept {
+    /// A [`HomeEffect::PersistLoser`] has ended.
+    LoserPersisted {
         /// Its ticket.
         ticket: Ticket,
         /// Whether that is on disk.
-        is_kept: bool,
+        is_persisted: bool,
     },
     /// Time has passed.
     Tick,
@@ -109,11 +109,11 @@ pub enum HomeEvent {
 
 /// Why there is no answer of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GroupSilence {
+pub enum GroupRpcError {
     /// None of its members has heard the question.
-    Unheard,
+    NotDelivered,
     /// One may have heard it, and may have done what it says.
-    Unanswered,
+    NoResponse,
 }
 
 /// What is to be done, in this order. Each effect with a ticket is answered once, if only after its time.
@@ -127,7 +127,7 @@ pub enum HomeEffect {
         /// The object.
         id: ObjectId,
     },
-    /// Ask a holder, which may be this node; then say [`HomeEvent::HolderAnswered`].
+    /// Ask a holder, which may be this node; then say [`HomeEvent::HolderResponded`].
     AskHolder {
         /// Its ticket.
         ticket: Ticket,
@@ -136,7 +136,7 @@ pub enum HomeEffect {
         /// What.
         request: HolderRequest,
     },
-    /// Ask any member of another group, and the next one if that one does not hear it; then say [`HomeEvent::GroupAnswered`].
+    /// Ask any member of another group, and the next one if that one does not hear it; then say [`HomeEvent::GroupResponded`].
     AskGroup {
         /// Its ticket.
         ticket: Ticket,
@@ -147,21 +147,21 @@ pub enum HomeEffect {
         /// When the answer is of no use any more.
         deadline: MonotonicUs,
     },
-    /// Let the object's register in this group do this; then say [`HomeEvent::Ran`].
-    Run {
+    /// Let the object's register in this group do this; then say [`HomeEvent::Executed`].
+    Execute {
         /// Its ticket.
         ticket: Ticket,
         /// The object.
         id: ObjectId,
         /// What.
-        order: RegisterOrder,
+        operation: RegisterOp,
         /// What the client calls its request.
-        name: Option<RequestName>,
+        idempotency_key: Option<IdempotencyKey>,
         /// When it is given up.
         deadline: MonotonicUs,
     },
-    /// Put what this group has of an object into the lost-and-found, durably, then say [`HomeEvent::Kept`].
-    Keep {
+    /// Put what this group has of an object into the lost-and-found, durably, then say [`HomeEvent::LoserPersisted`].
+    PersistLoser {
         /// Its ticket.
         ticket: Ticket,
         /// The object.
@@ -169,7 +169,7 @@ pub enum HomeEffect {
         /// What has to go.
         value: Value,
         /// What stays.
-        stays: Value,
+        winner: Value,
         /// The group that has it.
         home: GroupName,
     },
@@ -188,68 +188,68 @@ pub enum HomeEffect {
         adopted: Adopted,
     },
     /// A request has ended.
-    End {
+    Complete {
         /// The request.
         op: OpId,
         /// How.
-        end: HomeEnd,
+        outcome: HomeOutcome,
     },
     /// This is the answer to another group.
-    Answer {
+    Respond {
         /// Its question.
         op: OpId,
         /// The answer.
-        answer: GroupAnswer,
+        response: GroupResponse,
     },
 }
 
 /// How a request ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HomeEnd {
+pub struct HomeOutcome {
     /// The object's home, if it has answered.
     pub home: Option<GroupName>,
     /// What it has answered, or what is known without it: that there is no such object.
-    pub ended: Result<RegisterOutcome, HomeRefusal>,
+    pub result: Result<RegisterOutcome, HomeError>,
     /// Set if the object was taken over from a lost group for it.
     pub adopted: Option<Adopted>,
 }
 
-impl HomeEnd {
+impl HomeOutcome {
     /// Nothing was done.
-    pub fn refused(refusal: HomeRefusal) -> Self {
-        Self { home: None, ended: Err(refusal), adopted: None }
+    pub fn refused(refusal: HomeError) -> Self {
+        Self { home: None, result: Err(refusal), adopted: None }
     }
 }
 
 /// What a step needs of the world.
-pub trait HomeShelf {
+pub trait HomeEnv {
     /// Returns when a group was declared lost (home rule 12), by the wall clock; `None` = it was not.
-    fn lost(&self, group: &str) -> Option<UnixMs>;
+    fn lost_at(&self, group: &str) -> Option<UnixMs>;
 
     /// Tells whether a group has ended (home rule 19): it has nothing any more, and nobody will ever answer for it.
     fn has_ended(&self, group: &str) -> bool;
 
     /// Returns the group where the objects of this node's group go, if that one ends.
-    fn heir(&self) -> Option<GroupName>;
+    fn successor(&self) -> Option<GroupName>;
 
     /// Returns the group to whose cell a place belongs, if that is not this node's and as far as it knows.
-    fn cell_of(&self, place: Position) -> Option<GroupName>;
+    fn cell_owner(&self, position: Position) -> Option<GroupName>;
 
     /// Returns the entries that stand for every object: those of the other groups that this node knows and that have not published all
     /// that they have.
-    fn implied(&self) -> Vec<Entry>;
+    fn implied_claims(&self) -> Vec<HomeClaim>;
 
     /// Returns the deed of this node's group; `None` = it is no member yet.
-    fn deed(&self) -> Option<&GroupDeed>;
+    fn credentials(&self) -> Option<&GroupCredentials>;
 
     /// Says in the name of this group that it may become a home.
-    fn sign_entry(&self, entry: ObjectEntry) -> Option<Signed<ObjectEntry>> {
-        Signed::new(entry, self.deed()?)
+    fn sign_claim(&self, claim: ObjectClaim) -> Option<Signed<ObjectClaim>> {
+        Signed::new(claim, self.credentials()?)
     }
 
     /// Says in the name of this group that it will not.
-    fn sign_refusal(&self, refusal: EntryRefusal) -> Option<Signed<EntryRefusal>> {
-        Signed::new(refusal, self.deed()?)
+    fn sign_refusal(&self, refusal: ClaimRefusal) -> Option<Signed<ClaimRefusal>> {
+        Signed::new(refusal, self.credentials()?)
     }
 }
 
@@ -261,19 +261,19 @@ pub struct HomeOptions {
     /// For the numbers that it gives: random for each start, so that none is given twice, whatever the clock does.
     pub tag: u64,
     /// The most requests at a time; more are refused as busy.
-    pub in_hand_max: usize,
+    pub in_flight_max: usize,
     /// The most objects whose homes are remembered.
-    pub known_max: usize,
+    pub home_cache_max: usize,
     /// How long a group has to answer.
-    pub answer_us: u64,
+    pub response_timeout_us: u64,
     /// The longest wait before something is tried again, the first time. It doubles.
-    pub pause_us: u64,
+    pub backoff_us: u64,
     /// The longest such wait of all.
-    pub pause_max_us: u64,
+    pub backoff_max_us: u64,
     /// For how long an object that is on its way is seen to at a time.
-    pub carry_us: u64,
+    pub transfer_timeout_us: u64,
     /// For how long a group has to be silent before the others go on as if it had nothing that it has not published.
-    pub patience_us: u64,
+    pub skip_unreachable_after_us: u64,
     /// Mistakes put in on purpose.
     #[cfg(test)]
     pub faults: HomeFaults,
@@ -285,13 +285,13 @@ impl HomeOptions {
         Self {
             group,
             tag,
-            in_hand_max: 16_384,
-            known_max: 65_536,
-            answer_us: 3_000_000,
-            pause_us: 20_000,
-            pause_max_us: 1_000_000,
-            carry_us: 60_000_000,
-            patience_us: 30_000_000,
+            in_flight_max: 16_384,
+            home_cache_max: 65_536,
+            response_timeout_us: 3_000_000,
+            backoff_us: 20_000,
+            backoff_max_us: 1_000_000,
+            transfer_timeout_us: 60_000_000,
+            skip_unreachable_after_us: 30_000_000,
             #[cfg(test)]
             faults: HomeFaults::NONE,
         }

@@ -4,72 +4,72 @@
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HomeFaults {
     /// Home rule 4: the object is served on while its copy travels.
-    pub moves_unsealed: bool,
+    pub transfers_unsealed: bool,
     /// Home rule 5: an object arrives without a claim.
     pub arrives_unclaimed: bool,
     /// Home rule 5: an object is born without a claim.
-    pub born_unclaimed: bool,
+    pub creates_unclaimed: bool,
     /// Home rule 5: two grants of five are enough.
     pub few_grants: bool,
     /// Home rule 5: a holder keeps only the newest entry.
-    pub newest_entry_only: bool,
+    pub newest_claim_only: bool,
     /// Home rule 5: a holder grants every claim with a higher number.
     pub grants_any_higher: bool,
     /// Home rule 5: a holder compares the numbers of the claim and of its entries, not what they name.
-    pub compares_numbers: bool,
+    pub compares_epochs_only: bool,
     /// Home rule 6: a group says that it refuses, and does not write it down.
-    pub refuses_in_words: bool,
+    pub refusal_not_persisted: bool,
     /// Home rule 7: what was refused stays without a claim.
     pub unsealed_unclaimed: bool,
     /// Home rule 7: what was on its way to a lost group stays, whoever has taken it over meanwhile.
     pub unseals_blindly: bool,
     /// Home rule 7: a group that does not answer an install counts as one that refuses it.
-    pub silence_unseals: bool,
+    pub timeout_unseals: bool,
     /// Home rule 10: one holder's word is enough in a look-up.
-    pub one_holder_tells: bool,
+    pub single_holder_lookup: bool,
     /// Home rule 10: a safe read is answered from a record.
-    pub records_are_truth: bool,
+    pub safe_reads_from_records: bool,
     /// Home rule 10: nobody looks again after the groups were asked.
-    pub no_second_look: bool,
+    pub no_second_lookup: bool,
     /// Home rule 10: a group that does not answer has nothing.
-    pub silent_has_nothing: bool,
+    pub timeout_means_absent: bool,
     /// Home rule 13: any copy is taken over, not the newest.
-    pub any_copy: bool,
+    pub adopts_any_copy: bool,
     /// Home rule 16: a record that goes takes its entry along.
-    pub entry_goes_with_record: bool,
+    pub claim_expires_with_record: bool,
     /// Home rule 17: a fast write is born again whatever the holders know of later deletions.
     pub merges_blindly: bool,
     /// Home rule 17: a fast write is born however old it is.
     pub merges_of_any_age: bool,
     /// Home rule 18: a home goes on that another one goes before.
-    pub forks_go_on: bool,
+    pub ignores_forks: bool,
     /// Home rule 18: what it had is not kept.
-    pub forks_vanish: bool,
+    pub drops_fork_loser: bool,
 }
 
 impl HomeFaults {
     /// No mistake.
     pub const NONE: Self = Self {
-        moves_unsealed: false,
+        transfers_unsealed: false,
         arrives_unclaimed: false,
-        born_unclaimed: false,
+        creates_unclaimed: false,
         few_grants: false,
-        newest_entry_only: false,
+        newest_claim_only: false,
         grants_any_higher: false,
-        compares_numbers: false,
-        refuses_in_words: false,
+        compares_epochs_only: false,
+        refusal_not_persisted: false,
         unsealed_unclaimed: false,
         unseals_blindly: false,
-        silence_unseals: false,
-        one_holder_tells: false,
-        records_are_truth: false,
-        no_second_look: false,
-        silent_has_nothing: false,
-        any_copy: false,
-        entry_goes_with_record: false,
+        timeout_unseals: false,
+        single_holder_lookup: false,
+        safe_reads_from_records: false,
+        no_second_lookup: false,
+        timeout_means_absent: false,
+        adopts_any_copy: false,
+        claim_expires_with_record: false,
         merges_blindly: false,
         merges_of_any_age: false,
-        forks_go_on: false,
-        forks_vanish: false,
+        ignores_forks: false,
+        drops_fork_loser: false,
     };
 }

@@ -6,104 +6,108 @@ use serde::{Deserialize, Serialize};
 use super::{
     GroupName, HomeEpoch, HomeFaults,
     message::{
-        ENTRIES_MAX, Entry, HolderAnswer, HolderRequest, NAMED_MAX, ObjectEntry, Record, Signed,
-        WordFault,
+        CLAIMS_HARD_MAX, CLAIMS_MAX, HolderRequest, HolderResponse, HomeClaim, ObjectClaim,
+        PublishedObject, Signed, StatementError,
     },
 };
 use crate::model::{hlc, object::Version, time::UnixMs};
 
 /// T_rec: how long a record counts as new. Its home publishes it again three times as often.
-pub const RECORD_MS: u64 = 24 * 3_600_000;
+pub const RECORD_TTL_MS: u64 = 24 * 3_600_000;
 /// T_adopt: for how long after a group's end its objects can be taken over.
-pub const ADOPTION_MS: u64 = 24 * 3_600_000;
+pub const ADOPTION_WINDOW_MS: u64 = 24 * 3_600_000;
 /// How far a number or a time may be ahead of a holder's clock.
-const AHEAD_MS: u64 = 10_000;
+const CLOCK_AHEAD_MAX_MS: u64 = 10_000;
 
 /// What a holder keeps of one object. An empty one need not be kept.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct HolderPage {
+pub struct LocationRecord {
     /// Which groups may be its home, highest number first. None is below the record.
-    pub entries: Vec<Signed<ObjectEntry>>,
+    pub claims: Vec<Signed<ObjectClaim>>,
     /// The newest copy. Its entry counts, also if it is not among the others.
-    pub record: Option<Box<Signed<Record>>>,
+    pub record: Option<Box<Signed<PublishedObject>>>,
 }
 
-/// Answers a request about an object of which `page` is known. Returns the page from now on, if it changes.
+/// Answers a request about an object of which `location` is known. Returns the page from now on, if it changes.
 ///
 /// `implied` are the entries of groups that have not published all that they have: they stand for every object, unless the page says
 /// more of that group.
-pub fn answer(
+pub fn handle_request(
     now: UnixMs,
-    page: &HolderPage,
+    location: &LocationRecord,
     request: &HolderRequest,
-    implied: &[Entry],
-) -> (HolderAnswer, Option<HolderPage>) {
-    answer_with(HomeFaults::NONE, now, page, request, implied)
+    implied: &[HomeClaim],
+) -> (HolderResponse, Option<LocationRecord>) {
+    handle_request_with_faults(HomeFaults::NONE, now, location, request, implied)
 }
 
 /// The same, with mistakes.
-pub(crate) fn answer_with(
+pub(crate) fn handle_request_with_faults(
     faults: HomeFaults,
     now: UnixMs,
-    page: &HolderPage,
+    location: &LocationRecord,
     request: &HolderRequest,
-    implied: &[Entry],
-) -> (HolderAnswer, Option<HolderPage>) {
-    let mut next = page.clone();
-    let answer = match request {
-        HolderRequest::Look { with_value, .. } => page.known(implied, *with_value),
-        HolderRequest::Claim { entry, base, named } => {
-            next.claim(faults, now, entry, (base.as_ref(), named), implied)
+    implied: &[HomeClaim],
+) -> (HolderResponse, Option<LocationRecord>) {
+    let mut next = location.clone();
+    let response = match request {
+        HolderRequest::Lookup { with_value, .. } => location.lookup_response(implied, *with_value),
+        HolderRequest::Claim { claim, base, resolved } => {
+            next.claim(faults, now, claim, (base.as_ref(), resolved), implied)
         }
-        HolderRequest::Strike(refusal) => {
-            next.entries.retain(|known| known.word.entry != refusal.word.entry);
-            HolderAnswer::Done
+        HolderRequest::Revoke(refusal) => {
+            next.claims.retain(|known| known.payload.claim != refusal.payload.claim);
+            HolderResponse::Done
         }
-        HolderRequest::Publish { entry, record } => next.publish(now, entry, record),
-        HolderRequest::HandOver { entries, record } => {
-            next.take_over(now, entries, record.as_deref())
+        HolderRequest::Publish { claim, record } => next.publish(now, claim, record),
+        HolderRequest::Handoff { claims, record } => {
+            next.accept_handoff(now, claims, record.as_deref())
         }
-        HolderRequest::Losses(_) | HolderRequest::Survey { .. } => {
-            HolderAnswer::refused(WordFault::Malformed)
+        HolderRequest::Losses(_) | HolderRequest::Inventory { .. } => {
+            HolderResponse::refused(StatementError::Malformed)
         }
     };
-    let next = (next != *page).then_some(next);
-    (answer, next)
+    let next = (next != *location).then_some(next);
+    (response, next)
 }
 
-impl HolderPage {
+impl LocationRecord {
     /// Tells whether nothing is known of the object.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.record.is_none()
+        self.claims.is_empty() && self.record.is_none()
     }
 
     /// Returns which group became the home last, or was about to, as far as is known.
-    pub fn last_home(&self) -> Option<&Entry> {
-        let published = self.record.as_deref().map(|record| &record.word.entry);
-        self.entries.first().map(|entry| &entry.word.entry).max(published)
+    pub fn last_home(&self) -> Option<&HomeClaim> {
+        let published = self.record.as_deref().map(|record| &record.payload.claim);
+        self.claims.first().map(|claim| &claim.payload.claim).max(published)
     }
 
     /// Returns the page without what is too old to be of use, if that is another one. The record's entry stays: its group may have
     /// gone on, and only that group can tell (home rule 16).
-    pub fn aged(&self, now: UnixMs) -> Option<Self> {
-        self.aged_with(HomeFaults::NONE, now)
+    pub fn without_expired(&self, now: UnixMs) -> Option<Self> {
+        self.without_expired_with_faults(HomeFaults::NONE, now)
     }
 
-    pub(crate) fn aged_with(&self, faults: HomeFaults, now: UnixMs) -> Option<Self> {
+    pub(crate) fn without_expired_with_faults(
+        &self,
+        faults: HomeFaults,
+        now: UnixMs,
+    ) -> Option<Self> {
         let record = self.record.as_deref()?;
-        let mut left = Self { entries: self.entries.clone(), record: None };
-        if faults.entry_goes_with_record {
-            left.entries.retain(|known| known.word.entry != record.word.entry);
+        let mut left = Self { claims: self.claims.clone(), record: None };
+        if faults.claim_expires_with_record {
+            left.claims.retain(|known| known.payload.claim != record.payload.claim);
         }
-        (!is_kept(now, &record.word)).then_some(left)
+        (!is_retained(now, &record.payload)).then_some(left)
     }
 
     /// Returns the entries that count, highest number first.
-    fn counting<'a>(&'a self, implied: &'a [Entry]) -> Vec<&'a Entry> {
-        let record = self.record.as_deref().map(|record| &record.word.entry);
-        let entries = self.entries.iter().map(|known| &known.word.entry);
-        let mut all: Vec<_> = entries.chain(record).collect();
-        all.extend(self.implied(implied));
+    fn effective_claims<'a>(&'a self, implied: &'a [HomeClaim]) -> Vec<&'a HomeClaim> {
+        let record = self.record.as_deref().map(|record| &record.payload.claim);
+        let claims = self.claims.iter().map(|known| &known.payload.claim);
+        let mut all: Vec<_> = claims.chain(record).collect();
+        all.extend(self.applicable_implied(implied));
         all.sort_unstable_by(|a, b| b.cmp(a));
         all.dedup();
         all
@@ -111,22 +115,26 @@ impl HolderPage {
 
     /// Returns those of the implied entries that count for this object: nothing here says more of their group, and no later home has
     /// published it.
-    fn implied<'a>(&'a self, implied: &'a [Entry]) -> impl Iterator<Item = &'a Entry> {
-        let record = self.record.as_deref().map(|record| &record.word.entry);
+    fn applicable_implied<'a>(
+        &'a self,
+        implied: &'a [HomeClaim],
+    ) -> impl Iterator<Item = &'a HomeClaim> {
+        let record = self.record.as_deref().map(|record| &record.payload.claim);
         let says_more = move |group: &GroupName| {
-            let mut entries = self.entries.iter().map(|known| &known.word.entry).chain(record);
-            entries.any(|known| known.group == *group)
+            let mut claims = self.claims.iter().map(|known| &known.payload.claim).chain(record);
+            claims.any(|known| known.group == *group)
         };
-        let top = record.map_or(HomeEpoch::NONE, |entry| entry.epoch);
-        implied.iter().filter(move |entry| entry.epoch >= top && !says_more(&entry.group))
+        let top = record.map_or(HomeEpoch::NONE, |claim| claim.epoch);
+        implied.iter().filter(move |claim| claim.epoch >= top && !says_more(&claim.group))
     }
 
-    fn known(&self, implied: &[Entry], with_value: bool) -> HolderAnswer {
-        let has = |entry: &Entry| self.entries.iter().any(|known| known.word.entry == *entry);
-        let is_wanted = |record: &Record| with_value || !record.is_whole() || !has(&record.entry);
-        let record = self.record.clone().filter(|record| is_wanted(&record.word));
-        let implied = self.implied(implied).cloned().collect();
-        HolderAnswer::Known { entries: self.entries.clone(), record, implied }
+    fn lookup_response(&self, implied: &[HomeClaim], with_value: bool) -> HolderResponse {
+        let has = |claim: &HomeClaim| self.claims.iter().any(|known| known.payload.claim == *claim);
+        let is_wanted =
+            |record: &PublishedObject| with_value || !record.has_value() || !has(&record.claim);
+        let record = self.record.clone().filter(|record| is_wanted(&record.payload));
+        let implied = self.applicable_implied(implied).cloned().collect();
+        HolderResponse::Known { claims: self.claims.clone(), record, implied }
     }
 
     /// Grants a claim if everything that is known here has been dealt with (home rule 5).
@@ -134,154 +142,164 @@ impl HolderPage {
         &mut self,
         faults: HomeFaults,
         now: UnixMs,
-        entry: &Signed<ObjectEntry>,
-        (base, named): (Option<&Entry>, &[Entry]),
-        implied: &[Entry],
-    ) -> HolderAnswer {
-        let claimed = &entry.word.entry;
-        let known = self.counting(implied);
+        claim: &Signed<ObjectClaim>,
+        (base, resolved): (Option<&HomeClaim>, &[HomeClaim]),
+        implied: &[HomeClaim],
+    ) -> HolderResponse {
+        let claimed = &claim.payload.claim;
+        let known = self.effective_claims(implied);
         if known.contains(&claimed) {
-            return HolderAnswer::Granted;
+            return HolderResponse::Granted;
         }
-        let highest = named.iter().chain(base).map(|entry| entry.epoch).max().unwrap_or_default();
-        let record = self.record.as_deref().map(|record| &record.word.entry);
-        let is_dealt_with = |entry: &Entry| {
+        let highest =
+            resolved.iter().chain(base).map(|claim| claim.epoch).max().unwrap_or_default();
+        let record = self.record.as_deref().map(|record| &record.payload.claim);
+        let is_resolved = |claim: &HomeClaim| {
             // One register decides about all that a group has claimed. But its record may be newer than what is to be born.
-            (entry.group == claimed.group && record != Some(entry))
-                || base.is_some_and(|base| entry.epoch < base.epoch || entry == base)
-                || named.contains(entry)
+            (claim.group == claimed.group && record != Some(claim))
+                || base.is_some_and(|base| claim.epoch < base.epoch || claim == base)
+                || resolved.contains(claim)
                 || faults.grants_any_higher
-                || (faults.compares_numbers && entry.epoch <= highest)
+                || (faults.compares_epochs_only && claim.epoch <= highest)
         };
-        let is_free = known.iter().all(|entry| entry.epoch < claimed.epoch && is_dealt_with(entry));
-        if let Err(fault) = check_time(now, hlc::at(claimed.epoch.0)) {
-            return HolderAnswer::refused(fault);
+        let is_free = known.iter().all(|claim| claim.epoch < claimed.epoch && is_resolved(claim));
+        if let Err(fault) = check_time(now, hlc::to_wall(claimed.epoch.0)) {
+            return HolderResponse::refused(fault);
         }
-        if !is_free || self.entries.len() >= ENTRIES_MAX {
-            return self.known(implied, false);
+        if !is_free || self.claims.len() >= CLAIMS_MAX {
+            return self.lookup_response(implied, false);
         }
-        if faults.newest_entry_only {
-            self.entries.clear();
+        if faults.newest_claim_only {
+            self.claims.clear();
         }
-        self.add(entry);
-        HolderAnswer::Granted
+        self.insert_claim(claim);
+        HolderResponse::Granted
     }
 
     /// Takes a record, if it is newer than what is here (home rule 15).
     fn publish(
         &mut self,
         now: UnixMs,
-        entry: &Signed<ObjectEntry>,
-        record: &Signed<Record>,
-    ) -> HolderAnswer {
-        let word = &record.word;
-        if let Err(fault) = check_time(now, word.at) {
-            return HolderAnswer::refused(fault);
+        claim: &Signed<ObjectClaim>,
+        record: &Signed<PublishedObject>,
+    ) -> HolderResponse {
+        let payload = &record.payload;
+        if let Err(fault) = check_time(now, payload.at) {
+            return HolderResponse::refused(fault);
         }
-        if !is_near(now, word.version) || !is_near(now, word.entry.epoch.0) {
-            return HolderAnswer::refused(WordFault::Early);
+        if !is_plausible_version(now, payload.version)
+            || !is_plausible_version(now, payload.claim.epoch.0)
+        {
+            return HolderResponse::refused(StatementError::Early);
         }
-        let other = self.record.as_ref().map(|held| &held.word.entry);
+        let other = self.record.as_ref().map(|held| &held.payload.claim);
         // There is a later home. Its predecessor should know, and so should each of two with the same number (home rule 18).
-        let is_other = |held: &Entry| {
-            *held > word.entry || (held.epoch == word.entry.epoch && held.group != word.entry.group)
+        let is_other = |held: &HomeClaim| {
+            *held > payload.claim
+                || (held.epoch == payload.claim.epoch && held.group != payload.claim.group)
         };
-        let before = other.is_some_and(is_other).then(|| self.known(&[], true));
-        self.take(entry, record);
-        before.unwrap_or(HolderAnswer::Done)
+        let before = other.is_some_and(is_other).then(|| self.lookup_response(&[], true));
+        self.store(claim, record);
+        before.unwrap_or(HolderResponse::Done)
     }
 
     /// Takes in what another holder had. Entries only ever refuse: more of them are safe. But those from the future would refuse all claims.
-    fn take_over(
+    fn accept_handoff(
         &mut self,
         now: UnixMs,
-        entries: &[Signed<ObjectEntry>],
-        record: Option<&Signed<Record>>,
-    ) -> HolderAnswer {
-        let top = self.record.as_deref().map_or(HomeEpoch::NONE, |held| held.word.entry.epoch);
+        claims: &[Signed<ObjectClaim>],
+        record: Option<&Signed<PublishedObject>>,
+    ) -> HolderResponse {
+        let top = self.record.as_deref().map_or(HomeEpoch::NONE, |held| held.payload.claim.epoch);
         let (mut all, mut fault) = (self.clone(), None);
-        for entry in entries.iter().filter(|entry| entry.word.entry.epoch >= top) {
-            if is_near(now, entry.word.entry.epoch.0) {
-                all.add(entry);
+        for claim in claims.iter().filter(|claim| claim.payload.claim.epoch >= top) {
+            if is_plausible_version(now, claim.payload.claim.epoch.0) {
+                all.insert_claim(claim);
             } else {
-                fault = Some(WordFault::Early);
+                fault = Some(StatementError::Early);
             }
         }
         if let Some(record) = record {
-            let Record { entry, version, at, .. } = &record.word;
-            if !is_kept(now, &record.word) {
-                fault = Some(WordFault::Outdated);
-            } else if is_near(now, *version) && is_near(now, entry.epoch.0) && is_in_time(now, *at)
+            let PublishedObject { claim, version, at, .. } = &record.payload;
+            if !is_retained(now, &record.payload) {
+                fault = Some(StatementError::Outdated);
+            } else if is_plausible_version(now, *version)
+                && is_plausible_version(now, claim.epoch.0)
+                && is_plausible_time(now, *at)
             {
-                all.keep(record);
+                all.store_if_newer(record);
             } else {
-                fault = Some(WordFault::Early);
+                fault = Some(StatementError::Early);
             }
         }
-        if all.entries.len() > NAMED_MAX {
-            return HolderAnswer::refused(WordFault::Oversized);
+        if all.claims.len() > CLAIMS_HARD_MAX {
+            return HolderResponse::refused(StatementError::Oversized);
         }
         *self = all;
-        fault.map_or(HolderAnswer::Done, HolderAnswer::refused)
+        fault.map_or(HolderResponse::Done, HolderResponse::refused)
     }
 
-    fn take(&mut self, entry: &Signed<ObjectEntry>, record: &Signed<Record>) {
-        if self.keep(record) {
-            self.add(entry);
+    fn store(&mut self, claim: &Signed<ObjectClaim>, record: &Signed<PublishedObject>) {
+        if self.store_if_newer(record) {
+            self.insert_claim(claim);
         }
     }
 
     /// Keeps a record if it is newer. What is below it has ended.
-    fn keep(&mut self, record: &Signed<Record>) -> bool {
-        if self.record.as_deref().is_some_and(|held| age(&held.word) >= age(&record.word)) {
+    fn store_if_newer(&mut self, record: &Signed<PublishedObject>) -> bool {
+        if self
+            .record
+            .as_deref()
+            .is_some_and(|held| recency(&held.payload) >= recency(&record.payload))
+        {
             return false;
         }
-        self.entries.retain(|known| known.word.entry.epoch >= record.word.entry.epoch);
+        self.claims.retain(|known| known.payload.claim.epoch >= record.payload.claim.epoch);
         self.record = Some(Box::new(record.clone()));
         true
     }
 
-    fn add(&mut self, entry: &Signed<ObjectEntry>) {
-        let place = self.entries.partition_point(|known| known.word.entry > entry.word.entry);
-        if self.entries.get(place).is_none_or(|known| known.word.entry != entry.word.entry) {
-            self.entries.insert(place, entry.clone());
+    fn insert_claim(&mut self, claim: &Signed<ObjectClaim>) {
+        let index = self.claims.partition_point(|known| known.payload.claim > claim.payload.claim);
+        if self.claims.get(index).is_none_or(|known| known.payload.claim != claim.payload.claim) {
+            self.claims.insert(index, claim.clone());
         }
     }
 }
 
 /// What makes a record newer than another one: its home first.
-fn age(record: &Record) -> (&Entry, Version, UnixMs) {
-    (&record.entry, record.version, record.at)
+fn recency(record: &PublishedObject) -> (&HomeClaim, Version, UnixMs) {
+    (&record.claim, record.version, record.at)
 }
 
 /// Tells whether a record may still be of use: to take an object over, or against an older fast write (home rule 16).
-fn is_kept(now: UnixMs, record: &Record) -> bool {
-    !is_over(now, record.at, RECORD_MS + ADOPTION_MS)
+fn is_retained(now: UnixMs, record: &PublishedObject) -> bool {
+    !is_older_than(now, record.at, RECORD_TTL_MS + ADOPTION_WINDOW_MS)
 }
 
-fn is_over(now: UnixMs, at: UnixMs, most_ms: u64) -> bool {
-    at.0.saturating_add(most_ms) < now.0
+fn is_older_than(now: UnixMs, at: UnixMs, age_ms: u64) -> bool {
+    at.0.saturating_add(age_ms) < now.0
 }
 
-fn ahead(now: UnixMs) -> u64 {
-    now.0.saturating_add(AHEAD_MS)
+fn latest_plausible(now: UnixMs) -> u64 {
+    now.0.saturating_add(CLOCK_AHEAD_MAX_MS)
 }
 
 /// Tells whether a time is not in the future, as far as clocks agree.
-pub(super) fn is_in_time(now: UnixMs, at: UnixMs) -> bool {
-    at.0 <= ahead(now)
+pub(super) fn is_plausible_time(now: UnixMs, at: UnixMs) -> bool {
+    at.0 <= latest_plausible(now)
 }
 
 /// Tells whether a number can have been given by now.
-pub(super) fn is_near(now: UnixMs, version: Version) -> bool {
-    hlc::at(version).0 <= ahead(now)
+pub(super) fn is_plausible_version(now: UnixMs, version: Version) -> bool {
+    hlc::to_wall(version).0 <= latest_plausible(now)
 }
 
 /// Checks that something was said today.
-fn check_time(now: UnixMs, at: UnixMs) -> Result<(), WordFault> {
-    match is_in_time(now, at) {
-        false => Err(WordFault::Early),
-        true if is_over(now, at, RECORD_MS) => Err(WordFault::Outdated),
+fn check_time(now: UnixMs, at: UnixMs) -> Result<(), StatementError> {
+    match is_plausible_time(now, at) {
+        false => Err(StatementError::Early),
+        true if is_older_than(now, at, RECORD_TTL_MS) => Err(StatementError::Outdated),
         true => Ok(()),
     }
 }
@@ -290,7 +308,7 @@ fn check_time(now: UnixMs, at: UnixMs) -> Result<(), WordFault> {
 mod tests {
     use super::*;
     use crate::{
-        home::message::{EntryRefusal, RecordCopy},
+        home::message::{ClaimRefusal, PublishedValue},
         model::object::ObjectId,
     };
 
@@ -302,12 +320,12 @@ mod tests {
         HomeEpoch(Version { time: (NOW.0 as i64 + hours * HOUR as i64) as u64 * 65_536, node: 7 })
     }
 
-    fn of(epoch: HomeEpoch, group: &str) -> Entry {
-        Entry { epoch, group: group.into() }
+    fn home_claim(epoch: HomeEpoch, group: &str) -> HomeClaim {
+        HomeClaim { epoch, group: group.into() }
     }
 
-    fn signed(entry: &Entry) -> Signed<ObjectEntry> {
-        Signed::unsigned(ObjectEntry { id: id(), entry: entry.clone() })
+    fn signed(claim: &HomeClaim) -> Signed<ObjectClaim> {
+        Signed::unsigned(ObjectClaim { id: id(), claim: claim.clone() })
     }
 
     fn id() -> ObjectId {
@@ -315,115 +333,143 @@ mod tests {
     }
 
     /// Says something to a holder. Returns the answer, and keeps the page.
-    fn ask(now: UnixMs, page: &mut HolderPage, request: &HolderRequest) -> HolderAnswer {
-        let (answer, next) = answer(now, page, request, &[]);
-        assert!(next.as_ref() != Some(page));
-        *page = next.unwrap_or_else(|| page.clone());
-        answer
+    fn ask(now: UnixMs, location: &mut LocationRecord, request: &HolderRequest) -> HolderResponse {
+        let (response, next) = handle_request(now, location, request, &[]);
+        assert!(next.as_ref() != Some(location));
+        *location = next.unwrap_or_else(|| location.clone());
+        response
     }
 
-    fn claims(page: &mut HolderPage, entry: &Entry, base: Option<Entry>, named: &[Entry]) -> bool {
-        let request = HolderRequest::Claim { entry: signed(entry), base, named: named.to_vec() };
-        ask(NOW, page, &request) == HolderAnswer::Granted
+    fn try_claim(
+        location: &mut LocationRecord,
+        claim: &HomeClaim,
+        base: Option<HomeClaim>,
+        resolved: &[HomeClaim],
+    ) -> bool {
+        let request =
+            HolderRequest::Claim { claim: signed(claim), base, resolved: resolved.to_vec() };
+        ask(NOW, location, &request) == HolderResponse::Granted
     }
 
-    fn publish(now: UnixMs, page: &mut HolderPage, entry: &Entry, version: u64) -> HolderAnswer {
+    fn publish(
+        now: UnixMs,
+        location: &mut LocationRecord,
+        claim: &HomeClaim,
+        version: u64,
+    ) -> HolderResponse {
         let version = Version { time: version, node: 1 };
-        let (copy, entry) = (RecordCopy::Tombstone, entry.clone());
-        let record = Record { id: id(), entry: entry.clone(), version, copy, at: NOW };
+        let (copy, claim) = (PublishedValue::Tombstone, claim.clone());
+        let record = PublishedObject { id: id(), claim: claim.clone(), version, copy, at: NOW };
         let record = Box::new(Signed::unsigned(record));
-        ask(now, page, &HolderRequest::Publish { entry: signed(&entry), record })
+        ask(now, location, &HolderRequest::Publish { claim: signed(&claim), record })
     }
 
     #[test]
-    fn a_claim_is_granted_once_all_that_is_known_has_been_dealt_with() {
-        let mut page = HolderPage::default();
-        let (first, second, third) = (of(epoch(-3), "x"), of(epoch(-2), "y"), of(epoch(-1), "z"));
-        assert!(claims(&mut page, &first, None, &[]));
+    fn claim_granted_once_known_claims_are_resolved() {
+        let mut location = LocationRecord::default();
+        let (first, second, third) =
+            (home_claim(epoch(-3), "x"), home_claim(epoch(-2), "y"), home_claim(epoch(-1), "z"));
+        assert!(try_claim(&mut location, &first, None, &[]));
         // It may come twice.
-        assert!(claims(&mut page, &first, None, &[]));
-        assert!(!claims(&mut page, &second, None, &[]));
-        assert!(claims(&mut page, &second, None, std::slice::from_ref(&first)));
+        assert!(try_claim(&mut location, &first, None, &[]));
+        assert!(!try_claim(&mut location, &second, None, &[]));
+        assert!(try_claim(&mut location, &second, None, std::slice::from_ref(&first)));
         // What is below the base is over, what is above it is not.
-        assert!(!claims(&mut page, &third, Some(first.clone()), &[]));
-        assert!(!claims(&mut page, &third, Some(of(second.epoch, "x")), &[]));
-        assert!(claims(&mut page, &third, Some(second.clone()), &[]));
-        assert!(!claims(&mut page, &of(epoch(-2), "w"), Some(third.clone()), &[]));
-        let known: Vec<_> = page.entries.iter().map(|entry| entry.word.entry.clone()).collect();
+        assert!(!try_claim(&mut location, &third, Some(first.clone()), &[]));
+        assert!(!try_claim(&mut location, &third, Some(home_claim(second.epoch, "x")), &[]));
+        assert!(try_claim(&mut location, &third, Some(second.clone()), &[]));
+        assert!(!try_claim(&mut location, &home_claim(epoch(-2), "w"), Some(third.clone()), &[]));
+        let known: Vec<_> =
+            location.claims.iter().map(|claim| claim.payload.claim.clone()).collect();
         assert_eq!(known, [third, second, first]);
     }
 
     #[test]
-    fn a_claim_is_neither_old_nor_from_the_future() {
-        let mut page = HolderPage::default();
+    fn expired_or_future_claim_is_denied() {
+        let mut location = LocationRecord::default();
         for (hours, is_granted) in [(-25, false), (1, false), (0, true)] {
-            assert_eq!(claims(&mut page, &of(epoch(hours), "x"), None, &[]), is_granted, "{hours}");
+            assert_eq!(
+                try_claim(&mut location, &home_claim(epoch(hours), "x"), None, &[]),
+                is_granted,
+                "{hours}"
+            );
         }
     }
 
     #[test]
-    fn a_group_that_has_not_published_all_counts_for_every_object() {
-        let announcing = [of(HomeEpoch::FIRST, "old")];
-        let claim = |page: &HolderPage, entry: Entry, named: &[Entry]| {
-            let request =
-                HolderRequest::Claim { entry: signed(&entry), base: None, named: named.to_vec() };
-            answer(NOW, page, &request, &announcing).0 == HolderAnswer::Granted
+    fn unpublished_group_implies_claim_on_every_object() {
+        let announcing = [home_claim(HomeEpoch::FIRST, "old")];
+        let is_granted = |location: &LocationRecord, claim: HomeClaim, resolved: &[HomeClaim]| {
+            let request = HolderRequest::Claim {
+                claim: signed(&claim),
+                base: None,
+                resolved: resolved.to_vec(),
+            };
+            handle_request(NOW, location, &request, &announcing).0 == HolderResponse::Granted
         };
-        let mut page = HolderPage::default();
-        assert!(!claim(&page, of(epoch(0), "x"), &[]));
-        assert!(claim(&page, of(epoch(0), "x"), &announcing));
-        assert!(claim(&page, of(epoch(0), "old"), &[]));
+        let mut location = LocationRecord::default();
+        assert!(!is_granted(&location, home_claim(epoch(0), "x"), &[]));
+        assert!(is_granted(&location, home_claim(epoch(0), "x"), &announcing));
+        assert!(is_granted(&location, home_claim(epoch(0), "old"), &[]));
         // What it has published of the object says more.
-        assert_eq!(publish(NOW, &mut page, &of(epoch(-1), "x"), 5), HolderAnswer::Done);
-        assert!(!claim(&page, of(epoch(0), "y"), &announcing));
-        assert!(claim(&page, of(epoch(0), "y"), &[of(epoch(-1), "x")]));
+        assert_eq!(
+            publish(NOW, &mut location, &home_claim(epoch(-1), "x"), 5),
+            HolderResponse::Done
+        );
+        assert!(!is_granted(&location, home_claim(epoch(0), "y"), &announcing));
+        assert!(is_granted(&location, home_claim(epoch(0), "y"), &[home_claim(epoch(-1), "x")]));
     }
 
     #[test]
-    fn a_record_ends_what_is_below_it_and_leaves_its_entry() {
-        let mut page = HolderPage::default();
-        let (below, home, above) = (of(epoch(-3), "x"), of(epoch(-2), "y"), of(epoch(-1), "z"));
-        assert!(claims(&mut page, &below, None, &[]));
-        assert!(claims(&mut page, &above, None, std::slice::from_ref(&below)));
-        assert_eq!(publish(NOW, &mut page, &home, 5), HolderAnswer::Done);
-        assert_eq!(page.entries, [signed(&above), signed(&home)]);
-        assert!(matches!(publish(NOW, &mut page, &below, 9), HolderAnswer::Known { .. }));
-        publish(NOW, &mut page, &home, 4);
-        assert_eq!(page.record.as_ref().unwrap().word.version.time, 5);
+    fn record_drops_older_claims_and_retains_its_own() {
+        let mut location = LocationRecord::default();
+        let (below, home, above) =
+            (home_claim(epoch(-3), "x"), home_claim(epoch(-2), "y"), home_claim(epoch(-1), "z"));
+        assert!(try_claim(&mut location, &below, None, &[]));
+        assert!(try_claim(&mut location, &above, None, std::slice::from_ref(&below)));
+        assert_eq!(publish(NOW, &mut location, &home, 5), HolderResponse::Done);
+        assert_eq!(location.claims, [signed(&above), signed(&home)]);
+        assert!(matches!(publish(NOW, &mut location, &below, 9), HolderResponse::Known { .. }));
+        publish(NOW, &mut location, &home, 4);
+        assert_eq!(location.record.as_ref().unwrap().payload.version.time, 5);
 
         let later = |hours| UnixMs(NOW.0 + hours * HOUR);
-        assert!(matches!(publish(later(25), &mut page, &home, 6), HolderAnswer::Refused { .. }));
-        assert_eq!(page.aged(later(48)), None);
-        let left = page.aged(later(49)).unwrap();
-        assert_eq!((&left.entries, &left.record), (&page.entries, &None));
+        assert!(matches!(
+            publish(later(25), &mut location, &home, 6),
+            HolderResponse::Refused { .. }
+        ));
+        assert_eq!(location.without_expired(later(48)), None);
+        let left = location.without_expired(later(49)).unwrap();
+        assert_eq!((&left.claims, &left.record), (&location.claims, &None));
     }
 
     #[test]
-    fn a_refused_entry_goes_and_a_record_stands_for_its_own() {
-        let mut page = HolderPage::default();
-        let (home, other) = (of(epoch(-2), "x"), of(epoch(-1), "y"));
-        publish(NOW, &mut page, &home, 5);
-        assert!(claims(&mut page, &other, Some(home.clone()), &[]));
-        for entry in [&other, &home] {
-            let refusal = EntryRefusal { id: id(), entry: entry.clone() };
-            let request = HolderRequest::Strike(Signed::unsigned(refusal));
-            assert_eq!(ask(NOW, &mut page, &request), HolderAnswer::Done);
+    fn revoke_removes_claim_but_record_still_counts() {
+        let mut location = LocationRecord::default();
+        let (home, other) = (home_claim(epoch(-2), "x"), home_claim(epoch(-1), "y"));
+        publish(NOW, &mut location, &home, 5);
+        assert!(try_claim(&mut location, &other, Some(home.clone()), &[]));
+        for claim in [&other, &home] {
+            let refusal = ClaimRefusal { id: id(), claim: claim.clone() };
+            let request = HolderRequest::Revoke(Signed::unsigned(refusal));
+            assert_eq!(ask(NOW, &mut location, &request), HolderResponse::Done);
         }
-        assert!(page.entries.is_empty() && !claims(&mut page, &other, None, &[]));
-        assert!(page.aged(UnixMs(NOW.0 + 49 * HOUR)).unwrap().is_empty());
+        assert!(location.claims.is_empty() && !try_claim(&mut location, &other, None, &[]));
+        assert!(location.without_expired(UnixMs(NOW.0 + 49 * HOUR)).unwrap().is_empty());
     }
 
     #[test]
-    fn what_is_handed_over_only_adds() {
-        let (mut from, mut to) = (HolderPage::default(), HolderPage::default());
-        let (old, home, new) = (of(epoch(-3), "x"), of(epoch(-2), "y"), of(epoch(-1), "z"));
+    fn handoff_merge_is_additive_and_idempotent() {
+        let (mut from, mut to) = (LocationRecord::default(), LocationRecord::default());
+        let (old, home, new) =
+            (home_claim(epoch(-3), "x"), home_claim(epoch(-2), "y"), home_claim(epoch(-1), "z"));
         publish(NOW, &mut from, &home, 5);
-        assert!(claims(&mut from, &new, Some(home), &[]));
-        assert!(claims(&mut to, &old, None, &[]));
+        assert!(try_claim(&mut from, &new, Some(home), &[]));
+        assert!(try_claim(&mut to, &old, None, &[]));
         let request =
-            HolderRequest::HandOver { entries: from.entries.clone(), record: from.record.clone() };
-        assert_eq!(ask(NOW, &mut to, &request), HolderAnswer::Done);
+            HolderRequest::Handoff { claims: from.claims.clone(), record: from.record.clone() };
+        assert_eq!(ask(NOW, &mut to, &request), HolderResponse::Done);
         assert_eq!(to, from);
-        assert_eq!(answer(NOW, &to, &request, &[]), (HolderAnswer::Done, None));
+        assert_eq!(handle_request(NOW, &to, &request, &[]), (HolderResponse::Done, None));
     }
 }

@@ -30,4 +30,6 @@ pub mod tenure;
 
 pub use epoch::HomeEpoch;
 pub use faults::HomeFaults;
-pub use tenure::{Adopted, GroupName, HomeReceipt, HomeStep, Stance, Standing, Tenure};
+pub use tenure::{
+    Adopted, GroupName, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+};

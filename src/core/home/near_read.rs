@@ -8,8 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     GroupName,
-    message::{Entry, HolderAnswer, HolderRequest, Record, RecordCopy, Signed, WordFault},
-    roster::Keepers,
+    message::{
+        HolderRequest, HolderResponse, HomeClaim, PublishedObject, PublishedValue, Signed,
+        StatementError,
+    },
+    roster::HolderReadSet,
 };
 use crate::{
     model::{node_id::NodeId, object::ObjectId},
@@ -17,23 +20,23 @@ use crate::{
 };
 
 /// How many holders have to know a home before its copies count, if there are so many.
-const VOICES: usize = 2;
+const VOTES_MIN: usize = 2;
 
 /// A fast read of an object that this node's group has nothing of.
 #[derive(Debug)]
-pub struct NearRead {
+pub struct OverlayRead {
     id: ObjectId,
     own: GroupName,
     /// Those of whom the others may not have told yet what they know.
     newcomers: Vec<NodeId>,
     /// How many holders are enough.
     needed: usize,
-    answered: usize,
+    responded: usize,
     /// Whether one of these is no newcomer.
-    has_settled: bool,
-    records: Vec<(NodeId, Signed<Record>)>,
+    has_established_holder: bool,
+    records: Vec<(NodeId, Signed<PublishedObject>)>,
     /// Which groups may be the home, and how many holders say so.
-    entries: BTreeMap<Entry, usize>,
+    claims: BTreeMap<HomeClaim, usize>,
 }
 
 /// What the holders have of an object.
@@ -47,97 +50,102 @@ pub struct PublishedCopy {
 
 /// What has come of a read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct NearReadEnd {
+pub struct OverlayReadResult {
     /// What the holders have of the object. `None` = only its home can tell.
     pub copy: Option<PublishedCopy>,
     /// Whether one holder alone has said so, since no other one answers: that counts if the home does not answer either.
-    pub is_doubtful: bool,
+    pub is_single_source: bool,
     /// Who has said what does not count.
-    pub faults: Vec<(NodeId, WordFault)>,
+    pub faults: Vec<(NodeId, StatementError)>,
 }
 
-impl NearRead {
+impl OverlayRead {
     /// Begins a read for a member of this group. More than half of the holders are enough: one of them has what was published last.
-    pub fn new(id: ObjectId, own: GroupName, Keepers { holders, newcomers, .. }: Keepers) -> Self {
+    pub fn new(
+        id: ObjectId,
+        own: GroupName,
+        HolderReadSet { holders, newcomers, .. }: HolderReadSet,
+    ) -> Self {
         Self {
             id,
             own,
             newcomers,
             needed: holders / 2 + 1,
-            answered: 0,
-            has_settled: false,
+            responded: 0,
+            has_established_holder: false,
             records: Vec::new(),
-            entries: BTreeMap::new(),
+            claims: BTreeMap::new(),
         }
     }
 
     /// Returns what every holder is asked.
-    pub fn question(&self) -> HolderRequest {
-        HolderRequest::Look { id: self.id.clone(), with_value: true }
+    pub fn request(&self) -> HolderRequest {
+        HolderRequest::Lookup { id: self.id.clone(), with_value: true }
     }
 
     /// Takes in what a holder says, unchecked. Returns whether enough of them have answered.
-    pub fn hear(&mut self, holder: NodeId, answer: HolderAnswer) -> bool {
-        if let HolderAnswer::Known { entries, record, implied } = answer {
-            let published = record.as_ref().map(|record| record.word.entry.clone());
-            let entries = entries.into_iter().map(|signed| signed.word.entry);
-            let told: BTreeSet<_> = entries.chain(implied).chain(published).collect();
+    pub fn on_response(&mut self, holder: NodeId, response: HolderResponse) -> bool {
+        if let HolderResponse::Known { claims, record, implied } = response {
+            let published = record.as_ref().map(|record| record.payload.claim.clone());
+            let claims = claims.into_iter().map(|signed| signed.payload.claim);
+            let reported: BTreeSet<_> = claims.chain(implied).chain(published).collect();
             let is_new = self.newcomers.contains(&holder);
-            if !(told.is_empty() && is_new) {
-                self.answered += 1;
-                self.has_settled |= !is_new;
+            if !(reported.is_empty() && is_new) {
+                self.responded += 1;
+                self.has_established_holder |= !is_new;
             }
-            for entry in told {
-                *self.entries.entry(entry).or_default() += 1;
+            for claim in reported {
+                *self.claims.entry(claim).or_default() += 1;
             }
             self.records.extend(record.map(|record| (holder, *record)));
         }
-        self.answered >= self.needed
+        self.responded >= self.needed
     }
 
     /// Says what is known of the object now. Where too few have answered, since a whole group has gone, say, two that agree are enough for
     /// a copy, but not for there being none.
-    pub fn end(mut self) -> NearReadEnd {
-        let is_enough = self.answered >= self.needed;
-        let is_doubtful = self.answered == 1 && !is_enough;
-        let mut end = NearReadEnd { is_doubtful, ..NearReadEnd::default() };
-        if self.answered > 1 || is_enough || self.has_settled {
+    pub fn finish(mut self) -> OverlayReadResult {
+        let is_enough = self.responded >= self.needed;
+        let is_single_source = self.responded == 1 && !is_enough;
+        let mut end = OverlayReadResult { is_single_source, ..OverlayReadResult::default() };
+        if self.responded > 1 || is_enough || self.has_established_holder {
             let copy = self.copy(&mut end.faults);
             end.copy = copy.filter(|copy| is_enough || copy.home.is_some());
         }
         end
     }
 
-    fn copy(&mut self, faults: &mut Vec<(NodeId, WordFault)>) -> Option<PublishedCopy> {
+    fn copy(&mut self, faults: &mut Vec<(NodeId, StatementError)>) -> Option<PublishedCopy> {
         let record = self.newest(faults);
-        let top = record.as_ref().map(|record| record.entry.epoch);
+        let top = record.as_ref().map(|record| record.claim.epoch);
         // A group may have it that has not published it, or not since it came there. What this node's own group may be the home of, it knows
         // itself.
-        let mut others = self.entries.keys().filter(|entry| entry.group != self.own);
-        let is_known = others.all(|entry| Some(entry.epoch) <= top);
-        let Some(Record { entry, version, copy, .. }) = record else {
+        let mut others = self.claims.keys().filter(|claim| claim.group != self.own);
+        let is_known = others.all(|claim| Some(claim.epoch) <= top);
+        let Some(PublishedObject { claim, version, copy, .. }) = record else {
             return is_known.then_some(PublishedCopy { value: Value::Absent, home: None });
         };
         let value = match copy {
-            RecordCopy::Whole(object) => Value::Live(object),
+            PublishedValue::Whole(object) => Value::Live(object),
             // It may have been born again since.
-            RecordCopy::Tombstone if is_known => Value::Tombstone(Tombstone { version }),
-            RecordCopy::Tombstone | RecordCopy::Pointer { .. } => return None,
+            PublishedValue::Tombstone if is_known => Value::Tombstone(Tombstone { version }),
+            PublishedValue::Tombstone | PublishedValue::Pointer { .. } => return None,
         };
-        Some(PublishedCopy { value, home: Some(entry.group) })
+        Some(PublishedCopy { value, home: Some(claim.group) })
     }
 
     /// Returns the newest copy that its home has really published. The signatures of the others need not be looked at, which takes long. Nor
     /// do those of entries: a false one costs a question to a home.
-    fn newest(&mut self, faults: &mut Vec<(NodeId, WordFault)>) -> Option<Record> {
-        let Self { id, answered, records, entries, .. } = self;
-        let voices = VOICES.min(*answered);
-        let is_told = |entry: &Entry| entries.get(entry).is_some_and(|known| *known >= voices);
-        records.retain(|(_, record)| is_told(&record.word.entry));
-        records.sort_by_key(|(_, record)| (record.word.entry.epoch, record.word.version));
+    fn newest(&mut self, faults: &mut Vec<(NodeId, StatementError)>) -> Option<PublishedObject> {
+        let Self { id, responded, records, claims, .. } = self;
+        let votes = VOTES_MIN.min(*responded);
+        let is_corroborated =
+            |claim: &HomeClaim| claims.get(claim).is_some_and(|known| *known >= votes);
+        records.retain(|(_, record)| is_corroborated(&record.payload.claim));
+        records.sort_by_key(|(_, record)| (record.payload.claim.epoch, record.payload.version));
         while let Some((holder, record)) = records.pop() {
             match record.check(id) {
-                Ok(()) => return Some(record.word),
+                Ok(()) => return Some(record.payload),
                 Err(fault) => faults.push((holder, fault)),
             }
         }
@@ -152,22 +160,22 @@ mod tests {
     use super::*;
     use crate::{
         group::{
-            deed::{GroupDeed, certificate},
-            membership::name_of,
+            deed::{GroupCredentials, certificate_payload},
+            membership::group_name,
         },
-        home::{HomeEpoch, message::ObjectEntry},
+        home::{HomeEpoch, message::ObjectClaim},
         model::{
             object::{Object, Version},
             time::{UnixMs, UnixSecs},
         },
     };
 
-    fn deed(secret: u8) -> GroupDeed {
+    fn test_credentials(secret: u8) -> GroupCredentials {
         let founder = Keypair::from(SecretKey::try_from_bytes([secret; 32]).unwrap());
         let id = NodeId::from_key(founder.public().to_bytes());
         let key = Keypair::from(SecretKey::try_from_bytes([secret + 1; 32]).unwrap()).public();
-        let signature = founder.sign(&certificate(&name_of(&id, 1), &key.to_bytes()));
-        GroupDeed { founder: id, claim: 1, secret: [secret + 1; 32], signature }
+        let signature = founder.sign(&certificate_payload(&group_name(&id, 1), &key.to_bytes()));
+        GroupCredentials { founder: id, incarnation: 1, secret: [secret + 1; 32], signature }
     }
 
     fn id() -> ObjectId {
@@ -178,23 +186,28 @@ mod tests {
         Version { time, node: 1 }
     }
 
-    fn entry(deed: &GroupDeed, epoch: u64) -> Entry {
-        Entry { epoch: HomeEpoch(version(epoch)), group: deed.group().into() }
+    fn claim(credentials: &GroupCredentials, epoch: u64) -> HomeClaim {
+        HomeClaim { epoch: HomeEpoch(version(epoch)), group: credentials.group().into() }
     }
 
     /// A deletion, as one home has published it.
-    fn record(deed: &GroupDeed, epoch: u64, time: u64) -> Signed<Record> {
-        let (copy, at) = (RecordCopy::Tombstone, UnixMs(1));
-        let record =
-            Record { id: id(), entry: entry(deed, epoch), version: version(time), copy, at };
-        Signed::new(record, deed).unwrap()
+    fn record(credentials: &GroupCredentials, epoch: u64, time: u64) -> Signed<PublishedObject> {
+        let (copy, at) = (PublishedValue::Tombstone, UnixMs(1));
+        let record = PublishedObject {
+            id: id(),
+            claim: claim(credentials, epoch),
+            version: version(time),
+            copy,
+            at,
+        };
+        Signed::new(record, credentials).unwrap()
     }
 
-    fn known(record: Option<Signed<Record>>, entries: &[Entry]) -> HolderAnswer {
+    fn known(record: Option<Signed<PublishedObject>>, claims: &[HomeClaim]) -> HolderResponse {
         let signed =
-            |entry: &Entry| Signed::unsigned(ObjectEntry { id: id(), entry: entry.clone() });
-        let entries = entries.iter().map(signed).collect();
-        HolderAnswer::Known { entries, record: record.map(Box::new), implied: Vec::new() }
+            |claim: &HomeClaim| Signed::unsigned(ObjectClaim { id: id(), claim: claim.clone() });
+        let claims = claims.iter().map(signed).collect();
+        HolderResponse::Known { claims, record: record.map(Box::new), implied: Vec::new() }
     }
 
     fn holder(number: usize) -> NodeId {
@@ -202,42 +215,43 @@ mod tests {
     }
 
     /// A read for a member of this group, of an object with five holders.
-    fn begin(own: &GroupDeed, newcomers: Vec<NodeId>) -> NearRead {
-        let keepers = Keepers { holders: 5, newcomers, ..Keepers::default() };
-        NearRead::new(id(), own.group().into(), keepers)
+    fn begin(own: &GroupCredentials, newcomers: Vec<NodeId>) -> OverlayRead {
+        let read_set = HolderReadSet { holders: 5, newcomers, ..HolderReadSet::default() };
+        OverlayRead::new(id(), own.group().into(), read_set)
     }
 
     /// What a read makes of the answers of three holders out of five.
-    fn end(own: &GroupDeed, answers: [HolderAnswer; 3]) -> NearReadEnd {
+    fn end(own: &GroupCredentials, responses: [HolderResponse; 3]) -> OverlayReadResult {
         let mut read = begin(own, Vec::new());
-        let answers = answers.into_iter().enumerate();
-        let enough: Vec<_> = answers.map(|(n, answer)| read.hear(holder(n), answer)).collect();
+        let responses = responses.into_iter().enumerate();
+        let enough: Vec<_> =
+            responses.map(|(n, response)| read.on_response(holder(n), response)).collect();
         assert_eq!(enough, [false, false, true]);
-        read.end()
+        read.finish()
     }
 
-    fn read(own: &GroupDeed, answers: [HolderAnswer; 3]) -> Option<PublishedCopy> {
-        end(own, answers).copy
+    fn read(own: &GroupCredentials, responses: [HolderResponse; 3]) -> Option<PublishedCopy> {
+        end(own, responses).copy
     }
 
     #[test]
-    fn the_newest_copy_counts_that_its_home_has_signed() {
-        let (own, home) = (deed(1), deed(3));
+    fn newest_validly_signed_copy_wins() {
+        let (own, home) = (test_credentials(1), test_credentials(3));
         let mut forged = record(&home, 7, 7);
-        forged.word.version = version(90);
-        let answers = [record(&home, 7, 7), forged, record(&home, 7, 8)];
-        let found = end(&own, answers.map(|record| known(Some(record), &[])));
+        forged.payload.version = version(90);
+        let responses = [record(&home, 7, 7), forged, record(&home, 7, 8)];
+        let found = end(&own, responses.map(|record| known(Some(record), &[])));
         let value = Value::Tombstone(Tombstone { version: version(8) });
         assert_eq!(found.copy, Some(PublishedCopy { value, home: Some(home.group().into()) }));
-        assert_eq!(found.faults, [(holder(1), WordFault::Unsigned)]);
+        assert_eq!(found.faults, [(holder(1), StatementError::Unsigned)]);
     }
 
     /// One holder that lies has founded a group of its own, which says that the object lives there.
     #[test]
-    fn a_home_that_one_holder_alone_knows_is_not_believed() {
-        let (own, home, invented) = (deed(1), deed(3), deed(5));
+    fn home_reported_by_one_holder_is_ignored() {
+        let (own, home, invented) = (test_credentials(1), test_credentials(3), test_credentials(5));
         let true_one = || known(Some(record(&home, 7, 8)), &[]);
-        let lie = || known(Some(record(&invented, 90, 90)), &[entry(&invented, 90)]);
+        let lie = || known(Some(record(&invented, 90, 90)), &[claim(&invented, 90)]);
         let of_home = |copy: PublishedCopy| copy.home == Some(home.group().into());
         // A deletion says nothing where there may be a later home.
         assert_eq!(read(&own, [true_one(), lie(), true_one()]), None);
@@ -252,8 +266,8 @@ mod tests {
             checksum: None,
             position: None,
         };
-        let mut whole = record(&home, 7, 8).word;
-        whole.copy = RecordCopy::Whole(object.sealed());
+        let mut whole = record(&home, 7, 8).payload;
+        whole.copy = PublishedValue::Whole(object.with_checksum());
         let whole = || known(Signed::new(whole.clone(), &home), &[]);
         assert!(read(&own, [whole(), lie(), whole()]).is_some_and(of_home));
         let nothing = || known(None, &[]);
@@ -261,65 +275,74 @@ mod tests {
     }
 
     #[test]
-    fn where_a_later_home_may_have_it_only_that_one_can_tell() {
-        let (own, home, later) = (deed(1), deed(3), deed(5));
+    fn newer_claim_defers_read_to_home() {
+        let (own, home, later) = (test_credentials(1), test_credentials(3), test_credentials(5));
         let nothing = || known(None, &[]);
         let absent = PublishedCopy { value: Value::Absent, home: None };
         assert_eq!(read(&own, [nothing(), nothing(), nothing()]), Some(absent.clone()));
-        let claimed = |by| known(None, &[entry(by, 9)]);
+        let claimed = |by| known(None, &[claim(by, 9)]);
         assert_eq!(read(&own, [nothing(), claimed(&later), nothing()]), None);
         assert_eq!(read(&own, [nothing(), claimed(&own), nothing()]), Some(absent));
-        let deleted = || known(Some(record(&home, 7, 7)), &[entry(&home, 7)]);
+        let deleted = || known(Some(record(&home, 7, 7)), &[claim(&home, 7)]);
         assert!(read(&own, [deleted(), nothing(), deleted()]).is_some());
         assert_eq!(read(&own, [deleted(), claimed(&later), deleted()]), None);
     }
 
     /// What a read makes of the answers of fewer than half of the holders. `newcomers`: the last ones of these.
-    fn end_of_few(answers: &[HolderAnswer], newcomers: usize) -> NearReadEnd {
-        let settled = answers.len() - newcomers;
-        let newcomers = (settled..answers.len()).map(holder).collect();
-        let mut read = begin(&deed(1), newcomers);
-        for (n, answer) in answers.iter().enumerate() {
-            assert!(!read.hear(holder(n), answer.clone()));
+    fn finish_below_quorum(responses: &[HolderResponse], newcomers: usize) -> OverlayReadResult {
+        let established = responses.len() - newcomers;
+        let newcomers = (established..responses.len()).map(holder).collect();
+        let mut read = begin(&test_credentials(1), newcomers);
+        for (n, response) in responses.iter().enumerate() {
+            assert!(!read.on_response(holder(n), response.clone()));
         }
-        read.end()
+        read.finish()
     }
 
     #[test]
-    fn where_most_holders_have_gone_with_the_home_two_that_agree_are_enough() {
-        let (home, invented) = (deed(3), deed(5));
-        let has = |deed: &GroupDeed, time| known(Some(record(deed, 7, time)), &[entry(deed, 7)]);
-        let told = |answers: &[HolderAnswer]| {
-            let NearReadEnd { copy, is_doubtful, .. } = end_of_few(answers, 0);
-            let version = copy.and_then(|copy| copy.value.version());
-            (version.map(|version| version.time), is_doubtful)
+    fn two_agreeing_holders_suffice_below_quorum() {
+        let (home, invented) = (test_credentials(3), test_credentials(5));
+        let has = |credentials: &GroupCredentials, time| {
+            known(Some(record(credentials, 7, time)), &[claim(credentials, 7)])
         };
-        assert_eq!(told(&[has(&home, 7), has(&home, 8)]), (Some(8), false));
-        assert_eq!(told(&[has(&home, 8)]), (Some(8), true));
-        assert_eq!(told(&[has(&home, 8), has(&invented, 90)]), (None, false));
-        assert_eq!(told(&[has(&home, 8), HolderAnswer::Done]), (Some(8), true));
+        let reported = |responses: &[HolderResponse]| {
+            let OverlayReadResult { copy, is_single_source, .. } =
+                finish_below_quorum(responses, 0);
+            let version = copy.and_then(|copy| copy.value.version());
+            (version.map(|version| version.time), is_single_source)
+        };
+        assert_eq!(reported(&[has(&home, 7), has(&home, 8)]), (Some(8), false));
+        assert_eq!(reported(&[has(&home, 8)]), (Some(8), true));
+        assert_eq!(reported(&[has(&home, 8), has(&invented, 90)]), (None, false));
+        assert_eq!(reported(&[has(&home, 8), HolderResponse::Done]), (Some(8), true));
     }
 
     #[test]
-    fn silence_does_not_say_that_there_is_nothing() {
+    fn missing_responses_do_not_prove_absence() {
         let nothing = || known(None, &[]);
-        for answers in [&[][..], &[nothing()], &[nothing(), nothing()]] {
-            assert_eq!(end_of_few(answers, 0).copy, None, "{answers:?}");
+        for responses in [&[][..], &[nothing()], &[nothing(), nothing()]] {
+            assert_eq!(finish_below_quorum(responses, 0).copy, None, "{responses:?}");
         }
-        assert_eq!(end_of_few(&[HolderAnswer::Done, HolderAnswer::Done], 0).copy, None);
+        assert_eq!(
+            finish_below_quorum(&[HolderResponse::Done, HolderResponse::Done], 0).copy,
+            None
+        );
     }
 
     /// A whole group has gone, and others hold what its members held: the holders that are left have not told them yet.
     #[test]
-    fn a_newcomer_that_knows_nothing_says_nothing() {
-        let (nothing, home) = (|| known(None, &[]), deed(3));
-        let has = || known(Some(record(&home, 7, 7)), &[entry(&home, 7)]);
-        let found = end_of_few(&[has(), has(), nothing(), nothing(), nothing()], 3);
-        assert!(found.copy.is_some() && !found.is_doubtful);
-        let found = end_of_few(&[has(), nothing(), nothing(), nothing(), nothing()], 4);
-        assert!(found.copy.is_some() && found.is_doubtful);
-        assert_eq!(end_of_few(&[(); 5].map(|()| nothing()), 5).copy, None);
+    fn empty_response_from_new_holder_is_ignored() {
+        let (nothing, home) = (|| known(None, &[]), test_credentials(3));
+        let has = || known(Some(record(&home, 7, 7)), &[claim(&home, 7)]);
+        let found = finish_below_quorum(&[has(), has(), nothing(), nothing(), nothing()], 3);
+        assert!(found.copy.is_some() && !found.is_single_source);
+        let found = finish_below_quorum(&[has(), nothing(), nothing(), nothing(), nothing()], 4);
+        assert!(found.copy.is_some() && found.is_single_source);
+        assert_eq!(finish_below_quorum(&[(); 5].map(|()| nothing()), 5).copy, None);
         // Nobody has told it: it has invented that itself.
-        assert_eq!(end_of_few(&[nothing(), nothing(), nothing(), nothing(), has()], 5).copy, None);
+        assert_eq!(
+            finish_below_quorum(&[nothing(), nothing(), nothing(), nothing(), has()], 5).copy,
+            None
+        );
     }
 }

@@ -24,9 +24,9 @@ const GROUPS_MAX: usize = 256;
 /// The most members that are remembered of each.
 const MEMBERS_MAX: usize = 16;
 /// The most nodes of other groups that are remembered.
-const VISITORS_MAX: usize = 4_096;
+const REMOTE_MEMBERS_MAX: usize = 4_096;
 /// How long one that did not answer comes last.
-const REST_US: u64 = 5_000_000;
+const BACKOFF_US: u64 = 5_000_000;
 
 /// A member of a group, and where it is.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub struct Contact {
 
 /// A member's word that it is one. The link on which it says so has proved who it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberWord {
+pub struct MembershipProof {
     /// The group.
     pub group: GroupName,
     /// The member.
@@ -48,12 +48,12 @@ pub struct MemberWord {
     pub others: Vec<Contact>,
 }
 
-impl Statement for MemberWord {
+impl Statement for MembershipProof {
     fn group(&self) -> &GroupName {
         &self.group
     }
 
-    fn text(&self) -> Vec<u8> {
+    fn signed_bytes(&self) -> Vec<u8> {
         let mut text = b"nomad introduction, version 1\0".to_vec();
         let others = self.others.iter().flat_map(|other| [other.node.key(), other.peer.as_bytes()]);
         for part in [self.group.as_bytes(), self.node.key()].into_iter().chain(others) {
@@ -66,7 +66,7 @@ impl Statement for MemberWord {
 
 /// Where a member stands, as its group tells it others.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct MemberPlace {
+pub struct MemberPosition {
     /// The member.
     pub node: NodeId,
     /// Its place.
@@ -81,7 +81,7 @@ pub struct MemberPlace {
 
 /// A member that keeps an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaPlace {
+pub struct ReplicaLocation {
     /// The member.
     pub node: NodeId,
     /// How it looks to the member that tells it.
@@ -92,13 +92,13 @@ pub struct ReplicaPlace {
 
 /// What a node says to a member of another group. `Q` is what it wants there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NeighbourQuestion<Q> {
+pub enum NeighbourRequest<Q> {
     /// This is who asks. Show that you are a member too.
     Introduce {
         /// Of this group.
         group: GroupName,
         /// The word of who asks.
-        word: Box<Signed<MemberWord>>,
+        proof: Box<Signed<MembershipProof>>,
     },
     /// Do this.
     Request {
@@ -107,10 +107,10 @@ pub enum NeighbourQuestion<Q> {
         /// The group of who asks.
         from: GroupName,
         /// What.
-        question: Q,
+        request: Q,
     },
-    /// Say where your members stand. Answered with a list of [`MemberPlace`].
-    Places {
+    /// Say where your members stand. Answered with a list of [`MemberPosition`].
+    Positions {
         /// Of this group.
         group: GroupName,
         /// The group of who asks.
@@ -118,27 +118,27 @@ pub enum NeighbourQuestion<Q> {
     },
 }
 
-impl<Q> NeighbourQuestion<Q> {
+impl<Q> NeighbourRequest<Q> {
     /// Returns the group that is spoken to.
     pub fn group(&self) -> &GroupName {
         let (Self::Introduce { group, .. }
         | Self::Request { group, .. }
-        | Self::Places { group, .. }) = self;
+        | Self::Positions { group, .. }) = self;
         group
     }
 }
 
 /// What such a node answers. `A` is what it says to a question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NeighbourAnswer<A> {
+pub enum NeighbourResponse<A> {
     /// It is no member of that group, or cannot speak for it now: nothing was done.
-    NotHere,
+    NotMember,
     /// It does not know who asks: nothing was done.
-    WhoAsks,
+    UnknownCaller,
     /// It is one.
-    Member(Box<Signed<MemberWord>>),
+    Member(Box<Signed<MembershipProof>>),
     /// The answer.
-    Answer(A),
+    Response(A),
 }
 
 /// A member as it is remembered.
@@ -153,31 +153,32 @@ struct KnownMember {
 
 /// One group as it is remembered.
 #[derive(Debug, Clone, Default)]
-struct Neighbour {
+struct RemoteGroup {
     members: Vec<KnownMember>, // invariant: at most MEMBERS_MAX
     used_at: MonotonicUs,
 }
 
 /// The members of other groups that a node has heard of.
 #[derive(Debug, Clone, Default)]
-pub struct Neighbours {
-    groups: BTreeMap<GroupName, Neighbour>, // invariant: at most GROUPS_MAX
+pub struct RemoteContacts {
+    groups: BTreeMap<GroupName, RemoteGroup>, // invariant: at most GROUPS_MAX
 }
 
-impl Neighbours {
+impl RemoteContacts {
     /// Returns whom to ask in a group, best first: who has shown that it is a member, who is said to be one, who did not answer
     /// lately. With each: whether it has shown it.
     pub fn contacts(&self, now: MonotonicUs, group: &str) -> Vec<(Contact, bool)> {
         let Some(neighbour) = self.groups.get(group) else { return Vec::new() };
         let mut members: Vec<_> = neighbour.members.iter().collect();
-        let rests = |known: &KnownMember| known.failed_at.is_some_and(|at| now.since(at) < REST_US);
-        members.sort_by_key(|known| (rests(known), !known.is_proven));
+        let is_backing_off =
+            |known: &KnownMember| known.failed_at.is_some_and(|at| now.since(at) < BACKOFF_US);
+        members.sort_by_key(|known| (is_backing_off(known), !known.is_proven));
         members.into_iter().map(|known| (known.contact.clone(), known.is_proven)).collect()
     }
 
     /// Hears that a node is a member of a group, from others.
-    pub fn hear(&mut self, now: MonotonicUs, group: &GroupName, contact: Contact) {
-        let members = &mut self.neighbour(now, group).members;
+    pub fn add_unverified(&mut self, now: MonotonicUs, group: &GroupName, contact: Contact) {
+        let members = &mut self.touch_group(now, group).members;
         match members.iter_mut().find(|known| known.contact.node == contact.node) {
             // Where it was met counts more than where it is said to be, as long as it answers there.
             Some(known) if known.is_proven && known.failed_at.is_none() => {}
@@ -187,27 +188,27 @@ impl Neighbours {
                 let new = KnownMember { contact, is_proven: false, failed_at: None };
                 if members.len() < MEMBERS_MAX {
                     members.push(new);
-                } else if let Some(place) = members.iter_mut().find(|known| !known.is_proven) {
-                    *place = new;
+                } else if let Some(slot) = members.iter_mut().find(|known| !known.is_proven) {
+                    *slot = new;
                 }
             }
         }
     }
 
     /// A node has shown that it is a member, at this address.
-    pub fn meet(&mut self, now: MonotonicUs, word: &MemberWord, peer: String) {
-        let contact = Contact { node: word.node, peer };
-        let members = &mut self.neighbour(now, &word.group).members;
+    pub fn add_verified(&mut self, now: MonotonicUs, proof: &MembershipProof, peer: String) {
+        let contact = Contact { node: proof.node, peer };
+        let members = &mut self.touch_group(now, &proof.group).members;
         members.retain(|known| known.contact.node != contact.node);
         members.truncate(MEMBERS_MAX - 1);
         members.insert(0, KnownMember { contact, is_proven: true, failed_at: None });
-        for other in word.others.iter().take(OTHERS_MAX) {
-            self.hear(now, &word.group, other.clone());
+        for other in proof.others.iter().take(OTHERS_MAX) {
+            self.add_unverified(now, &proof.group, other.clone());
         }
     }
 
     /// A node did not answer.
-    pub fn miss(&mut self, now: MonotonicUs, group: &str, node: &NodeId) {
+    pub fn record_failure(&mut self, now: MonotonicUs, group: &str, node: &NodeId) {
         let members = self.groups.get_mut(group).into_iter().flat_map(|known| &mut known.members);
         for known in members.filter(|known| known.contact.node == *node) {
             known.failed_at = Some(now);
@@ -221,7 +222,7 @@ impl Neighbours {
         }
     }
 
-    fn neighbour(&mut self, now: MonotonicUs, group: &GroupName) -> &mut Neighbour {
+    fn touch_group(&mut self, now: MonotonicUs, group: &GroupName) -> &mut RemoteGroup {
         if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(group) {
             let oldest = self.groups.iter().min_by_key(|(_, known)| known.used_at);
             let oldest = oldest.map(|(name, _)| Arc::clone(name));
@@ -235,14 +236,14 @@ impl Neighbours {
 
 /// Which groups the nodes belong to that have come from elsewhere.
 #[derive(Debug, Clone, Default)]
-pub struct Visitors {
+pub struct RemoteMembers {
     groups: BTreeMap<NodeId, GroupName>, // invariant: at most VISITORS_MAX
 }
 
-impl Visitors {
+impl RemoteMembers {
     /// A node has shown of which group it is.
-    pub fn meet(&mut self, node: NodeId, group: GroupName) {
-        if self.groups.len() >= VISITORS_MAX && !self.groups.contains_key(&node) {
+    pub fn add_verified(&mut self, node: NodeId, group: GroupName) {
+        if self.groups.len() >= REMOTE_MEMBERS_MAX && !self.groups.contains_key(&node) {
             // Whoever is forgotten is asked who it is. Names are as good as random.
             self.groups.pop_first();
         }
@@ -250,7 +251,7 @@ impl Visitors {
     }
 
     /// Tells whether a node has shown that it is of this group.
-    pub fn is_of(&self, node: &NodeId, group: &str) -> bool {
+    pub fn is_member(&self, node: &NodeId, group: &str) -> bool {
         self.groups.get(node).is_some_and(|known| **known == *group)
     }
 }
@@ -265,55 +266,59 @@ mod tests {
         Contact { node: NodeId::from_key([n; 32]), peer: format!("n{n}:1") }
     }
 
-    fn order(neighbours: &Neighbours, now: MonotonicUs) -> Vec<(String, bool)> {
+    fn order(neighbours: &RemoteContacts, now: MonotonicUs) -> Vec<(String, bool)> {
         let contacts = neighbours.contacts(now, "a").into_iter();
         contacts.map(|(contact, is_proven)| (contact.peer, is_proven)).collect()
     }
 
     #[test]
-    fn who_has_shown_that_it_is_a_member_is_asked_first_and_who_was_silent_last() {
-        let (mut neighbours, group) = (Neighbours::default(), GroupName::from("a"));
+    fn contacts_rank_verified_first_and_failed_last() {
+        let (mut neighbours, group) = (RemoteContacts::default(), GroupName::from("a"));
         assert!(neighbours.contacts(NOW, "a").is_empty());
-        neighbours.hear(NOW, &group, contact(1));
+        neighbours.add_unverified(NOW, &group, contact(1));
         let others = vec![contact(1), contact(3)];
-        let word = MemberWord { group: Arc::clone(&group), node: contact(2).node, others };
-        neighbours.meet(NOW, &word, "n2:1".into());
-        let said = |peer: &str, is_proven| (peer.to_owned(), is_proven);
-        let all = [said("n2:1", true), said("n1:1", false), said("n3:1", false)];
+        let proof = MembershipProof { group: Arc::clone(&group), node: contact(2).node, others };
+        neighbours.add_verified(NOW, &proof, "n2:1".into());
+        let contact_row = |peer: &str, is_proven| (peer.to_owned(), is_proven);
+        let all =
+            [contact_row("n2:1", true), contact_row("n1:1", false), contact_row("n3:1", false)];
         assert_eq!(order(&neighbours, NOW), all);
         // What others say of one that was met changes nothing.
-        neighbours.hear(NOW, &group, Contact { peer: "else:1".into(), ..contact(2) });
+        neighbours.add_unverified(NOW, &group, Contact { peer: "else:1".into(), ..contact(2) });
         assert_eq!(order(&neighbours, NOW), all);
-        neighbours.miss(NOW, "a", &contact(2).node);
-        assert_eq!(order(&neighbours, NOW).last(), Some(&said("n2:1", true)));
-        assert_eq!(order(&neighbours, NOW.plus_us(REST_US)), all);
-        neighbours.hear(NOW, &group, Contact { peer: "else:1".into(), ..contact(2) });
-        assert!(order(&neighbours, NOW).contains(&said("else:1", false)), "it may have moved");
+        neighbours.record_failure(NOW, "a", &contact(2).node);
+        assert_eq!(order(&neighbours, NOW).last(), Some(&contact_row("n2:1", true)));
+        assert_eq!(order(&neighbours, NOW.plus_us(BACKOFF_US)), all);
+        neighbours.add_unverified(NOW, &group, Contact { peer: "else:1".into(), ..contact(2) });
+        assert!(
+            order(&neighbours, NOW).contains(&contact_row("else:1", false)),
+            "it may have moved"
+        );
         neighbours.forget("a", &contact(2).node);
         assert_eq!(order(&neighbours, NOW), all[1..]);
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
-        let mut neighbours = Neighbours::default();
+    fn remote_contacts_and_members_are_bounded() {
+        let mut neighbours = RemoteContacts::default();
         for n in 0..GROUPS_MAX + 9 {
             let group = GroupName::from(format!("{n}"));
             let now = NOW.plus_us(n as u64);
-            (0..60).for_each(|n| neighbours.hear(now, &group, contact(n)));
+            (0..60).for_each(|n| neighbours.add_unverified(now, &group, contact(n)));
             assert_eq!(neighbours.contacts(now, &group).len(), MEMBERS_MAX);
         }
         assert_eq!(neighbours.groups.len(), GROUPS_MAX);
         assert!(neighbours.contacts(NOW, "0").is_empty(), "the one that was used last goes first");
 
-        let mut visitors = Visitors::default();
+        let mut visitors = RemoteMembers::default();
         let node = |n: usize| {
             let mut key = [0; 32];
             key[..8].copy_from_slice(&n.to_be_bytes());
             NodeId::from_key(key)
         };
-        (0..=VISITORS_MAX).for_each(|n| visitors.meet(node(n), "a".into()));
-        assert!(!visitors.is_of(&node(0), "a") && visitors.is_of(&node(1), "a"));
-        assert!(!visitors.is_of(&node(1), "b"));
-        assert_eq!(visitors.groups.len(), VISITORS_MAX);
+        (0..=REMOTE_MEMBERS_MAX).for_each(|n| visitors.add_verified(node(n), "a".into()));
+        assert!(!visitors.is_member(&node(0), "a") && visitors.is_member(&node(1), "a"));
+        assert!(!visitors.is_member(&node(1), "b"));
+        assert_eq!(visitors.groups.len(), REMOTE_MEMBERS_MAX);
     }
 }

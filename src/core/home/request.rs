@@ -5,27 +5,27 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    GroupName, HomeEpoch, HomeReceipt, Standing, Tenure,
-    holder::is_near,
-    message::{Entry, EntryRefusal, NAMED_MAX, Signed},
+    GroupName, HomeEpoch, Ownership, OwnershipState, TransferReceipt,
+    holder::is_plausible_version,
+    message::{CLAIMS_HARD_MAX, ClaimRefusal, HomeClaim, Signed},
 };
 use crate::{
     model::{
         change::{Change, WriteRefusal},
         object::ObjectId,
         time::UnixMs,
-        trace::RequestName,
+        trace::IdempotencyKey,
     },
-    register::{Carried, Named, RegisterOrder, RegisterOutcome, Value},
+    register::{IdempotencyRecord, RegisterOp, RegisterOutcome, SalvagedValue, Value},
     world::Position,
 };
 
 /// The most requests that a moving object takes along. A register remembers fewer.
-const NAMED_REQUESTS_MAX: usize = 64;
+const IDEMPOTENCY_RECORDS_MAX: usize = 64;
 
 /// What is wanted of an object, wherever it lives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HomeOrder {
+pub enum ObjectOp {
     /// A safe write.
     Change(Change),
     /// A safe read.
@@ -33,9 +33,9 @@ pub enum HomeOrder {
     /// Keep the newer version: a fast write on its way (home rule 17).
     Merge(Value),
     /// Take in what an earlier group of the writer had, unless both sides have changed the object: then only say so (home rule 14).
-    Carry(Box<Carried>),
+    Salvage(Box<SalvagedValue>),
     /// From now on it is to live in this group.
-    Move {
+    Transfer {
         /// The group.
         to: GroupName,
     },
@@ -44,120 +44,120 @@ pub enum HomeOrder {
 /// What a group asks another one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupRequest {
-    /// Do this if you are the object's home. Answered with [`GroupAnswer::Ran`].
-    Run {
+    /// Do this if you are the object's home. Answered with [`GroupResponse::Executed`].
+    Execute {
         /// The object.
         id: ObjectId,
         /// What is wanted.
-        order: HomeOrder,
+        operation: ObjectOp,
         /// What the client calls its request.
-        name: Option<RequestName>,
+        idempotency_key: Option<IdempotencyKey>,
     },
     /// Do this wherever the object lives, and where there is none, have it born with you: my group ends (home rule 19), or the object stands
     /// in your cell. Answered with
-    /// [`GroupAnswer::Ran`].
-    Host {
+    /// [`GroupResponse::Executed`].
+    ExecuteOrCreate {
         /// The object.
         id: ObjectId,
         /// What is wanted.
-        order: HomeOrder,
+        operation: ObjectOp,
         /// What the client calls its request.
-        name: Option<RequestName>,
+        idempotency_key: Option<IdempotencyKey>,
     },
     /// How does your register stand? If you are not the home, never become it under this number (home rule 6). Answered with
-    /// [`GroupAnswer::Stands`].
-    Stand {
+    /// [`GroupResponse::Ownership`].
+    QueryOwnership {
         /// The object.
         id: ObjectId,
         /// The number; [`HomeEpoch::NONE`] = it is a question alone.
         refuse: HomeEpoch,
     },
-    /// Be its home from now on (home rule 4). Answered with [`GroupAnswer::Installed`] or [`GroupAnswer::Refused`].
-    Install(Box<Parcel>),
-    /// I know that the object is with you (home rule 8). Answered with [`GroupAnswer::Stands`].
+    /// Be its home from now on (home rule 4). Answered with [`GroupResponse::Installed`] or [`GroupResponse::Refused`].
+    Install(Box<TransferPayload>),
+    /// I know that the object is with you (home rule 8). Answered with [`GroupResponse::Ownership`].
     Release {
         /// The object.
         id: ObjectId,
         /// What need not be remembered any more.
-        receipt: HomeReceipt,
+        receipt: TransferReceipt,
     },
 }
 
 /// An object on its way from group to group. Its register is sealed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Parcel {
+pub struct TransferPayload {
     /// The object.
     pub id: ObjectId,
     /// Where it lived, and under which number.
-    pub from: Entry,
+    pub from: HomeClaim,
     /// The number under which it is to live where it arrives.
     pub next: HomeEpoch,
     /// What was sealed.
     pub value: Value,
     /// The last requests that clients gave a name.
-    pub named: Vec<Named>,
+    pub idempotency_records: Vec<IdempotencyRecord>,
 }
 
 /// What a group answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum GroupAnswer {
-    /// How it ended. [`RegisterOutcome::Elsewhere`] = nothing has happened, for this group is not the object's home.
-    Ran(Box<RegisterOutcome>),
+pub enum GroupResponse {
+    /// How it ended. [`RegisterOutcome::NotHome`] = nothing has happened, for this group is not the object's home.
+    Executed(Box<RegisterOutcome>),
     /// How the register stands.
-    Stands(Box<GroupStanding>),
+    Ownership(Box<OwnershipStatus>),
     /// The object lives here from now on, or did.
     Installed,
     /// It never will under this number.
     Refused,
     /// Nothing has happened.
-    NotDone(HomeRefusal),
+    Failed(HomeError),
 }
 
 /// How a register stands, as other groups see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupStanding {
+pub struct OwnershipStatus {
     /// How it stands towards other groups.
-    pub tenure: Tenure,
+    pub ownership: Ownership,
     /// Whether the object lives there.
     pub is_home: bool,
     /// What is on its way, if it is sealed.
     pub sealed: Option<Value>,
     /// That the group will never be the home under the number that was asked for: for the holders.
-    pub refusal: Option<Signed<EntryRefusal>>,
+    pub refusal: Option<Signed<ClaimRefusal>>,
 }
 
 /// Why nothing has happened to an object.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
-pub enum HomeRefusal {
+pub enum HomeError {
     /// It cannot be told without that group.
     #[error(
         "the group {group} may have the object, and none of its members answers; try again when they are back, or, if they are gone for \
          good, let others take its objects over with `nomad adopt {group}`"
     )]
-    Silent {
+    GroupUnreachable {
         /// The group.
         group: GroupName,
     },
     /// It cannot be told without more of the nodes that know where it lives.
     #[error(
-        "only {answered} of the nodes that know where the object lives answer, and {needed} are needed; try again in a moment, or, if much \
+        "only {responded} of the nodes that know where the object lives answer, and {needed} are needed; try again in a moment, or, if much \
          of the network is gone, in five minutes"
     )]
-    FewHolders {
+    NoHolderQuorum {
         /// How many have answered.
-        answered: u32,
+        responded: u32,
         /// How many have to.
         needed: u32,
     },
     /// The time was over. An object that is on its way between groups can be the reason.
     #[error("the object's home was not found in time; try again in a moment")]
-    Late,
+    TimedOut,
     /// Too many groups have tried to become the home, and have not said what became of it.
-    #[error("more than {} groups may have the object; try again later", NAMED_MAX)]
-    Crowded,
+    #[error("more than {} groups may have the object; try again later", CLAIMS_HARD_MAX)]
+    TooManyClaims,
     /// The group has refused the object.
     #[error("the group {group} does not take the object now; try again in a moment")]
-    Unwanted {
+    TransferRefused {
         /// The group.
         group: GroupName,
     },
@@ -189,22 +189,22 @@ pub enum HomeRefusal {
     NewHolders,
 }
 
-impl HomeOrder {
+impl ObjectOp {
     /// Returns how it ends where there is no object. `None` = one is born.
-    pub(super) fn without_object(&self) -> Option<RegisterOutcome> {
+    pub(super) fn outcome_if_absent(&self) -> Option<RegisterOutcome> {
         match self {
             Self::Read => Some(RegisterOutcome::Read(None)),
             Self::Change(change) => change.check(None).err().map(RegisterOutcome::Refused),
-            Self::Merge(_) | Self::Carry(_) => None,
-            Self::Move { .. } => Some(RegisterOutcome::Refused(WriteRefusal::Missing)),
+            Self::Merge(_) | Self::Salvage(_) => None,
+            Self::Transfer { .. } => Some(RegisterOutcome::Refused(WriteRefusal::Missing)),
         }
     }
 
     /// Returns the value that is on its way to the home.
-    pub(super) fn brings(&self) -> Option<&Value> {
+    pub(super) fn incoming_value(&self) -> Option<&Value> {
         match self {
             Self::Merge(value) => Some(value),
-            Self::Carry(carried) => Some(&carried.value),
+            Self::Salvage(salvaged) => Some(&salvaged.value),
             _ => None,
         }
     }
@@ -214,7 +214,7 @@ impl HomeOrder {
         let spot = match self {
             Self::Change(change) => change.spot(),
             Self::Merge(value) => value.object()?.position.as_ref()?.spot.as_ref(),
-            Self::Read | Self::Carry(_) | Self::Move { .. } => None,
+            Self::Read | Self::Salvage(_) | Self::Transfer { .. } => None,
         };
         spot.map(|spot| spot.at)
     }
@@ -225,13 +225,13 @@ impl HomeOrder {
     }
 
     /// Returns what the register of the home is to do; `None` = that takes more than one step.
-    pub fn for_register(&self) -> Option<RegisterOrder> {
+    pub fn to_register_op(&self) -> Option<RegisterOp> {
         match self {
-            Self::Change(change) => Some(RegisterOrder::Change(change.clone())),
-            Self::Read => Some(RegisterOrder::Read),
-            Self::Merge(value) => Some(RegisterOrder::Merge(value.clone())),
-            Self::Carry(carried) => Some(RegisterOrder::Carry(carried.clone())),
-            Self::Move { .. } => None,
+            Self::Change(change) => Some(RegisterOp::Change(change.clone())),
+            Self::Read => Some(RegisterOp::Read),
+            Self::Merge(value) => Some(RegisterOp::Merge(value.clone())),
+            Self::Salvage(salvaged) => Some(RegisterOp::Salvage(salvaged.clone())),
+            Self::Transfer { .. } => None,
         }
     }
 }
@@ -240,8 +240,10 @@ impl GroupRequest {
     /// Tells whether it may be asked again without harm, when its answer was lost.
     pub fn is_repeatable(&self) -> bool {
         match self {
-            Self::Run { order, .. } | Self::Host { order, .. } => order.is_repeatable(),
-            Self::Stand { .. } => true,
+            Self::Execute { operation, .. } | Self::ExecuteOrCreate { operation, .. } => {
+                operation.is_repeatable()
+            }
+            Self::QueryOwnership { .. } => true,
             Self::Install(_) | Self::Release { .. } => false,
         }
     }
@@ -249,11 +251,11 @@ impl GroupRequest {
     /// Returns the object that it is about.
     pub fn id(&self) -> &ObjectId {
         match self {
-            Self::Run { id, .. }
-            | Self::Host { id, .. }
-            | Self::Stand { id, .. }
+            Self::Execute { id, .. }
+            | Self::ExecuteOrCreate { id, .. }
+            | Self::QueryOwnership { id, .. }
             | Self::Release { id, .. } => id,
-            Self::Install(parcel) => &parcel.id,
+            Self::Install(payload) => &payload.id,
         }
     }
 
@@ -265,45 +267,49 @@ impl GroupRequest {
         if self.id().is_hidden() {
             return Err("the object belongs to one group alone");
         }
-        let is_sound = match self {
-            Self::Run { id, order, .. } | Self::Host { id, order, .. } => match order {
-                HomeOrder::Merge(value) => is_sound(id, value),
-                HomeOrder::Carry(carried) => is_sound(id, &carried.value) && carried.is_sound(),
-                _ => true,
-            },
+        let is_consistent = match self {
+            Self::Execute { id, operation, .. } | Self::ExecuteOrCreate { id, operation, .. } => {
+                match operation {
+                    ObjectOp::Merge(value) => is_valid(id, value),
+                    ObjectOp::Salvage(salvaged) => {
+                        is_valid(id, &salvaged.value) && salvaged.is_valid()
+                    }
+                    _ => true,
+                }
+            }
             // Who could use up the numbers of the future could keep an object from ever being born.
-            Self::Stand { refuse, .. } => is_near(now, refuse.0),
-            Self::Install(parcel) => {
-                parcel.named.len() <= NAMED_REQUESTS_MAX
-                    && *parcel.from.group == *from
-                    && parcel.from.epoch < parcel.next
-                    && is_near(now, parcel.next.0)
-                    && is_sound(&parcel.id, &parcel.value)
+            Self::QueryOwnership { refuse, .. } => is_plausible_version(now, refuse.0),
+            Self::Install(payload) => {
+                payload.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
+                    && *payload.from.group == *from
+                    && payload.from.epoch < payload.next
+                    && is_plausible_version(now, payload.next.0)
+                    && is_valid(&payload.id, &payload.value)
             }
             Self::Release { receipt, .. } => *receipt.from == *from,
         };
-        if is_sound { Ok(()) } else { Err("its parts do not fit together") }
+        if is_consistent { Ok(()) } else { Err("its parts do not fit together") }
     }
 }
 
 /// Tells whether another group may have this value of an object.
-fn is_sound(id: &ObjectId, value: &Value) -> bool {
+fn is_valid(id: &ObjectId, value: &Value) -> bool {
     match value {
         Value::Live(object) => object.id == *id && object.is_intact(),
         Value::Tombstone(_) => true,
-        Value::Absent | Value::Lost(_) | Value::Damaged(_) => false,
+        Value::Absent | Value::Unrecoverable(_) | Value::Damaged(_) => false,
     }
 }
 
-impl GroupStanding {
+impl OwnershipStatus {
     /// Returns what others are to know of a register.
-    pub(super) fn of(standing: Standing, refusal: Option<Signed<EntryRefusal>>) -> Self {
-        let Standing { value, tenure, .. } = standing;
-        let is_home = tenure.is_home(&value);
+    pub(super) fn from_state(state: OwnershipState, refusal: Option<Signed<ClaimRefusal>>) -> Self {
+        let OwnershipState { value, ownership, .. } = state;
+        let is_home = ownership.is_home(&value);
         Self {
             is_home,
             sealed: (!is_home && value != Value::Absent).then_some(value),
-            tenure,
+            ownership,
             refusal,
         }
     }

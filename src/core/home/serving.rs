@@ -1,73 +1,74 @@
 //! Answers what other groups ask, from the object's register here.
 
 use super::{
-    HomeEpoch, HomeFaults, HomeStep, Stance, Standing,
-    event::HomeShelf,
-    message::{Entry, EntryRefusal, Signed},
-    request::{GroupAnswer, GroupRequest, GroupStanding, HomeRefusal},
+    HomeEpoch, HomeFaults, OwnershipChange, OwnershipPhase, OwnershipState,
+    event::HomeEnv,
+    message::{ClaimRefusal, HomeClaim, Signed},
+    request::{GroupRequest, GroupResponse, HomeError, OwnershipStatus},
 };
 use crate::{
     model::object::ObjectId,
-    register::{RegisterOrder, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome},
 };
 
 /// Returns what the register is to do for a question. `None` = that takes more than one step.
-pub(super) fn order_for(request: &GroupRequest, faults: HomeFaults) -> Option<RegisterOrder> {
+pub(super) fn register_op(request: &GroupRequest, faults: HomeFaults) -> Option<RegisterOp> {
     match request {
-        GroupRequest::Run { order, .. } => order.for_register(),
-        GroupRequest::Stand { refuse, .. } => {
-            let epoch = if faults.refuses_in_words { HomeEpoch::NONE } else { *refuse };
-            Some(RegisterOrder::Home(HomeStep::Refuse { epoch }))
+        GroupRequest::Execute { operation, .. } => operation.to_register_op(),
+        GroupRequest::QueryOwnership { refuse, .. } => {
+            let epoch = if faults.refusal_not_persisted { HomeEpoch::NONE } else { *refuse };
+            Some(RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch }))
         }
         GroupRequest::Release { receipt, .. } => {
-            Some(RegisterOrder::Home(HomeStep::Release { receipt: receipt.clone() }))
+            Some(RegisterOp::ChangeOwnership(OwnershipChange::Release { receipt: receipt.clone() }))
         }
-        GroupRequest::Install(_) | GroupRequest::Host { .. } => None,
+        GroupRequest::Install(_) | GroupRequest::ExecuteOrCreate { .. } => None,
     }
 }
 
 /// Makes the answer to a question of what the register has done.
-pub(super) fn answer(
-    shelf: &dyn HomeShelf,
+pub(super) fn build_response(
+    env: &dyn HomeEnv,
     group: &super::GroupName,
     request: &GroupRequest,
     outcome: RegisterOutcome,
-) -> GroupAnswer {
+) -> GroupResponse {
     match (request, outcome) {
-        (GroupRequest::Run { .. }, outcome) => GroupAnswer::Ran(Box::new(outcome)),
-        (GroupRequest::Stand { id, refuse }, RegisterOutcome::Stands(standing)) => {
-            let entry = Entry { epoch: *refuse, group: group.clone() };
-            let refusal = refusal(shelf, id, entry, &standing);
-            let mut standing = GroupStanding::of(*standing, refusal);
+        (GroupRequest::Execute { .. }, outcome) => GroupResponse::Executed(Box::new(outcome)),
+        (GroupRequest::QueryOwnership { id, refuse }, RegisterOutcome::Ownership(state)) => {
+            let claim = HomeClaim { epoch: *refuse, group: group.clone() };
+            let refusal = refusal(env, id, claim, &state);
+            let mut state = OwnershipStatus::from_state(*state, refusal);
             // A question alone needs no value.
-            standing.sealed.take_if(|_| *refuse == HomeEpoch::NONE);
-            GroupAnswer::Stands(Box::new(standing))
+            state.sealed.take_if(|_| *refuse == HomeEpoch::NONE);
+            GroupResponse::Ownership(Box::new(state))
         }
-        (_, RegisterOutcome::Stands(standing)) => {
-            let standing = GroupStanding { sealed: None, ..GroupStanding::of(*standing, None) };
-            GroupAnswer::Stands(Box::new(standing))
+        (_, RegisterOutcome::Ownership(state)) => {
+            let state =
+                OwnershipStatus { sealed: None, ..OwnershipStatus::from_state(*state, None) };
+            GroupResponse::Ownership(Box::new(state))
         }
-        (_, RegisterOutcome::NotReady) => GroupAnswer::NotDone(HomeRefusal::NotReady),
-        _ => GroupAnswer::NotDone(HomeRefusal::Busy),
+        (_, RegisterOutcome::NotReady) => GroupResponse::Failed(HomeError::NotReady),
+        _ => GroupResponse::Failed(HomeError::Busy),
     }
 }
 
 /// Says for the holders that this group will not be the home under an entry's number, if its register says so. Where the object has
 /// lived here, the entry stays: it leads on.
 pub(super) fn refusal(
-    shelf: &dyn HomeShelf,
+    env: &dyn HomeEnv,
     id: &ObjectId,
-    entry: Entry,
-    standing: &Standing,
-) -> Option<Signed<EntryRefusal>> {
-    let Standing { value, tenure, .. } = standing;
-    let is_trail = match &tenure.stance {
-        Stance::Open => tenure.is_home(value),
-        Stance::Sealed { .. } => entry.epoch <= tenure.epoch,
-        Stance::Moved { next, .. } => entry.epoch <= *next,
+    claim: HomeClaim,
+    state: &OwnershipState,
+) -> Option<Signed<ClaimRefusal>> {
+    let OwnershipState { value, ownership, .. } = state;
+    let is_trail = match &ownership.phase {
+        OwnershipPhase::Open => ownership.is_home(value),
+        OwnershipPhase::Sealed { .. } => claim.epoch <= ownership.epoch,
+        OwnershipPhase::Transferred { next, .. } => claim.epoch <= *next,
     };
-    if entry.epoch == HomeEpoch::NONE || is_trail || tenure.top < entry.epoch {
+    if claim.epoch == HomeEpoch::NONE || is_trail || ownership.top < claim.epoch {
         return None;
     }
-    shelf.sign_refusal(EntryRefusal { id: id.clone(), entry })
+    env.sign_refusal(ClaimRefusal { id: id.clone(), claim })
 }

@@ -6,50 +6,50 @@ use super::GroupName;
 use crate::model::time::MonotonicUs;
 
 /// The most groups that are remembered.
-const SILENT_MAX: usize = 256;
+const UNREACHABLE_MAX: usize = 256;
 /// For how long one that did not answer need not be asked again, if it can be passed over.
-const REST_US: u64 = 5_000_000;
+const BACKOFF_US: u64 = 5_000_000;
 /// After how long without a question it is as if the group had never been silent. What has to be waited for is seldom asked for: else each
 /// time would be the first.
-const FORGOTTEN_US: u64 = 3_600_000_000;
+const FORGET_AFTER_US: u64 = 3_600_000_000;
 
 /// The groups that did not answer lately.
 #[derive(Debug, Default)]
-pub(super) struct SilentGroups {
+pub(super) struct UnreachableGroups {
     /// Since when each is silent, and when that was last seen.
     groups: BTreeMap<GroupName, (MonotonicUs, MonotonicUs)>, // invariant: at most SILENT_MAX
 }
 
-impl SilentGroups {
+impl UnreachableGroups {
     /// A group has answered.
-    pub fn hear(&mut self, group: &GroupName) {
+    pub fn record_success(&mut self, group: &GroupName) {
         self.groups.remove(group);
     }
 
     /// It has not.
-    pub fn miss(&mut self, now: MonotonicUs, group: &GroupName) {
-        if self.groups.len() >= SILENT_MAX && !self.groups.contains_key(group) {
+    pub fn record_failure(&mut self, now: MonotonicUs, group: &GroupName) {
+        if self.groups.len() >= UNREACHABLE_MAX && !self.groups.contains_key(group) {
             let oldest = self.groups.iter().min_by_key(|(_, (_, last))| *last);
             let oldest = oldest.map(|(group, _)| group.clone());
             oldest.and_then(|group| self.groups.remove(&group));
         }
         let (since, last) = self.groups.entry(group.clone()).or_insert((now, now));
-        if now.since(*last) >= FORGOTTEN_US {
+        if now.since(*last) >= FORGET_AFTER_US {
             *since = now;
         }
         *last = now;
     }
 
     /// Returns for how long a group has been silent.
-    pub fn silent_us(&self, now: MonotonicUs, group: &GroupName) -> u64 {
+    pub fn unreachable_us(&self, now: MonotonicUs, group: &GroupName) -> u64 {
         let known = self.groups.get(group);
-        let known = known.filter(|(_, last)| now.since(*last) < FORGOTTEN_US);
+        let known = known.filter(|(_, last)| now.since(*last) < FORGET_AFTER_US);
         known.map_or(0, |(since, _)| now.since(*since))
     }
 
     /// Tells whether a group did not answer just now.
-    pub fn rests(&self, now: MonotonicUs, group: &GroupName) -> bool {
-        self.groups.get(group).is_some_and(|(_, last)| now.since(*last) < REST_US)
+    pub fn is_backing_off(&self, now: MonotonicUs, group: &GroupName) -> bool {
+        self.groups.get(group).is_some_and(|(_, last)| now.since(*last) < BACKOFF_US)
     }
 }
 
@@ -58,19 +58,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_silent_from_its_first_miss_until_it_answers_or_is_forgotten() {
-        let (mut silent, group) = (SilentGroups::default(), GroupName::from("a"));
+    fn group_is_unreachable_until_success_or_expiry() {
+        let (mut unreachable, group) = (UnreachableGroups::default(), GroupName::from("a"));
         let at = |s: u64| MonotonicUs(s * 1_000_000);
-        silent.miss(at(10), &group);
-        silent.miss(at(3_000), &group);
-        assert_eq!(silent.silent_us(at(3_001), &group), 2_991_000_000);
-        assert!(silent.rests(at(3_001), &group) && !silent.rests(at(3_005), &group));
-        assert_eq!(silent.silent_us(at(6_600), &group), 0);
-        silent.miss(at(7_000), &group);
-        assert_eq!(silent.silent_us(at(7_001), &group), 1_000_000);
-        silent.hear(&group);
-        assert!(!silent.rests(at(7_001), &group));
-        (0..2_000).for_each(|n| silent.miss(at(n), &format!("{n}").into()));
-        assert_eq!(silent.groups.len(), SILENT_MAX);
+        unreachable.record_failure(at(10), &group);
+        unreachable.record_failure(at(3_000), &group);
+        assert_eq!(unreachable.unreachable_us(at(3_001), &group), 2_991_000_000);
+        assert!(
+            unreachable.is_backing_off(at(3_001), &group)
+                && !unreachable.is_backing_off(at(3_005), &group)
+        );
+        assert_eq!(unreachable.unreachable_us(at(6_600), &group), 0);
+        unreachable.record_failure(at(7_000), &group);
+        assert_eq!(unreachable.unreachable_us(at(7_001), &group), 1_000_000);
+        unreachable.record_success(&group);
+        assert!(!unreachable.is_backing_off(at(7_001), &group));
+        (0..2_000).for_each(|n| unreachable.record_failure(at(n), &format!("{n}").into()));
+        assert_eq!(unreachable.groups.len(), UNREACHABLE_MAX);
     }
 }

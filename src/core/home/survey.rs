@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{holder::HolderPage, message::RecordCopy};
+use super::{holder::LocationRecord, message::PublishedValue};
 
 /// How many objects of a group holders know of, by what they have of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct HomeSurvey {
+pub struct HomeInventory {
     /// Objects of which there is a copy.
     pub copies: u64,
     /// The bytes of their values.
@@ -21,16 +21,16 @@ pub struct HomeSurvey {
     pub is_partial: bool,
 }
 
-impl HomeSurvey {
+impl HomeInventory {
     /// Counts an object, if its last home was this group, as far as is known.
-    pub fn count(&mut self, page: &HolderPage, group: &str) {
-        let record = page.record.as_deref().map(|record| &record.word);
-        let Some(home) = page.last_home().filter(|home| *home.group == *group) else { return };
-        match record.filter(|record| record.entry == *home).map(|record| &record.copy) {
+    pub fn count(&mut self, location: &LocationRecord, group: &str) {
+        let record = location.record.as_deref().map(|record| &record.payload);
+        let Some(home) = location.last_home().filter(|home| *home.group == *group) else { return };
+        match record.filter(|record| record.claim == *home).map(|record| &record.copy) {
             None => self.unpublished += 1,
-            Some(RecordCopy::Tombstone) => self.deleted += 1,
-            Some(RecordCopy::Pointer { .. }) => self.pointers += 1,
-            Some(RecordCopy::Whole(object)) => {
+            Some(PublishedValue::Tombstone) => self.deleted += 1,
+            Some(PublishedValue::Pointer { .. }) => self.pointers += 1,
+            Some(PublishedValue::Whole(object)) => {
                 self.copies += 1;
                 self.bytes += object.value.len() as u64;
             }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::HomeEpoch;
 use crate::{
     model::{object::Version, time::UnixMs},
-    register::{Named, Value},
+    register::{IdempotencyRecord, Value},
 };
 
 /// A group's name. A name is never used again.
@@ -23,24 +23,24 @@ const NAME_BYTES_MAX: usize = 255;
 const RECEIPTS_MAX: usize = 8;
 
 /// What a register remembers beside its value. Without one, it is that of an object which was born in a group that was alone:
-/// [`Tenure::of`].
+/// [`Ownership::implicit`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Tenure {
+pub struct Ownership {
     /// Under which number this group is the object's home, or was when it was sealed.
     pub epoch: HomeEpoch,
     /// The highest number that the register has had, promised or refused.
     pub top: HomeEpoch,
     /// Whether the object is here.
-    pub stance: Stance,
+    pub phase: OwnershipPhase,
     /// Whence the object came, each until that group has heard that it is here (home rule 8).
-    pub receipts: Vec<HomeReceipt>,
+    pub receipts: Vec<TransferReceipt>,
     /// Set while nothing was changed since the object was taken over from a lost group: what was taken over (home rule 14).
     pub adopted: Option<Adopted>,
 }
 
 /// Whether an object is here.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Stance {
+pub enum OwnershipPhase {
     /// Yes, if the register has a value, be it a tombstone. Without one this group has nothing to do with it.
     #[default]
     Open,
@@ -54,7 +54,7 @@ pub enum Stance {
         at: UnixMs,
     },
     /// It has gone.
-    Moved {
+    Transferred {
         /// Where to.
         to: GroupName,
         /// Under which number it lived there.
@@ -64,7 +64,7 @@ pub enum Stance {
 
 /// Whence an object came.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HomeReceipt {
+pub struct TransferReceipt {
     /// The group.
     pub from: GroupName,
     /// Under which number it arrived.
@@ -84,7 +84,7 @@ pub struct Adopted {
 
 /// A step between standings. Whether it was taken shows in the register afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HomeStep {
+pub enum OwnershipChange {
     /// The home lets go of the object (home rule 4).
     Seal {
         /// Where it goes.
@@ -103,7 +103,7 @@ pub enum HomeStep {
         /// What was sealed: an object or a tombstone.
         value: Value,
         /// The requests that the sealed register remembered.
-        named: Vec<Named>,
+        idempotency_records: Vec<IdempotencyRecord>,
     },
     /// This group will never be the home under this number (home rule 6). Of [`HomeEpoch::NONE`] that says nothing: then it only asks
     /// how the register stands.
@@ -141,7 +141,7 @@ pub enum HomeStep {
     /// A group whence the object came knows that it is here (home rule 8).
     Release {
         /// The receipt that is not needed any more.
-        receipt: HomeReceipt,
+        receipt: TransferReceipt,
     },
     /// An object is taken over from a lost group, its claim granted (home rules 12 and 13).
     Adopt {
@@ -158,23 +158,23 @@ pub enum HomeStep {
 
 /// What a register holds, as a step has left it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Standing {
+pub struct OwnershipState {
     /// Its value.
     pub value: Value,
     /// How it stands towards other groups.
-    pub tenure: Tenure,
+    pub ownership: Ownership,
     /// The last requests that clients gave a name. They go with the object.
-    pub named: Vec<Named>,
+    pub idempotency_records: Vec<IdempotencyRecord>,
 }
 
-impl HomeStep {
+impl OwnershipChange {
     /// Tells whether it only asks how the register stands.
-    pub fn is_question(&self) -> bool {
+    pub fn is_query(&self) -> bool {
         *self == Self::Refuse { epoch: HomeEpoch::NONE }
     }
 
     /// Returns the group whence the object comes with it, and its version there: the object's line has in it what that group had up to then.
-    pub fn whence(&self) -> Option<(&GroupName, Version)> {
+    pub fn source(&self) -> Option<(&GroupName, Version)> {
         match self {
             Self::Arrive { from, value, .. } => Some((from, value.version()?)),
             Self::Adopt { adopted, .. } => Some((&adopted.group, adopted.version)),
@@ -183,7 +183,7 @@ impl HomeStep {
     }
 
     /// Returns the value that it brings into the group.
-    pub fn brings(&self) -> Option<&Value> {
+    pub fn incoming_value(&self) -> Option<&Value> {
         match self {
             Self::Arrive { value, .. } | Self::Adopt { value, .. } => Some(value),
             _ => None,
@@ -191,89 +191,95 @@ impl HomeStep {
     }
 }
 
-impl Tenure {
+impl Ownership {
     /// Returns the tenure of a register that remembers none.
-    pub fn of(value: &Value) -> Self {
+    pub fn implicit(value: &Value) -> Self {
         let epoch = if *value == Value::Absent { HomeEpoch::NONE } else { HomeEpoch::FIRST };
         Self { epoch, top: epoch, ..Self::default() }
     }
 
     /// Tells whether this group is the home of an object with this value.
     pub fn is_home(&self, value: &Value) -> bool {
-        self.stance == Stance::Open && *value != Value::Absent
+        self.phase == OwnershipPhase::Open && *value != Value::Absent
     }
 
     /// Tells whether the register may become the home under this number (home rule 3).
-    pub fn takes(&self, value: &Value, epoch: HomeEpoch) -> bool {
-        let is_free = match self.stance {
-            Stance::Open => *value == Value::Absent,
-            Stance::Sealed { .. } => false,
-            Stance::Moved { .. } => true,
+    pub fn can_become_home(&self, value: &Value, epoch: HomeEpoch) -> bool {
+        let is_free = match self.phase {
+            OwnershipPhase::Open => *value == Value::Absent,
+            OwnershipPhase::Sealed { .. } => false,
+            OwnershipPhase::Transferred { .. } => true,
         };
         is_free && epoch > self.top
     }
 
     /// Returns the tenure of a home that begins under this number.
     #[must_use]
-    pub fn begun(&self, epoch: HomeEpoch) -> Self {
+    pub fn as_home(&self, epoch: HomeEpoch) -> Self {
         Self { epoch, top: epoch, receipts: self.receipts.clone(), ..Self::default() }
     }
 
     /// Returns the tenure of a register whose object lives in another group from now on.
-    fn left(&self, to: &GroupName, next: HomeEpoch) -> Self {
-        let stance = Stance::Moved { to: Arc::clone(to), next };
+    fn transferred_to(&self, to: &GroupName, next: HomeEpoch) -> Self {
+        let phase = OwnershipPhase::Transferred { to: Arc::clone(to), next };
         let (top, receipts) = (self.top.max(next), self.receipts.clone());
-        Self { epoch: self.epoch, top, stance, receipts, adopted: None }
+        Self { epoch: self.epoch, top, phase, receipts, adopted: None }
     }
 
     /// Applies a step to a register with this tenure and value. `None` = nothing changes.
-    pub fn step(&self, value: &Value, step: &HomeStep) -> Option<(Value, Self)> {
-        let sealed_as = match &self.stance {
-            Stance::Sealed { next, .. } => Some(*next),
-            Stance::Open | Stance::Moved { .. } => None,
+    pub fn apply(&self, value: &Value, change: &OwnershipChange) -> Option<(Value, Self)> {
+        let sealed_as = match &self.phase {
+            OwnershipPhase::Sealed { next, .. } => Some(*next),
+            OwnershipPhase::Open | OwnershipPhase::Transferred { .. } => None,
         };
-        match step {
-            HomeStep::Seal { to, next, at }
-                if self.is_home(value) && value.is_whole() && *next > self.top =>
+        match change {
+            OwnershipChange::Seal { to, next, at }
+                if self.is_home(value) && value.is_readable() && *next > self.top =>
             {
                 // With the number it is used up: a late copy of this step does not seal again what was unsealed.
-                let stance = Stance::Sealed { to: Arc::clone(to), next: *next, at: *at };
-                Some((value.clone(), Self { stance, top: *next, ..self.clone() }))
+                let phase = OwnershipPhase::Sealed { to: Arc::clone(to), next: *next, at: *at };
+                Some((value.clone(), Self { phase, top: *next, ..self.clone() }))
             }
-            HomeStep::Arrive { from, epoch, value: brought, .. }
-                if self.takes(value, *epoch) && self.receipts.len() < RECEIPTS_MAX =>
+            OwnershipChange::Arrive { from, epoch, value: brought, .. }
+                if self.can_become_home(value, *epoch) && self.receipts.len() < RECEIPTS_MAX =>
             {
-                let mut here = self.begun(*epoch);
-                here.receipts.push(HomeReceipt { from: Arc::clone(from), epoch: *epoch });
+                let mut here = self.as_home(*epoch);
+                here.receipts.push(TransferReceipt { from: Arc::clone(from), epoch: *epoch });
                 Some((brought.clone(), here))
             }
-            HomeStep::Refuse { epoch } if !self.is_home(value) && *epoch > self.top => {
+            OwnershipChange::Refuse { epoch } if !self.is_home(value) && *epoch > self.top => {
                 Some((value.clone(), Self { top: *epoch, ..self.clone() }))
             }
-            HomeStep::Leave { of, to, next } if sealed_as == Some(*of) => {
-                Some((Value::Absent, self.left(to, *next)))
+            OwnershipChange::Leave { of, to, next } if sealed_as == Some(*of) => {
+                Some((Value::Absent, self.transferred_to(to, *next)))
             }
-            HomeStep::Yield { of, version, to, next }
+            OwnershipChange::Yield { of, version, to, next }
                 if self.is_home(value)
                     && self.epoch == *of
                     && value.version() == Some(*version) =>
             {
-                Some((Value::Absent, self.left(to, *next)))
+                Some((Value::Absent, self.transferred_to(to, *next)))
             }
-            HomeStep::Unseal { of, epoch } if sealed_as == Some(*of) && *epoch > self.top => {
-                let stays =
-                    Self { epoch: *epoch, top: *epoch, stance: Stance::Open, ..self.clone() };
+            OwnershipChange::Unseal { of, epoch }
+                if sealed_as == Some(*of) && *epoch > self.top =>
+            {
+                let stays = Self {
+                    epoch: *epoch,
+                    top: *epoch,
+                    phase: OwnershipPhase::Open,
+                    ..self.clone()
+                };
                 Some((value.clone(), stays))
             }
-            HomeStep::Release { receipt } if self.receipts.contains(receipt) => {
+            OwnershipChange::Release { receipt } if self.receipts.contains(receipt) => {
                 let mut released = self.clone();
-                released.receipts.retain(|owed| owed != receipt);
+                released.receipts.retain(|receipt_held| receipt_held != receipt);
                 Some((value.clone(), released))
             }
-            HomeStep::Adopt { epoch, value: copy, adopted, of } => {
-                let is_free = self.takes(value, *epoch)
+            OwnershipChange::Adopt { epoch, value: copy, adopted, of } => {
+                let is_free = self.can_become_home(value, *epoch)
                     || (of.is_some() && sealed_as == *of && *epoch > self.top);
-                let taken = Self { adopted: Some(adopted.clone()), ..self.begun(*epoch) };
+                let taken = Self { adopted: Some(adopted.clone()), ..self.as_home(*epoch) };
                 is_free.then_some((copy.clone(), taken))
             }
             _ => None,
@@ -282,24 +288,24 @@ impl Tenure {
 
     /// Returns the least floor of its group at which a register without an object may be forgotten (home rule 9); `None` = some group
     /// has still to hear of it.
-    pub fn forgotten_from(&self) -> Option<HomeEpoch> {
-        let is_sealed = matches!(self.stance, Stance::Sealed { .. });
+    pub fn gc_floor(&self) -> Option<HomeEpoch> {
+        let is_sealed = matches!(self.phase, OwnershipPhase::Sealed { .. });
         (self.receipts.is_empty() && !is_sealed).then_some(self.top)
     }
 
     /// Returns the group where the object has gone, or is on its way to.
-    pub fn whereabouts(&self) -> Option<&GroupName> {
-        match &self.stance {
-            Stance::Open => None,
-            Stance::Sealed { to, .. } | Stance::Moved { to, .. } => Some(to),
+    pub fn destination(&self) -> Option<&GroupName> {
+        match &self.phase {
+            OwnershipPhase::Open => None,
+            OwnershipPhase::Sealed { to, .. } | OwnershipPhase::Transferred { to, .. } => Some(to),
         }
     }
 
     /// Tells whether another member may have sent this.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let adopted = self.adopted.iter().map(|adopted| &adopted.group);
         let mut names = self
-            .whereabouts()
+            .destination()
             .into_iter()
             .chain(self.receipts.iter().map(|receipt| &receipt.from))
             .chain(adopted);
@@ -316,44 +322,49 @@ mod tests {
         HomeEpoch(Version { time, node: 1 })
     }
 
-    fn gone(time: u64) -> Value {
+    fn tombstone(time: u64) -> Value {
         Value::Tombstone(Tombstone { version: Version { time, node: 1 } })
     }
 
-    fn seal(next: u64) -> HomeStep {
-        HomeStep::Seal { to: "b".into(), next: epoch(next), at: UnixMs(7) }
+    fn seal(next: u64) -> OwnershipChange {
+        OwnershipChange::Seal { to: "b".into(), next: epoch(next), at: UnixMs(7) }
     }
 
-    fn arrive(time: u64) -> HomeStep {
-        let named = Vec::new();
-        HomeStep::Arrive { from: "a".into(), epoch: epoch(time), value: gone(3), named }
+    fn arrive(time: u64) -> OwnershipChange {
+        let idempotency_records = Vec::new();
+        OwnershipChange::Arrive {
+            from: "a".into(),
+            epoch: epoch(time),
+            value: tombstone(3),
+            idempotency_records,
+        }
     }
 
-    fn refuse(time: u64) -> HomeStep {
-        HomeStep::Refuse { epoch: epoch(time) }
+    fn refuse(time: u64) -> OwnershipChange {
+        OwnershipChange::Refuse { epoch: epoch(time) }
     }
 
     /// Takes steps one after the other; each says whether it changes something.
-    fn walk(value: &Value, steps: &[(HomeStep, bool)]) -> (Value, Tenure) {
-        let (mut value, mut tenure) = (value.clone(), Tenure::of(value));
-        for (step, is_taken) in steps {
-            let next = tenure.step(&value, step);
-            assert_eq!(next.is_some(), *is_taken, "{step:?} at {tenure:?}");
+    fn apply_all(value: &Value, changes: &[(OwnershipChange, bool)]) -> (Value, Ownership) {
+        let (mut value, mut ownership) = (value.clone(), Ownership::implicit(value));
+        for (change, is_taken) in changes {
+            let next = ownership.apply(&value, change);
+            assert_eq!(next.is_some(), *is_taken, "{change:?} at {ownership:?}");
             if let Some((next, after)) = next {
-                assert!(after.top >= tenure.top && after.is_sound());
+                assert!(after.top >= ownership.top && after.is_valid());
                 // Once is enough.
-                assert_eq!(after.step(&next, step), None, "{step:?}");
-                (value, tenure) = (next, after);
+                assert_eq!(after.apply(&next, change), None, "{change:?}");
+                (value, ownership) = (next, after);
             }
         }
-        (value, tenure)
+        (value, ownership)
     }
 
     #[test]
-    fn an_object_that_has_moved_comes_back_under_a_higher_number_only() {
-        let left = HomeStep::Leave { of: epoch(5), to: "b".into(), next: epoch(5) };
-        let (value, tenure) = walk(
-            &gone(2),
+    fn transferred_object_returns_only_at_higher_epoch() {
+        let left = OwnershipChange::Leave { of: epoch(5), to: "b".into(), next: epoch(5) };
+        let (value, ownership) = apply_all(
+            &tombstone(2),
             &[
                 (seal(5), true),
                 (arrive(9), false),
@@ -362,51 +373,58 @@ mod tests {
                 (arrive(9), true),
             ],
         );
-        assert!(tenure.is_home(&value) && tenure.epoch == epoch(9));
-        let receipt = HomeReceipt { from: "a".into(), epoch: epoch(9) };
-        assert_eq!(tenure.receipts.first(), Some(&receipt));
-        let (_, released) = tenure.step(&value, &HomeStep::Release { receipt }).unwrap();
+        assert!(ownership.is_home(&value) && ownership.epoch == epoch(9));
+        let receipt = TransferReceipt { from: "a".into(), epoch: epoch(9) };
+        assert_eq!(ownership.receipts.first(), Some(&receipt));
+        let (_, released) = ownership.apply(&value, &OwnershipChange::Release { receipt }).unwrap();
         assert!(released.receipts.is_empty());
     }
 
     #[test]
-    fn what_is_refused_never_arrives_and_what_is_home_refuses_nothing() {
-        let steps = [(refuse(5), true), (arrive(5), false), (refuse(4), false), (arrive(6), true)];
-        let (value, tenure) = walk(&Value::Absent, &steps);
-        assert_eq!((tenure.epoch, tenure.step(&value, &refuse(9))), (epoch(6), None));
+    fn refused_epoch_never_arrives_and_home_ignores_refusal() {
+        let changes =
+            [(refuse(5), true), (arrive(5), false), (refuse(4), false), (arrive(6), true)];
+        let (value, ownership) = apply_all(&Value::Absent, &changes);
+        assert_eq!((ownership.epoch, ownership.apply(&value, &refuse(9))), (epoch(6), None));
     }
 
     #[test]
-    fn a_late_seal_does_not_seal_again_what_was_unsealed() {
-        let unseal = |of, at| HomeStep::Unseal { of: epoch(of), epoch: epoch(at) };
-        let steps =
+    fn stale_seal_after_unseal_is_ignored() {
+        let unseal = |of, at| OwnershipChange::Unseal { of: epoch(of), epoch: epoch(at) };
+        let changes =
             [(seal(5), true), (unseal(5, 4), false), (unseal(5, 8), true), (seal(5), false)];
-        let (value, tenure) = walk(&gone(2), &steps);
-        assert!(tenure.is_home(&value) && tenure.epoch == epoch(8) && value == gone(2));
+        let (value, ownership) = apply_all(&tombstone(2), &changes);
+        assert!(ownership.is_home(&value) && ownership.epoch == epoch(8) && value == tombstone(2));
     }
 
     #[test]
-    fn what_was_on_its_way_to_a_lost_group_is_taken_over() {
+    fn object_sealed_for_lost_group_is_adopted() {
         let version = Version { time: 2, node: 1 };
         let adopted = Adopted { group: "b".into(), epoch: HomeEpoch::FIRST, version };
         let taken = adopted.clone();
-        let adopt =
-            |of| HomeStep::Adopt { epoch: epoch(9), value: gone(2), adopted: taken.clone(), of };
-        let steps = [(seal(5), true), (adopt(None), false), (adopt(Some(epoch(5))), true)];
-        let (value, tenure) = walk(&gone(2), &steps);
-        assert!(tenure.is_home(&value) && tenure.adopted == Some(adopted));
+        let adopt = |of| OwnershipChange::Adopt {
+            epoch: epoch(9),
+            value: tombstone(2),
+            adopted: taken.clone(),
+            of,
+        };
+        let changes = [(seal(5), true), (adopt(None), false), (adopt(Some(epoch(5))), true)];
+        let (value, ownership) = apply_all(&tombstone(2), &changes);
+        assert!(ownership.is_home(&value) && ownership.adopted == Some(adopted));
     }
 
     #[test]
-    fn a_home_that_was_passed_over_ends_once_its_value_is_kept() {
-        let end = |version| HomeStep::Yield {
+    fn yield_requires_persisted_version() {
+        let end = |version| OwnershipChange::Yield {
             of: HomeEpoch::FIRST,
             version: Version { time: version, node: 1 },
             to: "b".into(),
             next: HomeEpoch::FIRST,
         };
         // An older version was kept, and the object has changed since.
-        let (value, tenure) = walk(&gone(2), &[(end(1), false), (end(2), true)]);
-        assert!(value == Value::Absent && matches!(tenure.stance, Stance::Moved { .. }));
+        let (value, ownership) = apply_all(&tombstone(2), &[(end(1), false), (end(2), true)]);
+        assert!(
+            value == Value::Absent && matches!(ownership.phase, OwnershipPhase::Transferred { .. })
+        );
     }
 }

@@ -34,7 +34,7 @@ pub struct HeldObject {
 
 /// The result of a report about a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Added {
+pub enum AddOutcome {
     /// It was not known.
     New,
     /// An older version was known.
@@ -44,12 +44,12 @@ pub enum Added {
     /// A newer version is known: nothing has changed.
     Older,
     /// The ledger is not kept of that member: nothing has changed.
-    Stranger,
+    UnknownMember,
 }
 
 /// A member that holds an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holder {
+pub struct LedgerReplica {
     /// The member.
     pub node: NodeId,
     /// The version that it holds.
@@ -60,18 +60,18 @@ pub struct Holder {
 
 /// An object and who holds it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectHolders {
+pub struct ObjectReplicas {
     /// The object.
     pub id: ObjectId,
     /// Who holds it; not empty, sorted by node.
-    pub holders: Vec<Holder>,
+    pub replicas: Vec<LedgerReplica>,
 }
 
 /// A part of the ledger, in its own order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerPage {
     /// The objects.
-    pub items: Vec<ObjectHolders>,
+    pub items: Vec<ObjectReplicas>,
     /// Behind which id to go on; `None` = this was the last part. A part may be short, or empty, and not the last.
     pub next: Option<String>,
 }
@@ -96,7 +96,7 @@ pub struct LedgerTotals {
 
 /// A member of which the ledger is kept, or a number that is free again.
 #[derive(Debug, Default)]
-struct LedgerSeat {
+struct LedgerMember {
     node: Option<NodeId>,
     digest: Digest,
     /// Of a member that was forgotten: the bucket from which on its entries are still to be taken out.
@@ -104,14 +104,14 @@ struct LedgerSeat {
 }
 
 /// The most entries that one part of the ledger looks at.
-const LOOKS_MAX: usize = 20_000;
+const VISITS_MAX: usize = 20_000;
 
 /// The ledger.
 #[derive(Debug)]
 pub struct Ledger {
     buckets: Vec<Vec<LedgerObject>>, // invariant: BUCKETS of them, each sorted by id
-    seats: Vec<LedgerSeat>,
-    numbers: BTreeMap<NodeId, LedgerSlot>,
+    slots: Vec<LedgerMember>,
+    slot_by_node: BTreeMap<NodeId, LedgerSlot>,
     objects: u64,
     hints: Hints,
 }
@@ -126,8 +126,8 @@ impl Hints {
 
     /// The same as [`find`].
     fn find(&mut self, entries: &[LedgerObject], id: &str) -> Result<usize, usize> {
-        let place = xxh3_64(id.as_bytes()) as usize % Self::COUNT;
-        let Some(hint) = self.0.get_mut(place) else { return find(entries, id) };
+        let index = xxh3_64(id.as_bytes()) as usize % Self::COUNT;
+        let Some(hint) = self.0.get_mut(index) else { return find(entries, id) };
         if entries.get(usize::from(*hint)).is_some_and(|entry| entry.id.as_str() == id) {
             return Ok(usize::from(*hint));
         }
@@ -142,7 +142,7 @@ impl Default for Ledger {
         let mut buckets = Vec::new();
         buckets.resize_with(usize::from(BUCKETS), Vec::new);
         let hints = Hints(vec![0; Hints::COUNT]);
-        Self { buckets, seats: Vec::new(), numbers: BTreeMap::new(), objects: 0, hints }
+        Self { buckets, slots: Vec::new(), slot_by_node: BTreeMap::new(), objects: 0, hints }
     }
 }
 
@@ -155,64 +155,65 @@ impl Ledger {
 
     /// Keeps the ledger of exactly these members. What others hold is forgotten at once, and taken out of memory by
     /// [`purge`](Self::purge).
-    pub fn keep(&mut self, members: &BTreeSet<NodeId>) {
+    pub fn set_members(&mut self, members: &BTreeSet<NodeId>) {
         let gone: Vec<_> =
-            self.numbers.keys().filter(|node| !members.contains(node)).copied().collect();
+            self.slot_by_node.keys().filter(|node| !members.contains(node)).copied().collect();
         for node in gone {
-            self.numbers.remove(&node).iter().for_each(|slot| self.vacate(*slot));
+            self.slot_by_node.remove(&node).iter().for_each(|slot| self.release_slot(*slot));
         }
         for node in members {
-            if !self.numbers.contains_key(node) {
-                self.seat(*node);
+            if !self.slot_by_node.contains_key(node) {
+                self.assign_slot(*node);
             }
         }
     }
 
     /// Returns the members that the ledger is kept of.
     pub fn members(&self) -> impl Iterator<Item = &NodeId> {
-        self.numbers.keys()
+        self.slot_by_node.keys()
     }
 
     /// Forgets all that a member holds, and goes on keeping the ledger of it. Returns whether there was something.
     pub fn forget(&mut self, node: NodeId) -> bool {
-        let Some(slot) = self.numbers.get(&node).copied() else { return false };
+        let Some(slot) = self.slot_by_node.get(&node).copied() else { return false };
         let held =
-            self.seats.get(usize::from(slot)).is_some_and(|seat| seat.digest.root().count > 0);
+            self.slots.get(usize::from(slot)).is_some_and(|member| member.digest.root().count > 0);
         if held {
-            self.vacate(slot);
-            self.seat(node);
+            self.release_slot(slot);
+            self.assign_slot(node);
         }
         held
     }
 
-    fn vacate(&mut self, slot: LedgerSlot) {
-        if let Some(seat) = self.seats.get_mut(usize::from(slot)) {
-            let is_empty = seat.digest.root().count == 0;
-            *seat = LedgerSeat { purged_to: (!is_empty).then_some(0), ..LedgerSeat::default() };
+    fn release_slot(&mut self, slot: LedgerSlot) {
+        if let Some(member) = self.slots.get_mut(usize::from(slot)) {
+            let is_empty = member.digest.root().count == 0;
+            *member =
+                LedgerMember { purged_to: (!is_empty).then_some(0), ..LedgerMember::default() };
         }
     }
 
-    fn seat(&mut self, node: NodeId) {
-        let is_free = |seat: &LedgerSeat| seat.node.is_none() && seat.purged_to.is_none();
-        let at = self.seats.iter().position(is_free).unwrap_or(self.seats.len());
+    fn assign_slot(&mut self, node: NodeId) {
+        let is_free = |member: &LedgerMember| member.node.is_none() && member.purged_to.is_none();
+        let at = self.slots.iter().position(is_free).unwrap_or(self.slots.len());
         let Ok(slot) = LedgerSlot::try_from(at) else { return };
-        let seat = LedgerSeat { node: Some(node), ..LedgerSeat::default() };
-        match self.seats.get_mut(at) {
-            Some(place) => *place = seat,
-            None => self.seats.push(seat),
+        let member = LedgerMember { node: Some(node), ..LedgerMember::default() };
+        match self.slots.get_mut(at) {
+            Some(entry) => *entry = member,
+            None => self.slots.push(member),
         }
-        self.numbers.insert(node, slot);
+        self.slot_by_node.insert(node, slot);
     }
 
     /// Takes entries of forgotten members out of memory, in at most `buckets` buckets. Returns whether more are left.
     pub fn purge(&mut self, buckets: u16) -> bool {
-        let Some(slot) = self.seats.iter().position(|seat| seat.purged_to.is_some()) else {
+        let Some(slot) = self.slots.iter().position(|member| member.purged_to.is_some()) else {
             return false;
         };
-        let Some(seat) = self.seats.get_mut(slot) else { return false };
-        let from = seat.purged_to.unwrap_or_default();
+        let Some(member) = self.slots.get_mut(slot) else { return false };
+        let from = member.purged_to.unwrap_or_default();
         let until = from.saturating_add(buckets.max(1)).min(BUCKETS);
-        seat.purged_to = (until < BUCKETS).then_some(until);
+        member.purged_to = (until < BUCKETS).then_some(until);
         let slot = slot as LedgerSlot;
         for entries in self.buckets.iter_mut().take(usize::from(until)).skip(usize::from(from)) {
             let before = entries.len();
@@ -222,23 +223,23 @@ impl Ledger {
                 entries.shrink_to_fit();
             }
         }
-        self.seats.iter().any(|seat| seat.purged_to.is_some())
+        self.slots.iter().any(|member| member.purged_to.is_some())
     }
 
     // ---- entries ----
 
     /// Takes a report about a member from any node: only what is new, or newer, changes something.
-    pub fn add(&mut self, node: NodeId, held: HeldObject) -> Added {
-        if !self.numbers.contains_key(&node) {
-            return Added::Stranger;
+    pub fn add(&mut self, node: NodeId, held: HeldObject) -> AddOutcome {
+        if !self.slot_by_node.contains_key(&node) {
+            return AddOutcome::UnknownMember;
         }
         let added = match self.held(node, &held.id) {
-            None => Added::New,
-            Some(known) if known.version < held.version => Added::Newer,
-            Some(known) if known.version == held.version => Added::Duplicate,
-            Some(_) => Added::Older,
+            None => AddOutcome::New,
+            Some(known) if known.version < held.version => AddOutcome::Newer,
+            Some(known) if known.version == held.version => AddOutcome::Duplicate,
+            Some(_) => AddOutcome::Older,
         };
-        if matches!(added, Added::New | Added::Newer) {
+        if matches!(added, AddOutcome::New | AddOutcome::Newer) {
             self.set(node, held);
         }
         added
@@ -247,29 +248,29 @@ impl Ledger {
     /// Takes a report of a member about itself. Its version may also be older than before: a value that only a minority had
     /// accepted is replaced by the one that was decided. Returns whether something has changed.
     pub fn set(&mut self, node: NodeId, held: HeldObject) -> bool {
-        let Some(slot) = self.numbers.get(&node).copied() else { return false };
+        let Some(slot) = self.slot_by_node.get(&node).copied() else { return false };
         let HeldObject { id, version, expires_at } = held;
         let bucket = bucket_of(id.as_str());
-        let (Some(entries), Some(seat)) =
-            (self.buckets.get_mut(usize::from(bucket)), self.seats.get_mut(usize::from(slot)))
+        let (Some(entries), Some(member)) =
+            (self.buckets.get_mut(usize::from(bucket)), self.slots.get_mut(usize::from(slot)))
         else {
             return false;
         };
-        let new = Fingerprint::of_version(id.as_str(), version);
+        let new = Fingerprint::from_version(id.as_str(), version);
         match self.hints.find(entries, id.as_str()) {
             Ok(at) => {
                 let Some(entry) = entries.get_mut(at) else { return false };
                 match entry.set(slot, version, expires_at) {
                     Some(old) if old == version => return false,
                     Some(old) => {
-                        seat.digest.remove(bucket, Fingerprint::of_version(id.as_str(), old));
+                        member.digest.remove(bucket, Fingerprint::from_version(id.as_str(), old));
                     }
                     None => {}
                 }
-                seat.digest.add(bucket, new);
+                member.digest.add(bucket, new);
             }
             Err(at) => {
-                seat.digest.add(bucket, new);
+                member.digest.add(bucket, new);
                 if entries.len() == entries.capacity() {
                     // Doubling would leave a quarter of the memory unused on average.
                     entries.reserve_exact(entries.len() / 8 + 4);
@@ -283,10 +284,10 @@ impl Ledger {
 
     /// Takes a member's own report that it does not hold an object any more. Returns whether something has changed.
     pub fn remove(&mut self, node: NodeId, id: &str) -> bool {
-        let Some(slot) = self.numbers.get(&node).copied() else { return false };
+        let Some(slot) = self.slot_by_node.get(&node).copied() else { return false };
         let bucket = bucket_of(id);
-        let (Some(entries), Some(seat)) =
-            (self.buckets.get_mut(usize::from(bucket)), self.seats.get_mut(usize::from(slot)))
+        let (Some(entries), Some(member)) =
+            (self.buckets.get_mut(usize::from(bucket)), self.slots.get_mut(usize::from(slot)))
         else {
             return false;
         };
@@ -294,7 +295,7 @@ impl Ledger {
         let Some((Some(old), is_last)) = entries.get_mut(at).map(|entry| entry.remove(slot)) else {
             return false;
         };
-        seat.digest.remove(bucket, Fingerprint::of_version(id, old));
+        member.digest.remove(bucket, Fingerprint::from_version(id, old));
         if is_last {
             entries.remove(at);
             self.objects -= 1;
@@ -312,18 +313,18 @@ impl Ledger {
         until: Option<&ObjectId>,
         entries: Vec<HeldObject>,
     ) -> usize {
-        let Some(slot) = self.numbers.get(&node).copied() else { return 0 };
-        let named: BTreeSet<&str> = entries.iter().map(|held| held.id.as_str()).collect();
+        let Some(slot) = self.slot_by_node.get(&node).copied() else { return 0 };
+        let listed: BTreeSet<&str> = entries.iter().map(|held| held.id.as_str()).collect();
         let mut gone = Vec::new();
         for bucket in buckets {
             let held = self.buckets.get(usize::from(bucket)).map_or(&[][..], Vec::as_slice);
             let from = after.map_or(0, |id| held.partition_point(|entry| entry.id <= *id));
             let part =
                 held.iter().skip(from).take_while(|entry| until.is_none_or(|id| entry.id <= *id));
-            let lost = part.filter(|entry| {
-                entry.held_by(slot).is_some() && !named.contains(entry.id.as_str())
+            let missing = part.filter(|entry| {
+                entry.held_by(slot).is_some() && !listed.contains(entry.id.as_str())
             });
-            gone.extend(lost.map(|entry| entry.id.clone()));
+            gone.extend(missing.map(|entry| entry.id.clone()));
         }
         let mut changed = 0;
         for id in gone {
@@ -343,7 +344,7 @@ impl Ledger {
             for entry in entries {
                 let expired = entry.holdings().filter(|held| held.is_expired(now));
                 let slots = expired.flat_map(|held| held.by());
-                let nodes = slots.filter_map(|slot| self.seats.get(usize::from(*slot))?.node);
+                let nodes = slots.filter_map(|slot| self.slots.get(usize::from(*slot))?.node);
                 swept.extend(nodes.map(|node| (node, entry.id.clone())));
             }
         }
@@ -354,40 +355,40 @@ impl Ledger {
 
     /// Returns what a member holds of an object, also when that has expired.
     pub fn held(&self, node: NodeId, id: &ObjectId) -> Option<HeldObject> {
-        let slot = *self.numbers.get(&node)?;
+        let slot = *self.slot_by_node.get(&node)?;
         let entries = self.buckets.get(usize::from(bucket_of(id.as_str())))?;
         let entry = entries.get(find(entries, id.as_str()).ok()?)?;
         let held = entry.held_by(slot)?;
         Some(HeldObject { id: id.clone(), version: held.version, expires_at: held.expires_at() })
     }
 
-    fn holders_of(&self, entry: &LedgerObject, now: UnixSecs) -> Vec<Holder> {
-        let mut holders = Vec::new();
+    fn live_replicas(&self, entry: &LedgerObject, now: UnixSecs) -> Vec<LedgerReplica> {
+        let mut replicas = Vec::new();
         for held in entry.holdings().filter(|held| !held.is_expired(now)) {
             let nodes =
-                held.by().iter().filter_map(|slot| self.seats.get(usize::from(*slot))?.node);
+                held.by().iter().filter_map(|slot| self.slots.get(usize::from(*slot))?.node);
             let (version, expires_at) = (held.version, held.expires_at());
-            holders.extend(nodes.map(|node| Holder { node, version, expires_at }));
+            replicas.extend(nodes.map(|node| LedgerReplica { node, version, expires_at }));
         }
-        holders.sort_unstable_by_key(|holder| holder.node);
-        holders
+        replicas.sort_unstable_by_key(|replica| replica.node);
+        replicas
     }
 
     /// Returns a part of the ledger behind an id, without what has expired at `now`: at most `limit` holders, unless a single
     /// object has more.
     pub fn page(&self, after: Option<&str>, limit: usize, now: UnixSecs) -> LedgerPage {
-        let (mut page, mut holders) = (LedgerPage::default(), 0);
+        let (mut page, mut replicas) = (LedgerPage::default(), 0);
         let mut last = None;
-        for (looks, entry) in self.entries(after, None).enumerate() {
-            let of_entry = self.holders_of(entry, now);
-            let is_full = !page.items.is_empty() && holders + of_entry.len() > limit;
-            if is_full || looks == LOOKS_MAX {
+        for (visits, entry) in self.entries(after, None).enumerate() {
+            let of_entry = self.live_replicas(entry, now);
+            let is_full = !page.items.is_empty() && replicas + of_entry.len() > limit;
+            if is_full || visits == VISITS_MAX {
                 page.next = last;
                 return page;
             }
-            holders += of_entry.len();
+            replicas += of_entry.len();
             if !of_entry.is_empty() {
-                page.items.push(ObjectHolders { id: entry.id.clone(), holders: of_entry });
+                page.items.push(ObjectReplicas { id: entry.id.clone(), replicas: of_entry });
             }
             last = Some(entry.id.as_str().to_owned());
         }
@@ -403,11 +404,11 @@ impl Ledger {
         limit: usize,
     ) -> Inventory {
         let mut part = Inventory::default();
-        let Some(slot) = self.numbers.get(&node).copied() else { return part };
+        let Some(slot) = self.slot_by_node.get(&node).copied() else { return part };
         let mut last = None;
         let after = after.map(ObjectId::as_str);
-        for (looks, entry) in self.entries(after, Some(buckets)).enumerate() {
-            if part.entries.len() == limit || looks == LOOKS_MAX {
+        for (visits, entry) in self.entries(after, Some(buckets)).enumerate() {
+            if part.entries.len() == limit || visits == VISITS_MAX {
                 part.next = last;
                 return part;
             }
@@ -441,43 +442,45 @@ impl Ledger {
     }
 
     /// Counts the objects of these buckets that have not expired at `now`, and those whose newest version, if it is not
-    /// newer than `settled`, is held by fewer than `wanted` members; the first of those are added to `found`, up to
+    /// newer than `cutoff`, is held by fewer than `wanted` members; the first of those are added to `found`, up to
     /// `found_max` in all.
-    pub fn census(
+    pub fn count_objects(
         &self,
         buckets: Range<u16>,
-        (wanted, settled, now): (usize, Version, UnixSecs),
+        (wanted, cutoff, now): (usize, Version, UnixSecs),
         found: &mut Vec<ObjectId>,
         found_max: usize,
     ) -> LedgerTotals {
-        let mut census = LedgerTotals::default();
+        let mut totals = LedgerTotals::default();
         let buckets = buckets.filter_map(|bucket| self.buckets.get(usize::from(bucket)));
-        let is_kept = |slot: &&LedgerSlot| {
-            self.seats.get(usize::from(**slot)).is_some_and(|seat| seat.node.is_some())
+        let is_tracked = |slot: &&LedgerSlot| {
+            self.slots.get(usize::from(**slot)).is_some_and(|member| member.node.is_some())
         };
         for entry in buckets.flatten() {
             let counted =
-                entry.holdings().map(|held| (held.by().iter().filter(is_kept).count(), held));
-            let kept = counted.filter(|(count, _)| *count > 0);
-            let Some((count, newest)) = kept.max_by_key(|(_, held)| held.version) else { continue };
+                entry.holdings().map(|held| (held.by().iter().filter(is_tracked).count(), held));
+            let tracked = counted.filter(|(count, _)| *count > 0);
+            let Some((count, newest)) = tracked.max_by_key(|(_, held)| held.version) else {
+                continue;
+            };
             if newest.is_expired(now) {
                 continue;
             }
-            census.objects += 1;
-            if count < wanted && newest.version <= settled {
-                census.under_replicated += 1;
+            totals.objects += 1;
+            if count < wanted && newest.version <= cutoff {
+                totals.under_replicated += 1;
                 if found.len() < found_max {
                     found.push(entry.id.clone());
                 }
             }
         }
-        census
+        totals
     }
 
     /// Returns the digest of what a member holds; `None` when the ledger is not kept of it.
     pub fn digest(&self, node: &NodeId) -> Option<&Digest> {
-        let slot = self.numbers.get(node)?;
-        Some(&self.seats.get(usize::from(*slot))?.digest)
+        let slot = self.slot_by_node.get(node)?;
+        Some(&self.slots.get(usize::from(*slot))?.digest)
     }
 
     /// Returns how many objects there are, those of forgotten members that are not purged yet included.
@@ -487,8 +490,8 @@ impl Ledger {
 
     /// Returns how many objects all members hold together, each counted for each of them.
     pub fn holdings(&self) -> u64 {
-        let seats = self.seats.iter().filter(|seat| seat.node.is_some());
-        seats.map(|seat| seat.digest.root().count).sum()
+        let slots = self.slots.iter().filter(|member| member.node.is_some());
+        slots.map(|member| member.digest.root().count).sum()
     }
 }
 

@@ -34,8 +34,8 @@ impl Slots {
     fn insert(&mut self, slot: LedgerSlot) {
         match self {
             Self::Few(len, slots) => match slots.get_mut(usize::from(*len)) {
-                Some(place) => {
-                    *place = slot;
+                Some(free) => {
+                    *free = slot;
                     *len += 1;
                 }
                 None => {
@@ -139,22 +139,22 @@ impl LedgerObject {
         let new = Holding::new(slot, version, expires_at);
         let old = self.held_by(slot).map(|held| held.version);
         match old {
-            Some(_) if self.is_alone(slot) => self.first = new,
+            Some(_) if self.is_sole_replica(slot) => self.first = new,
             Some(old) if old == version => {
                 let of_version = self.holdings_mut().find(|held| held.version == version);
                 of_version.into_iter().for_each(|held| held.expires_at = new.expires_at);
             }
             Some(old) => {
-                self.join(new);
-                self.leave(slot, old);
+                self.add_holding(new);
+                self.remove_from_holding(slot, old);
             }
-            None => self.join(new),
+            None => self.add_holding(new),
         }
         old
     }
 
     /// Tells whether nobody else holds anything.
-    fn is_alone(&self, slot: LedgerSlot) -> bool {
+    fn is_sole_replica(&self, slot: LedgerSlot) -> bool {
         self.more.is_none() && *self.first.by() == [slot]
     }
 
@@ -162,9 +162,9 @@ impl LedgerObject {
     /// to be removed.
     pub fn remove(&mut self, slot: LedgerSlot) -> (Option<Version>, bool) {
         let Some(old) = self.held_by(slot).map(|held| held.version) else { return (None, false) };
-        let is_last = self.is_alone(slot);
+        let is_last = self.is_sole_replica(slot);
         if !is_last {
-            self.leave(slot, old);
+            self.remove_from_holding(slot, old);
         }
         (Some(old), is_last)
     }
@@ -174,7 +174,7 @@ impl LedgerObject {
             .chain(self.more.iter_mut().flat_map(|more| more.iter_mut()))
     }
 
-    fn join(&mut self, new: Holding) {
+    fn add_holding(&mut self, new: Holding) {
         if let Some(held) = self.holdings_mut().find(|held| held.version == new.version) {
             held.expires_at = new.expires_at;
             new.by().iter().for_each(|slot| held.by.insert(*slot));
@@ -184,7 +184,7 @@ impl LedgerObject {
     }
 
     /// Takes a slot out of the holding of a version, which is not the only one.
-    fn leave(&mut self, slot: LedgerSlot, version: Version) {
+    fn remove_from_holding(&mut self, slot: LedgerSlot, version: Version) {
         if self.first.version == version {
             self.first.by.remove(slot);
             if self.first.by().is_empty()
@@ -214,14 +214,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_is_small() {
+    fn entry_takes_64_bytes() {
         assert_eq!(size_of::<LedgerObject>(), 64);
     }
 
     proptest! {
         /// Against a plain map from members to versions.
         #[test]
-        fn an_entry_knows_who_holds_which_version(
+        fn entry_matches_reference_model(
             steps in prop::collection::vec((0u16..9, prop::option::of(0u64..3)), 1..60),
         ) {
             let (mut plain, mut entry) = (BTreeMap::<LedgerSlot, u64>::new(), None::<LedgerObject>);

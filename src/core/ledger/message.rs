@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The most changes of one notice, entries of one page and objects of one inventory.
-pub const LIMIT_ENTRIES: usize = 1_000;
+pub const ENTRIES_MAX: usize = 1_000;
 
 /// A change of what a member holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,16 +45,16 @@ impl LedgerChange {
 
 /// A notice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Notice {
+pub enum LedgerNotification {
     /// What has changed at the sender, oldest first.
     Changed {
         /// The group.
         group: String,
         /// Names the run of the sender's ledger.
-        life: u64,
+        generation: u64,
         /// The number of the notice in that run; one without its predecessor says that something was lost.
         seq: u64,
-        /// The changes, at most [`LIMIT_ENTRIES`].
+        /// The changes, at most [`ENTRIES_MAX`].
         changes: Vec<LedgerChange>,
     },
     /// The super-peer was told that a member that does not answer holds nothing any more.
@@ -144,11 +144,11 @@ impl LedgerRequest {
 
 /// An answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LedgerAnswer {
+pub enum LedgerResponse {
     /// The sum of all, as it was after this notice.
     Root {
         /// The run of the sender's ledger.
-        life: u64,
+        generation: u64,
         /// The last notice of it.
         seq: u64,
         /// The sum.
@@ -157,7 +157,7 @@ pub enum LedgerAnswer {
     /// The sums of the buckets, as they were after this notice.
     Buckets {
         /// The run of the sender's ledger.
-        life: u64,
+        generation: u64,
         /// The last notice of it.
         seq: u64,
         /// The sums, in order.
@@ -178,5 +178,5 @@ pub enum LedgerAnswer {
     /// The member does not know yet what it holds. Ask again in a moment.
     NotYet,
     /// The receiver is in another group, knows the sender not as a member, or keeps no ledger.
-    Elsewhere,
+    WrongScope,
 }

@@ -2,7 +2,7 @@
 //! use the placement of replicas and quorums. The ledger is for clients and operators.
 //!
 //! [`Ledger`] is the data. Every member keeps what it holds itself; super-peers, redundant ones included, keep the entries of all
-//! members. [`Bookkeeper`] decides how they learn it: changes are sent at once, in batches, and inventory digests find now and
+//! members. [`LedgerSync`] decides how they learn it: changes are sent at once, in batches, and inventory digests find now and
 //! then what was lost.
 
 mod book;
@@ -11,9 +11,11 @@ mod entry;
 mod message;
 
 pub use book::{
-    Added, HeldObject, Holder, Inventory, Ledger, LedgerPage, LedgerTotals, ObjectHolders,
+    AddOutcome, HeldObject, Inventory, Ledger, LedgerPage, LedgerReplica, LedgerTotals,
+    ObjectReplicas,
 };
 pub use bookkeeper::{
-    Bookkeeper, LedgerEffect, LedgerEvent, LedgerScope, LedgerStanding, Reference, Word,
+    LedgerEffect, LedgerEvent, LedgerLocation, LedgerScope, LedgerSync, LedgerSyncStatus,
+    ReferralVerdict,
 };
-pub use message::{LIMIT_ENTRIES, LedgerAnswer, LedgerChange, LedgerRequest, Notice};
+pub use message::{ENTRIES_MAX, LedgerChange, LedgerNotification, LedgerRequest, LedgerResponse};

@@ -25,15 +25,15 @@ pub enum Host<'a> {
 
 impl<'a> HostPort<'a> {
     /// Reads `host` or `host:port`. An IPv6 address may stand alone without its brackets; with a port it needs them.
-    pub fn read(text: &'a str) -> Option<Self> {
-        if let Some(host) = Host::read(text) {
+    pub fn parse(text: &'a str) -> Option<Self> {
+        if let Some(host) = Host::parse(text) {
             return Some(Self { host, port: None });
         }
         let (host, port) = text.rsplit_once(':')?;
         let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
         let port = port.parse().ok().filter(|port| *port != 0 && is_number)?;
         let is_closed = host.starts_with('[') || !host.contains(':');
-        Some(Self { host: Host::read(host).filter(|_| is_closed)?, port: Some(port) })
+        Some(Self { host: Host::parse(host).filter(|_| is_closed)?, port: Some(port) })
     }
 
     /// Returns the same with this port, if it names none.
@@ -52,7 +52,7 @@ impl<'a> HostPort<'a> {
 }
 
 impl<'a> Host<'a> {
-    fn read(text: &'a str) -> Option<Self> {
+    fn parse(text: &'a str) -> Option<Self> {
         let bracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         if let Some(address) = bracketed {
             return address.parse::<Ipv6Addr>().ok().map(|ip| Self::Ip(ip.into()));
@@ -87,7 +87,7 @@ impl fmt::Display for HostPort<'_> {
 
 /// Tells whether a text is `host:port`, with a port above 0; an IPv6 address needs its brackets here.
 pub fn is_host_and_port(text: &str) -> bool {
-    HostPort::read(text).is_some_and(|place| place.port.is_some())
+    HostPort::parse(text).is_some_and(|address| address.port.is_some())
 }
 
 /// Tells whether a text is a DNS name; underscores are common in clusters.
@@ -107,11 +107,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_a_name_or_an_address_with_a_port() {
+    fn parses_host_and_port_and_rejects_malformed() {
         for text in ["a:1", "peer-1.example.org:6731", "peer_1:80", "10.0.0.7:65535", "[::1]:6731"]
         {
             assert!(is_host_and_port(text), "{text}");
-            assert_eq!(HostPort::read(text).unwrap().to_string(), text);
+            assert_eq!(HostPort::parse(text).unwrap().to_string(), text);
         }
         for text in [
             "",
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_added_where_there_is_none_and_an_ipv6_address_gets_its_brackets() {
+    fn default_port_is_added_and_ipv6_bracketed() {
         for (text, whole) in [
             ("::1", "[::1]:7"),
             ("[::1]", "[::1]:7"),
@@ -146,9 +146,9 @@ mod tests {
             ("a.org", "a.org:7"),
             ("a.org:8", "a.org:8"),
         ] {
-            assert_eq!(HostPort::read(text).unwrap().or_port(7).to_string(), whole);
+            assert_eq!(HostPort::parse(text).unwrap().or_port(7).to_string(), whole);
         }
-        assert_eq!(HostPort::read("::1").unwrap().or_port(7).socket(), "[::1]:7".parse().ok());
-        assert_eq!(HostPort::read("a.org:7").unwrap().socket(), None);
+        assert_eq!(HostPort::parse("::1").unwrap().or_port(7).socket(), "[::1]:7".parse().ok());
+        assert_eq!(HostPort::parse("a.org:7").unwrap().socket(), None);
     }
 }

@@ -69,7 +69,7 @@ pub enum Change {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteDecision {
     /// This object is kept from now on.
-    Keep {
+    Store {
         /// The object, complete.
         object: Object,
         /// False when it replaces one.
@@ -83,7 +83,7 @@ pub enum WriteDecision {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Written {
     /// The object is kept under this version.
-    Kept {
+    Stored {
         /// Its new version.
         version: Version,
         /// False when it replaced one.
@@ -120,7 +120,7 @@ pub enum WriteRefusal {
         "this request id belongs to another request, which came at {first} and asked for something else. Use a new id for \
          each request, and the same one only to try the same again"
     )]
-    NameTaken {
+    IdempotencyKeyReused {
         /// When the name was first used.
         first: UnixMs,
     },
@@ -258,7 +258,7 @@ impl Change {
                 let position =
                     ObjectPosition::newer(object.position.clone(), Some(Box::new(moved)));
                 let object = Object { position, ..object.clone() };
-                return WriteDecision::Keep { object, created: false };
+                return WriteDecision::Store { object, created: false };
             }
             (Self::Delete { .. } | Self::Move { .. }, _) => return WriteDecision::Remove,
         };
@@ -279,7 +279,7 @@ impl Change {
             checksum: None,
             position,
         };
-        WriteDecision::Keep { object: object.sealed(), created: current.is_none() }
+        WriteDecision::Store { object: object.with_checksum(), created: current.is_none() }
     }
 }
 
@@ -310,18 +310,18 @@ mod tests {
         Change::Write { content: content("new"), condition }
     }
 
-    fn there() -> Object {
+    fn existing() -> Object {
         let change = Change::Write { content: content("old"), condition: Condition::Absent };
         match change.apply(&id(), None, UnixSecs(900), V1) {
-            WriteDecision::Keep { object, created: true } => object,
+            WriteDecision::Store { object, created: true } => object,
             other => panic!("{other:?}"),
         }
     }
 
     /// Every condition against absent, present and another version, for both kinds of change.
     #[test]
-    fn conditions_decide_as_the_contract_says() {
-        let old = there();
+    fn conditions_match_api_contract() {
+        let old = existing();
         let exists = Err(WriteRefusal::Exists { version: V1 });
         let mismatch = Err(WriteRefusal::VersionMismatch { current: V1, wanted: V2 });
         let missing = Err(WriteRefusal::Missing);
@@ -344,10 +344,10 @@ mod tests {
     }
 
     #[test]
-    fn an_update_keeps_the_creation_time_and_sets_the_last_change() {
-        let old = there();
+    fn update_preserves_creation_time_and_sets_last_modified() {
+        let old = existing();
         let decided = write(Condition::Present).apply(&id(), Some(&old), NOW, V2);
-        let WriteDecision::Keep { object, created } = decided else { panic!("{decided:?}") };
+        let WriteDecision::Store { object, created } = decided else { panic!("{decided:?}") };
         assert!(!created);
         assert_eq!(object.creation_time, UnixSecs(5));
         assert_eq!(object.last_modified, NOW);
@@ -355,21 +355,21 @@ mod tests {
     }
 
     #[test]
-    fn a_move_changes_the_position_alone_and_an_update_leaves_it() {
+    fn move_changes_only_position_and_update_preserves_it() {
         let apply = |change: Change, current: &Object, version| match change.apply(
             &id(),
             Some(current),
             NOW,
             version,
         ) {
-            WriteDecision::Keep { object, created: false } => object,
+            WriteDecision::Store { object, created: false } => object,
             other => panic!("{other:?}"),
         };
         let to = |x| Some(Spot::of(Position { x, y: 1.0 }));
         let x_of = |object: &Object| {
             object.position.as_ref().and_then(|position| Some(position.spot.as_ref()?.at.x))
         };
-        let old = there();
+        let old = existing();
         let late = Version { time: 1, node: 0 };
         let moved = apply(Change::Move { spot: to(3.0), version: None }, &old, V2);
         assert_eq!(Object { position: None, ..moved.clone() }, old);
@@ -388,19 +388,19 @@ mod tests {
     }
 
     #[test]
-    fn a_put_without_a_creation_time_gets_the_nodes() {
+    fn creation_time_defaults_to_node_time() {
         let change = Change::Write {
             content: Content { creation_time: None, ..content("x") },
             condition: Condition::Absent,
         };
-        let WriteDecision::Keep { object, .. } = change.apply(&id(), None, NOW, V1) else {
+        let WriteDecision::Store { object, .. } = change.apply(&id(), None, NOW, V1) else {
             panic!("refused")
         };
         assert_eq!(object.creation_time, NOW);
     }
 
     #[test]
-    fn content_that_expires_now_or_is_too_large_is_refused_with_its_value() {
+    fn expired_or_oversized_content_is_rejected() {
         let now = UnixMs(NOW.0 * 1000);
         let late = Content { expires_at: Some(NOW.into()), ..content("x") };
         let error = late.check(now, 10).unwrap_err().to_string();

@@ -23,8 +23,8 @@ impl Checksum {
         let expiry = expires_at.unwrap_or_default();
         let numbers = [version.time, version.node, creation_time.0, expiry.secs, last_modified.0];
         let mut bytes = [0; 42];
-        for (place, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-            place.copy_from_slice(&number.to_le_bytes());
+        for (chunk, number) in bytes.chunks_exact_mut(8).zip(numbers) {
+            chunk.copy_from_slice(&number.to_le_bytes());
         }
         // An expiry at a whole second counts as it did before there were others.
         let numbers = if expiry.ms == 0 {
@@ -79,13 +79,13 @@ mod tests {
 
     /// It is on disks and travels between builds: it must stay as it is. Made with Python's xxhash.
     #[test]
-    fn a_checksum_stays_as_it_is() {
+    fn checksum_matches_golden_value() {
         assert_eq!(Checksum::of(&object()).number(), 0x88dd_7107_9c41_79cc);
     }
 
     #[test]
-    fn whatever_changes_in_an_object_is_noticed() {
-        let whole = object().sealed();
+    fn checksum_detects_change_in_any_field() {
+        let whole = object().with_checksum();
         assert!(whole.is_intact() && object().is_intact());
         let changes: [fn(&mut Object); 9] = [
             |object| object.id = ObjectId::parse("städte/Zürich:1 3").unwrap(),

@@ -38,7 +38,7 @@ impl Skew {
     /// Tells whether a clock that is right can have given a version when another one that is right shows `now`. One of them may be
     /// ahead, the other one behind, and a clock goes on from what it has seen.
     pub fn allows(self, version: Version, now: UnixMs) -> bool {
-        at(version).0 <= self.after(now, 3).0
+        to_wall(version).0 <= self.after(now, 3).0
     }
 
     /// Returns the time that is so many times the skew later.
@@ -69,7 +69,7 @@ impl HybridClock {
     /// Gives the next version. A wall clock that was set back does not hold it back.
     pub fn tick(&mut self, now: UnixMs) -> Version {
         // A full counter carries into the milliseconds: the time runs ahead rather than repeats.
-        self.last_time = self.in_lane(time_of(now).max(self.last_time.saturating_add(1)));
+        self.last_time = self.in_lane(from_wall(now).max(self.last_time.saturating_add(1)));
         Version { time: self.last_time, node: self.node }
     }
 
@@ -79,7 +79,7 @@ impl HybridClock {
         let version = self.tick(now);
         let Some(base) = base.filter(|base| version <= *base) else { return version };
         let time = self.in_lane(base.time.saturating_add(1));
-        if time <= time_of(skew.after(now, 1)) {
+        if time <= from_wall(skew.after(now, 1)) {
             self.last_time = time;
             return Version { time, node: self.node };
         }
@@ -90,8 +90,8 @@ impl HybridClock {
 
     /// Takes back the lead that a wrong clock has left, once the clock is known to be right (rule 23). What is left of it keeps later
     /// versions above all that other members have promised meanwhile.
-    pub fn set_right(&mut self, now: UnixMs, skew: Skew) {
-        self.last_time = self.last_time.min(time_of(skew.after(now, 2)));
+    pub fn correct_drift(&mut self, now: UnixMs, skew: Skew) {
+        self.last_time = self.last_time.min(from_wall(skew.after(now, 2)));
     }
 
     fn in_lane(&self, time: u64) -> u64 {
@@ -110,12 +110,12 @@ impl HybridClock {
 }
 
 /// Returns the least time of a version that is given at `now`.
-pub(crate) fn time_of(now: UnixMs) -> u64 {
+pub(crate) fn from_wall(now: UnixMs) -> u64 {
     now.0.min(u64::MAX >> COUNTER_BITS) << COUNTER_BITS
 }
 
 /// Returns the time of the clock at which a version was given, as near as the version tells.
-pub fn at(version: Version) -> UnixMs {
+pub fn to_wall(version: Version) -> UnixMs {
     UnixMs(version.time >> COUNTER_BITS)
 }
 
@@ -128,7 +128,7 @@ mod tests {
     proptest! {
         /// A later version is always greater, also when the wall clock jumps or the node restarts.
         #[test]
-        fn versions_only_grow(walls in prop::collection::vec((0u64..1 << 47, any::<bool>()), 1..200)) {
+        fn versions_increase_across_clock_jumps_and_restarts(walls in prop::collection::vec((0u64..1 << 47, any::<bool>()), 1..200)) {
             let mut clock = HybridClock::new(7, None);
             let mut last = Version::default();
             for (wall, restart) in walls {
@@ -143,7 +143,7 @@ mod tests {
         }
 
         #[test]
-        fn a_fast_write_never_has_the_version_of_another_write(walls in prop::collection::vec(0u64..4, 1..50)) {
+        fn outbox_and_round_versions_never_collide(walls in prop::collection::vec(0u64..4, 1..50)) {
             let (mut rounds, mut outbox) = (HybridClock::new(7, None), HybridClock::for_outbox(7, None));
             let mut given = std::collections::BTreeSet::new();
             for wall in walls {
@@ -156,7 +156,7 @@ mod tests {
         }
 
         #[test]
-        fn a_version_seen_from_elsewhere_is_passed(seen: u32, wall in 0u64..1 << 40) {
+        fn tick_exceeds_observed_version(seen: u32, wall in 0u64..1 << 40) {
             let seen = Version { time: u64::from(seen) << 20, node: u64::MAX };
             let mut clock = HybridClock::new(1, None);
             clock.observe(seen);
@@ -164,10 +164,10 @@ mod tests {
         }
 
         #[test]
-        fn a_version_is_above_its_base_and_only_a_near_one_takes_the_clock_along(ahead_ms in 0u64..1 << 40, lane: bool) {
+        fn tick_above_advances_clock_only_within_skew(ahead_ms in 0u64..1 << 40, lane: bool) {
             let make = if lane { HybridClock::for_outbox } else { HybridClock::new };
             let (mut clock, now, skew) = (make(1, None), UnixMs(1 << 40), Skew::default());
-            let base = Version { time: time_of(UnixMs(now.0 + ahead_ms)), node: u64::MAX };
+            let base = Version { time: from_wall(UnixMs(now.0 + ahead_ms)), node: u64::MAX };
             let version = clock.tick_above(now, Some(base), skew);
             prop_assert!(version > base && version.time % 2 == u64::from(lane));
             let next = clock.tick(now);
@@ -176,10 +176,10 @@ mod tests {
         }
 
         #[test]
-        fn no_two_versions_on_a_base_that_is_far_ahead_are_equal(ahead_ms in 2_000u64..1 << 40, wall in 0u64..1 << 40, lane: bool) {
+        fn tick_above_future_base_yields_unique_versions(ahead_ms in 2_000u64..1 << 40, wall in 0u64..1 << 40, lane: bool) {
             let make = if lane { HybridClock::for_outbox } else { HybridClock::new };
             let (mut clock, skew) = (make(1, None), Skew::default());
-            let base = Version { time: time_of(UnixMs(wall + ahead_ms)), node: u64::MAX };
+            let base = Version { time: from_wall(UnixMs(wall + ahead_ms)), node: u64::MAX };
             let mut given = std::collections::BTreeSet::new();
             for _ in 0..100 {
                 let version = clock.tick_above(UnixMs(wall), Some(base), skew);
@@ -188,16 +188,16 @@ mod tests {
         }
 
         #[test]
-        fn a_clock_that_was_set_right_gives_versions_that_others_take(wrong_ms in 0u64..1 << 40) {
+        fn corrected_clock_yields_versions_within_skew(wrong_ms in 0u64..1 << 40) {
             let (mut clock, now, skew) = (HybridClock::new(1, None), UnixMs(1 << 40), Skew::default());
             let wrong = clock.tick(UnixMs(now.0 + wrong_ms));
             prop_assert_eq!(skew.allows(wrong, now), wrong_ms <= 6_000);
-            clock.set_right(now, skew);
+            clock.correct_drift(now, skew);
             prop_assert!(skew.allows(clock.tick(now), now));
         }
 
         #[test]
-        fn a_healthy_wall_clock_is_followed_to_the_millisecond(wall in 1u64..1 << 47) {
+        fn version_time_tracks_wall_clock(wall in 1u64..1 << 47) {
             let mut clock = HybridClock::new(1, None);
             prop_assert_eq!(clock.tick(UnixMs(wall)).time >> COUNTER_BITS, wall);
         }

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_the_peer_id_of_its_key_and_reads_back() {
+    fn node_id_round_trips_as_peer_id() {
         let public = Keypair::generate_ed25519().public();
         let key = public.clone().try_into_ed25519().unwrap().to_bytes();
         let node = NodeId::from_key(key);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_peer_id_of_such_a_key_is_refused() {
+    fn non_ed25519_peer_id_is_rejected() {
         for text in ["", "x", "QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N"] {
             let error = text.parse::<NodeId>().unwrap_err().to_string();
             assert!(error.contains(&format!("{text:?}")), "{error}");

@@ -13,7 +13,7 @@ use crate::model::{
     checksum::Checksum,
     hex,
     position::ObjectPosition,
-    text::shorten,
+    text::truncate,
     time::{Expiry, UnixMs, UnixSecs},
 };
 
@@ -79,7 +79,7 @@ impl ObjectId {
             return Err(ObjectIdError::TooLong { len_bytes: text.len() });
         }
         // All bytes at once: to stop at the first one that is not would take longer.
-        let is_plain = text.bytes().fold(true, |so_far, byte| so_far & matches!(byte, b' '..=b'~'));
+        let is_plain = text.bytes().fold(true, |acc, byte| acc & matches!(byte, b' '..=b'~'));
         let control = || text.char_indices().find(|(_, c)| c.is_control());
         if !is_plain && let Some((at, found)) = control() {
             return Err(ObjectIdError::ControlCharacter {
@@ -281,8 +281,8 @@ impl FromStr for Version {
     type Err = VersionError;
 
     fn from_str(text: &str) -> Result<Self, VersionError> {
-        let refused = || VersionError(shorten(text, 80).into_owned());
-        let part = |text| hex::read(text, 16).map(|number| number as u64);
+        let refused = || VersionError(truncate(text, 80).into_owned());
+        let part = |text| hex::parse(text, 16).map(|number| number as u64);
         let (time, node) = text.split_once('-').ok_or_else(refused)?;
         match (part(time), part(node)) {
             (Some(time), Some(node)) => Ok(Self { time, node }),
@@ -304,7 +304,7 @@ pub enum Tier {
 
 /// An object as it is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "ObjectForm", into = "ObjectForm")]
+#[serde(from = "ObjectRepr", into = "ObjectRepr")]
 pub struct Object {
     /// Its name.
     pub id: ObjectId,
@@ -328,7 +328,7 @@ pub struct Object {
 
 /// An object as it is written in messages, and in what holders keep. One without a position is written as before there were any.
 #[derive(Serialize, Deserialize)]
-struct ObjectForm {
+struct ObjectRepr {
     id: ObjectId,
     #[serde(with = "plain_bytes")]
     value: Bytes,
@@ -337,25 +337,25 @@ struct ObjectForm {
     last_modified: UnixSecs,
     version: Version,
     content_type: Option<Arc<str>>,
-    rest: ObjectRest,
+    rest: ObjectReprTail,
 }
 
 /// What an object has beside its value. The order is that of its encoding: an option of a checksum came first.
 #[derive(Serialize, Deserialize)]
-enum ObjectRest {
+enum ObjectReprTail {
     Nothing,
     Checksum(Checksum),
     Position(Option<Checksum>, Box<ObjectPosition>),
 }
 
-impl From<ObjectForm> for Object {
-    fn from(form: ObjectForm) -> Self {
+impl From<ObjectRepr> for Object {
+    fn from(form: ObjectRepr) -> Self {
         let (checksum, position) = match form.rest {
-            ObjectRest::Nothing => (None, None),
-            ObjectRest::Checksum(checksum) => (Some(checksum), None),
-            ObjectRest::Position(checksum, position) => (checksum, Some(position)),
+            ObjectReprTail::Nothing => (None, None),
+            ObjectReprTail::Checksum(checksum) => (Some(checksum), None),
+            ObjectReprTail::Position(checksum, position) => (checksum, Some(position)),
         };
-        let ObjectForm { id, value, creation_time, expires_at, last_modified, version, .. } = form;
+        let ObjectRepr { id, value, creation_time, expires_at, last_modified, version, .. } = form;
         let content_type = form.content_type;
         Self {
             id,
@@ -371,12 +371,12 @@ impl From<ObjectForm> for Object {
     }
 }
 
-impl From<Object> for ObjectForm {
+impl From<Object> for ObjectRepr {
     fn from(object: Object) -> Self {
         let rest = match (object.checksum, object.position) {
-            (None, None) => ObjectRest::Nothing,
-            (Some(checksum), None) => ObjectRest::Checksum(checksum),
-            (checksum, Some(position)) => ObjectRest::Position(checksum, position),
+            (None, None) => ObjectReprTail::Nothing,
+            (Some(checksum), None) => ObjectReprTail::Checksum(checksum),
+            (checksum, Some(position)) => ObjectReprTail::Position(checksum, position),
         };
         Self {
             id: object.id,
@@ -427,8 +427,15 @@ impl Object {
 
     /// Returns the object with its checksum.
     #[must_use]
-    pub fn sealed(self) -> Self {
+    pub fn with_checksum(self) -> Self {
         Self { checksum: Some(Checksum::of(&self)), ..self }
+    }
+
+    /// Former name of [`with_checksum`](Self::with_checksum).
+    #[deprecated(since = "0.2.0", note = "renamed to `with_checksum`")]
+    #[must_use]
+    pub fn sealed(self) -> Self {
+        self.with_checksum()
     }
 
     /// Tells whether it is what was written, as far as its checksum says.
@@ -494,7 +501,7 @@ mod tests {
     use crate::{model::position::Spot, world::Position};
 
     #[test]
-    fn an_id_has_1_to_1024_bytes_and_no_control_character() {
+    fn id_enforces_length_and_rejects_control_characters() {
         assert_eq!(ObjectId::parse(""), Err(ObjectIdError::Empty));
         assert!(ObjectId::parse(&"x".repeat(1024)).is_ok());
         assert_eq!(
@@ -515,7 +522,7 @@ mod tests {
 
     /// What holders have kept reads back.
     #[test]
-    fn an_object_without_a_position_is_written_as_before() {
+    fn object_without_position_matches_golden_bytes() {
         let id = ObjectId::parse("a").unwrap();
         let mut object = Object {
             id: id.clone(),
@@ -541,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn under_another_id_an_object_is_as_whole_as_before() {
+    fn renamed_object_stays_intact() {
         let [id, other] = ["a", "b"].map(|id| ObjectId::parse(id).unwrap());
         let version = Version { time: 3, node: 4 };
         let spot = Some(Spot::of(Position { x: 1.0, y: 2.0 }));
@@ -556,13 +563,13 @@ mod tests {
             checksum: None,
             position: Some(Box::new(ObjectPosition::new(&id, spot, version))),
         };
-        let renamed = object.clone().sealed().renamed(other).sealed();
+        let renamed = object.clone().with_checksum().renamed(other).with_checksum();
         assert!(renamed.is_intact() && !Object { id, ..renamed.clone() }.is_intact());
         assert_eq!(renamed.position.unwrap().spot, object.position.unwrap().spot);
     }
 
     #[test]
-    fn the_name_of_a_move_reads_back_and_names_its_object() {
+    fn move_key_round_trips_to_object_id() {
         let id = ObjectId::parse(&"x".repeat(1024)).unwrap();
         let name = id.of_move();
         assert!(name.is_hidden() && id.moved().is_none());
@@ -571,14 +578,14 @@ mod tests {
     }
 
     #[test]
-    fn a_content_type_is_at_most_255_printable_characters() {
-        for (text, kept) in [
+    fn content_type_is_bounded_printable_ascii() {
+        for (text, expected) in [
             ("", None),
             ("  ", None),
             (" text/plain; charset=utf-8 ", Some("text/plain; charset=utf-8")),
             ("~", Some("~")),
         ] {
-            assert_eq!(parse_content_type(text).unwrap().as_deref(), kept, "{text:?}");
+            assert_eq!(parse_content_type(text).unwrap().as_deref(), expected, "{text:?}");
         }
         assert!(parse_content_type(&"x".repeat(255)).is_ok());
         let error = parse_content_type(&"x".repeat(256)).unwrap_err().to_string();
@@ -590,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_absent_from_the_moment_at_which_it_expires() {
+    fn object_expires_at_exact_millisecond() {
         let object = Object {
             id: ObjectId::parse("a").unwrap(),
             value: Bytes::new(),
@@ -609,14 +616,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_version_reads_back_from_its_text_and_keeps_its_order(a: (u64, u64), b: (u64, u64)) {
+        fn version_text_round_trips_and_preserves_order(a: (u64, u64), b: (u64, u64)) {
             let (a, b) = (Version { time: a.0, node: a.1 }, Version { time: b.0, node: b.1 });
             prop_assert_eq!(a.to_string().parse::<Version>(), Ok(a));
             prop_assert_eq!(a.cmp(&b), a.to_string().cmp(&b.to_string()));
         }
 
         #[test]
-        fn no_other_text_is_a_version(text in ".{0,40}") {
+        fn version_parses_only_canonical_text(text in ".{0,40}") {
             if let Ok(version) = text.parse::<Version>() {
                 prop_assert_eq!(version.to_string(), text);
             }

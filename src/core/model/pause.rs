@@ -1,9 +1,9 @@
 //! How long to wait before something that failed is tried again.
 
-/// Returns `first`, doubled `times` times, and at most `most`. Without jitter: what that is for differs with the caller.
-pub fn doubled(first: u64, times: u32, most: u64) -> u64 {
-    let factor = 1u64.checked_shl(times).unwrap_or(u64::MAX);
-    first.saturating_mul(factor).min(most)
+/// Returns `first`, doubled `attempts` times, and at most `max`. Without jitter: what that is for differs with the caller.
+pub fn exponential(first: u64, attempts: u32, max: u64) -> u64 {
+    let factor = 1u64.checked_shl(attempts).unwrap_or(u64::MAX);
+    first.saturating_mul(factor).min(max)
 }
 
 #[cfg(test)]
@@ -11,11 +11,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_doubles_up_to_the_longest() {
-        assert_eq!([0, 1, 5, 6].map(|times| doubled(10, times, 500)), [10, 20, 320, 500]);
-        for times in [63, 64, u32::MAX] {
-            assert_eq!(doubled(10, times, 500), 500, "{times}");
-            assert_eq!(doubled(0, times, 500), 0, "{times}");
+    fn backoff_doubles_up_to_max() {
+        assert_eq!([0, 1, 5, 6].map(|attempts| exponential(10, attempts, 500)), [10, 20, 320, 500]);
+        for attempts in [63, 64, u32::MAX] {
+            assert_eq!(exponential(10, attempts, 500), 500, "{attempts}");
+            assert_eq!(exponential(0, attempts, 500), 0, "{attempts}");
         }
     }
 }

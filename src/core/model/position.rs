@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::{
     checksum::Checksum,
     object::{ObjectId, Version, plain_bytes},
-    text::shorten,
+    text::truncate,
 };
 use crate::world::Position;
 
@@ -98,7 +98,7 @@ impl FromStr for Spot {
 
     /// Reads `x,y` or `x,y,z`. Blanks around the numbers are left out.
     fn from_str(text: &str) -> Result<Self, SpotError> {
-        let refused = || SpotError::Malformed(shorten(text, 80).into_owned());
+        let refused = || SpotError::Malformed(truncate(text, 80).into_owned());
         let numbers: Result<Vec<f64>, _> =
             text.split(',').map(|part| part.trim().parse()).collect();
         let (x, y, z) = match numbers.map_err(|_| refused())?[..] {
@@ -137,8 +137,8 @@ impl ObjectPosition {
     /// Returns all that makes a position: its numbers, always as many bytes, and its detail.
     fn parts(spot: Option<&Spot>, version: Version) -> (Vec<u8>, &[u8]) {
         let [x, y, z] = spot.map(Spot::numbers).unwrap_or_default();
-        let marks = u64::from(spot.is_some()) | u64::from(z.is_some()) << 1;
-        let numbers = [version.time, version.node, marks].into_iter();
+        let flags = u64::from(spot.is_some()) | u64::from(z.is_some()) << 1;
+        let numbers = [version.time, version.node, flags].into_iter();
         let numbers = numbers.chain([x, y, z].map(Option::unwrap_or_default));
         let detail = spot.map(|spot| &spot.detail[..]).unwrap_or_default();
         (numbers.flat_map(u64::to_le_bytes).collect(), detail)
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_is_two_or_three_numbers() {
+    fn spot_parses_two_or_three_numbers() {
         for (text, shown) in [("1,2", "1,2"), (" 1.5 , -2 ", "1.5,-2"), ("1,2,3e1", "1,2,30")] {
             assert_eq!(text.parse::<Spot>().unwrap().to_string(), shown);
         }
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_in_a_position_is_noticed() {
+    fn position_checksum_detects_any_change() {
         let id = ObjectId::parse("a").unwrap();
         let spot =
             Spot { detail: Bytes::from_static(b"north"), ..Spot::of(Position { x: 1.0, y: 2.0 }) };
@@ -201,7 +201,7 @@ mod tests {
             change(&mut changed);
             assert!(!changed.is_intact(&id), "{at}");
         }
-        let far = Spot::of(Position { x: f64::NAN, y: 0.0 });
-        assert!(!ObjectPosition::new(&id, Some(far), whole.version).is_intact(&id));
+        let not_finite = Spot::of(Position { x: f64::NAN, y: 0.0 });
+        assert!(!ObjectPosition::new(&id, Some(not_finite), whole.version).is_intact(&id));
     }
 }

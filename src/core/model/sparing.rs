@@ -6,22 +6,22 @@ use std::collections::BTreeMap;
 use super::time::MonotonicUs;
 
 /// How long a line is not repeated, in microseconds.
-const PAUSE_US: u64 = 60_000_000;
+const INTERVAL_US: u64 = 60_000_000;
 
 /// The most different lines in that time.
 const LINES_MAX: usize = 64;
 
 /// The lines of the last minute.
 #[derive(Debug, Default)]
-pub struct Sparing {
+pub struct LogLimiter {
     /// When each was written, and how often there was reason for it since.
     lines: BTreeMap<String, (MonotonicUs, u64)>, // invariant: at most LINES_MAX
 }
 
-impl Sparing {
+impl LogLimiter {
     /// Counts a reason for a line. If it may be written now, returns how many there were since it last was.
-    pub fn count(&mut self, now: MonotonicUs, line: &str) -> Option<u64> {
-        let is_over = |at: MonotonicUs| now.since(at) >= PAUSE_US;
+    pub fn admit(&mut self, now: MonotonicUs, line: &str) -> Option<u64> {
+        let is_over = |at: MonotonicUs| now.since(at) >= INTERVAL_US;
         if let Some((at, count)) = self.lines.get_mut(line) {
             *count += 1;
             if !is_over(*at) {
@@ -45,14 +45,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_comes_once_a_minute_with_its_count_and_only_so_many_do() {
-        let (mut lines, at) = (Sparing::default(), |s: u64| MonotonicUs(s * 1_000_000));
-        assert_eq!(lines.count(at(0), "a"), Some(1));
-        assert_eq!((lines.count(at(1), "a"), lines.count(at(59), "a")), (None, None));
-        assert_eq!(lines.count(at(59), "b"), Some(1));
-        assert_eq!((lines.count(at(61), "a"), lines.count(at(61), "b")), (Some(3), None));
-        let written = (0..1_000).filter(|n| lines.count(at(62), &n.to_string()).is_some()).count();
+    fn limits_repeats_per_minute_and_distinct_lines() {
+        let (mut lines, at) = (LogLimiter::default(), |s: u64| MonotonicUs(s * 1_000_000));
+        assert_eq!(lines.admit(at(0), "a"), Some(1));
+        assert_eq!((lines.admit(at(1), "a"), lines.admit(at(59), "a")), (None, None));
+        assert_eq!(lines.admit(at(59), "b"), Some(1));
+        assert_eq!((lines.admit(at(61), "a"), lines.admit(at(61), "b")), (Some(3), None));
+        let written = (0..1_000).filter(|n| lines.admit(at(62), &n.to_string()).is_some()).count();
         assert_eq!(written, LINES_MAX - 2);
-        assert_eq!(lines.count(at(200), "c"), Some(1), "there is room again");
+        assert_eq!(lines.admit(at(200), "c"), Some(1), "there is room again");
     }
 }

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_to_live_a_second_lives_a_second() {
+    fn one_second_ttl_lasts_exactly_one_second() {
         let at = Expiry::after(UnixMs(10_900), 1);
         for (now, is_over) in [(10_900, false), (11_000, false), (11_899, false), (11_900, true)] {
             assert_eq!(at.is_over(UnixMs(now)), is_over, "{now}");

@@ -26,32 +26,32 @@ pub struct TraceContext {
     /// Whether the caller has asked for the trace to be exported.
     pub sampled: bool,
     /// What the client calls the request, if it has given it a name.
-    pub name: Option<RequestName>,
+    pub idempotency_key: Option<IdempotencyKey>,
     /// Whether a client has asked for it, at whichever node. All else is what the nodes do of themselves.
-    pub asked: bool,
+    pub is_client_request: bool,
 }
 
 /// What a client calls a request, with a sum over what that request asks for: the same again is the same request, and anything
 /// else under its name is not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RequestName(u128);
+pub struct IdempotencyKey(u128);
 
-impl RequestName {
+impl IdempotencyKey {
     /// Names a request that asks for all of this.
-    pub fn new(name: TraceId, asks: &[&[u8]]) -> Self {
-        let asks = asks.iter().fold(0, |sum, part| xxh3_64_with_seed(part, sum));
-        Self(u128::from(xxh3_64(&name.0.to_be_bytes())) << 64 | u128::from(asks))
+    pub fn new(request_id: TraceId, content: &[&[u8]]) -> Self {
+        let content = content.iter().fold(0, |sum, part| xxh3_64_with_seed(part, sum));
+        Self(u128::from(xxh3_64(&request_id.0.to_be_bytes())) << 64 | u128::from(content))
     }
 
     /// Names a part of the request, by its place.
     #[must_use]
-    pub fn part(self, place: usize) -> Self {
-        let stem = xxh3_64_with_seed(&(place as u64).to_be_bytes(), self.stem());
-        Self(u128::from(stem) << 64 | u128::from(self.0 as u64))
+    pub fn part(self, index: usize) -> Self {
+        let id_hash = xxh3_64_with_seed(&(index as u64).to_be_bytes(), self.id_hash());
+        Self(u128::from(id_hash) << 64 | u128::from(self.0 as u64))
     }
 
     /// Returns the part that all requests of this name share.
-    pub fn stem(self) -> u64 {
+    pub fn id_hash(self) -> u64 {
         (self.0 >> 64) as u64
     }
 }
@@ -64,10 +64,14 @@ impl TraceContext {
     }
 
     /// Reads the name that a client gives a request: 32 lower-case hex digits, not all 0. `None` when it is none.
-    pub fn parse_name(text: &str) -> Option<Self> {
-        let id = hex::read(text, 32).filter(|&id| id != 0)?;
+    pub fn parse_request_id(text: &str) -> Option<Self> {
+        let id = hex::parse(text, 32).filter(|&id| id != 0)?;
         let trace = TraceId(id);
-        Some(Self { trace, name: Some(RequestName::new(trace, &[])), ..Self::default() })
+        Some(Self {
+            trace,
+            idempotency_key: Some(IdempotencyKey::new(trace, &[])),
+            ..Self::default()
+        })
     }
 
     /// Reads a `traceparent` header. `None` when it is not one of version 00, or names no trace.
@@ -78,9 +82,9 @@ impl TraceContext {
         if version != "00" || parts.next().is_some() {
             return None;
         }
-        let trace = hex::read(trace, 32).filter(|&id| id != 0)?;
-        let span = hex::read(span, 16).filter(|&id| id != 0)?;
-        let flags = hex::read(flags, 2)?;
+        let trace = hex::parse(trace, 32).filter(|&id| id != 0)?;
+        let span = hex::parse(span, 16).filter(|&id| id != 0)?;
+        let flags = hex::parse(flags, 2)?;
         Some(Self {
             trace: TraceId(trace),
             span: SpanId(span as u64),
@@ -128,21 +132,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_the_same_if_name_and_wish_are() {
-        let (name, other) = (TraceId(1), TraceId(2));
-        let first = RequestName::new(name, &[b"put", b"a"]);
-        assert_eq!(first, RequestName::new(name, &[b"put", b"a"]));
-        for asks in [&[&b"put"[..], b"b"][..], &[b"puta"], &[b"put", b"a", b""]] {
-            let another = RequestName::new(name, asks);
-            assert!(another != first && another.stem() == first.stem(), "{asks:?}");
+    fn idempotency_key_depends_on_id_and_content() {
+        let (request_id, other) = (TraceId(1), TraceId(2));
+        let first = IdempotencyKey::new(request_id, &[b"put", b"a"]);
+        assert_eq!(first, IdempotencyKey::new(request_id, &[b"put", b"a"]));
+        for content in [&[&b"put"[..], b"b"][..], &[b"puta"], &[b"put", b"a", b""]] {
+            let another = IdempotencyKey::new(request_id, content);
+            assert!(another != first && another.id_hash() == first.id_hash(), "{content:?}");
         }
-        assert_ne!(RequestName::new(other, &[b"put", b"a"]).stem(), first.stem());
-        assert_eq!(first.part(1), RequestName::new(name, &[b"put", b"a"]).part(1));
-        assert!(first.part(0) != first && first.part(0).stem() != first.part(1).stem());
+        assert_ne!(IdempotencyKey::new(other, &[b"put", b"a"]).id_hash(), first.id_hash());
+        assert_eq!(first.part(1), IdempotencyKey::new(request_id, &[b"put", b"a"]).part(1));
+        assert!(first.part(0) != first && first.part(0).id_hash() != first.part(1).id_hash());
     }
 
     #[test]
-    fn a_traceparent_reads_back_and_a_broken_one_is_none() {
+    fn traceparent_round_trips_and_rejects_malformed() {
         let header = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let context = TraceContext::parse(header).unwrap();
         assert_eq!(context.to_string(), header);

@@ -13,19 +13,19 @@ pub struct OutboxEntry {
     /// What it counts for.
     pub bytes: u64,
     /// The version that is kept; the oldest that may be, while that is unsure. `None` = nothing is.
-    pub kept: Option<Version>,
+    pub persisted: Option<Version>,
     /// Whether a put has ended with an unknown outcome.
-    pub is_unsure: bool,
+    pub is_outcome_unknown: bool,
     /// What may still be kept although something with a lower version takes its place: a wrong clock gave it (rule 23).
     pub stale: Option<Version>,
     /// The version that no register has taken, as it is from the future, and that of what was there (rule 23).
-    pub early: Option<(Version, Option<Version>)>,
+    pub future_version: Option<(Version, Option<Version>)>,
     /// What is being kept, oldest first.
     pub pending: VecDeque<Value>,
     /// The version that is being merged.
     pub merging: Option<Version>,
     /// When that merge began.
-    pub begun: MonotonicUs,
+    pub merge_started_at: MonotonicUs,
     /// Whether it is done, and about to be removed.
     pub is_removing: bool,
     /// Of a move: whether a write of its object's value waited here too when the merge that runs began.
@@ -47,13 +47,13 @@ impl OutboxEntry {
     pub fn empty() -> Self {
         Self {
             bytes: 0,
-            kept: None,
-            is_unsure: false,
+            persisted: None,
+            is_outcome_unknown: false,
             stale: None,
-            early: None,
+            future_version: None,
             pending: VecDeque::new(),
             merging: None,
-            begun: MonotonicUs(0),
+            merge_started_at: MonotonicUs(0),
             is_removing: false,
             is_behind: false,
             missing_since: None,
@@ -65,8 +65,8 @@ impl OutboxEntry {
     }
 
     /// Makes one that an earlier life has kept.
-    pub fn kept(version: Version, bytes: u64) -> Self {
-        Self { bytes, kept: Some(version), indexed: Some(version), ..Self::empty() }
+    pub fn persisted(version: Version, bytes: u64) -> Self {
+        Self { bytes, persisted: Some(version), indexed: Some(version), ..Self::empty() }
     }
 
     /// Tells whether it has to wait for something that is not finished.
@@ -77,6 +77,6 @@ impl OutboxEntry {
     /// Returns the oldest version of it that could still be submitted.
     pub fn oldest(&self) -> Option<Version> {
         let pending = self.pending.front().and_then(Value::version);
-        [self.kept, self.merging, pending].into_iter().flatten().min()
+        [self.persisted, self.merging, pending].into_iter().flatten().min()
     }
 }

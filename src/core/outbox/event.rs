@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::Limits;
+use super::OutboxLimits;
 use crate::{
     machine::Ticket,
     model::{
@@ -10,7 +10,7 @@ use crate::{
         object::{ObjectId, Version},
         trace::TraceContext,
     },
-    register::{Ancestry, OpId, RegisterOutcome, Value},
+    register::{GroupVersionVector, OpId, RegisterOutcome, Value},
 };
 
 /// What happened.
@@ -23,12 +23,12 @@ pub enum OutboxEvent {
         /// The object.
         id: ObjectId,
         /// What is wanted.
-        draft: Box<Draft>,
+        write: Box<FastWrite>,
         /// The request. The first merge of the write belongs to it too.
         trace: TraceContext,
     },
     /// What this node kept of a group that is no more is to reach the next one. If something newer is here, that is.
-    Carry {
+    Salvage {
         /// Names the request.
         op: OpId,
         /// The object.
@@ -36,7 +36,7 @@ pub enum OutboxEvent {
         /// What was kept; it has a version.
         value: Box<Value>,
         /// What its line has in it: what that group had, and earlier ones.
-        ancestry: Ancestry,
+        version_vector: GroupVersionVector,
     },
     /// The effect with this ticket has ended: it is durable, or the outcome is unknown.
     Stored {
@@ -57,7 +57,7 @@ pub enum OutboxEvent {
         /// The object.
         id: ObjectId,
         /// How.
-        end: MergeEnd,
+        end: MergeOutcome,
     },
     /// A caller wants a promise: up to which version this node submits nothing any more.
     Watermark {
@@ -72,14 +72,14 @@ pub enum OutboxEvent {
         upto: Version,
     },
     /// Merges may succeed again: none is to wait for its time.
-    Nudge,
+    RetryNow,
     /// Time has passed.
     Tick,
 }
 
 /// A fast write before it has a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Draft {
+pub struct FastWrite {
     /// What is wanted.
     pub change: Change,
     /// The newest value of the object that the writer's node can read. What the outbox holds itself need not be in it.
@@ -99,7 +99,7 @@ pub struct LoadedEntry {
 
 /// How a merge ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MergeEnd {
+pub enum MergeOutcome {
     /// A quorum has it, or something newer.
     Done,
     /// No quorum answered in time; it may have happened all the same.
@@ -111,23 +111,23 @@ pub enum MergeEnd {
     /// What was to be moved is not there.
     Missing,
     /// Its version is from the future (rule 23). This is the version of what is there.
-    Ahead(Option<Version>),
+    FutureVersion(Option<Version>),
 }
 
-impl From<RegisterOutcome> for MergeEnd {
+impl From<RegisterOutcome> for MergeOutcome {
     fn from(ended: RegisterOutcome) -> Self {
         match ended {
             RegisterOutcome::Done | RegisterOutcome::Written { .. } => Self::Done,
             RegisterOutcome::Refused(WriteRefusal::Missing) => Self::Missing,
             RegisterOutcome::NotReady => Self::NotReady,
             RegisterOutcome::Busy => Self::Busy,
-            RegisterOutcome::Ahead { here } => Self::Ahead(here),
+            RegisterOutcome::FutureVersion { here } => Self::FutureVersion(here),
             _ => Self::NoQuorum,
         }
     }
 }
 
-/// Why a request is refused. Nothing was changed, but for [`NotKept`](Self::NotKept).
+/// Why a request is refused. Nothing was changed, but for [`NotPersisted`](Self::NotKept).
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum OutboxRefusal {
     /// The condition does not hold.
@@ -150,7 +150,7 @@ pub enum OutboxRefusal {
         /// Their bytes.
         bytes: u64,
         /// What is allowed.
-        limits: Limits,
+        limits: OutboxLimits,
     },
     /// What an earlier life has kept is not known yet.
     #[error("the fast writes kept here have not been read yet; try again in a moment")]
@@ -160,27 +160,27 @@ pub enum OutboxRefusal {
     Unreadable(String),
     /// What was to be promised could not be made durable.
     #[error("the promise could not be made durable")]
-    NotKept,
+    NotPersisted,
 }
 
 /// What is to be done, in this order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OutboxEffect {
     /// Make this entry durable; then answer the request and say [`OutboxEvent::Stored`].
-    Keep {
+    Persist {
         /// Its ticket.
         ticket: Ticket,
         /// The request, and its answer; `None` = nobody waits.
-        asked: Option<(OpId, Written)>,
+        reply: Option<(OpId, Written)>,
         /// The object.
         id: ObjectId,
         /// What is kept, in place of anything older.
         value: Value,
         /// What its line has in it of earlier groups, if it is carried on from one. It stays with the entry when a newer value takes
         /// the place of this one.
-        ancestry: Ancestry,
+        version_vector: GroupVersionVector,
         /// A version that it takes the place of too, though that is a higher one.
-        over: Option<Version>,
+        replaces: Option<Version>,
     },
     /// Remove these entries durably where they still have these versions; then say [`OutboxEvent::Stored`].
     Remove {
@@ -190,7 +190,7 @@ pub enum OutboxEffect {
         entries: Vec<(ObjectId, Version)>,
     },
     /// Make it durable that no version up to this one is given any more; then say [`OutboxEvent::Stored`].
-    Raise {
+    RaiseWatermark {
         /// Its ticket.
         ticket: Ticket,
         /// The version.
@@ -233,7 +233,7 @@ pub enum OutboxEffect {
 
 /// What the outbox holds and has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Figures {
+pub struct OutboxStats {
     /// Entries.
     pub entries: u64,
     /// Their bytes.
@@ -251,7 +251,7 @@ pub struct Figures {
 }
 
 /// What is kept, for the step that needs it.
-pub trait OutboxShelf {
+pub trait OutboxEnv {
     /// Reads the entry of an object.
     ///
     /// # Errors

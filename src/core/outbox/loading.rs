@@ -1,8 +1,8 @@
 //! How the outbox loads what an earlier run has kept. It waits until no write of that run can reach the store any more.
 
 use super::{
-    HELD_MAX, LoadPhase, LoadedEntry, Outbox, OutboxEffect, OutboxEntry, OutboxEvent,
-    OutboxRefusal, OutboxShelf, OutboxTask, PATIENT_LOADS, entry_bytes, pause_us,
+    HELD_MAX, LOAD_FAILURES_MAX, LoadPhase, LoadedEntry, Outbox, OutboxEffect, OutboxEntry,
+    OutboxEnv, OutboxEvent, OutboxRefusal, OutboxTask, backoff_us, entry_bytes,
 };
 use crate::{machine::Now, model::object::Version};
 
@@ -16,18 +16,18 @@ impl Outbox {
         if is_time {
             self.phase = LoadPhase::Loading;
             let ticket = self.ticket(OutboxTask::Barrier);
-            self.out.push(OutboxEffect::Raise { ticket, watermark: Version::default() });
+            self.out.push(OutboxEffect::RaiseWatermark { ticket, watermark: Version::default() });
         }
     }
 
     pub(super) fn hold(&mut self, event: OutboxEvent) {
         // A node that has just started may open its store a little later than its group takes it in.
         let is_failed = matches!(self.phase, LoadPhase::Failed(_));
-        let is_late = is_failed && self.failed_loads > PATIENT_LOADS;
+        let is_late = is_failed && self.failed_loads > LOAD_FAILURES_MAX;
         if !is_late && self.held.len() < HELD_MAX {
             self.held.push(event);
         } else if let OutboxEvent::Put { op, .. }
-        | OutboxEvent::Carry { op, .. }
+        | OutboxEvent::Salvage { op, .. }
         | OutboxEvent::Watermark { op }
         | OutboxEvent::Discard { op, .. } = event
         {
@@ -35,15 +35,15 @@ impl Outbox {
         }
     }
 
-    pub(super) fn on_loaded(&mut self, now: Now, page: Vec<LoadedEntry>, shelf: &dyn OutboxShelf) {
+    pub(super) fn on_loaded(&mut self, now: Now, page: Vec<LoadedEntry>, env: &dyn OutboxEnv) {
         if !matches!(self.phase, LoadPhase::Loading) {
             return;
         }
-        let Some(last) = page.last().map(|kept| kept.id.clone()) else {
+        let Some(last) = page.last().map(|entry| entry.id.clone()) else {
             self.phase = LoadPhase::Ready;
             self.failed_loads = 0;
             for event in std::mem::take(&mut self.held) {
-                self.take(now, event, shelf);
+                self.handle_event(now, event, env);
             }
             return;
         };
@@ -51,7 +51,7 @@ impl Outbox {
             self.clock.observe(version);
             let bytes = entry_bytes(&id, bytes);
             let is_new =
-                self.entries.insert(id.clone(), OutboxEntry::kept(version, bytes)).is_none();
+                self.entries.insert(id.clone(), OutboxEntry::persisted(version, bytes)).is_none();
             debug_assert!(is_new, "{id} was loaded twice");
             self.bytes += bytes;
             self.oldest.insert((version, id.clone()));
@@ -71,7 +71,7 @@ impl Outbox {
         self.bytes = 0;
         self.failed_loads += 1;
         self.phase =
-            LoadPhase::Failed(now.monotonic.plus_us(pause_us(self.failed_loads, now.entropy)));
+            LoadPhase::Failed(now.monotonic.plus_us(backoff_us(self.failed_loads, now.entropy)));
         for event in std::mem::take(&mut self.held) {
             self.hold(event);
         }

@@ -15,11 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::entry::OutboxEntry;
 pub use self::event::{
-    Draft, Figures, LoadedEntry, MergeEnd, OutboxEffect, OutboxEvent, OutboxRefusal, OutboxShelf,
+    FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal,
+    OutboxStats,
 };
 pub use self::moving::as_move;
 use crate::{
-    machine::{Core, Now, Ticket},
+    machine::{Now, StateMachine, Ticket},
     model::{
         change::{Change, WriteDecision, Written},
         hlc::{self, HybridClock},
@@ -27,7 +28,7 @@ use crate::{
         pause,
         time::MonotonicUs,
     },
-    register::{Ancestry, OpId, Tombstone, Value},
+    register::{GroupVersionVector, OpId, Tombstone, Value},
 };
 
 /// The most merges under way.
@@ -37,22 +38,22 @@ const REMOVED_MAX: usize = 1_024;
 /// The most requests that wait for the entries to be loaded.
 const HELD_MAX: usize = 1_024;
 /// After so many times that they could not be loaded, requests are refused until they are.
-const PATIENT_LOADS: u32 = 3;
+const LOAD_FAILURES_MAX: u32 = 3;
 /// The most writes, and the most bytes of each, that are at hand until they are merged. Others are read back.
 const FRESH_MAX: usize = IN_FLIGHT_MAX;
 const FRESH_BYTES_MAX: usize = 16 << 10;
 /// How long a move waits for an object that is not there: another member may have it in its outbox, which has created it fast, or brings it
 /// along from an earlier group.
-const MISSING_US: u64 = 60_000_000;
+const MISSING_TIMEOUT_US: u64 = 60_000_000;
 /// The first and the longest pause before a merge is tried again.
-const PAUSE_US: u64 = 100_000;
-const PAUSE_US_MAX: u64 = 30_000_000;
+const BACKOFF_US: u64 = 100_000;
+const BACKOFF_MAX_US: u64 = 30_000_000;
 /// What an entry costs beside its id and its bytes.
 const ENTRY_BYTES: u64 = 64;
 
 /// What an outbox may hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct OutboxLimits {
     /// Entries.
     pub entries: u64,
     /// Bytes of ids and values, with a little for each entry.
@@ -82,7 +83,7 @@ enum LoadPhase {
 /// The outbox of a node.
 #[derive(Debug)]
 pub struct Outbox {
-    limits: Limits,
+    limits: OutboxLimits,
     clock: HybridClock,
     phase: LoadPhase,
     failed_loads: u32,
@@ -95,13 +96,13 @@ pub struct Outbox {
     bytes: u64,
     in_flight: usize,
     /// When merges began last, and how long others wait then to begin together.
-    begun: MonotonicUs,
-    gather_us: u64,
+    merges_started_at: MonotonicUs,
+    batch_window_us: u64,
     /// How long merges take, smoothed.
     merge_us: u64,
     /// Nothing begins before this: the registers take nothing at the moment.
-    paused_until: MonotonicUs,
-    pauses: u32,
+    backoff_until: MonotonicUs,
+    backoffs: u32,
     /// What is done and not yet removed.
     done: Vec<(ObjectId, Version)>,
     is_removing: bool,
@@ -118,21 +119,21 @@ pub struct Outbox {
     out: Vec<OutboxEffect>,
 }
 
-impl Core for Outbox {
+impl StateMachine for Outbox {
     type Event = OutboxEvent;
     type Effect = OutboxEffect;
-    type Shelf<'a> = dyn OutboxShelf + 'a;
+    type Env<'a> = dyn OutboxEnv + 'a;
 
     fn step(
         &mut self,
         now: Now,
         event: OutboxEvent,
-        shelf: &(dyn OutboxShelf + '_),
+        env: &(dyn OutboxEnv + '_),
     ) -> Vec<OutboxEffect> {
         self.begin_loading(now);
-        self.take(now, event, shelf);
+        self.handle_event(now, event, env);
         self.discard();
-        self.begin_merges(now, shelf);
+        self.begin_merges(now, env);
         self.begin_removal();
         self.end_discard();
         std::mem::take(&mut self.out)
@@ -143,7 +144,7 @@ impl Core for Outbox {
             LoadPhase::New => Some(MonotonicUs(0)),
             LoadPhase::Failed(at) => Some(at),
             LoadPhase::Ready if self.in_flight < IN_FLIGHT_MAX => {
-                self.due.first().map(|(at, _)| (*at).max(self.next_merges()))
+                self.due.first().map(|(at, _)| (*at).max(self.next_merge_at()))
             }
             LoadPhase::Loading | LoadPhase::Ready => None,
         }
@@ -152,7 +153,7 @@ impl Core for Outbox {
 
 impl Outbox {
     /// Makes the outbox of the node with tag `node`. Its first step loads what is kept.
-    pub fn new(node: u64, limits: Limits) -> Self {
+    pub fn new(node: u64, limits: OutboxLimits) -> Self {
         Self {
             limits,
             clock: HybridClock::for_outbox(node, None),
@@ -164,11 +165,11 @@ impl Outbox {
             oldest: BTreeSet::new(),
             bytes: 0,
             in_flight: 0,
-            begun: MonotonicUs(0),
-            gather_us: 0,
+            merges_started_at: MonotonicUs(0),
+            batch_window_us: 0,
             merge_us: 0,
-            paused_until: MonotonicUs(0),
-            pauses: 0,
+            backoff_until: MonotonicUs(0),
+            backoffs: 0,
             done: Vec::new(),
             is_removing: false,
             tasks: BTreeMap::new(),
@@ -186,13 +187,13 @@ impl Outbox {
     /// Has merges begin together: while some are under way, others wait until those have ended, or until so long after they have
     /// begun. Each replica can keep them with one fsync then.
     #[must_use]
-    pub fn gathering(self, gather_us: u64) -> Self {
-        Self { gather_us, ..self }
+    pub fn with_batch_window(self, batch_window_us: u64) -> Self {
+        Self { batch_window_us, ..self }
     }
 
     /// Returns what the outbox holds and has done.
-    pub fn figures(&self) -> Figures {
-        Figures {
+    pub fn stats(&self) -> OutboxStats {
+        OutboxStats {
             entries: self.entries.len() as u64,
             bytes: self.bytes,
             oldest: self.oldest.first().map(|(version, _)| *version),
@@ -203,49 +204,47 @@ impl Outbox {
         }
     }
 
-    fn take(&mut self, now: Now, event: OutboxEvent, shelf: &dyn OutboxShelf) {
+    fn handle_event(&mut self, now: Now, event: OutboxEvent, env: &dyn OutboxEnv) {
         match event {
             OutboxEvent::Put { .. }
-            | OutboxEvent::Carry { .. }
+            | OutboxEvent::Salvage { .. }
             | OutboxEvent::Watermark { .. }
             | OutboxEvent::Discard { .. }
                 if !matches!(self.phase, LoadPhase::Ready) =>
             {
                 self.hold(event);
             }
-            OutboxEvent::Put { op, id, draft, trace } => {
-                match self.put(now, op, id, *draft, shelf) {
-                    Ok(effect) => {
-                        if let OutboxEffect::Keep { id, .. } = &effect
-                            && let Some(entry) = self.entries.get_mut(id)
-                        {
-                            entry.trace = Some(trace);
-                        }
-                        self.out.push(effect);
+            OutboxEvent::Put { op, id, write, trace } => match self.put(now, op, id, *write, env) {
+                Ok(effect) => {
+                    if let OutboxEffect::Persist { id, .. } = &effect
+                        && let Some(entry) = self.entries.get_mut(id)
+                    {
+                        entry.trace = Some(trace);
                     }
-                    Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
+                    self.out.push(effect);
                 }
-            }
-            OutboxEvent::Carry { op, id, value, ancestry } => {
-                match self.carry(op, id, (*value, ancestry), shelf) {
+                Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
+            },
+            OutboxEvent::Salvage { op, id, value, version_vector } => {
+                match self.salvage(op, id, (*value, version_vector), env) {
                     Ok(effect) => self.out.push(effect),
                     Err(refused) => self.out.push(OutboxEffect::Refuse { op, refused }),
                 }
             }
-            OutboxEvent::Watermark { op } => self.promise(now, op),
+            OutboxEvent::Watermark { op } => self.raise_watermark(now, op),
             OutboxEvent::Discard { op, upto } => {
                 self.clock.observe(upto);
-                let (most, ops) = self.discarding.get_or_insert_default();
-                *most = upto.max(*most);
+                let (max_version, ops) = self.discarding.get_or_insert_default();
+                *max_version = upto.max(*max_version);
                 ops.push(op);
             }
             OutboxEvent::Stored { ticket, is_durable } => {
-                self.on_stored(now, ticket, is_durable, shelf);
+                self.on_stored(now, ticket, is_durable, env);
             }
-            OutboxEvent::Loaded { page } => self.on_loaded(now, page, shelf),
+            OutboxEvent::Loaded { page } => self.on_loaded(now, page, env),
             OutboxEvent::LoadFailed => self.on_load_failed(now),
             OutboxEvent::Merged { id, end } => self.on_merged(now, &id, end),
-            OutboxEvent::Nudge => self.on_nudge(now),
+            OutboxEvent::RetryNow => self.on_retry_now(now),
             OutboxEvent::Tick => {}
         }
     }
@@ -257,62 +256,67 @@ impl Outbox {
         now: Now,
         op: OpId,
         id: ObjectId,
-        draft: Draft,
-        shelf: &dyn OutboxShelf,
+        write: FastWrite,
+        env: &dyn OutboxEnv,
     ) -> Result<OutboxEffect, OutboxRefusal> {
-        let Draft { change, seen } = draft;
+        let FastWrite { change, seen } = write;
         if change.expires_at().is_some() && !now.clock.is_confirmed() {
             return Err(OutboxRefusal::Clock);
         }
-        let base = self.newest(&id, seen, shelf)?;
+        let base = self.newest(&id, seen, env)?;
         let current = base.live(now.wall);
         change.check(current)?;
         let bytes = entry_bytes(&id, change.value_bytes());
-        let kept_as = if change.is_move() { id.of_move() } else { id.clone() };
-        self.check_room(&kept_as, bytes)?;
-        self.clock.observe(shelf.latest_version());
-        self.set_right(now);
-        let version = self.clock.tick_above(now.wall, base.latest(), now.skew);
+        let entry_id = if change.is_move() { id.of_move() } else { id.clone() };
+        self.check_capacity(&entry_id, bytes)?;
+        self.clock.observe(env.latest_version());
+        self.correct_clock(now);
+        let version = self.clock.tick_above(now.wall, base.latest_version(), now.skew);
         if let Change::Move { spot, .. } = change {
-            let value = moving::entry(&kept_as, spot, version, now.wall.secs());
-            let written = Written::Kept { version, created: false };
-            let entry = (value, Ancestry::default());
-            return Ok(self.keep(Some((op, written)), kept_as, entry, (version, bytes)));
+            let value = moving::entry(&entry_id, spot, version, now.wall.secs());
+            let written = Written::Stored { version, created: false };
+            let entry = (value, GroupVersionVector::default());
+            return Ok(self.persist(Some((op, written)), entry_id, entry, (version, bytes)));
         }
         let (value, written) = match change.apply(&id, current, now.wall.secs(), version) {
-            WriteDecision::Keep { object, created } => {
-                let is_anew = created && base != Value::Absent;
-                let object = if is_anew { object.begun_anew() } else { object };
-                (Value::Live(object), Written::Kept { version, created })
+            WriteDecision::Store { object, created } => {
+                let is_recreated = created && base != Value::Absent;
+                let object = if is_recreated { object.begun_anew() } else { object };
+                (Value::Live(object), Written::Stored { version, created })
             }
             WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), Written::Removed),
         };
-        Ok(self.keep(Some((op, written)), id, (value, Ancestry::default()), (version, bytes)))
+        Ok(self.persist(
+            Some((op, written)),
+            id,
+            (value, GroupVersionVector::default()),
+            (version, bytes),
+        ))
     }
 
     /// Takes back what a wrong clock has left, once this one is known to be right (rule 23).
-    fn set_right(&mut self, now: Now) {
+    fn correct_clock(&mut self, now: Now) {
         if now.clock.knows_time() {
-            self.clock.set_right(now.wall, now.skew);
+            self.clock.correct_drift(now.wall, now.skew);
         }
     }
 
-    fn keep(
+    fn persist(
         &mut self,
-        asked: Option<(OpId, Written)>,
+        reply: Option<(OpId, Written)>,
         id: ObjectId,
-        (value, ancestry): (Value, Ancestry),
+        (value, version_vector): (Value, GroupVersionVector),
         (version, bytes): (Version, u64),
     ) -> OutboxEffect {
         let entry = self.entries.entry(id.clone()).or_insert_with(OutboxEntry::empty);
         self.bytes = self.bytes - entry.bytes + bytes;
         entry.bytes = bytes;
         entry.pending.push_back(value.clone());
-        let over = entry.stale;
+        let replaces = entry.stale;
         self.fresh.remove(&id);
-        self.settle(&id);
+        self.reindex(&id);
         let ticket = self.ticket(OutboxTask::Put(id.clone(), version));
-        OutboxEffect::Keep { ticket, asked, id, value, ancestry, over }
+        OutboxEffect::Persist { ticket, reply, id, value, version_vector, replaces }
     }
 
     /// Returns the newest value of an object: what its writer has seen, or what is here and newer.
@@ -320,30 +324,30 @@ impl Outbox {
         &self,
         id: &ObjectId,
         seen: Value,
-        shelf: &dyn OutboxShelf,
+        env: &dyn OutboxEnv,
     ) -> Result<Value, OutboxRefusal> {
         let Some(entry) = self.entries.get(id) else { return Ok(seen) };
         let own = match entry.pending.back() {
             Some(value) => value.clone(),
-            None => shelf.entry(id).map_err(OutboxRefusal::Unreadable)?.unwrap_or_default(),
+            None => env.entry(id).map_err(OutboxRefusal::Unreadable)?.unwrap_or_default(),
         };
-        Ok(seen.joined(own))
+        Ok(seen.merged(own))
     }
 
-    fn check_room(&self, id: &ObjectId, bytes: u64) -> Result<(), OutboxRefusal> {
+    fn check_capacity(&self, id: &ObjectId, bytes: u64) -> Result<(), OutboxRefusal> {
         let (before, is_new) = match self.entries.get(id) {
             Some(entry) => (entry.bytes, false),
             None => (0, true),
         };
         let entries = self.entries.len() as u64;
-        let has_room = bytes <= before || self.bytes - before + bytes <= self.limits.bytes;
-        if has_room && (!is_new || entries < self.limits.entries) {
+        let has_capacity = bytes <= before || self.bytes - before + bytes <= self.limits.bytes;
+        if has_capacity && (!is_new || entries < self.limits.entries) {
             return Ok(());
         }
         Err(OutboxRefusal::Full { entries, bytes: self.bytes, limits: self.limits })
     }
 
-    fn on_stored(&mut self, now: Now, ticket: Ticket, is_durable: bool, shelf: &dyn OutboxShelf) {
+    fn on_stored(&mut self, now: Now, ticket: Ticket, is_durable: bool, env: &dyn OutboxEnv) {
         match self.tasks.remove(&ticket) {
             Some(OutboxTask::Put(id, version)) => self.on_put_stored(now, &id, version, is_durable),
             Some(OutboxTask::Remove(entries)) => self.on_removed(now, entries, is_durable),
@@ -352,10 +356,10 @@ impl Outbox {
                 self.out.push(OutboxEffect::Promised { op, watermark });
             }
             Some(OutboxTask::Watermark(op, _)) => {
-                self.out.push(OutboxEffect::Refuse { op, refused: OutboxRefusal::NotKept });
+                self.out.push(OutboxEffect::Refuse { op, refused: OutboxRefusal::NotPersisted });
             }
             Some(OutboxTask::Barrier) if is_durable => {
-                self.clock.observe(shelf.latest_version());
+                self.clock.observe(env.latest_version());
                 self.out.push(OutboxEffect::Load { after: None });
             }
             Some(OutboxTask::Barrier) => self.on_load_failed(now),
@@ -365,33 +369,34 @@ impl Outbox {
 
     fn on_put_stored(&mut self, now: Now, id: &ObjectId, version: Version, is_durable: bool) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        let place = entry.pending.iter().position(|value| value.version() == Some(version));
-        let stored = place.and_then(|place| entry.pending.remove(place));
+        let index = entry.pending.iter().position(|value| value.version() == Some(version));
+        let stored = index.and_then(|index| entry.pending.remove(index));
         if is_durable {
             // An older one is no more what is kept, and with a newer one under way the disk may have that.
-            let is_newest = entry.pending.is_empty() && entry.kept <= Some(version);
+            let is_newest = entry.pending.is_empty() && entry.persisted <= Some(version);
             let fresh = stored.filter(|_| is_newest && self.fresh.len() < FRESH_MAX);
             if let Some(value) = fresh.filter(|value| value.len_bytes() <= FRESH_BYTES_MAX) {
                 self.fresh.insert(id.clone(), value);
             }
-            entry.kept = entry.kept.max(Some(version));
-            entry.is_unsure = false;
+            entry.persisted = entry.persisted.max(Some(version));
+            entry.is_outcome_unknown = false;
             entry.stale = None;
         } else {
             // Nobody knows; the next look at the entry tells.
-            entry.kept = Some(entry.kept.map_or(version, |kept| kept.min(version)));
-            entry.is_unsure = true;
+            entry.persisted =
+                Some(entry.persisted.map_or(version, |persisted| persisted.min(version)));
+            entry.is_outcome_unknown = true;
         }
-        self.wait(id, self.turn_of(id, now.monotonic));
+        self.schedule_if_idle(id, self.earliest_merge_at(id, now.monotonic));
     }
 
     // ---- merges ----
 
-    fn begin_merges(&mut self, now: Now, shelf: &dyn OutboxShelf) {
+    fn begin_merges(&mut self, now: Now, env: &dyn OutboxEnv) {
         if !matches!(self.phase, LoadPhase::Ready) {
             return;
         }
-        if self.next_merges() > now.monotonic {
+        if self.next_merge_at() > now.monotonic {
             return;
         }
         while self.in_flight < IN_FLIGHT_MAX {
@@ -400,55 +405,54 @@ impl Outbox {
                 return;
             }
             let Some((_, id)) = self.due.pop_first() else { return };
-            let merge = self.begin_merge(now, id, shelf);
+            let merge = self.begin_merge(now, id, env);
             self.out.extend(merge);
-            self.begun = now.monotonic;
+            self.merges_started_at = now.monotonic;
         }
     }
 
     /// Returns when merges may begin.
-    fn next_merges(&self) -> MonotonicUs {
-        let gathered = self.begun.plus_us(if self.in_flight > 0 { self.gather_us } else { 0 });
-        self.paused_until.max(gathered)
+    fn next_merge_at(&self) -> MonotonicUs {
+        let batch_at = self.merges_started_at.plus_us(if self.in_flight > 0 {
+            self.batch_window_us
+        } else {
+            0
+        });
+        self.backoff_until.max(batch_at)
     }
 
-    fn begin_merge(
-        &mut self,
-        now: Now,
-        id: ObjectId,
-        shelf: &dyn OutboxShelf,
-    ) -> Option<OutboxEffect> {
+    fn begin_merge(&mut self, now: Now, id: ObjectId, env: &dyn OutboxEnv) -> Option<OutboxEffect> {
         let is_behind = self.is_behind_its_object(&id);
         let entry = self.entries.get_mut(&id)?;
         entry.due = None;
         entry.is_behind = is_behind;
         let fresh = self.fresh.remove(&id);
-        let value = match fresh.map_or_else(|| shelf.entry(&id), |value| Ok(Some(value))) {
+        let value = match fresh.map_or_else(|| env.entry(&id), |value| Ok(Some(value))) {
             Ok(value) => value,
             Err(_) => {
                 entry.attempts += 1;
-                let at = now.monotonic.plus_us(pause_us(entry.attempts, now.entropy));
-                self.wait(&id, at);
+                let at = now.monotonic.plus_us(backoff_us(entry.attempts, now.entropy));
+                self.schedule_if_idle(&id, at);
                 return None;
             }
         };
-        entry.is_unsure = false;
-        entry.kept = value.as_ref().and_then(Value::version);
-        if let Some((early, here)) = entry.early.take()
-            && let Some(value) = value.as_ref().filter(|_| entry.kept == Some(early))
-            && is_from_the_future(now, early)
+        entry.is_outcome_unknown = false;
+        entry.persisted = value.as_ref().and_then(Value::version);
+        if let Some((early, here)) = entry.future_version.take()
+            && let Some(value) = value.as_ref().filter(|_| entry.persisted == Some(early))
+            && is_future_version(now, early)
         {
-            return Some(self.renew(now, id, value.clone(), here));
+            return Some(self.reversion(now, id, value.clone(), here));
         }
-        entry.merging = entry.kept;
-        entry.begun = now.monotonic;
+        entry.merging = entry.persisted;
+        entry.merge_started_at = now.monotonic;
         let trace = entry.trace.take();
         if entry.pending.is_empty() {
             let bytes = entry_bytes(&id, value.as_ref().map_or(0, Value::len_bytes));
             self.bytes = self.bytes - entry.bytes + bytes;
             entry.bytes = bytes;
         }
-        self.settle(&id);
+        self.reindex(&id);
         let value = value?;
         self.in_flight += 1;
         Some(OutboxEffect::Merge { id, value, trace })
@@ -456,76 +460,77 @@ impl Outbox {
 
     /// Gives an entry a new version, above what is there. Its old one is from when this node's clock was wrong, and no quorum takes
     /// it (rule 23).
-    fn renew(
+    fn reversion(
         &mut self,
         now: Now,
         id: ObjectId,
         value: Value,
         here: Option<Version>,
     ) -> OutboxEffect {
-        self.set_right(now);
+        self.correct_clock(now);
         let version = self.clock.tick_above(now.wall, here, now.skew);
         if let Some(entry) = self.entries.get_mut(&id) {
-            entry.stale = entry.kept.take();
+            entry.stale = entry.persisted.take();
         }
-        let value = value.renewed(version);
+        let value = value.with_version(version);
         let bytes = entry_bytes(&id, value.len_bytes());
-        self.keep(None, id, (value, Ancestry::default()), (version, bytes))
+        self.persist(None, id, (value, GroupVersionVector::default()), (version, bytes))
     }
 
-    fn on_merged(&mut self, now: Now, id: &ObjectId, end: MergeEnd) {
-        let (is_behind, turn) = (self.is_behind_its_object(id), self.turn_of(id, now.monotonic));
+    fn on_merged(&mut self, now: Now, id: &ObjectId, end: MergeOutcome) {
+        let (is_behind, turn) =
+            (self.is_behind_its_object(id), self.earliest_merge_at(id, now.monotonic));
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(version) = entry.merging.take() else { return };
         self.in_flight -= 1;
-        self.merge_us = (7 * self.merge_us + now.monotonic.since(entry.begun)) / 8;
+        self.merge_us = (7 * self.merge_us + now.monotonic.since(entry.merge_started_at)) / 8;
         let mut at = turn;
         let end = match end {
             // The write that creates the object comes after it.
-            MergeEnd::Missing if is_behind || entry.is_behind => MergeEnd::NoQuorum,
+            MergeOutcome::Missing if is_behind || entry.is_behind => MergeOutcome::NoQuorum,
             // So it does from another member. Else the object was deleted, and its moves end with it.
-            MergeEnd::Missing => {
+            MergeOutcome::Missing => {
                 let since = *entry.missing_since.get_or_insert(now.monotonic);
-                let is_gone = now.monotonic.since(since) >= MISSING_US;
-                if is_gone { MergeEnd::Done } else { MergeEnd::NoQuorum }
+                let is_gone = now.monotonic.since(since) >= MISSING_TIMEOUT_US;
+                if is_gone { MergeOutcome::Done } else { MergeOutcome::NoQuorum }
             }
             end => end,
         };
         match end {
-            MergeEnd::Done | MergeEnd::Missing => {
+            MergeOutcome::Done | MergeOutcome::Missing => {
                 self.drained += 1;
-                self.pauses = 0;
+                self.backoffs = 0;
                 entry.attempts = 0;
                 entry.missing_since = None;
-                if entry.kept == Some(version) {
+                if entry.persisted == Some(version) {
                     entry.is_removing = true;
                     self.done.push((id.clone(), version));
                 }
             }
-            MergeEnd::NoQuorum | MergeEnd::Ahead(_) => {
-                if let MergeEnd::Ahead(here) = end {
-                    entry.early = Some((version, here));
+            MergeOutcome::NoQuorum | MergeOutcome::FutureVersion(_) => {
+                if let MergeOutcome::FutureVersion(here) = end {
+                    entry.future_version = Some((version, here));
                 }
                 self.retried += 1;
-                self.pauses = 0;
+                self.backoffs = 0;
                 entry.attempts += 1;
-                at = at.plus_us(pause_us(entry.attempts, now.entropy));
+                at = at.plus_us(backoff_us(entry.attempts, now.entropy));
             }
-            MergeEnd::Busy | MergeEnd::NotReady => {
+            MergeOutcome::Busy | MergeOutcome::NotReady => {
                 self.retried += 1;
                 // Those under way together count once.
-                if self.paused_until <= now.monotonic {
-                    self.pauses += 1;
-                    self.paused_until = at.plus_us(pause_us(self.pauses, now.entropy));
+                if self.backoff_until <= now.monotonic {
+                    self.backoffs += 1;
+                    self.backoff_until = at.plus_us(backoff_us(self.backoffs, now.entropy));
                 }
             }
         }
-        self.wait(id, at);
+        self.schedule_if_idle(id, at);
     }
 
-    fn on_nudge(&mut self, now: Now) {
-        self.paused_until = now.monotonic;
-        self.pauses = 0;
+    fn on_retry_now(&mut self, now: Now) {
+        self.backoff_until = now.monotonic;
+        self.backoffs = 0;
         let waiting = std::mem::take(&mut self.due);
         for (_, id) in waiting {
             if let Some(entry) = self.entries.get_mut(&id) {
@@ -551,35 +556,35 @@ impl Outbox {
     fn on_removed(&mut self, now: Now, entries: Vec<(ObjectId, Version)>, is_durable: bool) {
         self.is_removing = false;
         for (id, version) in entries {
-            let turn = self.turn_of(&id, now.monotonic);
+            let turn = self.earliest_merge_at(&id, now.monotonic);
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             entry.is_removing = false;
             let mut at = turn;
-            if is_durable && !entry.is_unsure && entry.kept == Some(version) {
-                entry.kept = None;
+            if is_durable && !entry.is_outcome_unknown && entry.persisted == Some(version) {
+                entry.persisted = None;
             } else if !is_durable {
                 entry.attempts += 1;
-                at = at.plus_us(pause_us(entry.attempts, now.entropy));
+                at = at.plus_us(backoff_us(entry.attempts, now.entropy));
             }
-            self.wait(&id, at);
+            self.schedule_if_idle(&id, at);
         }
     }
 
     // ---- bookkeeping ----
 
     fn ticket(&mut self, task: OutboxTask) -> Ticket {
-        let ticket = self.last_ticket.draw();
+        let ticket = self.last_ticket.issue();
         self.tasks.insert(ticket, task);
         ticket
     }
 
     /// Puts an entry into the queue for its merge, if it needs one and is not in the queue already.
-    fn wait(&mut self, id: &ObjectId, at: MonotonicUs) {
+    fn schedule_if_idle(&mut self, id: &ObjectId, at: MonotonicUs) {
         let Some(entry) = self.entries.get(id) else { return };
-        if entry.kept.is_some() && !entry.is_busy() && entry.due.is_none() {
+        if entry.persisted.is_some() && !entry.is_busy() && entry.due.is_none() {
             self.schedule(id, at);
         }
-        self.settle(id);
+        self.reindex(id);
     }
 
     fn schedule(&mut self, id: &ObjectId, at: MonotonicUs) {
@@ -590,7 +595,7 @@ impl Outbox {
     }
 
     /// Puts an entry to its place by version, or drops it when nothing of it is left.
-    fn settle(&mut self, id: &ObjectId) {
+    fn reindex(&mut self, id: &ObjectId) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let oldest = entry.oldest();
         if entry.indexed == oldest {
@@ -618,12 +623,12 @@ fn entry_bytes(id: &ObjectId, value_bytes: usize) -> u64 {
 }
 
 /// Tells whether a version is so far ahead of a clock that is known to be right that no other right one takes it.
-fn is_from_the_future(now: Now, version: Version) -> bool {
-    now.clock.knows_time() && hlc::at(version) > now.skew.after(now.wall, 5)
+fn is_future_version(now: Now, version: Version) -> bool {
+    now.clock.knows_time() && hlc::to_wall(version) > now.skew.after(now.wall, 5)
 }
 
 /// The pause before attempt `attempts` + 1: it doubles, and half of it is left to chance.
-fn pause_us(attempts: u32, entropy: u64) -> u64 {
-    let whole = pause::doubled(PAUSE_US, attempts.saturating_sub(1), PAUSE_US_MAX);
+fn backoff_us(attempts: u32, entropy: u64) -> u64 {
+    let whole = pause::exponential(BACKOFF_US, attempts.saturating_sub(1), BACKOFF_MAX_US);
     whole / 2 + entropy % (whole / 2 + 1)
 }

@@ -18,13 +18,18 @@ use crate::{
 };
 
 /// How many times as long as a merge takes a move waits before its own, and the most.
-const WAIT_TIMES: u64 = 4;
-const WAIT_US_MAX: u64 = 500_000;
+const DELAY_FACTOR: u64 = 4;
+const DELAY_MAX_US: u64 = 500_000;
 
 /// Makes the entry of a move: an object without a value.
-pub(super) fn entry(name: &ObjectId, spot: Option<Spot>, version: Version, now: UnixSecs) -> Value {
+pub(super) fn entry(
+    entry_id: &ObjectId,
+    spot: Option<Spot>,
+    version: Version,
+    now: UnixSecs,
+) -> Value {
     let object = Object {
-        id: name.clone(),
+        id: entry_id.clone(),
         value: Bytes::new(),
         creation_time: now,
         expires_at: None,
@@ -32,14 +37,14 @@ pub(super) fn entry(name: &ObjectId, spot: Option<Spot>, version: Version, now: 
         version,
         content_type: None,
         checksum: None,
-        position: Some(Box::new(ObjectPosition::new(name, spot, version))),
+        position: Some(Box::new(ObjectPosition::new(entry_id, spot, version))),
     };
-    Value::Live(object.sealed())
+    Value::Live(object.with_checksum())
 }
 
 /// Returns the object that an entry moves, and how; `None` = it is a write of a value.
-pub fn as_move(name: &ObjectId, value: &Value) -> Option<(ObjectId, Change)> {
-    let id = name.moved()?;
+pub fn as_move(entry_id: &ObjectId, value: &Value) -> Option<(ObjectId, Change)> {
+    let id = entry_id.moved()?;
     let position = value.object().and_then(|object| object.position.as_ref());
     let spot = position.and_then(|position| position.spot.clone());
     Some((id, Change::Move { spot, version: value.version() }))
@@ -47,13 +52,13 @@ pub fn as_move(name: &ObjectId, value: &Value) -> Option<(ObjectId, Change)> {
 
 impl Outbox {
     /// Returns when the merge of an entry may begin that is kept by now.
-    pub(super) fn turn_of(&self, name: &ObjectId, now: MonotonicUs) -> MonotonicUs {
-        let is_move = name.moved().is_some();
-        now.plus_us(if is_move { (WAIT_TIMES * self.merge_us).min(WAIT_US_MAX) } else { 0 })
+    pub(super) fn earliest_merge_at(&self, entry_id: &ObjectId, now: MonotonicUs) -> MonotonicUs {
+        let is_move = entry_id.moved().is_some();
+        now.plus_us(if is_move { (DELAY_FACTOR * self.merge_us).min(DELAY_MAX_US) } else { 0 })
     }
 
     /// Tells whether the object that an entry moves may not be there yet because the write that creates it waits here too.
-    pub(super) fn is_behind_its_object(&self, name: &ObjectId) -> bool {
-        name.moved().is_some_and(|id| self.entries.contains_key(&id))
+    pub(super) fn is_behind_its_object(&self, entry_id: &ObjectId) -> bool {
+        entry_id.moved().is_some_and(|id| self.entries.contains_key(&id))
     }
 }

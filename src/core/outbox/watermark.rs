@@ -9,8 +9,8 @@ use crate::{
 
 impl Outbox {
     /// Promises durably that nothing up to some version is submitted any more, and finds out which.
-    pub(super) fn promise(&mut self, now: Now, op: OpId) {
-        self.set_right(now);
+    pub(super) fn raise_watermark(&mut self, now: Now, op: OpId) {
+        self.correct_clock(now);
         let clock = Version { time: self.clock.tick(now.wall).time, node: u64::MAX };
         // An entry may have a version from the future, which it does not keep (rule 23).
         let watermark = self.oldest.first().map_or(clock, |(oldest, _)| clock.min(below(*oldest)));
@@ -18,7 +18,7 @@ impl Outbox {
             self.out.push(OutboxEffect::Promised { op, watermark });
         } else {
             let ticket = self.ticket(OutboxTask::Watermark(op, watermark));
-            self.out.push(OutboxEffect::Raise { ticket, watermark });
+            self.out.push(OutboxEffect::RaiseWatermark { ticket, watermark });
         }
     }
 
@@ -34,7 +34,7 @@ impl Outbox {
 
     fn discard_one(&mut self, id: &ObjectId) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        let (Some(version), false) = (entry.kept, entry.is_busy()) else { return };
+        let (Some(version), false) = (entry.persisted, entry.is_busy()) else { return };
         entry.is_removing = true;
         if let Some(at) = entry.due.take() {
             self.due.remove(&(at, id.clone()));

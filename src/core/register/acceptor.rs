@@ -3,9 +3,9 @@
 //! Each answer comes with a ticket. It may leave once that ticket is durable, since the answer depends on it.
 
 use super::{
-    Ballot, Body, Past, Register, Registers, StepContext, Ticket, Value,
-    keeping::After,
-    line::ReadAnswer,
+    Ballot, History, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
+    keeping::OnDurable,
+    line::ReadResponse,
     message::{COUNTER_MAX, VERSION_TIME_MAX},
     promises,
 };
@@ -25,16 +25,16 @@ const COUNTER_LEAD_MAX: u64 = 1 << 48;
 const UNKNOWN_MAX: usize = 64;
 
 /// Tells whether a value comes from another group: its version was given there.
-fn is_brought(held: Option<&Register>, past: &Past) -> bool {
-    let here = held.and_then(|held| held.past.tenure()).map(|tenure| tenure.epoch);
-    past.tenure().is_some_and(|tenure| {
-        let has_arrived = tenure.receipts.iter().any(|receipt| receipt.epoch == tenure.epoch);
-        Some(tenure.epoch) != here && (has_arrived || tenure.adopted.is_some())
+fn is_transferred_in(held: Option<&Register>, history: &History) -> bool {
+    let here = held.and_then(|held| held.history.ownership()).map(|ownership| ownership.epoch);
+    history.ownership().is_some_and(|ownership| {
+        let has_arrived = ownership.receipts.iter().any(|receipt| receipt.epoch == ownership.epoch);
+        Some(ownership.epoch) != here && (has_arrived || ownership.adopted.is_some())
     })
 }
 
 /// An answer, and what has to be durable before it leaves.
-pub(super) type ReplicaAnswer = (Body, Option<Ticket>);
+pub(super) type ReplicaResponse = (PaxosMessage, Option<Ticket>);
 
 impl Registers {
     /// Returns an object's register as it was written last, durable or not; `Err` = the store does not read now.
@@ -43,18 +43,18 @@ impl Registers {
         step: StepContext<'_>,
         id: &ObjectId,
     ) -> Result<Option<Register>, ()> {
-        if let Some((newest, _)) = self.keeping.newest(id) {
+        if let Some((newest, _)) = self.pending_writes.newest(id) {
             return Ok(newest.cloned());
         }
         if self.unknown.contains(id) {
             return Ok(None);
         }
-        let mut kept = step.shelf.register(id).map_err(|_| self.counts.unread += 1)?;
-        let Some(register) = kept.as_mut().filter(|kept| kept.value.is_damaged()) else {
-            if kept.is_none() {
+        let mut stored = step.env.register(id).map_err(|_| self.counts.read_failures += 1)?;
+        let Some(register) = stored.as_mut().filter(|stored| stored.value.is_damaged()) else {
+            if stored.is_none() {
                 self.remember_unknown(id);
             }
-            return Ok(kept);
+            return Ok(stored);
         };
         self.counts.damaged += 1;
         if self.options.faults().damage_is_absence {
@@ -64,9 +64,9 @@ impl Registers {
             // Whatever it was: the ceiling is above it.
             let ceiling = self.state.as_ref().map_or(Ballot::NONE, |state| state.ceiling);
             (register.promised, register.accepted) = (ceiling, ceiling);
-            register.past = Past::begin(ceiling.epoch, ceiling);
+            register.history = History::begin(ceiling.epoch, ceiling);
         }
-        Ok(kept)
+        Ok(stored)
     }
 
     /// Remembers that the store has nothing of an object: the round that creates it looks there again, when this node is asked itself
@@ -81,7 +81,7 @@ impl Registers {
     /// Writes an object in this step; `None` deletes it.
     pub(super) fn write(&mut self, id: &ObjectId, register: Option<Register>) -> Ticket {
         self.unknown.remove(id);
-        self.keeping.write(id, register)
+        self.pending_writes.write(id, register)
     }
 
     pub(super) fn floor(&self) -> Ballot {
@@ -89,7 +89,7 @@ impl Registers {
     }
 
     /// Returns what is promised of an object here.
-    pub(super) fn promised_here(&mut self, step: StepContext<'_>, id: &ObjectId) -> Ballot {
+    pub(super) fn local_promise(&mut self, step: StepContext<'_>, id: &ObjectId) -> Ballot {
         match self.register(step, id) {
             Ok(held) => self.promised(id, held.as_ref()),
             Err(()) => Ballot::NONE,
@@ -97,8 +97,8 @@ impl Registers {
     }
 
     pub(super) fn promised(&self, id: &ObjectId, held: Option<&Register>) -> Ballot {
-        let kept = held.map_or(self.floor(), |held| held.promised);
-        kept.max(self.promises.of(id))
+        let stored = held.map_or(self.floor(), |held| held.promised);
+        stored.max(self.promises.get(id))
     }
 
     /// Answers a request of a member of this epoch, or of this node itself.
@@ -106,38 +106,42 @@ impl Registers {
         &mut self,
         step: StepContext<'_>,
         from: NodeId,
-        body: Body,
+        body: PaxosMessage,
         trace: TraceContext,
     ) {
         let mut known = Ballot::NONE;
-        let answer = match body {
-            Body::Prepare { id, ballot, held } => {
+        let response = match body {
+            PaxosMessage::Prepare { id, ballot, held } => {
                 known = held;
                 self.serve_prepare(step, id, ballot)
             }
-            Body::Accept { id, ballot, value, past } => {
-                self.serve_accept(step, id, ballot, (value, past))
+            PaxosMessage::Accept { id, ballot, value, history } => {
+                self.serve_accept(step, id, ballot, (value, history))
             }
-            Body::Move { id, ballot, base, step: moved } => {
+            PaxosMessage::Move { id, ballot, base, step: moved } => {
                 self.serve_move(step, (id, ballot), (base, moved))
             }
-            Body::Query { id, query } => self.serve_query(step, id, query),
-            Body::Drop { id, ballot } => {
+            PaxosMessage::Query { id, query } => self.serve_query(step, id, query),
+            PaxosMessage::Drop { id, ballot } => {
                 self.serve_drop(step, &id, ballot);
                 None
             }
             _ => None,
         };
-        let Some((body, ticket)) = answer else { return };
-        if let Body::Promise { id, ballot, .. } = &body {
-            self.warn_of_store(step, from, (id, *ballot), trace);
+        let Some((body, ticket)) = response else { return };
+        if let PaxosMessage::Promise { id, ballot, .. } = &body {
+            self.warn_of_store_refusal(step, from, (id, *ballot), trace);
         }
-        let after = if from == self.home.node {
-            After::Reply(body)
+        let after = if from == self.owner.node {
+            OnDurable::Reply(body)
         } else {
-            After::Say { to: from, message: self.message(self.spare(known, body)), trace }
+            OnDurable::Send {
+                to: from,
+                message: self.message(self.elide_known_value(known, body)),
+                trace,
+            }
         };
-        self.after(ticket, after);
+        self.when_durable(ticket, after);
     }
 
     fn serve_prepare(
@@ -145,36 +149,36 @@ impl Registers {
         step: StepContext<'_>,
         id: ObjectId,
         ballot: Ballot,
-    ) -> Option<ReplicaAnswer> {
+    ) -> Option<ReplicaResponse> {
         let held = self.register(step, &id).ok()?;
         let floor = self.floor();
         let promised = self.promised(&id, held.as_ref());
-        let is_said = held.as_ref().is_some_and(|held| held.promised == ballot)
+        let is_repeat = held.as_ref().is_some_and(|held| held.promised == ballot)
             || self.promises.held(&id) == ballot;
         let register = held.unwrap_or(Register { promised: floor, ..Register::default() });
-        let Register { accepted, value, past, .. } = &register;
-        let promise = Body::Promise {
+        let Register { accepted, value, history, .. } = &register;
+        let promise = PaxosMessage::Promise {
             id: id.clone(),
             ballot,
             accepted: *accepted,
             value: value.clone(),
-            past: past.clone(),
+            history: history.clone(),
             floor,
             now: step.now.wall,
         };
         if ballot > promised {
             self.raise_ceiling(ballot);
-            if self.promises.give(&id, ballot) {
-                return Some((promise, self.keeping.pending(&id)));
+            if self.promises.try_promise(&id, ballot) {
+                return Some((promise, self.pending_writes.pending(&id)));
             }
             let register = Register { promised: ballot, ..register };
             return Some((promise, Some(self.write(&id, Some(register)))));
         }
         // The same question again: its answer was lost. Nothing was accepted since, or the promise would be a higher one.
-        if is_said && ballot == promised && *accepted < ballot {
-            return Some((promise, self.keeping.pending(&id)));
+        if is_repeat && ballot == promised && *accepted < ballot {
+            return Some((promise, self.pending_writes.pending(&id)));
         }
-        Some((Body::Conflict { id, ballot, promised }, None))
+        Some((PaxosMessage::Conflict { id, ballot, promised }, None))
     }
 
     pub(super) fn serve_accept(
@@ -182,55 +186,60 @@ impl Registers {
         step: StepContext<'_>,
         id: ObjectId,
         ballot: Ballot,
-        (value, past): (Value, Past),
-    ) -> Option<ReplicaAnswer> {
+        (value, history): (Value, History),
+    ) -> Option<ReplicaResponse> {
         let held = self.register(step, &id).ok()?;
-        let here = held.as_ref().and_then(|held| held.value.latest());
-        let is_ahead = match value.latest() {
+        let here = held.as_ref().and_then(|held| held.value.latest_version());
+        let is_future = match value.latest_version() {
             // A change of the members takes along whatever there is, as from a node that was alone with a wrong clock, and so does a
             // change of the home. Later versions of it must have room.
-            Some(version) if self.is_joint() || is_brought(held.as_ref(), &past) => {
+            Some(version) if self.is_joint() || is_transferred_in(held.as_ref(), &history) => {
                 version.time >= VERSION_TIME_MAX / 2
             }
-            version => self.is_ahead(step.now.wall, step.now.skew, version, here),
+            version => self.is_future_version(step.now.wall, step.now.skew, version, here),
         };
-        if is_ahead {
+        if is_future {
             // As if it had not come (rule 23).
-            self.counts.ahead += 1;
+            self.counts.future_versions += 1;
             return None;
         }
         let promised = self.promised(&id, held.as_ref());
-        let accepted = Body::Accepted { id: id.clone(), ballot };
+        let accepted = PaxosMessage::Accepted { id: id.clone(), ballot };
         if held.is_some_and(|held| held.accepted == ballot && held.value == value) {
-            return Some((accepted, self.keeping.pending(&id)));
+            return Some((accepted, self.pending_writes.pending(&id)));
         }
         if ballot < promised {
-            return Some((Body::Conflict { id, ballot, promised }, None));
+            return Some((PaxosMessage::Conflict { id, ballot, promised }, None));
         }
         self.promises.forget(&id);
-        let register = self.accepting(ballot, value, past);
+        let register = self.accepted_register(ballot, value, history);
         let ticket = self.write(&id, Some(register));
         Some((accepted, Some(ticket)))
     }
 
     /// Returns the register of an acceptance: it promises the same proposer's next operation along with it (rule 11).
-    pub(super) fn accepting(&mut self, ballot: Ballot, value: Value, past: Past) -> Register {
+    pub(super) fn accepted_register(
+        &mut self,
+        ballot: Ballot,
+        value: Value,
+        history: History,
+    ) -> Register {
         self.raise_ceiling(ballot);
         let without = self.options.faults().piggyback_without_promise;
         let promised = if without { ballot } else { ballot.piggyback() };
-        Register { promised, accepted: ballot, value, past }
+        Register { promised, accepted: ballot, value, history }
     }
 
     /// Tells whether a version is further ahead of a clock than one that a right clock has given (rule 23). What follows on a version
     /// that is here already, as when all clocks were set back, is measured from that one.
-    pub(super) fn is_ahead(
+    pub(super) fn is_future_version(
         &self,
         clock: UnixMs,
         skew: Skew,
         version: Option<Version>,
-        here: Option<Version>,
+        local: Option<Version>,
     ) -> bool {
-        let clock = here.map_or(clock, |here| clock.max(hlc::at(here)));
+        let clock = local.map_or(clock, |local| clock.max(hlc::to_wall(local)));
         !self.options.faults().versions_of_any_time
             && version.is_some_and(|version| !skew.allows(version, clock))
     }
@@ -240,13 +249,15 @@ impl Registers {
         step: StepContext<'_>,
         id: ObjectId,
         query: u64,
-    ) -> Option<ReplicaAnswer> {
+    ) -> Option<ReplicaResponse> {
         let register = self.register(step, &id).ok()?.unwrap_or_default();
-        let ticket = self.keeping.pending(&id);
+        let ticket = self.pending_writes.pending(&id);
         let accepted = register.accepted;
-        let body = match self.reading(&id, (&register.value, &register.past)) {
-            ReadAnswer::Here(value) => Body::Reading { id, query, accepted, value },
-            ReadAnswer::Away(tenure) => Body::Away { id, query, accepted, tenure },
+        let body = match self.read_response(&id, (&register.value, &register.history)) {
+            ReadResponse::Here(value) => PaxosMessage::Reading { id, query, accepted, value },
+            ReadResponse::NotHome(ownership) => {
+                PaxosMessage::NotHome { id, query, accepted, ownership }
+            }
         };
         Some((body, ticket))
     }
@@ -264,7 +275,7 @@ impl Registers {
         let floor = if faults.floor_is_accepted { register.accepted } else { promised };
         if !faults.no_floor && floor > state.floor {
             state.floor = floor;
-            self.is_state_news = true;
+            self.is_state_dirty = true;
         }
         self.promises.forget(id);
         self.write(id, None);
@@ -273,42 +284,42 @@ impl Registers {
     /// Sets a new ceiling of promises when rounds come near it, together with what this step writes.
     fn raise_ceiling(&mut self, ballot: Ballot) {
         if let Some(state) = &mut self.state
-            && let Some(ceiling) = promises::raised(state.ceiling, ballot)
+            && let Some(ceiling) = promises::raised_ceiling(state.ceiling, ballot)
         {
             state.ceiling = ceiling;
-            self.is_state_news = true;
+            self.is_state_dirty = true;
         }
     }
 
     /// Tells whether a request of another member says what such a request can say.
-    pub(super) fn is_sound(
+    pub(super) fn is_valid_request(
         &mut self,
         step: StepContext<'_>,
         from: NodeId,
         epoch: u64,
-        body: &Body,
+        body: &PaxosMessage,
     ) -> bool {
         let id = match body {
-            Body::Prepare { id, .. }
-            | Body::Accept { id, .. }
-            | Body::Move { id, .. }
-            | Body::Query { id, .. }
-            | Body::Drop { id, .. } => id,
+            PaxosMessage::Prepare { id, .. }
+            | PaxosMessage::Accept { id, .. }
+            | PaxosMessage::Move { id, .. }
+            | PaxosMessage::Query { id, .. }
+            | PaxosMessage::Drop { id, .. } => id,
             _ => return true,
         };
-        if self.set_of(id).place_of(self.home.node).is_none() {
+        if self.replica_set(id).index_of(self.owner.node).is_none() {
             return false;
         }
         let ballot = match body {
-            Body::Prepare { ballot, .. } | Body::Drop { ballot, .. } => *ballot,
-            Body::Accept { id, ballot, value, past }
-                if value.is_sound_for(id) && !value.is_damaged() && past.is_sound(epoch) =>
+            PaxosMessage::Prepare { ballot, .. } | PaxosMessage::Drop { ballot, .. } => *ballot,
+            PaxosMessage::Accept { id, ballot, value, history }
+                if value.is_valid_for(id) && !value.is_damaged() && history.is_valid(epoch) =>
             {
                 *ballot
             }
-            Body::Accept { .. } => return false,
-            Body::Move { id, ballot, step, .. } if step.is_sound_for(id) => *ballot,
-            Body::Move { .. } => return false,
+            PaxosMessage::Accept { .. } => return false,
+            PaxosMessage::Move { id, ballot, step, .. } if step.is_valid_for(id) => *ballot,
+            PaxosMessage::Move { .. } => return false,
             _ => return true,
         };
         let faults = self.options.faults();
@@ -317,8 +328,8 @@ impl Registers {
         if !is_of_epoch || ballot.node != from.tag() {
             return false;
         }
-        self.is_near(ballot.counter) || {
-            let promised = self.promised_here(step, id);
+        self.is_plausible_counter(ballot.counter) || {
+            let promised = self.local_promise(step, id);
             promised.epoch == ballot.epoch
                 && ballot.counter <= promised.counter.saturating_add(COUNTER_LEAD_MAX)
                 && ballot.counter < COUNTER_MAX
@@ -326,7 +337,7 @@ impl Registers {
     }
 
     /// Tells whether a counter is one that rounds can have come to.
-    pub(super) fn is_near(&self, counter: u64) -> bool {
-        counter < COUNTER_MAX && counter <= self.numbers.counter().saturating_add(COUNTER_LEAD_MAX)
+    pub(super) fn is_plausible_counter(&self, counter: u64) -> bool {
+        counter < COUNTER_MAX && counter <= self.counters.counter().saturating_add(COUNTER_LEAD_MAX)
     }
 }

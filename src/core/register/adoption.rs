@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::{
     Ballot, RegisterEffect, RegisterMessage, RegisterOutcome, Registers, ShardState, StepContext,
-    Timer, line::RoundTask, placement::names, promises,
+    Timer, line::RoundTask, placement::is_participant, promises,
 };
 use crate::{
     group::table::{CHAIN_MAX, Configuration},
@@ -16,12 +16,12 @@ use crate::{
 };
 
 #[derive(Debug, Default)]
-pub(super) struct Adoption {
+pub(super) struct Reconfiguration {
     /// The configurations known, with no gap from the adopted one on.
     known: BTreeMap<u64, Configuration>,
     stage: Stage,
-    held: VecDeque<Held>,
-    held_bytes: usize,
+    buffered: VecDeque<BufferedMessage>,
+    buffered_bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -32,22 +32,22 @@ enum Stage {
     /// What was adopted before a restart has to be adopted again.
     Resuming,
     /// The next configuration is adopted as soon as all is durable.
-    Closing,
+    Quiescing,
     /// It is being made durable.
-    Adopting,
+    Installing,
     /// The next configuration is not to be had any more.
-    Over,
+    LeftBehind,
 }
 
 /// A message that waits.
 #[derive(Debug)]
-struct Held {
+struct BufferedMessage {
     from: NodeId,
     message: RegisterMessage,
     trace: TraceContext,
 }
 
-impl Adoption {
+impl Reconfiguration {
     pub fn new(state: Option<&ShardState>) -> Self {
         let known = state.map(|state| (state.configuration.epoch, state.configuration.clone()));
         // A change that was under way needs its rescan again (rule 9).
@@ -62,8 +62,8 @@ impl Adoption {
     }
 
     /// Tells whether this node takes part no more.
-    pub fn is_over(&self) -> bool {
-        self.stage == Stage::Over
+    pub fn is_left_behind(&self) -> bool {
+        self.stage == Stage::LeftBehind
     }
 
     /// Tells whether there is something to be done without an event.
@@ -84,77 +84,83 @@ impl Adoption {
 impl Registers {
     /// Takes configurations from the group's table.
     pub(super) fn on_configured(&mut self, chain: Vec<Configuration>) {
-        let Some(epoch) = self.epoch() else { return self.start_with(chain) };
+        let Some(epoch) = self.epoch() else { return self.install_first(chain) };
         for next in chain {
-            if next.epoch > epoch || !self.adoption.known.contains_key(&next.epoch) {
-                self.adoption.known.insert(next.epoch, next);
+            if next.epoch > epoch || !self.reconfiguration.known.contains_key(&next.epoch) {
+                self.reconfiguration.known.insert(next.epoch, next);
             }
         }
-        self.adoption.trim(epoch);
+        self.reconfiguration.trim(epoch);
     }
 
     /// A node without a past starts with the newest configuration: until then it has kept nothing, as if it had heard nothing.
-    fn start_with(&mut self, chain: Vec<Configuration>) {
-        let node = self.home.node;
-        let Some(configuration) = chain.last().filter(|last| names(last, node)).cloned() else {
+    fn install_first(&mut self, chain: Vec<Configuration>) {
+        let node = self.owner.node;
+        let Some(configuration) = chain.last().filter(|last| is_participant(last, node)).cloned()
+        else {
             return;
         };
-        self.adoption.known = chain.into_iter().map(|next| (next.epoch, next)).collect();
+        self.reconfiguration.known = chain.into_iter().map(|next| (next.epoch, next)).collect();
         let state = ShardState {
-            group: self.home.group.clone(),
-            claim: self.home.claim,
+            group: self.owner.group.clone(),
+            incarnation: self.owner.incarnation,
             configuration,
             counter_limit: 0,
             version_limit: 0,
             floor: Ballot::NONE,
             ceiling: Ballot::NONE,
         };
-        self.adopt(state);
+        self.install(state);
     }
 
     /// Keeps a request until the next configuration is adopted, within limits.
-    pub(super) fn hold(&mut self, from: NodeId, message: RegisterMessage, trace: TraceContext) {
+    pub(super) fn buffer_message(
+        &mut self,
+        from: NodeId,
+        message: RegisterMessage,
+        trace: TraceContext,
+    ) {
         let Some(len_bytes) = message.body.request_bytes() else { return };
-        let adoption = &mut self.adoption;
-        let has_room = adoption.held.len() < self.options.held_max
-            && adoption.held_bytes + len_bytes <= self.options.held_bytes_max;
-        if !has_room {
+        let reconfiguration = &mut self.reconfiguration;
+        let has_capacity = reconfiguration.buffered.len() < self.options.buffered_max
+            && reconfiguration.buffered_bytes + len_bytes <= self.options.buffered_bytes_max;
+        if !has_capacity {
             self.counts.dropped += 1;
             return;
         }
-        adoption.held_bytes += len_bytes;
-        adoption.held.push_back(Held { from, message, trace });
+        reconfiguration.buffered_bytes += len_bytes;
+        reconfiguration.buffered.push_back(BufferedMessage { from, message, trace });
     }
 
     /// Goes on with the adoption as far as possible. A step does this last, before it decides what it keeps.
-    pub(super) fn move_on(&mut self) {
+    pub(super) fn advance_reconfiguration(&mut self) {
         let Some(state) = &self.state else { return };
-        match self.adoption.stage {
+        match self.reconfiguration.stage {
             Stage::Resuming => {
                 let state = state.clone();
-                self.adopt(state);
+                self.install(state);
             }
-            Stage::Open | Stage::Closing => {
+            Stage::Open | Stage::Quiescing => {
                 let epoch = state.configuration.epoch;
-                let Some(configuration) = self.next_after(epoch) else {
+                let Some(configuration) = self.next_configuration(epoch) else {
                     return self.check_gap(epoch);
                 };
                 let next = ShardState { configuration, ..state.clone() };
-                if self.adoption.stage == Stage::Open {
-                    self.adoption.stage = Stage::Closing;
+                if self.reconfiguration.stage == Stage::Open {
+                    self.reconfiguration.stage = Stage::Quiescing;
                     self.park_all();
                 }
                 // What is kept in this step is flushed first, and has to be durable too.
-                if self.keeping.is_idle() && !self.has_staged() {
-                    self.adopt(next);
+                if self.pending_writes.is_idle() && !self.has_staged() {
+                    self.install(next);
                 }
             }
-            Stage::Adopting | Stage::Over => {}
+            Stage::Installing | Stage::LeftBehind => {}
         }
     }
 
-    fn next_after(&self, epoch: u64) -> Option<Configuration> {
-        let known = &self.adoption.known;
+    fn next_configuration(&self, epoch: u64) -> Option<Configuration> {
+        let known = &self.reconfiguration.known;
         let next = if self.options.faults().skip_configurations {
             known.last_key_value().map(|(_, last)| last).filter(|last| last.epoch > epoch)
         } else {
@@ -165,41 +171,48 @@ impl Registers {
 
     /// Ends this node's part if what follows its epoch is not to be had any more.
     fn check_gap(&mut self, epoch: u64) {
-        let Some((oldest, _)) = self.adoption.known.range(epoch + 1..).next() else { return };
+        let Some((oldest, _)) = self.reconfiguration.known.range(epoch + 1..).next() else {
+            return;
+        };
         let oldest = *oldest;
-        self.adoption.stage = Stage::Over;
-        self.adoption.held.clear();
+        self.reconfiguration.stage = Stage::LeftBehind;
+        self.reconfiguration.buffered.clear();
         self.end_all();
         self.out.push(RegisterEffect::LeftBehind { epoch, oldest });
     }
 
-    fn adopt(&mut self, mut state: ShardState) {
-        self.adoption.stage = Stage::Adopting;
+    fn install(&mut self, mut state: ShardState) {
+        self.reconfiguration.stage = Stage::Installing;
         let epoch = state.configuration.epoch;
-        let counter = self.numbers.counter();
-        state.ceiling = promises::above(state.ceiling, Ballot { epoch, counter, node: 0 });
-        (self.is_state_news, self.is_state_owed) = (false, false);
+        let counter = self.counters.counter();
+        state.ceiling = promises::ceiling_above(state.ceiling, Ballot { epoch, counter, node: 0 });
+        (self.is_state_dirty, self.is_state_refused) = (false, false);
         self.state = Some(state.clone());
         if !self.options.faults().piggyback_across_epochs {
-            self.ready.clear();
+            self.prepared.clear();
         }
         self.rescan = None;
-        self.out.push(RegisterEffect::Adopt { state });
+        self.out.push(RegisterEffect::InstallConfiguration { state });
     }
 
     /// The configuration is durable.
-    pub(super) fn on_adopted(&mut self, step: StepContext<'_>, epoch: u64, rescan: Vec<ObjectId>) {
+    pub(super) fn on_installed(
+        &mut self,
+        step: StepContext<'_>,
+        epoch: u64,
+        rescan: Vec<ObjectId>,
+    ) {
         let Some(state) = &self.state else { return };
-        if self.adoption.stage != Stage::Adopting || state.configuration.epoch != epoch {
+        if self.reconfiguration.stage != Stage::Installing || state.configuration.epoch != epoch {
             return;
         }
-        self.numbers.kept((state.counter_limit, state.version_limit));
-        self.promises.kept(state.ceiling);
-        self.promises.enter();
-        self.adoption.stage = Stage::Open;
+        self.counters.on_persisted((state.counter_limit, state.version_limit));
+        self.promises.on_persisted(state.ceiling);
+        self.promises.enter_epoch();
+        self.reconfiguration.stage = Stage::Open;
         let is_joint = state.configuration.is_joint();
-        self.look_who_noted();
-        let is_last = !self.adoption.known.contains_key(&(epoch + 1));
+        self.check_boot_acks();
+        let is_last = !self.reconfiguration.known.contains_key(&(epoch + 1));
         if !is_last {
             // The next one follows at once: nothing is begun, and a rescan would be of no use any more.
             return;
@@ -208,51 +221,53 @@ impl Registers {
             self.begin_rescan(epoch, rescan);
         }
         self.restart_all(step);
-        let held = std::mem::take(&mut self.adoption.held);
-        self.adoption.held_bytes = 0;
-        for Held { from, message, trace } in held {
-            self.on_heard(step, from, message, trace);
+        let buffered = std::mem::take(&mut self.reconfiguration.buffered);
+        self.reconfiguration.buffered_bytes = 0;
+        for BufferedMessage { from, message, trace } in buffered {
+            self.on_received(step, from, message, trace);
         }
     }
 
     /// Stops every round and read, on the way to another configuration.
     fn park_all(&mut self) {
-        let ids: Vec<_> = self.lines.keys().cloned().collect();
+        let ids: Vec<_> = self.queues.keys().cloned().collect();
         for id in ids {
-            let Some(mut line) = self.lines.remove(&id) else { continue };
-            if let Some(query) = line.query.take() {
+            let Some(mut queue) = self.queues.remove(&id) else { continue };
+            if let Some(query) = queue.query.take() {
                 self.timers.remove(&(query.due, Timer::Query(id.clone())));
-                line.readers.splice(0..0, query.readers);
+                queue.readers.splice(0..0, query.readers);
             }
-            line.queue.retain(|waiting| !matches!(waiting.task, RoundTask::Rescan));
-            if let Some(mut round) = line.round.take() {
-                self.untime(&id, &round);
+            queue.tasks.retain(|waiting| !matches!(waiting.task, RoundTask::Rescan));
+            if let Some(mut round) = queue.round.take() {
+                self.cancel_timer(&id, &round);
                 match round.task {
-                    RoundTask::Rescan => line.beyond.append(&mut round.readers),
-                    RoundTask::Clear(_) => self.end_each(round.ops, &RegisterOutcome::Busy),
+                    RoundTask::Rescan => queue.round_readers.append(&mut round.readers),
+                    RoundTask::PurgeTombstone(_) => {
+                        self.end_each(round.ops, &RegisterOutcome::Busy)
+                    }
                     _ => {
                         round.leave_epoch();
-                        line.round = Some(round);
+                        queue.round = Some(round);
                     }
                 }
             }
-            if !line.is_idle() {
-                self.lines.insert(id, line);
+            if !queue.is_idle() {
+                self.queues.insert(id, queue);
             }
         }
     }
 
     /// Continues everything that waits, under the configuration that is adopted now.
     fn restart_all(&mut self, step: StepContext<'_>) {
-        if !self.is_named() {
+        if !self.is_self_member() {
             return self.end_all();
         }
-        let ids: Vec<_> = self.lines.keys().cloned().collect();
+        let ids: Vec<_> = self.queues.keys().cloned().collect();
         for id in ids {
             if let Some(round) = self.take_round(&id) {
                 self.prepare(step, &id, round);
             }
-            self.again.insert(id);
+            self.runnable.insert(id);
         }
     }
 }

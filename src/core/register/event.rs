@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Carried, Declined, Register, RegisterMessage, ShardState, Value};
+use super::{Declined, Register, RegisterMessage, SalvagedValue, ShardState, Value};
 use crate::{
     group::table::Configuration,
-    home::{HomeEpoch, HomeStep, Standing, Tenure},
+    home::{HomeEpoch, Ownership, OwnershipChange, OwnershipState},
     machine::Ticket,
     model::{
         change::{Change, WriteRefusal},
@@ -31,7 +31,7 @@ pub enum RegisterEvent {
         /// The object.
         id: ObjectId,
         /// What is wanted.
-        order: RegisterOrder,
+        operation: RegisterOp,
         /// When the request is given up: what was begun then has an unknown outcome.
         deadline: MonotonicUs,
         /// The request that it belongs to.
@@ -43,7 +43,7 @@ pub enum RegisterEvent {
         op: OpId,
     },
     /// Another member says something.
-    Heard {
+    Received {
         /// Who.
         from: NodeId,
         /// What.
@@ -51,14 +51,14 @@ pub enum RegisterEvent {
         /// The request that it belongs to.
         trace: TraceContext,
     },
-    /// What an [`RegisterEffect::Keep`] names is durable. In the order of the tickets.
-    Kept {
+    /// What an [`RegisterEffect::Persist`] names is durable. In the order of the tickets.
+    Persisted {
         /// Its name.
         ticket: Ticket,
     },
-    /// The store has refused to keep what a [`RegisterEffect::Keep`] names. Nothing of it was done. It may come before the answers
+    /// The store has refused to keep what a [`RegisterEffect::Persist`] names. Nothing of it was done. It may come before the answers
     /// to earlier ones.
-    Refused {
+    PersistRefused {
         /// Its name.
         ticket: Ticket,
         /// Why, for people.
@@ -71,8 +71,8 @@ pub enum RegisterEvent {
         /// The chain, or its end.
         chain: Vec<Configuration>,
     },
-    /// An [`RegisterEffect::Adopt`] is durable.
-    Adopted {
+    /// An [`RegisterEffect::InstallConfiguration`] is durable.
+    ConfigurationInstalled {
         /// Its epoch.
         epoch: u64,
         /// In a joint configuration: the objects with an accepted ballot for which
@@ -81,13 +81,13 @@ pub enum RegisterEvent {
     },
     /// This node's start has something to forget, and takes part in an object only once enough of the others have taken note of
     /// it (rule 18). Said before anything else, and when there are more of them.
-    Noted {
+    BootAcknowledged {
         /// All who have taken note.
         nodes: BTreeSet<NodeId>,
     },
     /// What another member has answered so far does not count any more: it has another start, or is out of reach and its word about
     /// the starts of others has ended (rule 19). What comes next from it counts.
-    Overtaken {
+    ResponsesInvalidated {
         /// The member.
         node: NodeId,
     },
@@ -102,7 +102,7 @@ pub enum RegisterEvent {
 
 /// What is wanted of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RegisterOrder {
+pub enum RegisterOp {
     /// A safe write.
     Change(Change),
     /// A safe read (rule 8).
@@ -110,25 +110,25 @@ pub enum RegisterOrder {
     /// Keep the newer version (rule 12): a fast write on its way, or a copy from elsewhere.
     Merge(Value),
     /// The same with what an earlier group of this node had, unless that would lose a change of one side without a word: then
-    /// nothing changes, and [`RegisterOutcome::Parted`] says so (rule 12).
-    Carry(Box<Carried>),
+    /// nothing changes, and [`RegisterOutcome::Concurrent`] says so (rule 12).
+    Salvage(Box<SalvagedValue>),
     /// Make an expired object a tombstone; of anything else nothing changes (rule 10).
     Expire,
     /// Write a tombstone back until all replicas have it, and drop it (rule 10). Before that the caller has made sure that
     /// no older fast write is left anywhere (rule 12). Of anything else than a tombstone of this version nothing changes.
     /// [`Version::default`] clears what rounds have left of an object that there never was.
-    Clear(Version),
+    PurgeTombstone(Version),
     /// Write back what a quorum has, at every replica that can be reached: heals what lags behind.
     Repair,
-    /// A step towards another group, or from one. Ends as [`RegisterOutcome::Stands`], taken or not.
-    Home(HomeStep),
+    /// A step towards another group, or from one. Ends as [`RegisterOutcome::Ownership`], taken or not.
+    ChangeOwnership(OwnershipChange),
     /// A change or a merge, for which the object may be born here: this group becomes its home under a number that its holders have
     /// granted (home rule 5), unless it is the home already.
-    Born {
+    Create {
         /// The number.
         epoch: HomeEpoch,
         /// What is wanted.
-        order: Box<RegisterOrder>,
+        operation: Box<RegisterOp>,
     },
 }
 
@@ -149,25 +149,25 @@ pub enum RegisterOutcome {
     /// A merge, a repair, an expiry or a clearing is done, or was not needed.
     Done,
     /// How the register stands after a step of its home.
-    Stands(Box<Standing>),
+    Ownership(Box<OwnershipState>),
     /// It did not happen: the object does not live in this group, or not yet. This is how its register stands. That a number is used up is
-    /// final only if [`Stands`](Self::Stands) says it.
-    Elsewhere(Box<Tenure>),
+    /// final only if [`Ownership`](Self::Stands) says it.
+    NotHome(Box<Ownership>),
     /// It did not happen: both groups have changed the object that was carried along, and this is what is here.
-    Parted(Value),
+    Concurrent(Value),
     /// It may or may not have happened, and may still.
     Unknown,
     /// It did not happen: no replica has the value any more, and without it this cannot be done.
-    Lost,
+    Unrecoverable,
     /// It did not happen: the version of what was to be merged is from the future (rule 23).
-    Ahead {
+    FutureVersion {
         /// The version of what is there.
         here: Option<Version>,
     },
     /// It did not happen: no quorum of the replica set answered in time.
     NoQuorum {
         /// How many of the replica set answered.
-        answered: u32,
+        responded: u32,
         /// How many are needed.
         needed: u32,
     },
@@ -187,8 +187,8 @@ pub enum RegisterOutcome {
 /// What is to be done, in this order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RegisterEffect {
-    /// Make this durable, all of it or nothing, then say [`RegisterEvent::Kept`]. What it allows is said after that.
-    Keep {
+    /// Make this durable, all of it or nothing, then say [`RegisterEvent::Persisted`]. What it allows is said after that.
+    Persist {
         /// Its name.
         ticket: Ticket,
         /// The shard's state, if it has changed.
@@ -200,9 +200,9 @@ pub enum RegisterEffect {
         ends: Vec<(OpId, RegisterOutcome)>,
     },
     /// Adopt this configuration durably: keep `state`, and in a stable configuration delete with it, all or nothing, every
-    /// register that this node does not [`keep`](super::keeps) under it; then say [`RegisterEvent::Adopted`]. Before that nothing else is
+    /// register that this node does not [`keep`](super::keeps) under it; then say [`RegisterEvent::ConfigurationInstalled`]. Before that nothing else is
     /// kept, and all that was to be kept before is.
-    Adopt {
+    InstallConfiguration {
         /// The state to keep.
         state: ShardState,
     },
@@ -238,7 +238,7 @@ pub enum RegisterEffect {
 }
 
 /// What the step needs of the world: what is kept, and who can be reached.
-pub trait RegisterShelf {
+pub trait RegisterEnv {
     /// Reads a register as it was kept last. What does not read back of it is [`Value::Damaged`].
     ///
     /// # Errors
@@ -247,28 +247,30 @@ pub trait RegisterShelf {
 
     /// Says what this node's store does not take now ([`Declined::Objects`] or [`Declined::Writes`]), and why. `None` = it takes
     /// all. It may be wrong: the store decides when it is asked.
-    fn declines(&self) -> Option<(Declined, String)> {
+    fn store_refusal(&self) -> Option<(Declined, String)> {
         None
     }
 
     /// Tells whether a message can reach another member now. This only decides which kinds of rounds may begin.
-    fn reaches(&self, _: NodeId) -> bool {
+    fn is_reachable(&self, _: NodeId) -> bool {
         true
     }
 }
 
-impl RegisterOrder {
+impl RegisterOp {
     /// Tells whether the object may be another one afterwards for those who read it.
     pub fn may_change(&self) -> bool {
         match self {
             // What others keep of it for the network has the position of the time when it was published.
             Self::Change(change) => !change.is_move(),
-            Self::Merge(_) | Self::Carry(_) | Self::Expire | Self::Born { .. } => true,
-            Self::Home(step) => matches!(
+            Self::Merge(_) | Self::Salvage(_) | Self::Expire | Self::Create { .. } => true,
+            Self::ChangeOwnership(step) => matches!(
                 step,
-                HomeStep::Arrive { .. } | HomeStep::Adopt { .. } | HomeStep::Unseal { .. }
+                OwnershipChange::Arrive { .. }
+                    | OwnershipChange::Adopt { .. }
+                    | OwnershipChange::Unseal { .. }
             ),
-            Self::Read | Self::Clear(_) | Self::Repair => false,
+            Self::Read | Self::PurgeTombstone(_) | Self::Repair => false,
         }
     }
 }
@@ -276,6 +278,6 @@ impl RegisterOrder {
 impl RegisterOutcome {
     /// Tells whether an order that ended so may have changed the object.
     pub fn may_have_changed(&self) -> bool {
-        matches!(self, Self::Written { .. } | Self::Done | Self::Unknown | Self::Stands(_))
+        matches!(self, Self::Written { .. } | Self::Done | Self::Unknown | Self::Ownership(_))
     }
 }

@@ -9,18 +9,18 @@ use crate::model::{
 
 impl Value {
     /// Returns the version of the last change, moves included; `None` = there was none.
-    pub fn latest(&self) -> Option<Version> {
-        self.version().max(self.moved())
+    pub fn latest_version(&self) -> Option<Version> {
+        self.version().max(self.position_version())
     }
 
     /// Returns the version of the last move; `None` = there was none.
-    fn moved(&self) -> Option<Version> {
+    fn position_version(&self) -> Option<Version> {
         self.object().and_then(|object| object.position.as_ref()).map(|position| position.version)
     }
 
     /// Tells whether another value of the same object has changes that this one does not have, or lacks some.
     pub fn differs_from(&self, other: &Self) -> bool {
-        (self.rank(), self.moved()) != (other.rank(), other.moved())
+        (self.rank(), self.position_version()) != (other.rank(), other.position_version())
     }
 
     /// The order of the values of one object. What has expired is a tombstone of its own version: that one counts.
@@ -28,7 +28,7 @@ impl Value {
         let kind = match self {
             Self::Absent => 0,
             Self::Damaged(_) => 1,
-            Self::Lost(_) => 2,
+            Self::Unrecoverable(_) => 2,
             Self::Live(_) => 3,
             Self::Tombstone(_) => 4,
         };
@@ -37,7 +37,7 @@ impl Value {
 
     /// Joins two values of one object. A deletion ends the positions before it, and no move brings an object back.
     #[must_use]
-    pub fn joined(self, other: Self) -> Self {
+    pub fn merged(self, other: Self) -> Self {
         let (newer, older) = if other.rank() > self.rank() { (other, self) } else { (self, other) };
         let Self::Live(Object { id, position, .. }) = &newer else { return newer };
         let before = match older {
@@ -45,7 +45,7 @@ impl Value {
             Self::Tombstone(Tombstone { version }) => {
                 Some(Box::new(ObjectPosition::new(id, None, version)))
             }
-            Self::Absent | Self::Lost(_) | Self::Damaged(_) => None,
+            Self::Absent | Self::Unrecoverable(_) | Self::Damaged(_) => None,
         };
         if before.as_ref().map(|before| before.version)
             <= position.as_ref().map(|held| held.version)
@@ -82,7 +82,7 @@ mod tests {
             let version = Version { time, node: 1 };
             let seen = known.choose(rng).unwrap().clone();
             // Whoever deletes or moves an object has the newest of it: such a change is made by a round.
-            let all = known.iter().cloned().fold(Value::Absent, Value::joined);
+            let all = known.iter().cloned().fold(Value::Absent, Value::merged);
             let spot = |x| Some(Spot::of(Position { x, y: 0.0 }));
             let content = Content {
                 value: time.to_string().into(),
@@ -100,10 +100,10 @@ mod tests {
                 continue;
             }
             known.push(match change.apply(&id, seen.object(), UnixSecs(1), version) {
-                WriteDecision::Keep { object, created: true } if seen != Value::Absent => {
+                WriteDecision::Store { object, created: true } if seen != Value::Absent => {
                     Value::Live(object.begun_anew())
                 }
-                WriteDecision::Keep { object, .. } => Value::Live(object),
+                WriteDecision::Store { object, .. } => Value::Live(object),
                 WriteDecision::Remove => Value::Tombstone(Tombstone { version }),
             });
         }
@@ -111,18 +111,18 @@ mod tests {
     }
 
     #[test]
-    fn copies_become_one_in_any_order_and_grouping() {
+    fn merge_is_idempotent_commutative_and_associative() {
         for seed in 0..20_000 {
             let mut rng = SmallRng::seed_from_u64(seed);
             let known = copies(&mut rng);
             let mut draw = || known.choose(&mut rng).unwrap().clone();
             let (a, b, c) = (draw(), draw(), draw());
-            assert_eq!(a.clone().joined(a.clone()), a, "NOMAD_SEED={seed}: idempotent");
-            let ab = a.clone().joined(b.clone());
-            assert_eq!(ab, b.clone().joined(a.clone()), "NOMAD_SEED={seed}: commutative");
+            assert_eq!(a.clone().merged(a.clone()), a, "NOMAD_SEED={seed}: idempotent");
+            let ab = a.clone().merged(b.clone());
+            assert_eq!(ab, b.clone().merged(a.clone()), "NOMAD_SEED={seed}: commutative");
             assert_eq!(
-                ab.clone().joined(c.clone()),
-                a.clone().joined(b.clone().joined(c)),
+                ab.clone().merged(c.clone()),
+                a.clone().merged(b.clone().merged(c)),
                 "NOMAD_SEED={seed}: associative"
             );
             assert_eq!(ab.differs_from(&a), ab != a, "NOMAD_SEED={seed}");

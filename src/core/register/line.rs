@@ -3,16 +3,16 @@
 use std::collections::VecDeque;
 
 use super::{
-    Ballot, Body, Carried, OpId, Past, RegisterOutcome, Value, moving::Base, placement::Places,
-    placement::ReplicaSet,
+    Ballot, History, OpId, PaxosMessage, RegisterOutcome, SalvagedValue, Value, moving::Base,
+    placement::ReplicaMask, placement::ReplicaSet,
 };
 use crate::{
-    home::{HomeEpoch, HomeStep, Tenure},
+    home::{HomeEpoch, Ownership, OwnershipChange},
     model::{
         change::Change,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
-        trace::{RequestName, TraceContext},
+        trace::{IdempotencyKey, TraceContext},
     },
 };
 
@@ -23,9 +23,9 @@ pub(super) struct PendingOp {
     pub deadline: MonotonicUs,
     pub trace: TraceContext,
     /// Whether it may have taken effect: then its outcome is unknown when it is given up.
-    pub is_offered: bool,
+    pub is_proposed: bool,
     /// The number under which the object may be born here for it.
-    pub birth: Option<HomeEpoch>,
+    pub create_epoch: Option<HomeEpoch>,
 }
 
 /// What a round does to the value that it finds.
@@ -38,13 +38,13 @@ pub(super) enum RoundTask {
     /// Keeps the newer of the two.
     Merge(OpId, Value),
     /// The same with what an earlier group had, unless both have changed it.
-    Carry(OpId, Box<Carried>),
+    Salvage(OpId, Box<SalvagedValue>),
     /// Takes a step towards another group, or from one.
-    Home(OpId, Box<HomeStep>),
+    ChangeOwnership(OpId, Box<OwnershipChange>),
     /// Makes an expired object a tombstone.
     Expire,
     /// Nothing, at all replicas; then it is dropped.
-    Clear(Version),
+    PurgeTombstone(Version),
     /// Nothing, at all replicas that answer.
     Repair,
     /// Nothing, at a quorum of both sets.
@@ -55,7 +55,7 @@ impl RoundTask {
     /// Says how those end who have ordered it, once its round has found or made this value.
     pub fn outcome(&self, value: &Value) -> RegisterOutcome {
         match (self, value) {
-            (Self::Repair, Value::Lost(_)) => RegisterOutcome::Lost,
+            (Self::Repair, Value::Unrecoverable(_)) => RegisterOutcome::Unrecoverable,
             _ => RegisterOutcome::Done,
         }
     }
@@ -83,28 +83,28 @@ pub(super) struct Round {
     /// What the value of its second phase was made from, if that was accepted under a ballot.
     pub base: Option<Base>,
     /// The replicas that were not asked for their promise yet.
-    pub spared: Places,
+    pub skipped: ReplicaMask,
     /// The replicas that got all of a move since it was sent last (rule 24).
-    pub told_whole: Places,
+    pub sent_full_value: ReplicaMask,
     /// Every ballot under which an effect was offered (rule 6).
-    pub offers: Vec<OfferedValue>,
+    pub proposals: Vec<Proposal>,
     /// Whether the clocks of a quorum hold the value that it writes back alive (rule 21).
-    pub is_judged: bool,
+    pub is_expiry_checked: bool,
     /// Since when a quorum has answered. What is for all replicas waits for the others, for a while.
     pub quorum_since: Option<MonotonicUs>,
     /// How often it has begun.
     pub tries: u32,
     /// When it did so last.
-    pub begun: MonotonicUs,
+    pub started_at: MonotonicUs,
     /// How often its messages were sent again.
     pub resends: u32,
     /// When that is due, or the next beginning.
     pub due: MonotonicUs,
     /// The time that it is waited for.
-    pub timed: Option<MonotonicUs>,
+    pub timer_at: Option<MonotonicUs>,
     pub trace: TraceContext,
     /// Why the last replica has declined something.
-    pub declined_for: String,
+    pub decline_reason: String,
 }
 
 /// Where a round stands.
@@ -118,49 +118,49 @@ pub(super) enum RoundPhase {
     /// The second one.
     Accept {
         value: Value,
-        past: Past,
+        history: History,
         results: Vec<(OpId, RegisterOutcome)>,
-        accepted: Places,
-        refused: Places,
+        accepted: ReplicaMask,
+        refused: ReplicaMask,
         /// Those that will never accept it: their stores do not take it.
-        declined: Places,
+        declined: ReplicaMask,
     },
 }
 
 /// What the first phase has found.
 #[derive(Debug, Default)]
 pub(super) struct PrepareTally {
-    pub promised: Places,
-    pub refused: Places,
+    pub promised: ReplicaMask,
+    pub refused: ReplicaMask,
     /// Those whose stores do not take the promise, an object, or anything.
-    pub declined: Places,
-    pub no_objects: Places,
-    pub no_writes: Places,
+    pub declined: ReplicaMask,
+    pub no_objects: ReplicaMask,
+    pub no_writes: ReplicaMask,
     /// The highest ballot that was accepted, its value, and what led to that: of what reads back.
-    pub highest: (Ballot, Value, Past),
+    pub highest: (Ballot, Value, History),
     /// The replicas whose copies do not read back, each with the ballot under which it has accepted at most.
     pub damaged: Vec<(u32, Ballot)>,
     /// The highest of these, its version, and what led to it.
-    pub lost: (Ballot, Version, Past),
+    pub highest_damaged: (Ballot, Version, History),
     pub floor: Ballot,
     /// Whether all have reported that one.
     pub is_mixed: bool,
     /// What the clocks showed of those that have promised, this node's own included, and the latest of the others.
     pub earliest: Option<UnixMs>,
-    pub latest_elsewhere: Option<UnixMs>,
+    pub latest_remote: Option<UnixMs>,
     /// Promises with values from the future (rule 23). They do not count, unless there is no quorum without them: so many clocks are
     /// not wrong.
-    pub aside: Vec<Promised>,
+    pub deferred: Vec<PromiseReport>,
     pub counts_all: bool,
 }
 
 /// What one replica has promised, and reported with it.
 #[derive(Debug)]
-pub(super) struct Promised {
-    pub place: u32,
-    pub is_here: bool,
+pub(super) struct PromiseReport {
+    pub index: u32,
+    pub is_local: bool,
     /// What it had accepted.
-    pub accepted: (Ballot, Value, Past),
+    pub accepted: (Ballot, Value, History),
     pub floor: Ballot,
     /// What its clock showed.
     pub now: UnixMs,
@@ -168,18 +168,18 @@ pub(super) struct Promised {
 
 /// A value that was offered under a ballot, by what it means for those who wait.
 #[derive(Debug, Clone)]
-pub(super) struct OfferedValue {
+pub(super) struct Proposal {
     pub ballot: Ballot,
     pub results: Vec<(OpId, RegisterOutcome)>,
 }
 
 /// What a replica has accepted, as it says to a read.
 #[derive(Debug, Clone)]
-pub(super) enum ReadAnswer {
+pub(super) enum ReadResponse {
     /// A value.
     Here(Value),
     /// What the register remembers of an object that does not live in this group.
-    Away(Tenure),
+    NotHome(Ownership),
 }
 
 /// A read that asks a quorum (rule 8).
@@ -189,10 +189,10 @@ pub(super) struct Query {
     pub readers: Vec<OpId>,
     pub set: ReplicaSet,
     /// The replicas that were not asked yet.
-    pub spared: Places,
-    pub answered: Places,
+    pub skipped: ReplicaMask,
+    pub responded: ReplicaMask,
     /// The answers, by their ballots.
-    pub answers: Vec<(Ballot, ReadAnswer, Places)>,
+    pub responses: Vec<(Ballot, ReadResponse, ReplicaMask)>,
     pub resends: u32,
     pub due: MonotonicUs,
     pub trace: TraceContext,
@@ -202,20 +202,20 @@ pub(super) struct Query {
 #[derive(Debug, Default)]
 pub(super) struct ObjectQueue {
     pub round: Option<Box<Round>>,
-    pub queue: VecDeque<QueuedTask>,
+    pub tasks: VecDeque<QueuedTask>,
     pub query: Option<Query>,
     /// Reads that came after the running query had begun: the next one answers them.
     pub readers: Vec<OpId>,
     /// Reads for which no quorum agreed: the next round answers them.
-    pub beyond: Vec<OpId>,
+    pub round_readers: Vec<OpId>,
     /// How often the rounds of these reads have met others.
-    pub met: u32,
+    pub read_conflicts: u32,
 }
 
 impl PendingOp {
     /// Returns the name that the client gave the request.
-    pub fn name(&self) -> Option<RequestName> {
-        self.trace.name
+    pub fn idempotency_key(&self) -> Option<IdempotencyKey> {
+        self.trace.idempotency_key
     }
 }
 
@@ -223,10 +223,10 @@ impl ObjectQueue {
     /// Tells whether nothing waits.
     pub fn is_idle(&self) -> bool {
         self.round.is_none()
-            && self.queue.is_empty()
+            && self.tasks.is_empty()
             && self.query.is_none()
             && self.readers.is_empty()
-            && self.beyond.is_empty()
+            && self.round_readers.is_empty()
     }
 
     /// Takes the next task, and with a change those that follow it, within limits.
@@ -235,7 +235,7 @@ impl ObjectQueue {
         count_max: usize,
         bytes_max: usize,
     ) -> Option<(RoundTask, Vec<OpId>)> {
-        let QueuedTask { op, mut task } = self.queue.pop_front()?;
+        let QueuedTask { op, mut task } = self.tasks.pop_front()?;
         if let RoundTask::Changes(changes) = &mut task {
             self.add_changes(changes, count_max, bytes_max);
             return Some((task, Vec::new()));
@@ -251,20 +251,20 @@ impl ObjectQueue {
         bytes_max: usize,
     ) {
         let mut bytes: usize = changes.iter().map(|(_, change)| change.value_bytes()).sum();
-        while let Some(QueuedTask { task: RoundTask::Changes(next), .. }) = self.queue.front_mut() {
+        while let Some(QueuedTask { task: RoundTask::Changes(next), .. }) = self.tasks.front_mut() {
             let more: usize = next.iter().map(|(_, change)| change.value_bytes()).sum();
             if changes.len() + next.len() > count_max || bytes + more > bytes_max {
                 return;
             }
             bytes += more;
             changes.append(next);
-            self.queue.pop_front();
+            self.tasks.pop_front();
         }
     }
 
     /// Forgets a request that has ended.
     pub fn forget(&mut self, op: OpId) {
-        self.queue.retain_mut(|waiting| match &mut waiting.task {
+        self.tasks.retain_mut(|waiting| match &mut waiting.task {
             RoundTask::Changes(changes) => {
                 changes.retain(|(held, _)| *held != op);
                 !changes.is_empty()
@@ -272,7 +272,7 @@ impl ObjectQueue {
             _ => waiting.op != Some(op),
         });
         self.readers.retain(|held| *held != op);
-        self.beyond.retain(|held| *held != op);
+        self.round_readers.retain(|held| *held != op);
         if let Some(query) = &mut self.query {
             query.readers.retain(|held| *held != op);
         }
@@ -293,25 +293,25 @@ impl Round {
             set,
             phase: RoundPhase::Parked,
             base: None,
-            spared: Places::default(),
-            told_whole: Places::default(),
-            offers: Vec::new(),
-            is_judged: false,
+            skipped: ReplicaMask::default(),
+            sent_full_value: ReplicaMask::default(),
+            proposals: Vec::new(),
+            is_expiry_checked: false,
             quorum_since: None,
             tries: 0,
-            begun: MonotonicUs(0),
+            started_at: MonotonicUs(0),
             resends: 0,
             due: MonotonicUs(0),
-            timed: None,
+            timer_at: None,
             trace: TraceContext::default(),
-            declined_for: String::new(),
+            decline_reason: String::new(),
         }
     }
 
     /// Returns what its first phase asks.
-    pub fn question(&self, id: &ObjectId) -> Body {
+    pub fn prepare_request(&self, id: &ObjectId) -> PaxosMessage {
         let held = self.base.as_ref().map_or(Ballot::NONE, |base| base.ballot);
-        Body::Prepare { id: id.clone(), ballot: self.ballot, held }
+        PaxosMessage::Prepare { id: id.clone(), ballot: self.ballot, held }
     }
 
     /// Stops it until it begins again. What was offered stays in mind.
@@ -323,20 +323,20 @@ impl Round {
     /// Stops it for this epoch. It begins again in the next one.
     pub fn leave_epoch(&mut self) {
         self.park();
-        self.timed = None;
+        self.timer_at = None;
         self.quorum_since = None;
     }
 
     /// Adds its effect to the past of its value.
-    pub fn mark(&self, past: &mut Past) {
+    pub fn record_effect(&self, history: &mut History) {
         if matches!(self.task, RoundTask::Changes(_)) {
-            past.add(self.ballot);
+            history.add(self.ballot);
         }
     }
 
     /// Tells whether it is for all replicas rather than for a quorum.
-    pub fn is_for_all(&self) -> bool {
-        matches!(self.task, RoundTask::Clear(_) | RoundTask::Repair)
+    pub fn needs_all_replicas(&self) -> bool {
+        matches!(self.task, RoundTask::PurgeTombstone(_) | RoundTask::Repair)
     }
 
     /// Tells whether anybody still waits for it.
@@ -357,9 +357,9 @@ impl Round {
     }
 
     /// Returns the places that have answered, and those that have refused.
-    pub fn answers(&self) -> (Places, Places) {
+    pub fn responses(&self) -> (ReplicaMask, ReplicaMask) {
         match &self.phase {
-            RoundPhase::Parked => (Places::default(), Places::default()),
+            RoundPhase::Parked => (ReplicaMask::default(), ReplicaMask::default()),
             RoundPhase::Prepare(found) => (found.promised, found.refused),
             RoundPhase::Accept { accepted, refused, .. } => (*accepted, *refused),
         }
@@ -368,65 +368,68 @@ impl Round {
 
 impl PrepareTally {
     /// Returns the replicas that are known to have nothing newer than what was found.
-    fn seen(&self) -> Places {
+    fn seen(&self) -> ReplicaMask {
         let is_newer = |(_, accepted): &&(u32, Ballot)| *accepted > self.highest.0;
         let newer = self.damaged.iter().filter(is_newer);
-        let newer = newer.fold(Places::default(), |places, (place, _)| places.with(*place));
+        let newer = newer.fold(ReplicaMask::default(), |mask, (index, _)| mask.with(*index));
         self.promised.without(newer)
     }
 
     /// Tells whether something may have been decided that is newer than what was found: it was on copies that do not read back, and
     /// on replicas that have not answered (rule 13). `epoch` is that of the round.
-    pub fn is_short(&self, set: &ReplicaSet, epoch: u64) -> bool {
+    pub fn may_miss_decided(&self, set: &ReplicaSet, epoch: u64) -> bool {
         let (highest, ..) = &self.highest;
         let is_recent = *highest != Ballot::NONE && highest.epoch == epoch;
-        !self.damaged.is_empty() && set.decided_without(self.seen(), is_recent)
+        !self.damaged.is_empty() && set.may_have_decided_without(self.seen(), is_recent)
     }
 
     /// Tells whether the first phase has heard enough. Once all have answered, nobody is left to wait for.
-    pub fn is_enough(&self, set: &ReplicaSet, epoch: u64, damage_counts: bool) -> bool {
-        set.sees(self.promised)
-            && (damage_counts || !self.is_short(set, epoch) || set.has_all(self.promised))
+    pub fn has_quorum(&self, set: &ReplicaSet, epoch: u64, damage_counts: bool) -> bool {
+        set.is_read_quorum(self.promised)
+            && (damage_counts || !self.may_miss_decided(set, epoch) || set.has_all(self.promised))
     }
 
     /// Returns the places whose stores would not take a value.
-    pub fn unwilling(&self, value: &Value) -> Places {
+    pub fn unwritable(&self, value: &Value) -> ReplicaMask {
         match value {
-            Value::Live(_) => self.no_objects.or(self.no_writes),
+            Value::Live(_) => self.no_objects.union(self.no_writes),
             _ => self.no_writes,
         }
     }
 
     /// Tells whether a replica's report is here.
-    pub fn has(&self, place: u32) -> bool {
-        self.promised.has(place) || self.aside.iter().any(|promised| promised.place == place)
+    pub fn has(&self, index: u32) -> bool {
+        self.promised.contains(index)
+            || self.deferred.iter().any(|promised| promised.index == index)
     }
 
     /// Puts a report from the future aside, or takes it with all others if there is no quorum without them.
-    pub fn set_aside(&mut self, promised: Promised, set: &ReplicaSet) {
-        self.aside.push(promised);
-        let places = self.aside.iter();
-        let aside = places.fold(Places::default(), |places, promised| places.with(promised.place));
-        self.counts_all |= !set.sees(set.all().without(aside));
+    pub fn defer(&mut self, promised: PromiseReport, set: &ReplicaSet) {
+        self.deferred.push(promised);
+        let mask = self.deferred.iter();
+        let deferred =
+            mask.fold(ReplicaMask::default(), |mask, promised| mask.with(promised.index));
+        self.counts_all |= !set.is_read_quorum(set.all().without(deferred));
         if self.counts_all {
-            std::mem::take(&mut self.aside).into_iter().for_each(|promised| self.add(promised));
+            std::mem::take(&mut self.deferred).into_iter().for_each(|promised| self.add(promised));
         }
     }
 
     /// Takes one replica's report.
-    pub fn add(&mut self, promised: Promised) {
-        let Promised { place, is_here, accepted: (accepted, value, past), floor, now } = promised;
+    pub fn add(&mut self, promised: PromiseReport) {
+        let PromiseReport { index, is_local, accepted: (accepted, value, history), floor, now } =
+            promised;
         self.earliest = Some(self.earliest.map_or(now, |earliest| earliest.min(now)));
-        self.latest_elsewhere = self.latest_elsewhere.max((!is_here).then_some(now));
-        let is_first = self.promised == Places::default();
-        self.promised = self.promised.with(place);
+        self.latest_remote = self.latest_remote.max((!is_local).then_some(now));
+        let is_first = self.promised == ReplicaMask::default();
+        self.promised = self.promised.with(index);
         self.floor = self.floor.max(floor);
         if let Value::Damaged(version) = value {
             // Whatever the round finds is written back to it.
             self.is_mixed = true;
-            self.damaged.push((place, accepted));
-            if accepted > self.lost.0 {
-                self.lost = (accepted, version, past);
+            self.damaged.push((index, accepted));
+            if accepted > self.highest_damaged.0 {
+                self.highest_damaged = (accepted, version, history);
             }
             return;
         }
@@ -434,7 +437,7 @@ impl PrepareTally {
             self.is_mixed = true;
         }
         if accepted > self.highest.0 {
-            self.highest = (accepted, value, past);
+            self.highest = (accepted, value, history);
         }
     }
 }

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use super::{Ballot, MoveStep, Past, Value};
+use super::{Ballot, History, PositionDelta, Value};
 use crate::{
-    home::Tenure,
+    home::Ownership,
     model::{object::ObjectId, time::UnixMs},
 };
 
@@ -14,7 +14,7 @@ pub(super) const COUNTER_MAX: u64 = 1 << 62;
 /// Times of versions reach from 0 to below this one, which lies some thousand years ahead.
 pub(super) const VERSION_TIME_MAX: u64 = 1 << 63;
 
-/// The most bytes of the reason of a [`Body::Declined`].
+/// The most bytes of the reason of a [`PaxosMessage::Declined`].
 pub(super) const REASON_BYTES_MAX: usize = 512;
 
 /// A message from one member to another. Who sent it is proved by the link.
@@ -25,12 +25,12 @@ pub struct RegisterMessage {
     /// The epoch that the sender has adopted.
     pub epoch: u64,
     /// What it says.
-    pub body: Body,
+    pub body: PaxosMessage,
 }
 
 /// What a message says.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
-pub enum Body {
+pub enum PaxosMessage {
     /// Phase 1: asks for a promise.
     Prepare {
         /// The object.
@@ -51,7 +51,7 @@ pub enum Body {
         /// What was accepted.
         value: Value,
         /// What led to it.
-        past: Past,
+        history: History,
         /// What an unknown object counts as promised at the sender.
         floor: Ballot,
         /// What the sender's clock shows (rules 21 and 23).
@@ -66,7 +66,7 @@ pub enum Body {
         /// The value.
         value: Value,
         /// What led to it.
-        past: Past,
+        history: History,
     },
     /// It is accepted.
     Accepted {
@@ -122,7 +122,7 @@ pub enum Body {
     },
     /// The answer to a question about an object that does not live in this group. A member that does not know this kind of message
     /// drops it.
-    Away {
+    NotHome {
         /// The object.
         id: ObjectId,
         /// The question.
@@ -130,7 +130,7 @@ pub enum Body {
         /// The ballot of what is known of it.
         accepted: Ballot,
         /// How the register stands.
-        tenure: Tenure,
+        ownership: Ownership,
     },
     /// Phase 2 of a move: asks to accept what was accepted under another ballot, with a new position (rule 24).
     Move {
@@ -141,17 +141,17 @@ pub enum Body {
         /// The ballot of what it builds on.
         base: Ballot,
         /// What changes.
-        step: MoveStep,
+        step: PositionDelta,
     },
     /// The sender has not accepted what a move builds on: it needs all of it.
-    Baseless {
+    MissingBase {
         /// The object.
         id: ObjectId,
         /// The round.
         ballot: Ballot,
     },
     /// A promise of who has accepted the same as the one that asks (rule 24).
-    Alike {
+    PromiseSameValue {
         /// The object.
         id: ObjectId,
         /// The round.
@@ -176,7 +176,7 @@ pub enum Declined {
     Value,
 }
 
-impl Body {
+impl PaxosMessage {
     /// Returns the object that it is about.
     pub fn object(&self) -> &ObjectId {
         match self {
@@ -189,10 +189,10 @@ impl Body {
             | Self::Reading { id, .. }
             | Self::Drop { id, .. }
             | Self::Declined { id, .. }
-            | Self::Away { id, .. }
+            | Self::NotHome { id, .. }
             | Self::Move { id, .. }
-            | Self::Baseless { id, .. }
-            | Self::Alike { id, .. } => id,
+            | Self::MissingBase { id, .. }
+            | Self::PromiseSameValue { id, .. } => id,
         }
     }
 
@@ -213,7 +213,7 @@ impl Body {
     /// Tells whether the value that it carries is the one that was written, as far as its checksum says.
     pub(super) fn is_intact(&self) -> bool {
         match self {
-            Self::Move { id, step, .. } => step.is_sound_for(id),
+            Self::Move { id, step, .. } => step.is_valid_for(id),
             _ => !matches!(self.value(), Some(Value::Live(object)) if !object.is_intact()),
         }
     }
@@ -232,8 +232,8 @@ impl Body {
 
 impl Value {
     /// Tells whether this can be the value of an object.
-    pub(super) fn is_sound_for(&self, id: &ObjectId) -> bool {
+    pub(super) fn is_valid_for(&self, id: &ObjectId) -> bool {
         let is_its_own = !matches!(self, Self::Live(object) if object.id != *id);
-        is_its_own && self.latest().is_none_or(|version| version.time < VERSION_TIME_MAX)
+        is_its_own && self.latest_version().is_none_or(|version| version.time < VERSION_TIME_MAX)
     }
 }

@@ -7,9 +7,9 @@
 //! Where to look: `acceptor` answers the rounds of all members, `proposer` runs the rounds of this node, `evaluation` applies an
 //! order to a value, `past` tells an overtaken write whether it was decided, `ancestry` whether two groups have both changed an
 //! object, `promises` knows what is promised without a disk
-//! write, `homes` whether the object lives in this group, `reading` asks a quorum, `adoption` follows the group's configurations, `rescan` takes objects from one to the next,
+//! write, `homes` whether the object lives in this group, `reading` asks a quorum, `reconfiguration` follows the group's configurations, `rescan` takes objects from one to the next,
 //! `joining` makes one of two copies, `moving` sends moves without their values,
-//! `keeping` holds back what is not durable yet, `declining` is about stores that are full or fail, `admission` about members that
+//! `pending_writes` holds back what is not durable yet, `declining` is about stores that are full or fail, `boot_acks` about members that
 //! were started anew.
 //!
 #![doc = include_str!("protocol.md")]
@@ -45,21 +45,20 @@ pub mod status;
 #[cfg(test)]
 mod test_status;
 
-pub(crate) use ancestry::CarriedEnd;
-pub use ancestry::{Ancestry, Carried};
+pub(crate) use ancestry::SalvageOutcome;
+pub use ancestry::{GroupVersionVector, SalvagedValue};
 pub use ballot::Ballot;
-pub use event::{
-    OpId, RegisterEffect, RegisterEvent, RegisterOrder, RegisterOutcome, RegisterShelf,
-};
-pub use message::{Body, Declined, RegisterMessage};
-pub use moving::MoveStep;
-pub use options::{Home, RegisterFaults, RegisterOptions};
-pub use past::{Named, Past};
+pub use event::{OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome};
+pub use message::{Declined, PaxosMessage, RegisterMessage};
+pub use moving::PositionDelta;
+pub use options::{RegisterFaults, RegisterOptions, ShardOwner};
+pub use past::{History, IdempotencyRecord};
 pub use placement::{
-    Places, RegisterFate, ReplicaSet, fate, in_turn, is_forced, is_rescanned, keeps, replicas,
+    RegisterFate, ReplicaMask, ReplicaSet, fate, is_forced, is_replica, is_rescanned, replicas,
+    rescan_order,
 };
 pub use state::{Register, ShardState, Tombstone, Value};
-pub use status::ShardCounts;
+pub use status::ShardStats;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -69,13 +68,13 @@ use crate::{
     machine::{Now, Ticket},
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
 };
-use admission::{Lease, StartNotes};
-use adoption::Adoption;
-use keeping::Keeping;
+use admission::{BootAcks, Lease};
+use adoption::Reconfiguration;
+use keeping::PendingWrites;
 use line::{ObjectQueue, PendingOp};
-use numbers::Numbers;
+use numbers::ReservedCounters;
 use promises::Promises;
-use ready::ReadyObjects;
+use ready::PreparedCache;
 use rescan::ShardRescan;
 
 /// Into how many shards a node divides its registers. Each has a worker of its own. On disk and for ever.
@@ -89,39 +88,39 @@ pub fn shard_of(id: &ObjectId) -> u8 {
 /// The registers of one shard at one node: its proposer and its acceptor.
 #[derive(Debug)]
 pub struct Registers {
-    home: Home,
+    owner: ShardOwner,
     options: RegisterOptions,
     /// What was handed over to be kept last; `None` = no configuration has been adopted.
     state: Option<ShardState>,
     /// Whether `state` has to be kept with what this step writes.
-    is_state_news: bool,
+    is_state_dirty: bool,
     /// Whether the store has refused `state`: it is kept with the next write, or when something depends on it.
-    is_state_owed: bool,
-    numbers: Numbers,
+    is_state_refused: bool,
+    counters: ReservedCounters,
     promises: Promises,
-    keeping: Keeping,
-    adoption: Adoption,
-    admission: StartNotes,
+    pending_writes: PendingWrites,
+    reconfiguration: Reconfiguration,
+    boot_acks: BootAcks,
     lease: Lease,
     rescan: Option<ShardRescan>,
-    lines: BTreeMap<ObjectId, ObjectQueue>,
+    queues: BTreeMap<ObjectId, ObjectQueue>,
     /// The running requests, and the object of each.
-    waiters: BTreeMap<OpId, PendingOp>,
+    pending_ops: BTreeMap<OpId, PendingOp>,
     timers: BTreeSet<(MonotonicUs, Timer)>,
-    ready: ReadyObjects,
+    prepared: PreparedCache,
     /// The members whose stores did not take something, and until when that is remembered.
-    unwilling: BTreeMap<NodeId, MonotonicUs>,
-    prompt_to_read: prompt::PromptMembers,
-    prompt_to_promise: prompt::PromptMembers,
-    counts: ShardCounts,
+    unwritable: BTreeMap<NodeId, MonotonicUs>,
+    thrifty_reads: prompt::ThriftyQuorum,
+    thrifty_prepares: prompt::ThriftyQuorum,
+    counts: ShardStats,
     /// The random numbers of this step.
     entropy: u64,
     /// What the local replica answers to this node's own rounds, in this step.
-    local: VecDeque<Body>,
+    local_responses: VecDeque<PaxosMessage>,
     /// Some objects that the store has nothing of. Nobody else writes there.
     unknown: BTreeSet<ObjectId>,
     /// The objects for which something may begin, in this step.
-    again: BTreeSet<ObjectId>,
+    runnable: BTreeSet<ObjectId>,
     out: Vec<RegisterEffect>,
 }
 
@@ -140,5 +139,5 @@ enum Timer {
 #[derive(Clone, Copy)]
 struct StepContext<'a> {
     now: Now,
-    shelf: &'a dyn RegisterShelf,
+    env: &'a dyn RegisterEnv,
 }

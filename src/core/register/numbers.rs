@@ -9,12 +9,12 @@ use crate::model::{
 };
 
 /// How many counters are reserved at a time.
-const COUNTERS: u64 = 1 << 20;
+const COUNTER_BLOCK: u64 = 1 << 20;
 /// How many versions: those of about half a second. After a restart versions run ahead of the clock by no more.
-const VERSION_TIMES: u64 = 512 << 16;
+const VERSION_TIME_BLOCK: u64 = 512 << 16;
 
 #[derive(Debug)]
-pub(super) struct Numbers {
+pub(super) struct ReservedCounters {
     /// The counter used last.
     counter: u64,
     clock: HybridClock,
@@ -23,7 +23,7 @@ pub(super) struct Numbers {
     version_limit: u64,
 }
 
-impl Numbers {
+impl ReservedCounters {
     pub fn new(
         tag: u64,
         state: Option<&ShardState>,
@@ -47,18 +47,18 @@ impl Numbers {
     }
 
     /// Records a counter that another node has used: the next one here is greater.
-    pub fn pass_counter(&mut self, counter: u64) {
+    pub fn observe_counter(&mut self, counter: u64) {
         self.counter = self.counter.max(counter);
     }
 
     /// Gives a version above `current`. Its time is even: the outbox, which has a clock of its own, gives odd ones.
-    pub fn version(&mut self, now: UnixMs, current: Option<Version>, skew: Skew) -> Version {
+    pub fn next_version(&mut self, now: UnixMs, current: Option<Version>, skew: Skew) -> Version {
         self.clock.tick_above(now, current, skew)
     }
 
     /// The clock is known to be right: forgets how far a wrong one was ahead.
-    pub fn set_right(&mut self, now: UnixMs, skew: Skew) {
-        self.clock.set_right(now, skew);
+    pub fn correct_clock(&mut self, now: UnixMs, skew: Skew) {
+        self.clock.correct_drift(now, skew);
     }
 
     /// Returns a version that no version is above which was given here.
@@ -69,21 +69,21 @@ impl Numbers {
     /// Reserves what has been used, and some more, in `state`. Returns whether that has changed, and whether what was used last
     /// may leave only once it is durable.
     pub fn reserve(&self, state: &mut ShardState) -> (bool, bool) {
-        let mut is_news = false;
-        if self.counter + COUNTERS / 2 >= state.counter_limit {
-            state.counter_limit = self.counter + COUNTERS;
-            is_news = true;
+        let mut is_changed = false;
+        if self.counter + COUNTER_BLOCK / 2 >= state.counter_limit {
+            state.counter_limit = self.counter + COUNTER_BLOCK;
+            is_changed = true;
         }
         let time = self.clock.last().time;
-        if time.saturating_add(VERSION_TIMES / 2) >= state.version_limit {
-            state.version_limit = time.saturating_add(VERSION_TIMES);
-            is_news = true;
+        if time.saturating_add(VERSION_TIME_BLOCK / 2) >= state.version_limit {
+            state.version_limit = time.saturating_add(VERSION_TIME_BLOCK);
+            is_changed = true;
         }
-        (is_news, self.counter >= self.counter_limit || time >= self.version_limit)
+        (is_changed, self.counter >= self.counter_limit || time >= self.version_limit)
     }
 
     /// Takes note of limits that have become durable.
-    pub fn kept(&mut self, (counter_limit, version_limit): (u64, u64)) {
+    pub fn on_persisted(&mut self, (counter_limit, version_limit): (u64, u64)) {
         self.counter_limit = self.counter_limit.max(counter_limit);
         self.version_limit = self.version_limit.max(version_limit);
     }

@@ -4,20 +4,20 @@ use crate::model::node_id::NodeId;
 
 /// Whose registers they are.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Home {
+pub struct ShardOwner {
     /// This node.
     pub node: NodeId,
     /// The group that it is a member of.
     pub group: String,
     /// The claim under which it is.
-    pub claim: u64,
+    pub incarnation: u64,
 }
 
 /// The limits and the pace of one shard. Times are microseconds.
 #[derive(Debug, Clone)]
 pub struct RegisterOptions {
     /// The most requests of this node at a time; more are refused as busy.
-    pub in_hand_max: usize,
+    pub in_flight_max: usize,
     /// The most requests that wait for their turn on one object; more are refused as busy.
     pub queue_max: usize,
     /// The most changes of one object that are decided in one round.
@@ -26,32 +26,32 @@ pub struct RegisterOptions {
     pub batch_bytes_max: usize,
     /// The most objects with something that is not durable yet; requests of other nodes beyond that are dropped, and come
     /// again.
-    pub unkept_max: usize,
+    pub dirty_max: usize,
     /// The most bytes of values that are not durable yet, as above.
-    pub unkept_bytes_max: usize,
+    pub dirty_bytes_max: usize,
     /// The most objects whose next round needs no first phase (rule 11).
-    pub ready_max: usize,
+    pub prepared_max: usize,
     /// The most bytes of their values.
-    pub ready_bytes_max: usize,
+    pub prepared_bytes_max: usize,
     /// The most objects that are rescanned at a time.
     pub rescans_max: usize,
     /// The most messages that wait while a configuration is adopted; more are dropped, and come again.
-    pub held_max: usize,
+    pub buffered_max: usize,
     /// The most bytes of values in them.
-    pub held_bytes_max: usize,
+    pub buffered_bytes_max: usize,
     /// After how long a message without an answer is sent again for the first time.
     pub resend_us: u64,
     /// The longest time between two times of sending.
     pub resend_max_us: u64,
     /// How long a read waits for the last replicas when a quorum has answered and does not agree, and a read or a create for those that it has asked
     /// first before it asks the others.
-    pub patience_us: u64,
+    pub hedge_delay_us: u64,
     /// How long what is for all replicas, such as a repair, waits for the last ones when a quorum has it.
-    pub straggle_us: u64,
+    pub straggler_timeout_us: u64,
     /// The mean wait before a round that met another one begins again, the first time.
-    pub back_off_us: u64,
+    pub backoff_us: u64,
     /// The longest such wait.
-    pub back_off_max_us: u64,
+    pub backoff_max_us: u64,
     /// Mistakes put in on purpose.
     #[cfg(test)]
     pub faults: RegisterFaults,
@@ -61,23 +61,23 @@ impl Default for RegisterOptions {
     fn default() -> Self {
         const MIB: usize = 1 << 20;
         Self {
-            in_hand_max: 16_384,
+            in_flight_max: 16_384,
             queue_max: 1_024,
             batch_max: 128,
             batch_bytes_max: 4 * MIB,
-            unkept_max: 16_384,
-            unkept_bytes_max: 64 * MIB,
-            ready_max: 4_096,
-            ready_bytes_max: 16 * MIB,
+            dirty_max: 16_384,
+            dirty_bytes_max: 64 * MIB,
+            prepared_max: 4_096,
+            prepared_bytes_max: 16 * MIB,
             rescans_max: 64,
-            held_max: 256,
-            held_bytes_max: 8 * MIB,
+            buffered_max: 256,
+            buffered_bytes_max: 8 * MIB,
             resend_us: 200_000,
             resend_max_us: 1_000_000,
-            patience_us: 10_000,
-            straggle_us: 2_000_000,
-            back_off_us: 2_000,
-            back_off_max_us: 1_000_000,
+            hedge_delay_us: 10_000,
+            straggler_timeout_us: 2_000_000,
+            backoff_us: 2_000,
+            backoff_max_us: 1_000_000,
             #[cfg(test)]
             faults: RegisterFaults::NONE,
         }
@@ -125,17 +125,17 @@ pub struct RegisterFaults {
     /// Rule 6: a change is evaluated again after its second phase began.
     pub evaluate_again: bool,
     /// Rule 6: ballots under which a value was offered are forgotten once it seems that none was taken.
-    pub forget_offers: bool,
+    pub forget_proposals: bool,
     /// Rule 6: where nothing is, nothing was in earlier epochs either.
-    pub offers_of_any_epoch: bool,
+    pub proposals_of_any_epoch: bool,
     /// Rule 6: what a value does not remember is taken for never done.
-    pub past_without_end: bool,
+    pub history_assumed_complete: bool,
     /// Rule 6: the past of a value that others have written is not passed on.
-    pub past_is_lost: bool,
+    pub history_is_lost: bool,
     /// Rule 7: a refusal is not confirmed.
     pub unconfirmed_refusal: bool,
     /// Rule 7: the shortcut of a refusal is taken although an own value may be on its way.
-    pub refuse_with_offers: bool,
+    pub refuse_with_proposals: bool,
     /// Rule 8: a read returns the highest of a quorum's answers.
     pub read_highest: bool,
     /// Rule 9: there is no rescan.
@@ -161,15 +161,15 @@ pub struct RegisterFaults {
     /// Rule 13: what a replica says whose copy does not read back counts as any other answer.
     pub damage_counts: bool,
     /// Rule 14: of an object that has lost its old majority, a majority of the new set is heard.
-    pub forced_hears_majority: bool,
+    pub forced_needs_only_majority: bool,
     /// Rule 14: a member takes part for ever.
     pub lease_has_no_end: bool,
     /// Rule 18: a new start takes part at once.
-    pub admitted_at_once: bool,
+    pub eligible_at_once: bool,
     /// Rule 18: it does so once a majority of the replicas knows of it, the node itself included.
-    pub admitted_by_majority: bool,
+    pub eligible_by_majority: bool,
     /// Rule 21: the proposer's clock alone ends an object.
-    pub own_clock_ends: bool,
+    pub local_clock_expires: bool,
     /// Rule 22: any clock sets deadlines.
     pub any_deadline: bool,
     /// Rule 23: versions from the future are taken.
@@ -177,7 +177,7 @@ pub struct RegisterFaults {
     /// Rule 24: a move is applied to whatever was accepted.
     pub moves_any_base: bool,
     /// Rule 24: a replica says that it has the same as the proposer without looking.
-    pub alike_unseen: bool,
+    pub same_value_unchecked: bool,
     /// Home rule 4: what is sealed is read and changed.
     pub sealed_serves: bool,
     /// Home rule 3: an object arrives, or is born, whatever the register has had before.
@@ -206,12 +206,12 @@ impl RegisterFaults {
         joint_quorum_of_new: false,
         joint_quorum_of_old: false,
         evaluate_again: false,
-        forget_offers: false,
-        offers_of_any_epoch: false,
-        past_without_end: false,
-        past_is_lost: false,
+        forget_proposals: false,
+        proposals_of_any_epoch: false,
+        history_assumed_complete: false,
+        history_is_lost: false,
         unconfirmed_refusal: false,
-        refuse_with_offers: false,
+        refuse_with_proposals: false,
         read_highest: false,
         no_rescan: false,
         rescanned_at_once: false,
@@ -224,15 +224,15 @@ impl RegisterFaults {
         expire_as_newest: false,
         damage_is_absence: false,
         damage_counts: false,
-        forced_hears_majority: false,
+        forced_needs_only_majority: false,
         lease_has_no_end: false,
-        admitted_at_once: false,
-        admitted_by_majority: false,
-        own_clock_ends: false,
+        eligible_at_once: false,
+        eligible_by_majority: false,
+        local_clock_expires: false,
         any_deadline: false,
         versions_of_any_time: false,
         moves_any_base: false,
-        alike_unseen: false,
+        same_value_unchecked: false,
         sealed_serves: false,
         arrives_any_time: false,
         refusal_is_not_written: false,

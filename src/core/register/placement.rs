@@ -7,8 +7,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     group::{
-        starts::notes_needed,
-        table::{Configuration, Old},
+        starts::acks_needed,
+        table::{Configuration, OldConfiguration},
     },
     model::{node_id::NodeId, object::ObjectId},
 };
@@ -34,25 +34,25 @@ pub fn replicas(id: &ObjectId, members: &BTreeSet<NodeId>, replication_factor: u
 
 /// Tells whether a node keeps an object under a configuration: if not, and the configuration is stable, it deletes its copy
 /// when it adopts it (rule 3).
-pub fn keeps(node: NodeId, id: &ObjectId, configuration: &Configuration) -> bool {
-    ReplicaSet::of(id, configuration).place_of(node).is_some()
+pub fn is_replica(node: NodeId, id: &ObjectId, configuration: &Configuration) -> bool {
+    ReplicaSet::of(id, configuration).index_of(node).is_some()
 }
 
 /// Tells whether an object that was accepted takes part in the rescan of a configuration (rule 9): it does if its replica
 /// set changes. An object with a lost replica always does: the new set has nobody who is lost.
 pub fn is_rescanned(id: &ObjectId, configuration: &Configuration) -> bool {
     let set = ReplicaSet::of(id, configuration);
-    set.old.is_some_and(|old| old.left != set.new || old.left.count() < old.count)
+    set.old.is_some_and(|old| old.surviving != set.new || old.surviving.count() < old.count)
 }
 
 /// Puts the objects of a rescan into the order in which a node takes them: first those whose first replica it is. Members begin with
 /// different ones then, and find the others settled when they come to them.
-pub fn in_turn(
+pub fn rescan_order(
     node: NodeId,
     mut ids: Vec<ObjectId>,
     configuration: &Configuration,
 ) -> Vec<ObjectId> {
-    ids.sort_by_cached_key(|id| ReplicaSet::of(id, configuration).place_of(node));
+    ids.sort_by_cached_key(|id| ReplicaSet::of(id, configuration).index_of(node));
     ids
 }
 
@@ -81,57 +81,57 @@ pub fn fate(
 ) -> RegisterFate {
     match configuration.is_joint() {
         true if is_accepted && is_rescanned(id, configuration) => RegisterFate::Rescanned,
-        false if !keeps(node, id, configuration) => RegisterFate::Gone,
+        false if !is_replica(node, id, configuration) => RegisterFate::Gone,
         _ => RegisterFate::Stays,
     }
 }
 
 /// Tells whether a node takes part in a configuration, as an old member or as a new one.
-pub(super) fn names(configuration: &Configuration, node: NodeId) -> bool {
-    let is_old = |old: &Old| old.members.contains(&node) && !old.lost.contains(&node);
+pub(super) fn is_participant(configuration: &Configuration, node: NodeId) -> bool {
+    let is_old = |old: &OldConfiguration| old.members.contains(&node) && !old.lost.contains(&node);
     configuration.members.contains(&node) || configuration.old.as_ref().is_some_and(is_old)
 }
 
 /// Tells whether enough of the others have taken note of a node's start for whatever object there may be (rule 18).
-pub(super) fn is_noted_for_all(
+pub(super) fn is_acked_for_all(
     configuration: &Configuration,
     node: NodeId,
-    is_noted: impl Fn(NodeId) -> bool,
+    is_acked: impl Fn(NodeId) -> bool,
 ) -> bool {
     let is_enough = |members: &BTreeSet<NodeId>, factor: u32, lost: &BTreeSet<NodeId>| {
         let replicas = members.len().min(factor as usize);
-        let is_silent = |other: &&NodeId| **other != node && !is_noted(**other);
+        let is_silent = |other: &&NodeId| **other != node && !is_acked(**other);
         let missing = members.difference(lost).filter(is_silent).count();
         if missing == 0 || !lost.is_empty() {
             return missing == 0;
         }
         // In the worst case all of these keep the object, with this node or without it.
         let those = [replicas.saturating_sub(1), replicas];
-        let has = |others: usize| others.saturating_sub(missing) >= notes_needed(replicas, others);
+        let has = |others: usize| others.saturating_sub(missing) >= acks_needed(replicas, others);
         those.into_iter().all(has)
     };
     let Configuration { members, replication_factor, old, .. } = configuration;
     is_enough(members, *replication_factor, &BTreeSet::new())
         && old.as_ref().is_none_or(|old| {
-            let Old { members, replication_factor, lost } = old;
+            let OldConfiguration { members, replication_factor, lost } = old;
             is_enough(members, *replication_factor, lost)
         })
 }
 
 /// Some of the nodes of a [`ReplicaSet`], by their places in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Places(u128);
+pub struct ReplicaMask(u128);
 
-impl Places {
+impl ReplicaMask {
     /// Returns the same with one more.
     #[must_use]
-    pub fn with(self, place: u32) -> Self {
-        Self(self.0 | 1 << place)
+    pub fn with(self, index: u32) -> Self {
+        Self(self.0 | 1 << index)
     }
 
     /// Tells whether a place is among them.
-    pub fn has(self, place: u32) -> bool {
-        self.0 >> place & 1 == 1
+    pub fn contains(self, index: u32) -> bool {
+        self.0 >> index & 1 == 1
     }
 
     /// Returns those that are not in `other`.
@@ -142,12 +142,12 @@ impl Places {
 
     /// Returns those of both.
     #[must_use]
-    pub fn or(self, other: Self) -> Self {
+    pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
     /// Tells whether there are none.
-    pub fn is_none(self) -> bool {
+    pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
@@ -156,12 +156,12 @@ impl Places {
         self.0.count_ones()
     }
 
-    fn and(self, other: Self) -> Self {
+    fn intersection(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
 
     fn is_majority_of(self, set: Self) -> bool {
-        self.and(set).count() > set.count() / 2
+        self.intersection(set).count() > set.count() / 2
     }
 }
 
@@ -169,7 +169,7 @@ impl Places {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaSet {
     nodes: Vec<NodeId>,
-    new: Places,
+    new: ReplicaMask,
     old: Option<OldReplicas>,
 }
 
@@ -177,7 +177,7 @@ pub struct ReplicaSet {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct OldReplicas {
     /// Those that are not lost.
-    left: Places,
+    surviving: ReplicaMask,
     /// How many there were.
     count: u32,
 }
@@ -185,11 +185,11 @@ struct OldReplicas {
 impl OldReplicas {
     /// Tells whether those that are left are no majority (rule 14).
     fn is_forced(self) -> bool {
-        self.left.count() <= self.count / 2
+        self.surviving.count() <= self.count / 2
     }
 
-    fn has_majority(self, those: Places) -> bool {
-        those.and(self.left).count() > self.count / 2
+    fn has_majority(self, those: ReplicaMask) -> bool {
+        those.intersection(self.surviving).count() > self.count / 2
     }
 }
 
@@ -200,31 +200,31 @@ impl ReplicaSet {
     /// Finds the nodes that keep an object.
     pub fn of(id: &ObjectId, configuration: &Configuration) -> Self {
         let Configuration { members, replication_factor, .. } = configuration;
-        let mut set = Self { nodes: Vec::new(), new: Places(0), old: None };
-        set.new = set.place(replicas(id, members, *replication_factor));
+        let mut set = Self { nodes: Vec::new(), new: ReplicaMask(0), old: None };
+        set.new = set.add_nodes(replicas(id, members, *replication_factor));
         if let Some(old) = &configuration.old {
             let mut nodes = replicas(id, &old.members, old.replication_factor);
             let count = nodes.len() as u32;
             nodes.retain(|node| !old.lost.contains(node));
-            set.old = Some(OldReplicas { left: set.place(nodes), count });
+            set.old = Some(OldReplicas { surviving: set.add_nodes(nodes), count });
         }
         set
     }
 
-    fn place(&mut self, nodes: Vec<NodeId>) -> Places {
-        let mut places = Places(0);
+    fn add_nodes(&mut self, nodes: Vec<NodeId>) -> ReplicaMask {
+        let mut mask = ReplicaMask(0);
         for node in nodes {
             let known = self.nodes.iter().position(|held| *held == node);
-            let place = known.unwrap_or(self.nodes.len());
-            if place >= Self::NODES_MAX {
+            let index = known.unwrap_or(self.nodes.len());
+            if index >= Self::NODES_MAX {
                 break;
             }
             if known.is_none() {
                 self.nodes.push(node);
             }
-            places = places.with(place as u32);
+            mask = mask.with(index as u32);
         }
-        places
+        mask
     }
 
     /// Returns the same with the new set alone: a mistake, for tests.
@@ -237,34 +237,38 @@ impl ReplicaSet {
     /// Returns the same with the old set alone: a mistake, for tests.
     pub(super) fn old_only(self) -> Self {
         let Some(old) = self.old else { return self };
-        let of_old = self.nodes.iter().enumerate().filter(|(place, _)| old.left.has(*place as u32));
+        let of_old = self
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| old.surviving.contains(*index as u32));
         let nodes: Vec<_> = of_old.map(|(_, node)| *node).collect();
-        let new = (0..nodes.len() as u32).fold(Places(0), Places::with);
+        let new = (0..nodes.len() as u32).fold(ReplicaMask(0), ReplicaMask::with);
         Self { nodes, new, old: None }
     }
 
     /// Returns the nodes, each once, with their places.
     pub fn nodes(&self) -> impl Iterator<Item = (u32, NodeId)> {
-        self.nodes.iter().enumerate().map(|(place, node)| (place as u32, *node))
+        self.nodes.iter().enumerate().map(|(index, node)| (index as u32, *node))
     }
 
     /// Returns the place of a node; `None` = it does not keep the object.
-    pub fn place_of(&self, node: NodeId) -> Option<u32> {
-        self.nodes.iter().position(|held| *held == node).map(|place| place as u32)
+    pub fn index_of(&self, node: NodeId) -> Option<u32> {
+        self.nodes.iter().position(|held| *held == node).map(|index| index as u32)
     }
 
     /// Returns all places.
-    pub fn all(&self) -> Places {
-        self.old.map_or(self.new, |old| self.new.or(old.left))
+    pub fn all(&self) -> ReplicaMask {
+        self.old.map_or(self.new, |old| self.new.union(old.surviving))
     }
 
     /// Tells whether these are all.
-    pub fn has_all(&self, those: Places) -> bool {
-        self.all().without(those).is_none()
+    pub fn has_all(&self, those: ReplicaMask) -> bool {
+        self.all().without(those).is_empty()
     }
 
     /// Tells whether one node alone keeps the object, and no change is under way.
-    pub fn is_only(&self, node: NodeId) -> bool {
+    pub fn is_sole_replica(&self, node: NodeId) -> bool {
         self.old.is_none() && self.nodes == [node]
     }
 
@@ -274,46 +278,46 @@ impl ReplicaSet {
     }
 
     /// Tells whether a value is decided once `those` have accepted it. No old majority is wanted where there is none.
-    pub fn decides(&self, those: Places) -> bool {
+    pub fn is_write_quorum(&self, those: ReplicaMask) -> bool {
         let is_enough = |old: OldReplicas| old.is_forced() || old.has_majority(those);
         those.is_majority_of(self.new) && self.old.is_none_or(is_enough)
     }
 
     /// Tells whether the answers of `those` are enough to see everything that was decided. Where the old majority is lost (rule
     /// 14) all of them are needed: what it had kept may be on one of them alone.
-    pub fn sees(&self, those: Places) -> bool {
-        if self.is_forced() { self.has_all(those) } else { self.decides(those) }
+    pub fn is_read_quorum(&self, those: ReplicaMask) -> bool {
+        if self.is_forced() { self.has_all(those) } else { self.is_write_quorum(those) }
     }
 
     /// Tells whether enough of the others in each set have taken note of a node's start (rule 18). `by_majority`: a mistake, for
     /// tests.
-    pub(super) fn is_noted(
+    pub(super) fn is_boot_acked(
         &self,
         node: NodeId,
-        is_noted: impl Fn(NodeId) -> bool,
+        is_acked: impl Fn(NodeId) -> bool,
         by_majority: bool,
     ) -> bool {
-        let own = self.place_of(node).map_or(Places(0), |place| Places(0).with(place));
-        let noted = self.nodes().filter(|(_, other)| is_noted(*other));
-        let noted = noted.fold(own, |places, (place, _)| places.with(place));
+        let own = self.index_of(node).map_or(ReplicaMask(0), |index| ReplicaMask(0).with(index));
+        let acked = self.nodes().filter(|(_, other)| is_acked(*other));
+        let acked = acked.fold(own, |mask, (index, _)| mask.with(index));
         if by_majority {
-            return self.decides(noted);
+            return self.is_write_quorum(acked);
         }
-        let is_enough = |set: Places, replicas: u32| {
+        let is_enough = |set: ReplicaMask, replicas: u32| {
             let others = set.without(own);
-            let count = noted.and(others).count() as usize;
-            count >= notes_needed(replicas as usize, others.count() as usize)
+            let count = acked.intersection(others).count() as usize;
+            count >= acks_needed(replicas as usize, others.count() as usize)
         };
         is_enough(self.new, self.new.count())
-            && self.old.is_none_or(|old| is_enough(old.left, old.count))
+            && self.old.is_none_or(|old| is_enough(old.surviving, old.count))
     }
 
     /// Tells whether something may have been decided in which none of `those` took part. Who is lost may have. While there is an old
     /// set, nothing is decided without a majority of it. `is_recent`: only what this configuration has decided is asked for, which took a
     /// majority of the new set too.
-    pub fn decided_without(&self, those: Places, is_recent: bool) -> bool {
+    pub fn may_have_decided_without(&self, those: ReplicaMask, is_recent: bool) -> bool {
         let is_majority_of_old = |old: OldReplicas| {
-            let rest = old.count - those.and(old.left).count();
+            let rest = old.count - those.intersection(old.surviving).count();
             rest > old.count / 2
         };
         if self.is_forced() {
@@ -326,13 +330,13 @@ impl ReplicaSet {
     }
 
     /// Returns how many of `those` there are, and how many are needed, in the set that is short of them.
-    pub fn shortage(&self, those: Places) -> (u32, u32) {
+    pub fn shortage(&self, those: ReplicaMask) -> (u32, u32) {
         match self.old {
             Some(old) if old.is_forced() => (those.count(), self.all().count()),
             Some(old) if !old.has_majority(those) => {
-                (those.and(old.left).count(), old.count / 2 + 1)
+                (those.intersection(old.surviving).count(), old.count / 2 + 1)
             }
-            _ => (those.and(self.new).count(), self.new.count() / 2 + 1),
+            _ => (those.intersection(self.new).count(), self.new.count() / 2 + 1),
         }
     }
 }
@@ -356,7 +360,7 @@ mod tests {
 
     /// The vectors were made with another implementation: python-xxhash 4.1.0, `xxh3_64_intdigest(key + id)`.
     #[test]
-    fn objects_are_placed_as_the_test_vectors_say() {
+    fn placement_matches_test_vectors() {
         let long = "x".repeat(300);
         let table: [(&str, [u8; 7], u8); 5] = [
             ("a", [6, 5, 7, 3, 4, 2, 1], 7),
@@ -380,7 +384,7 @@ mod tests {
 
     /// When any member leaves, no other member loses an object by it.
     #[test]
-    fn a_member_that_leaves_is_followed_by_the_next_one() {
+    fn member_removal_leaves_other_replicas_unchanged() {
         for n in 0..200 {
             let id = id(&format!("object-{n}"));
             let before = replicas(&id, &nodes(1..=7), 3);
@@ -394,34 +398,35 @@ mod tests {
     }
 
     #[test]
-    fn a_joint_configuration_needs_a_quorum_of_both_sets_and_what_has_lost_one_hears_everybody() {
-        let old = Old { members: nodes(1..=3), replication_factor: 3, lost: nodes([]) };
+    fn joint_needs_both_quorums_and_forced_needs_all() {
+        let old =
+            OldConfiguration { members: nodes(1..=3), replication_factor: 3, lost: nodes([]) };
         let mut joint = Configuration {
             epoch: 2,
             members: nodes(3..=5),
             replication_factor: 3,
             old: Some(old),
-            open: None,
+            federated: None,
         };
         let id = id("a");
         let set = ReplicaSet::of(&id, &joint);
-        let places = |which: &[u8]| {
-            let place = |n: &u8| set.place_of(node(*n)).unwrap();
-            which.iter().map(place).fold(Places::default(), Places::with)
+        let mask = |which: &[u8]| {
+            let index = |n: &u8| set.index_of(node(*n)).unwrap();
+            which.iter().map(index).fold(ReplicaMask::default(), ReplicaMask::with)
         };
         assert_eq!(set.nodes().count(), 5);
-        for (those, decides) in [
+        for (those, is_write_quorum) in [
             (&[1, 2][..], false),
             (&[4, 5], false),
             (&[3, 1], false),
             (&[3, 1, 4], true),
             (&[1, 2, 4, 5], true),
         ] {
-            assert_eq!(set.decides(places(those)), decides, "{those:?}");
-            assert_eq!(set.sees(places(those)), decides, "{those:?}");
+            assert_eq!(set.is_write_quorum(mask(those)), is_write_quorum, "{those:?}");
+            assert_eq!(set.is_read_quorum(mask(those)), is_write_quorum, "{those:?}");
         }
-        assert_eq!(set.shortage(places(&[4, 5])), (0, 2));
-        assert_eq!(set.shortage(places(&[1, 2, 4])), (1, 2));
+        assert_eq!(set.shortage(mask(&[4, 5])), (0, 2));
+        assert_eq!(set.shortage(mask(&[1, 2, 4])), (1, 2));
 
         // One of three is lost: the other two are still the majority that they were, and nothing is forced.
         joint.members = nodes(2..=5);
@@ -430,51 +435,64 @@ mod tests {
             ReplicaSet::of(&id, joint)
         };
         let among = |set: &ReplicaSet, which: &[u8]| {
-            let place = |n: &u8| set.place_of(node(*n));
-            which.iter().filter_map(place).fold(Places::default(), Places::with)
+            let index = |n: &u8| set.index_of(node(*n));
+            which.iter().filter_map(index).fold(ReplicaMask::default(), ReplicaMask::with)
         };
         let one = set_with_lost(&[1], &mut joint);
-        assert!(one.place_of(node(1)).is_none() && !one.is_forced());
-        assert!(!one.sees(among(&one, &[2, 4, 5])) && one.sees(among(&one, &[2, 3, 4, 5])));
+        assert!(one.index_of(node(1)).is_none() && !one.is_forced());
+        assert!(
+            !one.is_read_quorum(among(&one, &[2, 4, 5]))
+                && one.is_read_quorum(among(&one, &[2, 3, 4, 5]))
+        );
         // Two are lost: the third is heard, and so is everybody else.
         let two = set_with_lost(&[1, 2], &mut joint);
         assert!(two.is_forced() && is_forced(&id, &joint) && is_rescanned(&id, &joint));
-        let new: Vec<u8> = (3..=5).filter(|n| two.place_of(node(*n)).is_some()).collect();
-        assert!(two.sees(among(&two, &new)) && !two.sees(among(&two, &new[1..])));
-        assert!(two.decides(among(&two, &new[..2])));
+        let new: Vec<u8> = (3..=5).filter(|n| two.index_of(node(*n)).is_some()).collect();
+        assert!(
+            two.is_read_quorum(among(&two, &new)) && !two.is_read_quorum(among(&two, &new[1..]))
+        );
+        assert!(two.is_write_quorum(among(&two, &new[..2])));
 
         joint.members = nodes(1..=3);
         set_with_lost(&[], &mut joint);
         assert!(!is_rescanned(&id, &joint));
         joint.members = nodes(1..=4);
-        let moved = keeps(node(4), &id, &joint);
-        assert_eq!(is_rescanned(&id, &joint), moved);
+        let is_new_replica = is_replica(node(4), &id, &joint);
+        assert_eq!(is_rescanned(&id, &joint), is_new_replica);
     }
 
     #[test]
-    fn members_begin_a_rescan_with_different_objects() {
-        let old = Some(Old { members: nodes(1..=3), replication_factor: 3, lost: nodes([]) });
+    fn members_begin_rescan_with_different_objects() {
+        let old = Some(OldConfiguration {
+            members: nodes(1..=3),
+            replication_factor: 3,
+            lost: nodes([]),
+        });
         let (epoch, members) = (2, nodes(2..=4));
-        let joint = Configuration { epoch, members, replication_factor: 3, old, open: None };
+        let joint = Configuration { epoch, members, replication_factor: 3, old, federated: None };
         let ids: Vec<_> = (0..300).map(|n| id(&format!("object-{n}"))).collect();
-        let [one, another] = [2, 3].map(|n| in_turn(node(n), ids.clone(), &joint));
+        let [one, another] = [2, 3].map(|n| rescan_order(node(n), ids.clone(), &joint));
         let first = |ids: &[ObjectId]| ids[..60].iter().cloned().collect::<BTreeSet<_>>();
         assert!(first(&one).is_disjoint(&first(&another)));
         assert_eq!(one.len(), ids.len());
     }
 
     #[test]
-    fn one_node_alone_is_known_as_such() {
+    fn sole_replica_requires_stable_configuration() {
         let mut of_one = Configuration {
             epoch: 1,
             members: nodes(1..=1),
             replication_factor: 3,
             old: None,
-            open: None,
+            federated: None,
         };
-        assert!(ReplicaSet::of(&id("a"), &of_one).is_only(node(1)));
-        assert!(!ReplicaSet::of(&id("a"), &of_one).is_only(node(2)));
-        of_one.old = Some(Old { members: nodes(1..=1), replication_factor: 1, lost: nodes([]) });
-        assert!(!ReplicaSet::of(&id("a"), &of_one).is_only(node(1)));
+        assert!(ReplicaSet::of(&id("a"), &of_one).is_sole_replica(node(1)));
+        assert!(!ReplicaSet::of(&id("a"), &of_one).is_sole_replica(node(2)));
+        of_one.old = Some(OldConfiguration {
+            members: nodes(1..=1),
+            replication_factor: 1,
+            lost: nodes([]),
+        });
+        assert!(!ReplicaSet::of(&id("a"), &of_one).is_sole_replica(node(1)));
     }
 }

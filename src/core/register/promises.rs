@@ -10,7 +10,7 @@ use super::{Ballot, ShardState, options::RegisterFaults};
 use crate::model::object::ObjectId;
 
 /// How far above the counters in use the ceiling is set.
-const AHEAD: u64 = 1 << 20;
+const CEILING_LEAD: u64 = 1 << 20;
 /// The most promises that are held one by one.
 const HELD_MAX: usize = 65_536;
 
@@ -31,7 +31,7 @@ impl Promises {
     }
 
     /// Returns what is promised of an object here, beside what its register says.
-    pub fn of(&self, id: &ObjectId) -> Ballot {
+    pub fn get(&self, id: &ObjectId) -> Ballot {
         self.held(id).max(self.blanket)
     }
 
@@ -41,7 +41,7 @@ impl Promises {
     }
 
     /// Promises a ballot that is above all promised before, if that needs no write.
-    pub fn give(&mut self, id: &ObjectId, ballot: Ballot) -> bool {
+    pub fn try_promise(&mut self, id: &ObjectId, ballot: Ballot) -> bool {
         if ballot >= self.ceiling {
             return false;
         }
@@ -59,8 +59,8 @@ impl Promises {
 
     /// Goes on promising what a write would have kept that the store has refused.
     pub fn hold(&mut self, id: &ObjectId, ballot: Ballot) {
-        let ballot = ballot.max(self.of(id));
-        if !self.give(id, ballot) {
+        let ballot = ballot.max(self.get(id));
+        if !self.try_promise(id, ballot) {
             self.blanket = self.blanket.max(ballot);
         }
     }
@@ -76,25 +76,27 @@ impl Promises {
     }
 
     /// Takes note of a ceiling that has become durable.
-    pub fn kept(&mut self, ceiling: Ballot) {
+    pub fn on_persisted(&mut self, ceiling: Ballot) {
         self.ceiling = self.ceiling.max(ceiling);
     }
 
     /// Another epoch has begun: all its ballots are above those promised.
-    pub fn enter(&mut self) {
+    pub fn enter_epoch(&mut self) {
         self.held.clear();
     }
 }
 
 /// Returns the ceiling to be kept when a round of this ballot comes by; `None` = the present one will do for a while.
-pub(super) fn raised(ceiling: Ballot, ballot: Ballot) -> Option<Ballot> {
-    let is_near = ceiling.epoch < ballot.epoch || ceiling.counter < ballot.counter + AHEAD / 2;
-    is_near.then(|| above(ceiling, Ballot { counter: ballot.counter, ..ballot }))
+pub(super) fn raised_ceiling(ceiling: Ballot, ballot: Ballot) -> Option<Ballot> {
+    let is_near =
+        ceiling.epoch < ballot.epoch || ceiling.counter < ballot.counter + CEILING_LEAD / 2;
+    is_near.then(|| ceiling_above(ceiling, Ballot { counter: ballot.counter, ..ballot }))
 }
 
 /// Returns a ceiling above a ballot, and not below another ceiling.
-pub(super) fn above(ceiling: Ballot, ballot: Ballot) -> Ballot {
-    let next = Ballot { counter: ballot.counter.saturating_add(AHEAD), node: u64::MAX, ..ballot };
+pub(super) fn ceiling_above(ceiling: Ballot, ballot: Ballot) -> Ballot {
+    let next =
+        Ballot { counter: ballot.counter.saturating_add(CEILING_LEAD), node: u64::MAX, ..ballot };
     ceiling.max(next)
 }
 
@@ -107,28 +109,28 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_durable_ceiling_covers_is_promised_without_a_write() {
+    fn promise_below_durable_ceiling_needs_no_write() {
         let (mut promises, id) = (Promises::default(), ObjectId::parse("a").unwrap());
-        assert!(!promises.give(&id, ballot(1)));
-        let ceiling = raised(Ballot::NONE, ballot(1)).unwrap();
-        assert!(ceiling > ballot(AHEAD) && raised(ceiling, ballot(2)).is_none());
-        promises.kept(ceiling);
-        assert!(promises.give(&id, ballot(2)));
-        assert_eq!(promises.of(&id), ballot(2));
-        assert!(!promises.give(&id, Ballot { epoch: 2, ..ballot(3) }));
-        assert!(raised(ceiling, ballot(AHEAD)).is_some_and(|next| next > ceiling));
+        assert!(!promises.try_promise(&id, ballot(1)));
+        let ceiling = raised_ceiling(Ballot::NONE, ballot(1)).unwrap();
+        assert!(ceiling > ballot(CEILING_LEAD) && raised_ceiling(ceiling, ballot(2)).is_none());
+        promises.on_persisted(ceiling);
+        assert!(promises.try_promise(&id, ballot(2)));
+        assert_eq!(promises.get(&id), ballot(2));
+        assert!(!promises.try_promise(&id, Ballot { epoch: 2, ..ballot(3) }));
+        assert!(raised_ceiling(ceiling, ballot(CEILING_LEAD)).is_some_and(|next| next > ceiling));
     }
 
     #[test]
-    fn too_many_promises_become_one_for_all() {
+    fn excess_promises_collapse_into_blanket_promise() {
         let mut promises = Promises::default();
-        promises.kept(above(Ballot::NONE, ballot(1)));
+        promises.on_persisted(ceiling_above(Ballot::NONE, ballot(1)));
         let id = |n: usize| ObjectId::parse(&format!("o{n}")).unwrap();
         for n in 0..HELD_MAX {
-            assert!(promises.give(&id(n), ballot(n as u64 + 1)));
+            assert!(promises.try_promise(&id(n), ballot(n as u64 + 1)));
         }
-        assert!(!promises.give(&id(HELD_MAX), ballot(5)));
-        assert_eq!(promises.of(&id(HELD_MAX + 1)), ballot(HELD_MAX as u64));
-        assert!(promises.give(&id(1), ballot(HELD_MAX as u64 + 1)));
+        assert!(!promises.try_promise(&id(HELD_MAX), ballot(5)));
+        assert_eq!(promises.get(&id(HELD_MAX + 1)), ballot(HELD_MAX as u64));
+        assert!(promises.try_promise(&id(1), ballot(HELD_MAX as u64 + 1)));
     }
 }

@@ -3,35 +3,35 @@
 
 use std::collections::BTreeMap;
 
-use super::placement::{Places, ReplicaSet};
+use super::placement::{ReplicaMask, ReplicaSet};
 use crate::model::{node_id::NodeId, time::MonotonicUs};
 
 /// For how long those who answered first are asked first. Then all are asked again, which shows who is quickest now.
-const PROMPT_US: u64 = 200_000;
+const THRIFTY_TTL_US: u64 = 200_000;
 
 /// The members that are asked one kind of question first, and until when.
 #[derive(Debug, Default)]
-pub(super) struct PromptMembers(BTreeMap<NodeId, MonotonicUs>);
+pub(super) struct ThriftyQuorum(BTreeMap<NodeId, MonotonicUs>);
 
-impl PromptMembers {
+impl ThriftyQuorum {
     /// Returns the replicas that need not be asked at first: none, unless this node and those who are prompt are a quorum.
-    pub fn spared(&mut self, now: MonotonicUs, this: NodeId, set: &ReplicaSet) -> Places {
+    pub fn skipped(&mut self, now: MonotonicUs, this: NodeId, set: &ReplicaSet) -> ReplicaMask {
         self.0.retain(|_, until| now < *until);
         let nodes = [&this].into_iter().chain(self.0.keys());
-        let mut asked = Places::default();
-        for place in nodes.filter_map(|node| set.place_of(*node)) {
-            asked = asked.with(place);
-            if set.sees(asked) {
+        let mut asked = ReplicaMask::default();
+        for index in nodes.filter_map(|node| set.index_of(*node)) {
+            asked = asked.with(index);
+            if set.is_read_quorum(asked) {
                 return set.all().without(asked);
             }
         }
-        Places::default()
+        ReplicaMask::default()
     }
 
     /// Remembers who has answered first when all were asked.
-    pub fn note(&mut self, now: MonotonicUs, set: &ReplicaSet, first: Places) {
-        let first = set.nodes().filter(|(place, _)| first.has(*place));
-        self.0.extend(first.map(|(_, node)| (node, now.plus_us(PROMPT_US))));
+    pub fn record_fastest(&mut self, now: MonotonicUs, set: &ReplicaSet, first: ReplicaMask) {
+        let first = set.nodes().filter(|(index, _)| first.contains(*index));
+        self.0.extend(first.map(|(_, node)| (node, now.plus_us(THRIFTY_TTL_US))));
     }
 
     /// Has the next question go to all.

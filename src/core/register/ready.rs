@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Ballot, Past, RegisterOptions, Value};
+use super::{Ballot, History, RegisterOptions, Value};
 use crate::model::object::ObjectId;
 
 #[derive(Debug, Default)]
-pub(super) struct ReadyObjects {
+pub(super) struct PreparedCache {
     /// By the hash of the id: to compare ids costs more than all else here. Of two objects with one hash the later one stays.
-    entries: BTreeMap<u64, Box<ReadyEntry>>,
+    entries: BTreeMap<u64, Box<PreparedEntry>>,
     /// The hashes by age.
     ages: BTreeMap<u64, u64>,
     next_age: u64,
@@ -19,54 +19,55 @@ pub(super) struct ReadyObjects {
 }
 
 #[derive(Debug)]
-struct ReadyEntry {
+struct PreparedEntry {
     id: ObjectId,
     age: u64,
     /// What is promised.
     ballot: Ballot,
     /// What a quorum has accepted right before.
     value: Value,
-    past: Past,
+    history: History,
 }
 
-fn hash_of(id: &ObjectId) -> u64 {
+fn id_hash(id: &ObjectId) -> u64 {
     xxh3_64(id.as_str().as_bytes())
 }
 
-impl ReadyObjects {
+impl PreparedCache {
     /// Takes note of what an object's next round may build on.
     pub fn put(
         &mut self,
         options: &RegisterOptions,
         id: &ObjectId,
         ballot: Ballot,
-        (value, past): (&Value, &Past),
+        (value, history): (&Value, &History),
     ) {
-        let hash = hash_of(id);
+        let hash = id_hash(id);
         self.remove(hash);
         let len_bytes = value.len_bytes();
-        if len_bytes > options.ready_bytes_max {
+        if len_bytes > options.prepared_bytes_max {
             return;
         }
         self.bytes += len_bytes;
         self.next_age += 1;
         let (id, age) = (id.clone(), self.next_age);
-        let entry = ReadyEntry { id, age, ballot, value: value.clone(), past: past.clone() };
+        let entry =
+            PreparedEntry { id, age, ballot, value: value.clone(), history: history.clone() };
         self.ages.insert(age, hash);
         self.entries.insert(hash, Box::new(entry));
-        while self.entries.len() > options.ready_max || self.bytes > options.ready_bytes_max {
+        while self.entries.len() > options.prepared_max || self.bytes > options.prepared_bytes_max {
             let Some((_, oldest)) = self.ages.first_key_value() else { break };
             self.remove(*oldest);
         }
     }
 
     /// Takes what an object's next round may build on. It is good for one.
-    pub fn take(&mut self, id: &ObjectId) -> Option<(Ballot, Value, Past)> {
-        let entry = self.remove(hash_of(id)).filter(|entry| entry.id == *id)?;
-        Some((entry.ballot, entry.value, entry.past))
+    pub fn take(&mut self, id: &ObjectId) -> Option<(Ballot, Value, History)> {
+        let entry = self.remove(id_hash(id)).filter(|entry| entry.id == *id)?;
+        Some((entry.ballot, entry.value, entry.history))
     }
 
-    fn remove(&mut self, hash: u64) -> Option<Box<ReadyEntry>> {
+    fn remove(&mut self, hash: u64) -> Option<Box<PreparedEntry>> {
         let entry = self.entries.remove(&hash)?;
         self.ages.remove(&entry.age);
         self.bytes -= entry.value.len_bytes();

@@ -1,8 +1,8 @@
 //! The requests of this node, from their start to their end. Each ends once.
 
 use super::{
-    OpId, Places, RegisterEffect, RegisterOutcome, Registers, Ticket, Timer,
-    keeping::After,
+    OpId, RegisterEffect, RegisterOutcome, Registers, ReplicaMask, Ticket, Timer,
+    keeping::OnDurable,
     line::{PendingOp, Query, Round, RoundTask},
 };
 use crate::model::object::ObjectId;
@@ -10,13 +10,13 @@ use crate::model::object::ObjectId;
 impl Registers {
     /// Ends a request, unless it has ended.
     pub(super) fn end(&mut self, op: OpId, ended: RegisterOutcome) {
-        let Some(waiter) = self.waiters.remove(&op) else { return };
+        let Some(waiter) = self.pending_ops.remove(&op) else { return };
         self.timers.remove(&(waiter.deadline, Timer::Deadline(op)));
-        self.say_end(op, ended);
+        self.emit_end(op, ended);
     }
 
     /// Says that a request has ended.
-    pub(super) fn say_end(&mut self, op: OpId, ended: RegisterOutcome) {
+    pub(super) fn emit_end(&mut self, op: OpId, ended: RegisterOutcome) {
         match &ended {
             RegisterOutcome::Unknown => self.counts.unknown += 1,
             RegisterOutcome::NoQuorum { .. } => self.counts.no_quorum += 1,
@@ -29,7 +29,7 @@ impl Registers {
 
     /// Ends a request once `ticket` is durable.
     pub(super) fn end_after(&mut self, ticket: Option<Ticket>, op: OpId, ended: RegisterOutcome) {
-        self.after(ticket, After::End { op, ended });
+        self.when_durable(ticket, OnDurable::End { op, ended });
     }
 
     /// Ends several requests alike.
@@ -44,45 +44,45 @@ impl Registers {
     }
 
     /// From now on the requests of this round may have taken effect.
-    pub(super) fn mark_offered(&mut self, round: &Round) {
+    pub(super) fn mark_proposed(&mut self, round: &Round) {
         for op in round.ops() {
-            if let Some(waiter) = self.waiters.get_mut(&op) {
-                waiter.is_offered = true;
+            if let Some(waiter) = self.pending_ops.get_mut(&op) {
+                waiter.is_proposed = true;
             }
         }
     }
 
     /// Tells whether a request may have taken effect.
-    pub fn is_offered(&self, op: OpId) -> bool {
-        self.waiters.get(&op).is_none_or(|waiter| waiter.is_offered)
+    pub fn is_proposed(&self, op: OpId) -> bool {
+        self.pending_ops.get(&op).is_none_or(|waiter| waiter.is_proposed)
     }
 
     /// Ends a round whose outcome is unknown. Its reads go on with the next one.
     pub(super) fn give_up(&mut self, id: &ObjectId, mut round: Box<Round>) {
-        let line = self.lines.entry(id.clone()).or_default();
-        line.beyond.append(&mut round.readers);
+        let queue = self.queues.entry(id.clone()).or_default();
+        queue.round_readers.append(&mut round.readers);
         self.fail(id, &round);
     }
 
     /// Ends a round that cannot go on, with all who wait for it.
     pub(super) fn fail(&mut self, id: &ObjectId, round: &Round) {
-        self.untime(id, round);
+        self.cancel_timer(id, round);
         let no_quorum = no_quorum(round);
         for op in round.ops().into_iter().chain(round.readers.iter().copied()) {
-            let is_offered = self.waiters.get(&op).is_some_and(|waiter| waiter.is_offered);
-            self.end(op, if is_offered { RegisterOutcome::Unknown } else { no_quorum.clone() });
+            let is_proposed = self.pending_ops.get(&op).is_some_and(|waiter| waiter.is_proposed);
+            self.end(op, if is_proposed { RegisterOutcome::Unknown } else { no_quorum.clone() });
         }
-        self.again.insert(id.clone());
+        self.runnable.insert(id.clone());
     }
 
     /// A request's time is over.
     pub(super) fn on_deadline(&mut self, op: OpId) {
-        let Some(PendingOp { id, is_offered, .. }) = self.waiters.get(&op) else { return };
-        let (id, is_offered) = (id.clone(), *is_offered);
-        let ended = match is_offered {
+        let Some(PendingOp { id, is_proposed, .. }) = self.pending_ops.get(&op) else { return };
+        let (id, is_proposed) = (id.clone(), *is_proposed);
+        let ended = match is_proposed {
             true => RegisterOutcome::Unknown,
-            false if !self.takes_part(&id) => RegisterOutcome::NotReady,
-            false => self.shortage(&id),
+            false if !self.is_eligible(&id) => RegisterOutcome::NotReady,
+            false => self.no_quorum_outcome(&id),
         };
         self.end(op, ended);
         self.forget(op, &id);
@@ -90,36 +90,36 @@ impl Registers {
 
     /// The caller does not wait for a request any more.
     pub(super) fn on_abandon(&mut self, op: OpId) {
-        let Some(waiter) = self.waiters.remove(&op) else { return };
+        let Some(waiter) = self.pending_ops.remove(&op) else { return };
         self.timers.remove(&(waiter.deadline, Timer::Deadline(op)));
         self.forget(op, &waiter.id);
     }
 
     fn forget(&mut self, op: OpId, id: &ObjectId) {
-        let Some(line) = self.lines.get_mut(id) else { return };
-        line.forget(op);
-        if let Some(round) = line.round.take_if(|round| !round.is_wanted()) {
-            self.untime(id, &round);
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        queue.forget(op);
+        if let Some(round) = queue.round.take_if(|round| !round.is_wanted()) {
+            self.cancel_timer(id, &round);
         }
-        let line = self.lines.get_mut(id);
+        let queue = self.queues.get_mut(id);
         let unwanted = |query: &mut Query| query.readers.is_empty();
-        if let Some(query) = line.and_then(|line| line.query.take_if(unwanted)) {
+        if let Some(query) = queue.and_then(|queue| queue.query.take_if(unwanted)) {
             self.timers.remove(&(query.due, Timer::Query(id.clone())));
         }
-        self.again.insert(id.clone());
+        self.runnable.insert(id.clone());
     }
 
     /// Says how many replicas have answered to what runs for an object.
-    fn shortage(&self, id: &ObjectId) -> RegisterOutcome {
-        let line = self.lines.get(id);
-        let round = line.and_then(|line| line.round.as_ref());
-        let query = line.and_then(|line| line.query.as_ref());
+    fn no_quorum_outcome(&self, id: &ObjectId) -> RegisterOutcome {
+        let queue = self.queues.get(id);
+        let round = queue.and_then(|queue| queue.round.as_ref());
+        let query = queue.and_then(|queue| queue.query.as_ref());
         match (round, query) {
             (Some(round), _) => no_quorum(round),
             (None, query) => {
-                let answered = query.map_or(Places::default(), |query| query.answered);
-                let (answered, needed) = self.set_of(id).shortage(answered);
-                RegisterOutcome::NoQuorum { answered, needed }
+                let responded = query.map_or(ReplicaMask::default(), |query| query.responded);
+                let (responded, needed) = self.replica_set(id).shortage(responded);
+                RegisterOutcome::NoQuorum { responded, needed }
             }
         }
     }
@@ -127,23 +127,23 @@ impl Registers {
     /// Ends everything: this node is no member any more.
     pub(super) fn end_all(&mut self) {
         let ops: Vec<_> =
-            self.waiters.iter().map(|(op, waiter)| (*op, waiter.is_offered)).collect();
-        for (op, is_offered) in ops {
+            self.pending_ops.iter().map(|(op, waiter)| (*op, waiter.is_proposed)).collect();
+        for (op, is_proposed) in ops {
             self.end(
                 op,
-                if is_offered { RegisterOutcome::Unknown } else { RegisterOutcome::NotReady },
+                if is_proposed { RegisterOutcome::Unknown } else { RegisterOutcome::NotReady },
             );
         }
-        self.lines.clear();
+        self.queues.clear();
         self.timers.clear();
-        self.again.clear();
+        self.runnable.clear();
     }
 }
 
 /// Says how many replicas have answered to a round.
 fn no_quorum(round: &Round) -> RegisterOutcome {
-    let (answered, needed) = round.set.shortage(round.answers().0);
-    RegisterOutcome::NoQuorum { answered, needed }
+    let (responded, needed) = round.set.shortage(round.responses().0);
+    RegisterOutcome::NoQuorum { responded, needed }
 }
 
 impl Round {

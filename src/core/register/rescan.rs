@@ -10,23 +10,23 @@ use super::{
 use crate::model::object::ObjectId;
 
 /// How often a replica that is reached and says nothing is asked again.
-const ASKED_AGAIN_MAX: u32 = 2;
+const JOINER_RESENDS_MAX: u32 = 2;
 
 #[derive(Debug)]
 pub(super) struct ShardRescan {
     epoch: u64,
     /// What has not been begun, in reverse order.
-    left: Vec<ObjectId>,
+    remaining: Vec<ObjectId>,
     running: BTreeSet<ObjectId>,
     is_done: bool,
     /// Whether every replica that was asked again has answered in the end.
-    is_patient: bool,
+    waits_for_joiners: bool,
 }
 
 impl ShardRescan {
     /// Returns how many objects are not settled.
-    pub fn left(&self) -> usize {
-        self.left.len() + self.running.len()
+    pub fn remaining(&self) -> usize {
+        self.remaining.len() + self.running.len()
     }
 }
 
@@ -34,31 +34,37 @@ impl Registers {
     /// Begins the rescan of these objects.
     pub(super) fn begin_rescan(&mut self, epoch: u64, ids: Vec<ObjectId>) {
         let faults = self.options.faults();
-        let mut left = if faults.no_rescan { Vec::new() } else { ids };
-        left.reverse();
+        let mut remaining = if faults.no_rescan { Vec::new() } else { ids };
+        remaining.reverse();
         if faults.rescanned_at_once {
             self.out.push(RegisterEffect::Rescanned { epoch });
         }
         let running = BTreeSet::new();
-        self.rescan = Some(ShardRescan { epoch, left, running, is_done: false, is_patient: true });
-        self.go_on_with_rescan();
+        self.rescan = Some(ShardRescan {
+            epoch,
+            remaining,
+            running,
+            is_done: false,
+            waits_for_joiners: true,
+        });
+        self.advance_rescan();
     }
 
-    pub(super) fn go_on_with_rescan(&mut self) {
-        let takes_part = self.takes_part_in_all();
+    pub(super) fn advance_rescan(&mut self) {
+        let is_eligible = self.is_eligible_for_all();
         let Some(rescan) = &mut self.rescan else { return };
         while rescan.running.len() < self.options.rescans_max {
-            let Some(id) = rescan.left.pop() else { break };
+            let Some(id) = rescan.remaining.pop() else { break };
             if !rescan.running.insert(id.clone()) {
                 continue;
             }
             self.counts.rescans += 1;
             // Before what clients want, which may never end on a busy object.
-            let line = self.lines.entry(id.clone()).or_default();
-            line.queue.push_front(QueuedTask { op: None, task: RoundTask::Rescan });
-            self.again.insert(id);
+            let queue = self.queues.entry(id.clone()).or_default();
+            queue.tasks.push_front(QueuedTask { op: None, task: RoundTask::Rescan });
+            self.runnable.insert(id);
         }
-        if takes_part && rescan.left() == 0 && !rescan.is_done {
+        if is_eligible && rescan.remaining() == 0 && !rescan.is_done {
             rescan.is_done = true;
             let epoch = rescan.epoch;
             self.out.push(RegisterEffect::Rescanned { epoch });
@@ -67,17 +73,17 @@ impl Registers {
 
     /// Decides whether a round of the rescan asks once more. A new member hears nothing until it has its first configuration, a moment after
     /// the others. If it stays silent, no later round waits so long.
-    pub(super) fn asks_joiners_again(&mut self, resends: u32) -> bool {
+    pub(super) fn should_resend_to_joiners(&mut self, resends: u32) -> bool {
         let Some(rescan) = &mut self.rescan else { return false };
-        rescan.is_patient &= resends < ASKED_AGAIN_MAX;
-        rescan.is_patient
+        rescan.waits_for_joiners &= resends < JOINER_RESENDS_MAX;
+        rescan.waits_for_joiners
     }
 
     /// An object is settled.
-    pub(super) fn rescanned(&mut self, id: &ObjectId) {
+    pub(super) fn on_object_rescanned(&mut self, id: &ObjectId) {
         if let Some(rescan) = &mut self.rescan {
             rescan.running.remove(id);
-            self.go_on_with_rescan();
+            self.advance_rescan();
         }
     }
 }

@@ -1,19 +1,19 @@
 //! One step of a shard: handles an event, and returns the effects.
 
 use super::{
-    Ballot, Body, Home, Now, OpId, Places, RegisterEffect, RegisterEvent, RegisterMessage,
-    RegisterOptions, RegisterOrder, RegisterOutcome, RegisterShelf, Registers, ShardCounts,
-    ShardState, StepContext, Ticket, Timer, Value,
-    admission::{Lease, StartNotes},
-    adoption::Adoption,
-    keeping::{After, Keeping},
+    Ballot, Now, OpId, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent, RegisterMessage,
+    RegisterOp, RegisterOptions, RegisterOutcome, Registers, ReplicaMask, ShardOwner, ShardState,
+    ShardStats, StepContext, Ticket, Timer, Value,
+    admission::{BootAcks, Lease},
+    adoption::Reconfiguration,
+    keeping::{OnDurable, PendingWrites},
     line::{PendingOp, QueuedTask, RoundTask},
-    numbers::Numbers,
-    placement::names,
+    numbers::ReservedCounters,
+    placement::is_participant,
     promises::Promises,
-    ready::ReadyObjects,
+    ready::PreparedCache,
 };
-use crate::machine::Core;
+use crate::machine::StateMachine;
 use crate::model::{
     node_id::NodeId,
     object::{ObjectId, Version},
@@ -23,58 +23,62 @@ use crate::model::{
 use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-impl Core for Registers {
+impl StateMachine for Registers {
     type Event = RegisterEvent;
     type Effect = RegisterEffect;
     /// What the shard has kept, and whom it reaches.
-    type Shelf<'a> = dyn RegisterShelf + 'a;
+    type Env<'a> = dyn RegisterEnv + 'a;
 
     fn step(
         &mut self,
         now: Now,
         event: RegisterEvent,
-        shelf: &(dyn RegisterShelf + '_),
+        env: &(dyn RegisterEnv + '_),
     ) -> Vec<RegisterEffect> {
-        let step = StepContext { now, shelf };
+        let step = StepContext { now, env };
         self.entropy = now.entropy;
-        self.look_at_lease(now.monotonic);
+        self.check_lease(now.monotonic);
         if now.clock.knows_time() {
-            self.numbers.set_right(now.wall, now.skew);
+            self.counters.correct_clock(now.wall, now.skew);
         }
         match event {
-            RegisterEvent::Begin { op, id, order, deadline, trace } => {
-                let (order, birth) = match order {
-                    RegisterOrder::Born { epoch, order } => (*order, Some(epoch)),
-                    order => (order, None),
+            RegisterEvent::Begin { op, id, operation, deadline, trace } => {
+                let (operation, create_epoch) = match operation {
+                    RegisterOp::Create { epoch, operation } => (*operation, Some(epoch)),
+                    operation => (operation, None),
                 };
-                let waiter = PendingOp { id, deadline, trace, is_offered: false, birth };
-                self.on_begin(now, op, order, waiter);
+                let waiter = PendingOp { id, deadline, trace, is_proposed: false, create_epoch };
+                self.on_begin(now, op, operation, waiter);
             }
             RegisterEvent::Abandon { op } => self.on_abandon(op),
-            RegisterEvent::Heard { from, message, trace } => {
-                self.on_heard(step, from, message, trace)
+            RegisterEvent::Received { from, message, trace } => {
+                self.on_received(step, from, message, trace)
             }
-            RegisterEvent::Kept { ticket } => self.on_kept(step, ticket),
-            RegisterEvent::Refused { ticket, reason } => {
-                self.keeping.refused(ticket, &reason);
+            RegisterEvent::Persisted { ticket } => self.on_persisted(step, ticket),
+            RegisterEvent::PersistRefused { ticket, reason } => {
+                self.pending_writes.mark_refused(ticket, &reason);
                 self.undo_refused(step);
             }
             RegisterEvent::Configured { chain } => self.on_configured(chain),
-            RegisterEvent::Adopted { epoch, rescan } => self.on_adopted(step, epoch, rescan),
-            RegisterEvent::Noted { nodes } => self.on_noted(step, nodes),
-            RegisterEvent::Overtaken { node } => self.on_overtaken(step, node),
+            RegisterEvent::ConfigurationInstalled { epoch, rescan } => {
+                self.on_installed(step, epoch, rescan)
+            }
+            RegisterEvent::BootAcknowledged { nodes } => self.on_boot_acknowledged(step, nodes),
+            RegisterEvent::ResponsesInvalidated { node } => {
+                self.on_responses_invalidated(step, node)
+            }
             RegisterEvent::Leased { until } => self.on_leased(step, until),
             RegisterEvent::Tick => {}
         }
         self.on_due(step);
-        self.settle(step);
-        self.move_on();
+        self.run_local_work(step);
+        self.advance_reconfiguration();
         self.flush();
         std::mem::take(&mut self.out)
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        if self.adoption.is_resuming() {
+        if self.reconfiguration.is_resuming() {
             return Some(MonotonicUs(0));
         }
         self.timers.first().map(|(due, _)| *due)
@@ -85,48 +89,54 @@ impl Registers {
     /// Starts a shard with what it has kept. A state of another group or claim is not its own and counts as none; its registers
     /// have to be wiped before. `latest_version` is the greatest version that this node is known to have given.
     pub fn new(
-        home: Home,
+        owner: ShardOwner,
         state: Option<ShardState>,
         latest_version: Option<Version>,
         options: RegisterOptions,
     ) -> Self {
-        let is_own = |state: &ShardState| state.group == home.group && state.claim == home.claim;
+        let is_own = |state: &ShardState| {
+            state.group == owner.group && state.incarnation == owner.incarnation
+        };
         let state = state.filter(is_own);
-        let numbers =
-            Numbers::new(home.node.tag(), state.as_ref(), latest_version, options.faults());
+        let counters = ReservedCounters::new(
+            owner.node.tag(),
+            state.as_ref(),
+            latest_version,
+            options.faults(),
+        );
         let promises = Promises::new(state.as_ref(), options.faults());
         Self {
-            numbers,
+            counters,
             promises,
-            adoption: Adoption::new(state.as_ref()),
-            admission: StartNotes::default(),
+            reconfiguration: Reconfiguration::new(state.as_ref()),
+            boot_acks: BootAcks::default(),
             lease: Lease::default(),
-            home,
+            owner,
             options,
             state,
-            is_state_news: false,
-            is_state_owed: false,
-            keeping: Keeping::default(),
+            is_state_dirty: false,
+            is_state_refused: false,
+            pending_writes: PendingWrites::default(),
             rescan: None,
-            lines: BTreeMap::new(),
-            waiters: BTreeMap::new(),
+            queues: BTreeMap::new(),
+            pending_ops: BTreeMap::new(),
             timers: BTreeSet::new(),
-            ready: ReadyObjects::default(),
-            unwilling: BTreeMap::new(),
-            prompt_to_read: Default::default(),
-            prompt_to_promise: Default::default(),
-            counts: ShardCounts::default(),
+            prepared: PreparedCache::default(),
+            unwritable: BTreeMap::new(),
+            thrifty_reads: Default::default(),
+            thrifty_prepares: Default::default(),
+            counts: ShardStats::default(),
             entropy: 0,
-            local: VecDeque::new(),
+            local_responses: VecDeque::new(),
             unknown: BTreeSet::new(),
-            again: BTreeSet::new(),
+            runnable: BTreeSet::new(),
             out: Vec::new(),
         }
     }
 
     /// Returns a version that no version is above which this shard has given.
     pub fn last_version(&self) -> Version {
-        self.numbers.last_version()
+        self.counters.last_version()
     }
 
     /// Returns the epoch adopted last, or being adopted.
@@ -135,49 +145,51 @@ impl Registers {
     }
 
     /// Returns what has happened since the start.
-    pub fn counts(&self) -> &ShardCounts {
+    pub fn counts(&self) -> &ShardStats {
         &self.counts
     }
 
-    fn on_begin(&mut self, now: Now, op: OpId, order: RegisterOrder, waiter: PendingOp) {
-        self.count(&order);
-        if let Some(ended) = self.refusal(now, &order, &waiter) {
-            return self.say_end(op, ended);
+    fn on_begin(&mut self, now: Now, op: OpId, operation: RegisterOp, waiter: PendingOp) {
+        self.count(&operation);
+        if let Some(ended) = self.refusal(now, &operation, &waiter) {
+            return self.emit_end(op, ended);
         }
         let id = waiter.id.clone();
         self.timers.insert((waiter.deadline, Timer::Deadline(op)));
-        self.waiters.insert(op, waiter);
-        let line = self.lines.entry(id.clone()).or_default();
-        let task = match order {
-            RegisterOrder::Read => {
-                line.readers.push(op);
-                self.again.insert(id);
+        self.pending_ops.insert(op, waiter);
+        let queue = self.queues.entry(id.clone()).or_default();
+        let task = match operation {
+            RegisterOp::Read => {
+                queue.readers.push(op);
+                self.runnable.insert(id);
                 return;
             }
-            RegisterOrder::Change(change) => RoundTask::Changes(vec![(op, change)]),
-            RegisterOrder::Merge(value) => RoundTask::Merge(op, value),
-            RegisterOrder::Carry(carried) => RoundTask::Carry(op, carried),
-            RegisterOrder::Expire => RoundTask::Expire,
-            RegisterOrder::Clear(version) => RoundTask::Clear(version),
-            RegisterOrder::Repair => RoundTask::Repair,
-            RegisterOrder::Home(step) => RoundTask::Home(op, Box::new(step)),
+            RegisterOp::Change(change) => RoundTask::Changes(vec![(op, change)]),
+            RegisterOp::Merge(value) => RoundTask::Merge(op, value),
+            RegisterOp::Salvage(salvaged) => RoundTask::Salvage(op, salvaged),
+            RegisterOp::Expire => RoundTask::Expire,
+            RegisterOp::PurgeTombstone(version) => RoundTask::PurgeTombstone(version),
+            RegisterOp::Repair => RoundTask::Repair,
+            RegisterOp::ChangeOwnership(step) => RoundTask::ChangeOwnership(op, Box::new(step)),
             // It was taken out of another one already.
-            RegisterOrder::Born { .. } => RoundTask::Identity,
+            RegisterOp::Create { .. } => RoundTask::Identity,
         };
-        line.queue.push_back(QueuedTask { op: Some(op), task });
-        self.again.insert(id);
+        queue.tasks.push_back(QueuedTask { op: Some(op), task });
+        self.runnable.insert(id);
     }
 
-    fn count(&mut self, order: &RegisterOrder) {
+    fn count(&mut self, operation: &RegisterOp) {
         let counts = &mut self.counts;
-        *match order {
-            RegisterOrder::Change(_) => &mut counts.changes,
-            RegisterOrder::Read => &mut counts.reads,
-            RegisterOrder::Merge(_) | RegisterOrder::Carry(_) => &mut counts.merges,
-            RegisterOrder::Expire => &mut counts.expiries,
-            RegisterOrder::Clear(_) => &mut counts.clears,
-            RegisterOrder::Repair => &mut counts.repairs,
-            RegisterOrder::Home(_) | RegisterOrder::Born { .. } => &mut counts.steps,
+        *match operation {
+            RegisterOp::Change(_) => &mut counts.changes,
+            RegisterOp::Read => &mut counts.reads,
+            RegisterOp::Merge(_) | RegisterOp::Salvage(_) => &mut counts.merges,
+            RegisterOp::Expire => &mut counts.expiries,
+            RegisterOp::PurgeTombstone(_) => &mut counts.purges,
+            RegisterOp::Repair => &mut counts.repairs,
+            RegisterOp::ChangeOwnership(_) | RegisterOp::Create { .. } => {
+                &mut counts.ownership_changes
+            }
         } += 1;
     }
 
@@ -185,20 +197,20 @@ impl Registers {
     fn refusal(
         &self,
         now: Now,
-        order: &RegisterOrder,
+        operation: &RegisterOp,
         waiter: &PendingOp,
     ) -> Option<RegisterOutcome> {
-        if !self.is_named() || self.adoption.is_over() {
+        if !self.is_self_member() || self.reconfiguration.is_left_behind() {
             return Some(RegisterOutcome::NotReady);
         }
-        if matches!(order, RegisterOrder::Merge(Value::Absent)) {
+        if matches!(operation, RegisterOp::Merge(Value::Absent)) {
             return Some(RegisterOutcome::Done);
         }
-        if !is_for(order, &waiter.id) {
+        if !is_valid_for(operation, &waiter.id) {
             let reason = "what another group asks for is not about this object".to_owned();
             return Some(RegisterOutcome::Declined { reason });
         }
-        if let RegisterOrder::Change(change) = order
+        if let RegisterOp::Change(change) = operation
             && change.expires_at().is_some()
             && !now.clock.is_confirmed()
             && !self.options.faults().any_deadline
@@ -207,18 +219,19 @@ impl Registers {
             return Some(RegisterOutcome::Declined { reason });
         }
         if waiter.deadline <= now.monotonic {
-            let (answered, needed) = self.set_of(&waiter.id).shortage(Places::default());
-            return Some(RegisterOutcome::NoQuorum { answered, needed });
+            let (responded, needed) = self.replica_set(&waiter.id).shortage(ReplicaMask::default());
+            return Some(RegisterOutcome::NoQuorum { responded, needed });
         }
-        let is_full = self.lines.get(&waiter.id).is_some_and(|line| {
-            let waiting = line.queue.len() + line.readers.len() + line.beyond.len();
+        let is_full = self.queues.get(&waiter.id).is_some_and(|queue| {
+            let waiting = queue.tasks.len() + queue.readers.len() + queue.round_readers.len();
             waiting >= self.options.queue_max
         });
-        (is_full || self.waiters.len() >= self.options.in_hand_max).then_some(RegisterOutcome::Busy)
+        (is_full || self.pending_ops.len() >= self.options.in_flight_max)
+            .then_some(RegisterOutcome::Busy)
     }
 
     /// A message has come.
-    pub(super) fn on_heard(
+    pub(super) fn on_received(
         &mut self,
         step: StepContext<'_>,
         from: NodeId,
@@ -226,49 +239,52 @@ impl Registers {
         trace: TraceContext,
     ) {
         let Some(epoch) = self.epoch() else { return };
-        if message.group != self.home.group || from == self.home.node || self.adoption.is_over() {
+        if message.group != self.owner.group
+            || from == self.owner.node
+            || self.reconfiguration.is_left_behind()
+        {
             return;
         }
-        self.hear_epoch(from, message.epoch);
+        self.observe_epoch(from, message.epoch);
         let is_member = self.is_member(from);
         let is_late = message.epoch < epoch && !self.options.faults().no_epoch_check;
         if message.epoch > epoch {
             // This node's table is behind. What the log brings next says more.
             if is_member {
-                self.hold(from, message, trace);
+                self.buffer_message(from, message, trace);
             }
-        } else if !self.adoption.is_open() {
-            self.hold(from, message, trace);
+        } else if !self.reconfiguration.is_open() {
+            self.buffer_message(from, message, trace);
         } else if is_member && !is_late {
-            self.on_said(step, from, message, trace);
+            self.on_member_message(step, from, message, trace);
         }
     }
 
     /// A member of this epoch says something about a register.
-    fn on_said(
+    fn on_member_message(
         &mut self,
         step: StepContext<'_>,
         from: NodeId,
         message: RegisterMessage,
         trace: TraceContext,
     ) {
-        if self.is_out_of_lease() {
+        if self.is_lease_expired() {
             self.counts.dropped += 1;
             return;
         }
         if !self.options.faults().unchecked_value && !message.body.is_intact() {
             // As if it had been lost: it is sent again.
-            self.counts.changed_on_the_way += 1;
+            self.counts.checksum_failures += 1;
             return;
         }
         if message.body.request_bytes().is_none() {
-            return self.on_answer(step, from, message.body);
+            return self.on_response(step, from, message.body);
         }
-        let (unkept, bytes) = self.keeping.unkept();
-        let takes_part = self.takes_part(message.body.object());
-        let has_room =
-            takes_part && unkept < self.options.unkept_max && bytes < self.options.unkept_bytes_max;
-        if has_room && self.is_sound(step, from, message.epoch, &message.body) {
+        let (dirty, bytes) = self.pending_writes.dirty();
+        let is_eligible = self.is_eligible(message.body.object());
+        let has_capacity =
+            is_eligible && dirty < self.options.dirty_max && bytes < self.options.dirty_bytes_max;
+        if has_capacity && self.is_valid_request(step, from, message.epoch, &message.body) {
             self.serve(step, from, message.body, trace);
         } else {
             self.counts.dropped += 1;
@@ -276,32 +292,34 @@ impl Registers {
     }
 
     /// A replica answers to a round or a read of this node.
-    fn on_answer(&mut self, step: StepContext<'_>, from: NodeId, body: Body) {
+    fn on_response(&mut self, step: StepContext<'_>, from: NodeId, body: PaxosMessage) {
         match body {
-            Body::Promise { .. } => self.on_promise(step, from, body),
-            Body::Alike { .. } => self.on_alike(step, from, body),
-            Body::Accepted { id, ballot } => self.on_accepted(step, from, &id, ballot),
-            Body::Conflict { id, ballot, promised } => {
+            PaxosMessage::Promise { .. } => self.on_promise(step, from, body),
+            PaxosMessage::PromiseSameValue { .. } => self.on_promise_same_value(step, from, body),
+            PaxosMessage::Accepted { id, ballot } => self.on_accepted(step, from, &id, ballot),
+            PaxosMessage::Conflict { id, ballot, promised } => {
                 self.on_conflict(step, from, &id, (ballot, promised));
             }
-            Body::Baseless { id, ballot } => self.on_baseless(from, &id, ballot),
-            Body::Reading { .. } | Body::Away { .. } => self.on_reading(step, from, body),
-            Body::Declined { id, ballot, what, reason } => {
+            PaxosMessage::MissingBase { id, ballot } => self.on_missing_base(from, &id, ballot),
+            PaxosMessage::Reading { .. } | PaxosMessage::NotHome { .. } => {
+                self.on_reading(step, from, body)
+            }
+            PaxosMessage::Declined { id, ballot, what, reason } => {
                 self.on_declined(step, from, &id, (ballot, what), reason);
             }
             _ => {}
         }
     }
 
-    fn on_kept(&mut self, step: StepContext<'_>, ticket: Ticket) {
-        while let Some(kept) = self.keeping.kept(ticket) {
-            if let Some(limits) = kept.limits {
+    fn on_persisted(&mut self, step: StepContext<'_>, ticket: Ticket) {
+        while let Some(batch) = self.pending_writes.pop_persisted(ticket) {
+            if let Some(limits) = batch.limits {
                 let (counter, version, ceiling) = limits;
-                self.numbers.kept((counter, version));
-                self.promises.kept(ceiling);
+                self.counters.on_persisted((counter, version));
+                self.promises.on_persisted(ceiling);
             }
-            for after in kept.after {
-                self.run(after);
+            for after in batch.on_durable {
+                self.execute(after);
             }
             self.undo_refused(step);
         }
@@ -323,11 +341,11 @@ impl Registers {
     }
 
     /// Does what has come up within this step, until nothing is left.
-    fn settle(&mut self, step: StepContext<'_>) {
+    fn run_local_work(&mut self, step: StepContext<'_>) {
         loop {
-            if let Some(body) = self.local.pop_front() {
-                self.on_answer(step, self.home.node, body);
-            } else if let Some(id) = self.again.pop_first() {
+            if let Some(body) = self.local_responses.pop_front() {
+                self.on_response(step, self.owner.node, body);
+            } else if let Some(id) = self.runnable.pop_first() {
                 self.advance(step, &id);
             } else {
                 return;
@@ -336,21 +354,21 @@ impl Registers {
     }
 
     fn flush(&mut self) {
-        self.is_state_news |= self.is_state_owed && self.keeping.has_staged();
-        let news = self.state.as_ref().filter(|_| self.is_state_news);
-        let mut news = news.cloned();
-        if let Some(state) = news.as_mut().filter(|_| self.options.faults().volatile_floor) {
+        self.is_state_dirty |= self.is_state_refused && self.pending_writes.has_staged();
+        let dirty_state = self.state.as_ref().filter(|_| self.is_state_dirty);
+        let mut dirty_state = dirty_state.cloned();
+        if let Some(state) = dirty_state.as_mut().filter(|_| self.options.faults().volatile_floor) {
             state.floor = Ballot::NONE;
         }
-        self.is_state_owed &= !self.is_state_news;
-        self.is_state_news = false;
-        let keep = self.keeping.flush(news);
-        self.out.extend(keep);
+        self.is_state_refused &= !self.is_state_dirty;
+        self.is_state_dirty = false;
+        let persist = self.pending_writes.flush(dirty_state);
+        self.out.extend(persist);
     }
 
     /// Tells whether this step has something to keep.
     pub(super) fn has_staged(&self) -> bool {
-        self.is_state_news || self.keeping.has_staged()
+        self.is_state_dirty || self.pending_writes.has_staged()
     }
 
     /// Reserves the numbers in use. Returns what has to be durable before they leave.
@@ -359,16 +377,19 @@ impl Registers {
         if self.options.faults().volatile_counter {
             return None;
         }
-        let (is_news, is_uncovered) = self.numbers.reserve(state);
-        self.is_state_news |= is_news || (is_uncovered && self.is_state_owed);
-        let ticket =
-            if self.is_state_news { self.keeping.ticket() } else { self.keeping.last_with_state() };
+        let (is_changed, is_uncovered) = self.counters.reserve(state);
+        self.is_state_dirty |= is_changed || (is_uncovered && self.is_state_refused);
+        let ticket = if self.is_state_dirty {
+            self.pending_writes.ticket()
+        } else {
+            self.pending_writes.last_with_state()
+        };
         is_uncovered.then_some(ticket)
     }
 
     /// Tells whether this node is a member in the configuration adopted.
-    pub(super) fn is_named(&self) -> bool {
-        self.is_member(self.home.node)
+    pub(super) fn is_self_member(&self) -> bool {
+        self.is_member(self.owner.node)
     }
 
     /// Tells whether the members are changing.
@@ -378,41 +399,41 @@ impl Registers {
 
     /// Tells whether a node is a member in the configuration adopted.
     pub(super) fn is_member(&self, node: NodeId) -> bool {
-        self.state.as_ref().is_some_and(|state| names(&state.configuration, node))
+        self.state.as_ref().is_some_and(|state| is_participant(&state.configuration, node))
     }
 
     /// Makes a message of this epoch.
-    pub(super) fn message(&self, body: Body) -> RegisterMessage {
+    pub(super) fn message(&self, body: PaxosMessage) -> RegisterMessage {
         let epoch = self.epoch().unwrap_or(0);
-        RegisterMessage { group: self.home.group.clone(), epoch, body }
+        RegisterMessage { group: self.owner.group.clone(), epoch, body }
     }
 
     /// Says something that depends on nothing.
-    pub(super) fn say(&mut self, to: NodeId, body: Body, trace: TraceContext) {
+    pub(super) fn send(&mut self, to: NodeId, body: PaxosMessage, trace: TraceContext) {
         let message = self.message(body);
         self.out.push(RegisterEffect::Send { to, message, trace });
     }
 
     /// Does something once `ticket` is durable.
-    pub(super) fn after(&mut self, ticket: Option<Ticket>, after: After) {
+    pub(super) fn when_durable(&mut self, ticket: Option<Ticket>, after: OnDurable) {
         let ticket = ticket.filter(|_| !self.options.faults().reply_before_durable);
-        if let Some(after) = self.keeping.defer(ticket, after) {
-            self.run(after);
+        if let Some(after) = self.pending_writes.defer(ticket, after) {
+            self.execute(after);
         }
     }
 
-    fn run(&mut self, after: After) {
+    fn execute(&mut self, after: OnDurable) {
         match after {
-            After::Say { to, message, trace } => {
+            OnDurable::Send { to, message, trace } => {
                 self.out.push(RegisterEffect::Send { to, message, trace });
             }
-            After::Reply(body) => self.local.push_back(body),
-            After::End { op, ended } => self.end(op, ended),
+            OnDurable::Reply(body) => self.local_responses.push_back(body),
+            OnDurable::End { op, ended } => self.end(op, ended),
         }
     }
 
     /// Returns a random number, which follows from the one that came with the step.
-    pub(super) fn draw(&mut self) -> u64 {
+    pub(super) fn next_random(&mut self) -> u64 {
         // Few steps draw, and then once or twice: a generator is made where it is wanted.
         self.entropy = SmallRng::seed_from_u64(self.entropy).next_u64();
         self.entropy
@@ -421,12 +442,12 @@ impl Registers {
 
 /// Tells whether an order can be one for this object, whoever has asked for it: what it brings is that object, and nothing that a group
 /// keeps for itself goes to another one.
-fn is_for(order: &RegisterOrder, id: &ObjectId) -> bool {
-    let is_its_own = |value: &Value| value.is_sound_for(id) && value.is_whole();
-    match order {
-        RegisterOrder::Merge(value) => is_its_own(value),
-        RegisterOrder::Home(step) => {
-            step.is_question() || (!id.is_hidden() && step.brings().is_none_or(is_its_own))
+fn is_valid_for(operation: &RegisterOp, id: &ObjectId) -> bool {
+    let is_its_own = |value: &Value| value.is_valid_for(id) && value.is_readable();
+    match operation {
+        RegisterOp::Merge(value) => is_its_own(value),
+        RegisterOp::ChangeOwnership(step) => {
+            step.is_query() || (!id.is_hidden() && step.incoming_value().is_none_or(is_its_own))
         }
         _ => true,
     }

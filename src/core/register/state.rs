@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Ballot, Past};
+use super::{Ballot, History};
 use crate::{
     group::table::Configuration,
     model::{
@@ -24,7 +24,7 @@ pub enum Value {
     /// An object was deleted.
     Tombstone(Tombstone),
     /// Something was here, and no replica has it any more. Its version; the default one = not even that is known.
-    Lost(Version),
+    Unrecoverable(Version),
     /// As a replica says it of its own copy: it does not read back. Others may have it. Never accepted.
     Damaged(Version),
 }
@@ -46,7 +46,7 @@ pub struct Register {
     /// The accepted value.
     pub value: Value,
     /// What led to it.
-    pub past: Past,
+    pub history: History,
 }
 
 /// What a node has promised for a whole shard of its registers.
@@ -55,7 +55,7 @@ pub struct ShardState {
     /// The group that the registers belong to.
     pub group: String,
     /// The claim under which this node is its member: under another one the registers are not its own any more (rule 13).
-    pub claim: u64,
+    pub incarnation: u64,
     /// The configuration adopted last (rules 2 and 3).
     pub configuration: Configuration,
     /// Counters below this one may have been used.
@@ -79,10 +79,10 @@ impl Value {
 
     /// Returns the same under another version. What was intact stays so.
     #[must_use]
-    pub fn renewed(self, version: Version) -> Self {
+    pub fn with_version(self, version: Version) -> Self {
         match self {
             Self::Live(object) => {
-                let is_sealed = object.checksum.is_some() && object.is_intact();
+                let has_checksum = object.checksum.is_some() && object.is_intact();
                 let Object { id, position, .. } = &object;
                 let position = match position {
                     // A move that is even later is from the future too.
@@ -92,7 +92,7 @@ impl Value {
                     position => position.clone(),
                 };
                 let object = Object { version, position, ..object };
-                Self::Live(if is_sealed { object.sealed() } else { object })
+                Self::Live(if has_checksum { object.with_checksum() } else { object })
             }
             Self::Tombstone(_) => Self::Tombstone(Tombstone { version }),
             other => other,
@@ -108,8 +108,8 @@ impl Value {
     }
 
     /// Tells whether it is known as it was written.
-    pub fn is_whole(&self) -> bool {
-        !matches!(self, Self::Lost(_) | Self::Damaged(_))
+    pub fn is_readable(&self) -> bool {
+        !matches!(self, Self::Unrecoverable(_) | Self::Damaged(_))
     }
 
     /// Tells whether it is a replica's word that its copy does not read back.
@@ -139,7 +139,7 @@ impl Value {
             Self::Absent => None,
             Self::Live(object) => Some(object.version),
             Self::Tombstone(tombstone) => Some(tombstone.version),
-            Self::Lost(version) | Self::Damaged(version) => Some(*version),
+            Self::Unrecoverable(version) | Self::Damaged(version) => Some(*version),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 /// What has happened since the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ShardCounts {
+pub struct ShardStats {
     /// Requests for a change.
     pub changes: u64,
     /// Requests for a read.
@@ -12,11 +12,11 @@ pub struct ShardCounts {
     /// Requests to make an expired object a tombstone.
     pub expiries: u64,
     /// Requests to remove a tombstone.
-    pub clears: u64,
+    pub purges: u64,
     /// Requests to repair.
     pub repairs: u64,
     /// Requests for a step towards another group, or from one.
-    pub steps: u64,
+    pub ownership_changes: u64,
     /// Rescans of an object.
     pub rescans: u64,
     /// Copies of objects that had lost the majority of their old replicas (rule 14).
@@ -34,7 +34,7 @@ pub struct ShardCounts {
     /// Rounds that met another one and began again.
     pub conflicts: u64,
     /// Replicas that did not have what a move builds on, and got all of it (rule 24).
-    pub baseless: u64,
+    pub missing_base: u64,
     /// Messages that were sent again.
     pub resends: u64,
     /// Requests whose outcome is unknown.
@@ -48,25 +48,25 @@ pub struct ShardCounts {
     /// Messages of other nodes that were dropped: there were too many, or no member sends such a message.
     pub dropped: u64,
     /// Messages of other nodes that were dropped because the value in them has changed on the way.
-    pub changed_on_the_way: u64,
+    pub checksum_failures: u64,
     /// Messages that were dropped because the store does not read now.
-    pub unread: u64,
+    pub read_failures: u64,
     /// Times that a register was looked at and did not read back.
     pub damaged: u64,
     /// Values that were not taken because their versions are from the future (rule 23).
-    pub ahead: u64,
+    pub future_versions: u64,
 }
 
-impl ShardCounts {
+impl ShardStats {
     /// Adds what another shard, or an earlier life of this one, has counted.
     pub fn add(&mut self, other: &Self) {
         self.changes += other.changes;
         self.reads += other.reads;
         self.merges += other.merges;
         self.expiries += other.expiries;
-        self.clears += other.clears;
+        self.purges += other.purges;
         self.repairs += other.repairs;
-        self.steps += other.steps;
+        self.ownership_changes += other.ownership_changes;
         self.rescans += other.rescans;
         self.forced += other.forced;
         self.prepares += other.prepares;
@@ -75,16 +75,16 @@ impl ShardCounts {
         self.batched += other.batched;
         self.agreed += other.agreed;
         self.conflicts += other.conflicts;
-        self.baseless += other.baseless;
+        self.missing_base += other.missing_base;
         self.resends += other.resends;
         self.unknown += other.unknown;
         self.no_quorum += other.no_quorum;
         self.declined += other.declined;
         self.busy += other.busy;
         self.dropped += other.dropped;
-        self.changed_on_the_way += other.changed_on_the_way;
-        self.unread += other.unread;
+        self.checksum_failures += other.checksum_failures;
+        self.read_failures += other.read_failures;
         self.damaged += other.damaged;
-        self.ahead += other.ahead;
+        self.future_versions += other.future_versions;
     }
 }

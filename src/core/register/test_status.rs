@@ -1,6 +1,6 @@
 //! Where a shard stands, as tests look at it.
 
-use super::{Registers, ShardCounts};
+use super::{Registers, ShardStats};
 
 /// How a shard stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -10,21 +10,21 @@ pub struct ShardStatus {
     /// Whether it is a joint one.
     pub is_joint: bool,
     /// Whether the next one is being adopted.
-    pub is_adopting: bool,
+    pub is_reconfiguring: bool,
     /// Rounds that run.
     pub rounds: usize,
     /// Reads that ask a quorum.
     pub queries: usize,
     /// Requests of this node that run, including those in rounds.
-    pub in_hand: usize,
+    pub in_flight: usize,
     /// Objects with something that is not durable yet.
-    pub unkept: usize,
+    pub dirty: usize,
     /// Objects that are still to be rescanned; `None` = there is no rescan.
     pub rescan_left: Option<usize>,
     /// Whether this node takes part in whatever object there may be (rule 18).
-    pub takes_part: bool,
+    pub is_eligible: bool,
     /// What has happened.
-    pub counts: ShardCounts,
+    pub counts: ShardStats,
 }
 
 impl Registers {
@@ -33,13 +33,13 @@ impl Registers {
         ShardStatus {
             epoch: self.epoch(),
             is_joint: self.state.as_ref().is_some_and(|state| state.configuration.is_joint()),
-            is_adopting: !self.adoption.is_open(),
-            rounds: self.lines.values().filter(|line| line.round.is_some()).count(),
-            queries: self.lines.values().filter(|line| line.query.is_some()).count(),
-            in_hand: self.waiters.len(),
-            unkept: self.keeping.unkept().0,
-            rescan_left: self.rescan.as_ref().map(super::rescan::ShardRescan::left),
-            takes_part: self.takes_part_in_all(),
+            is_reconfiguring: !self.reconfiguration.is_open(),
+            rounds: self.queues.values().filter(|queue| queue.round.is_some()).count(),
+            queries: self.queues.values().filter(|queue| queue.query.is_some()).count(),
+            in_flight: self.pending_ops.len(),
+            dirty: self.pending_writes.dirty().0,
+            rescan_left: self.rescan.as_ref().map(super::rescan::ShardRescan::remaining),
+            is_eligible: self.is_eligible_for_all(),
             counts: self.counts,
         }
     }

@@ -4,49 +4,49 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Burial, Expired, NoAnswer, Now, RepairAnswer, RepairEffect, RepairRequest, Survey, Sweeper,
-    Ticket,
+    Expired, GcCandidate, NoResponse, Now, RegisterScan, RepairEffect, RepairRequest,
+    RepairResponse, Sweeper, Ticket,
     running::{Reason, RepairTask},
 };
 use crate::{
     model::{node_id::NodeId, object::Version, time::MonotonicUs},
-    register::RegisterOrder,
+    register::RegisterOp,
 };
 
 /// The most expired objects that are looked at, at a time.
-pub const OUTLIVED_MAX: usize = 512;
+pub const EXPIRED_MAX: usize = 512;
 /// After so many seconds any replica makes an expired object a tombstone, not only the one that should.
-const ANYBODY_S: u64 = 600;
+const ANY_REPLICA_AFTER_S: u64 = 600;
 
 /// The search for expired objects.
 #[derive(Debug)]
-pub(super) struct ExpirySearch {
+pub(super) struct ExpiryScan {
     due: MonotonicUs,
-    under_way: Option<Ticket>,
+    in_flight: Option<Ticket>,
     after: Option<Expired>,
 }
 
-impl ExpirySearch {
+impl ExpiryScan {
     pub fn new(due: MonotonicUs) -> Self {
-        Self { due, under_way: None, after: None }
+        Self { due, in_flight: None, after: None }
     }
 
-    pub fn hurry(&mut self, due: MonotonicUs) {
+    pub fn expedite(&mut self, due: MonotonicUs) {
         self.due = self.due.min(due);
     }
 
-    pub fn give_up(&mut self, due: MonotonicUs) {
+    pub fn reset(&mut self, due: MonotonicUs) {
         *self = Self::new(due.min(self.due));
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        self.under_way.is_none().then_some(self.due)
+        self.in_flight.is_none().then_some(self.due)
     }
 }
 
 /// The removal of tombstones.
 #[derive(Debug)]
-pub(super) struct Burials {
+pub(super) struct TombstoneGc {
     due: MonotonicUs,
     stage: Stage,
 }
@@ -54,26 +54,26 @@ pub(super) struct Burials {
 #[derive(Debug)]
 enum Stage {
     Idle,
-    Surveying(Ticket),
+    Scanning(Ticket),
     /// Whose promises are awaited, by ticket; and what was promised so far.
-    Asking {
+    AwaitingWatermarks {
         waiting: BTreeMap<Ticket, NodeId>,
         watermark: Version,
-        burials: Vec<Burial>,
+        candidates: Vec<GcCandidate>,
         more: bool,
     },
 }
 
-impl Burials {
+impl TombstoneGc {
     pub fn new(due: MonotonicUs) -> Self {
         Self { due, stage: Stage::Idle }
     }
 
-    pub fn hurry(&mut self, due: MonotonicUs) {
+    pub fn expedite(&mut self, due: MonotonicUs) {
         self.due = self.due.min(due);
     }
 
-    pub fn give_up(&mut self, due: MonotonicUs) {
+    pub fn reset(&mut self, due: MonotonicUs) {
         *self = Self::new(due.min(self.due));
     }
 
@@ -87,46 +87,46 @@ impl Sweeper {
 
     /// Returns when expired objects are looked for. What was found last comes first.
     pub(super) fn expire_due(&self) -> Option<MonotonicUs> {
-        self.expiry.next_due().filter(|_| !self.running.has(Reason::Expired))
+        self.expiry.next_due().filter(|_| !self.scheduler.has(Reason::Expired))
     }
 
-    pub(super) fn expire_on(&mut self, now: Now) {
+    pub(super) fn poll_expiry(&mut self, now: Now) {
         if self.expire_due().is_none_or(|due| now.monotonic < due) {
             return;
         }
         if !now.clock.is_confirmed() {
             // Nobody ends objects who does not know what time it is (rule 22).
-            self.expiry.due = now.monotonic.plus_us(self.options.expire_us);
+            self.expiry.due = now.monotonic.plus_us(self.options.expiry_interval_us);
             return;
         }
         let ticket = self.ticket();
-        self.expiry.under_way = Some(ticket);
-        self.out.push(RepairEffect::Outlived { ticket, after: self.expiry.after.clone() });
+        self.expiry.in_flight = Some(ticket);
+        self.out.push(RepairEffect::ListExpired { ticket, after: self.expiry.after.clone() });
     }
 
-    pub(super) fn on_outlived(
+    pub(super) fn on_expired_listed(
         &mut self,
         now: Now,
         ticket: Ticket,
-        found: Result<Vec<Expired>, NoAnswer>,
+        found: Result<Vec<Expired>, NoResponse>,
     ) {
-        if self.expiry.under_way != Some(ticket) {
+        if self.expiry.in_flight != Some(ticket) {
             return;
         }
-        self.expiry.under_way = None;
+        self.expiry.in_flight = None;
         let Some(scope) = &self.scope else { return };
         let found = found.unwrap_or_default();
         self.expiry.after = found.last().cloned();
-        let goes_on = !found.is_empty();
-        for Expired { id, expires_at, .. } in found.into_iter().take(OUTLIVED_MAX) {
-            let is_old = expires_at.0.saturating_add(ANYBODY_S) <= now.wall.secs().0;
-            let is_ours = scope.looks_after(&id, &self.alive);
+        let has_more = !found.is_empty();
+        for Expired { id, expires_at, .. } in found.into_iter().take(EXPIRED_MAX) {
+            let is_old = expires_at.0.saturating_add(ANY_REPLICA_AFTER_S) <= now.wall.secs().0;
+            let is_ours = scope.is_responsible_for(&id, &self.alive);
             let is_ours = is_ours || is_old && scope.replicas(&id).contains(&scope.this);
-            if is_ours && self.running.room() > 0 {
-                let (order, reason, since) = (RegisterOrder::Expire, Reason::Expired, now.wall);
-                self.running.want(RepairTask {
+            if is_ours && self.scheduler.capacity() > 0 {
+                let (operation, reason, since) = (RegisterOp::Expire, Reason::Expired, now.wall);
+                self.scheduler.enqueue(RepairTask {
                     id,
-                    order,
+                    operation,
                     reason,
                     bytes: 0,
                     epoch: None,
@@ -135,49 +135,51 @@ impl Sweeper {
                 });
             }
         }
-        let pause = if goes_on { 0 } else { self.options.expire_us };
-        self.expiry.due = now.monotonic.plus_us(pause);
+        let delay_us = if has_more { 0 } else { self.options.expiry_interval_us };
+        self.expiry.due = now.monotonic.plus_us(delay_us);
     }
 
     // ---- tombstones ----
 
     /// Returns when tombstones are looked for. What was found last comes first.
-    pub(super) fn bury_due(&self) -> Option<MonotonicUs> {
-        self.burials.next_due().filter(|_| !self.running.has(Reason::Tombstone))
+    pub(super) fn gc_due(&self) -> Option<MonotonicUs> {
+        self.gc.next_due().filter(|_| !self.scheduler.has(Reason::Tombstone))
     }
 
-    pub(super) fn bury_on(&mut self, now: Now) {
-        let is_due = self.bury_due().is_some_and(|due| now.monotonic >= due);
+    pub(super) fn poll_gc(&mut self, now: Now) {
+        let is_due = self.gc_due().is_some_and(|due| now.monotonic >= due);
         let Some(scope) = self.scope.clone().filter(|_| is_due) else { return };
         let ticket = self.ticket();
-        self.burials.stage = Stage::Surveying(ticket);
-        self.out.push(RepairEffect::Survey { ticket, scope, alive: self.alive.clone() });
+        self.gc.stage = Stage::Scanning(ticket);
+        self.out.push(RepairEffect::Scan { ticket, scope, alive: self.alive.clone() });
     }
 
     /// Takes a survey that was for burials. Gives it back if it was not.
-    pub(super) fn on_survey_for_burials(
+    pub(super) fn on_gc_scan(
         &mut self,
         now: Now,
         ticket: Ticket,
-        survey: Result<Survey, NoAnswer>,
-    ) -> Option<Result<Survey, NoAnswer>> {
-        if !matches!(self.burials.stage, Stage::Surveying(of) if of == ticket) {
-            return Some(survey);
+        scan: Result<RegisterScan, NoResponse>,
+    ) -> Option<Result<RegisterScan, NoResponse>> {
+        if !matches!(self.gc.stage, Stage::Scanning(of) if of == ticket) {
+            return Some(scan);
         }
-        self.burials = Burials::new(now.monotonic.plus_us(self.options.bury_us));
-        let (Ok(survey), Some(scope)) = (survey, self.scope.clone()) else { return None };
-        if !survey.unsettled.is_empty() {
-            self.out.push(RepairEffect::Unsettled(survey.unsettled));
+        self.gc = TombstoneGc::new(now.monotonic.plus_us(self.options.gc_interval_us));
+        let (Ok(scan), Some(scope)) = (scan, self.scope.clone()) else { return None };
+        if !scan.pending_transfers.is_empty() {
+            self.out.push(RepairEffect::ResumeTransfers(scan.pending_transfers));
         }
-        let (of_nothing, tombstones): (Vec<_>, Vec<_>) =
-            survey.burials.into_iter().partition(|burial| burial.version == Version::default());
-        self.status.kept_tombstones = tombstones.len() as u64;
+        let (of_nothing, tombstones): (Vec<_>, Vec<_>) = scan
+            .gc_candidates
+            .into_iter()
+            .partition(|candidate| candidate.version == Version::default());
+        self.status.retained_tombstones = tombstones.len() as u64;
         let silent = |node: &&NodeId| **node != scope.this && !self.alive.contains(node);
-        self.status.kept_for = scope.members.iter().find(silent).copied();
-        if self.status.kept_for.is_some() {
+        self.status.gc_blocked_by = scope.members.iter().find(silent).copied();
+        if self.status.gc_blocked_by.is_some() {
             return None;
         }
-        self.bury(now, of_nothing);
+        self.purge_tombstones(now, of_nothing);
         if tombstones.is_empty() {
             return None;
         }
@@ -189,13 +191,14 @@ impl Sweeper {
                 self.out.push(RepairEffect::Watermark { ticket });
             } else {
                 let (group, epoch) = (scope.group.clone(), scope.epoch);
-                let question = RepairRequest::Watermark { group, epoch };
-                self.out.push(RepairEffect::Ask { ticket, to: *node, question });
+                let request = RepairRequest::Watermark { group, epoch };
+                self.out.push(RepairEffect::Ask { ticket, to: *node, request });
             }
         }
         let watermark = Version { time: u64::MAX, node: u64::MAX };
-        let more = survey.more_burials;
-        self.burials.stage = Stage::Asking { waiting, watermark, burials: tombstones, more };
+        let more = scan.has_more_gc_candidates;
+        self.gc.stage =
+            Stage::AwaitingWatermarks { waiting, watermark, candidates: tombstones, more };
         None
     }
 
@@ -203,9 +206,9 @@ impl Sweeper {
         &mut self,
         now: Now,
         ticket: Ticket,
-        watermark: Result<Version, NoAnswer>,
+        watermark: Result<Version, NoResponse>,
     ) {
-        self.on_watermark(now, ticket, watermark.map(RepairAnswer::Watermark));
+        self.on_watermark(now, ticket, watermark.map(RepairResponse::Watermark));
     }
 
     /// Takes a member's promise. Returns the answer if no such promise was expected.
@@ -213,44 +216,52 @@ impl Sweeper {
         &mut self,
         now: Now,
         ticket: Ticket,
-        answer: Result<RepairAnswer, NoAnswer>,
-    ) -> Option<Result<RepairAnswer, NoAnswer>> {
-        let Stage::Asking { waiting, watermark, .. } = &mut self.burials.stage else {
-            return Some(answer);
+        response: Result<RepairResponse, NoResponse>,
+    ) -> Option<Result<RepairResponse, NoResponse>> {
+        let Stage::AwaitingWatermarks { waiting, watermark, .. } = &mut self.gc.stage else {
+            return Some(response);
         };
-        let Some(node) = waiting.remove(&ticket) else { return Some(answer) };
-        let Ok(RepairAnswer::Watermark(promised)) = answer else {
+        let Some(node) = waiting.remove(&ticket) else { return Some(response) };
+        let Ok(RepairResponse::Watermark(promised)) = response else {
             // It may hold any older write: nothing is cleared away before it has promised.
-            self.status.kept_for = Some(node);
-            self.burials = Burials::new(now.monotonic.plus_us(self.options.bury_us));
+            self.status.gc_blocked_by = Some(node);
+            self.gc = TombstoneGc::new(now.monotonic.plus_us(self.options.gc_interval_us));
             return None;
         };
         *watermark = promised.min(*watermark);
         if !waiting.is_empty() {
             return None;
         }
-        let again = now.monotonic.plus_us(self.options.bury_us);
-        let asked = std::mem::replace(&mut self.burials, Burials::new(again));
-        if let Stage::Asking { watermark, burials, more, .. } = asked.stage {
-            let all = burials.len();
-            let (free, kept): (Vec<_>, Vec<_>) =
-                burials.into_iter().partition(|burial| burial.version <= watermark);
-            self.status.kept_tombstones = kept.len() as u64;
+        let again = now.monotonic.plus_us(self.options.gc_interval_us);
+        let asked = std::mem::replace(&mut self.gc, TombstoneGc::new(again));
+        if let Stage::AwaitingWatermarks { watermark, candidates, more, .. } = asked.stage {
+            let all = candidates.len();
+            let (free, retained): (Vec<_>, Vec<_>) =
+                candidates.into_iter().partition(|candidate| candidate.version <= watermark);
+            self.status.retained_tombstones = retained.len() as u64;
             if more && free.len() * 2 > all {
-                self.burials.due = now.monotonic.plus_us(self.options.soon_us);
+                self.gc.due = now.monotonic.plus_us(self.options.soon_us);
             }
-            self.bury(now, free);
+            self.purge_tombstones(now, free);
         }
         None
     }
 
-    fn bury(&mut self, now: Now, burials: Vec<Burial>) {
+    fn purge_tombstones(&mut self, now: Now, candidates: Vec<GcCandidate>) {
         let epoch = self.scope.as_ref().map(|scope| scope.epoch);
-        let room = self.running.room();
-        for Burial { id, version } in burials.into_iter().take(room) {
-            let (order, reason) = (RegisterOrder::Clear(version), Reason::Tombstone);
+        let capacity = self.scheduler.capacity();
+        for GcCandidate { id, version } in candidates.into_iter().take(capacity) {
+            let (operation, reason) = (RegisterOp::PurgeTombstone(version), Reason::Tombstone);
             let since = now.wall;
-            self.running.want(RepairTask { id, order, reason, bytes: 0, epoch, since, tries: 0 });
+            self.scheduler.enqueue(RepairTask {
+                id,
+                operation,
+                reason,
+                bytes: 0,
+                epoch,
+                since,
+                tries: 0,
+            });
         }
     }
 }

@@ -7,21 +7,21 @@ use std::collections::{BTreeSet, VecDeque};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    HEADS_MAX, NoAnswer, Now, RegisterCursor, RepairAnswer, RepairEffect, RepairRequest,
-    ReplicaHead, Scope, SharedPart, SharedRegister, Survey, Sweeper, Ticket,
+    HEADS_MAX, NoResponse, Now, RegisterCursor, RegisterScan, RepairEffect, RepairRequest,
+    RepairResponse, RepairScope, ReplicaHead, SharedPart, SharedRegister, Sweeper, Ticket,
     running::{Reason, RepairTask},
-    sweeper::Due,
+    sweeper::PeerSchedule,
 };
 use crate::{
     model::{node_id::NodeId, object::ObjectId, pause, time::MonotonicUs},
-    register::RegisterOrder,
+    register::RegisterOp,
     repair::digest::{BucketSet, Digest},
 };
 
 /// The most registers that differ and are not looked at again yet.
 const CANDIDATES_MAX: usize = 1_024;
 /// How soon a comparison that was not finished is begun again, at first.
-const AGAIN_US: u64 = 5_000_000;
+const RETRY_US: u64 = 5_000_000;
 
 /// One side of a walk.
 #[derive(Debug, Default)]
@@ -38,10 +38,10 @@ impl Side {
     }
 
     /// Takes the part that was asked for, if it is one.
-    fn take(&mut self, part: SharedPart) -> Result<(), NoAnswer> {
+    fn take(&mut self, part: SharedPart) -> Result<(), NoResponse> {
         let from = self.next.take().unwrap_or_default();
         if !part.is_in_order(&from) {
-            return Err(NoAnswer);
+            return Err(NoResponse);
         }
         self.registers.extend(part.registers);
         self.next = part.next;
@@ -49,7 +49,7 @@ impl Side {
     }
 
     /// Returns where the next part begins, if it is wanted now.
-    fn wants(&self) -> Option<RegisterCursor> {
+    fn next_request(&self) -> Option<RegisterCursor> {
         self.next.clone().filter(|_| self.registers.is_empty() && self.asked.is_none())
     }
 
@@ -61,7 +61,7 @@ impl Side {
 
 /// A second look at registers that differ.
 #[derive(Debug)]
-struct Look {
+struct Recheck {
     ids: Vec<ObjectId>,
     own_ticket: Ticket,
     other_ticket: Ticket,
@@ -71,8 +71,8 @@ struct Look {
 
 #[derive(Debug)]
 enum Stage {
-    Surveying(Ticket),
-    Asking(Ticket, Box<Digest>),
+    Scanning(Ticket),
+    Comparing(Ticket, Box<Digest>),
     Walking(Box<Walk>),
 }
 
@@ -85,13 +85,13 @@ struct Walk {
     /// many repaired when it comes to them.
     candidates: BTreeSet<(u64, ObjectId)>,
     seed: u64,
-    look: Option<Look>,
+    recheck: Option<Recheck>,
 }
 
 impl Walk {
     fn new(buckets: BucketSet, seed: u64) -> Self {
         let (own, other) = (Side::begin(), Side::begin());
-        Self { buckets, own, other, candidates: BTreeSet::new(), seed, look: None }
+        Self { buckets, own, other, candidates: BTreeSet::new(), seed, recheck: None }
     }
 
     /// Compares both sides as far as both are known.
@@ -99,10 +99,10 @@ impl Walk {
         while self.own.is_known() && self.other.is_known() && self.candidates.len() < CANDIDATES_MAX
         {
             let (own, other) = (&mut self.own.registers, &mut self.other.registers);
-            let place = |side: &VecDeque<SharedRegister>| {
+            let sort_key = |side: &VecDeque<SharedRegister>| {
                 side.front().map(|shared| RegisterCursor::of(&shared.id))
             };
-            let differs = match (place(own), place(other)) {
+            let differs = match (sort_key(own), sort_key(other)) {
                 (None, None) => return,
                 (Some(_), None) => own.pop_front(),
                 (None, Some(_)) => other.pop_front(),
@@ -113,8 +113,8 @@ impl Walk {
                     if one == another { None } else { one }
                 }
             };
-            let place = |id: &ObjectId| xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
-            self.candidates.extend(differs.map(|shared| (place(&shared.id), shared.id)));
+            let sort_key = |id: &ObjectId| xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
+            self.candidates.extend(differs.map(|shared| (sort_key(&shared.id), shared.id)));
         }
     }
 
@@ -123,7 +123,7 @@ impl Walk {
         at_end(&self.own)
             && at_end(&self.other)
             && self.candidates.is_empty()
-            && self.look.is_none()
+            && self.recheck.is_none()
     }
 }
 
@@ -139,7 +139,7 @@ impl Comparison {
     pub fn candidates(&self) -> usize {
         match &self.stage {
             Stage::Walking(walk) => {
-                walk.candidates.len() + walk.look.as_ref().map_or(0, |look| look.ids.len())
+                walk.candidates.len() + walk.recheck.as_ref().map_or(0, |recheck| recheck.ids.len())
             }
             _ => 0,
         }
@@ -147,7 +147,7 @@ impl Comparison {
 }
 
 /// How a comparison has ended.
-enum End {
+enum ComparisonOutcome {
     Equal,
     Walked,
     Interrupted,
@@ -155,9 +155,9 @@ enum End {
 
 impl Sweeper {
     /// Begins the comparison that is due, or goes on with the one that is under way.
-    pub(super) fn compare_on(&mut self, now: Now) {
+    pub(super) fn poll_comparison(&mut self, now: Now) {
         if self.comparison.is_some() {
-            self.walk_on(now);
+            self.advance_walk(now);
             return;
         }
         let reachable = self.due.iter().filter(|(node, _)| self.alive.contains(node));
@@ -167,81 +167,83 @@ impl Sweeper {
         };
         let Some(scope) = self.scope.clone().filter(|_| due.at <= now.monotonic) else { return };
         let ticket = self.ticket();
-        self.comparison = Some(Comparison { with, stage: Stage::Surveying(ticket) });
-        self.out.push(RepairEffect::Survey { ticket, scope, alive: self.alive.clone() });
+        self.comparison = Some(Comparison { with, stage: Stage::Scanning(ticket) });
+        self.out.push(RepairEffect::Scan { ticket, scope, alive: self.alive.clone() });
     }
 
-    pub(super) fn on_surveyed(
+    pub(super) fn on_scanned(
         &mut self,
         now: Now,
         ticket: Ticket,
-        survey: Result<Survey, NoAnswer>,
+        scan: Result<RegisterScan, NoResponse>,
     ) {
-        let Some(survey) = self.on_survey_for_burials(now, ticket, survey) else { return };
-        let Some(Comparison { with, stage: Stage::Surveying(of) }) = self.comparison else {
+        let Some(scan) = self.on_gc_scan(now, ticket, scan) else { return };
+        let Some(Comparison { with, stage: Stage::Scanning(of) }) = self.comparison else {
             return;
         };
         if of != ticket {
             return;
         }
-        let digest = survey.ok().and_then(|mut survey| survey.shared.remove(&with));
+        let digest = scan.ok().and_then(|mut scan| scan.shared.remove(&with));
         let (Some(digest), Some(scope)) = (digest, self.scope.clone()) else {
-            return self.end_comparison(now, End::Interrupted);
+            return self.end_comparison(now, ComparisonOutcome::Interrupted);
         };
-        let Scope { group, epoch, .. } = scope;
-        let question = RepairRequest::Compare { group, epoch, root: digest.root() };
+        let RepairScope { group, epoch, .. } = scope;
+        let request = RepairRequest::Compare { group, epoch, root: digest.root() };
         let ticket = self.ticket();
-        self.comparison = Some(Comparison { with, stage: Stage::Asking(ticket, Box::new(digest)) });
-        self.out.push(RepairEffect::Ask { ticket, to: with, question });
+        self.comparison =
+            Some(Comparison { with, stage: Stage::Comparing(ticket, Box::new(digest)) });
+        self.out.push(RepairEffect::Ask { ticket, to: with, request });
     }
 
-    pub(super) fn on_answered(
+    pub(super) fn on_response(
         &mut self,
         now: Now,
         ticket: Ticket,
-        answer: Result<RepairAnswer, NoAnswer>,
+        response: Result<RepairResponse, NoResponse>,
     ) {
-        let Some(answer) = self.on_watermark(now, ticket, answer) else { return };
+        let Some(response) = self.on_watermark(now, ticket, response) else { return };
         let Some(comparison) = &mut self.comparison else { return };
         let end = match &mut comparison.stage {
-            Stage::Asking(of, digest) if *of == ticket => match answer {
-                Ok(RepairAnswer::Equal) => Some(End::Equal),
-                Ok(RepairAnswer::Buckets(buckets)) => match digest.differing(&buckets) {
-                    None => Some(End::Interrupted),
-                    Some(differing) if differing.is_empty() => Some(End::Equal),
+            Stage::Comparing(of, digest) if *of == ticket => match response {
+                Ok(RepairResponse::Equal) => Some(ComparisonOutcome::Equal),
+                Ok(RepairResponse::Buckets(buckets)) => match digest.differing(&buckets) {
+                    None => Some(ComparisonOutcome::Interrupted),
+                    Some(differing) if differing.is_empty() => Some(ComparisonOutcome::Equal),
                     Some(differing) => {
                         let seed = self.scope.as_ref().map_or(0, |scope| scope.this.tag());
                         comparison.stage = Stage::Walking(Box::new(Walk::new(differing, seed)));
                         None
                     }
                 },
-                _ => Some(End::Interrupted),
+                _ => Some(ComparisonOutcome::Interrupted),
             },
             Stage::Walking(walk) if walk.other.asked == Some(ticket) => {
                 walk.other.asked = None;
-                let Ok(RepairAnswer::Part(part)) = answer else {
-                    return self.end_comparison(now, End::Interrupted);
+                let Ok(RepairResponse::Part(part)) = response else {
+                    return self.end_comparison(now, ComparisonOutcome::Interrupted);
                 };
-                walk.other.take(part).err().map(|_| End::Interrupted)
+                walk.other.take(part).err().map(|_| ComparisonOutcome::Interrupted)
             }
             Stage::Walking(walk) => {
-                let Some(look) = walk.look.as_mut().filter(|look| look.other_ticket == ticket)
+                let Some(recheck) =
+                    walk.recheck.as_mut().filter(|recheck| recheck.other_ticket == ticket)
                 else {
                     return;
                 };
-                match answer {
-                    Ok(RepairAnswer::Heads(heads)) if heads.len() == look.ids.len() => {
-                        look.other = Some(heads);
+                match response {
+                    Ok(RepairResponse::Heads(heads)) if heads.len() == recheck.ids.len() => {
+                        recheck.other = Some(heads);
                         None
                     }
-                    _ => Some(End::Interrupted),
+                    _ => Some(ComparisonOutcome::Interrupted),
                 }
             }
             _ => return,
         };
         match end {
             Some(end) => self.end_comparison(now, end),
-            None => self.walk_on(now),
+            None => self.advance_walk(now),
         }
     }
 
@@ -249,7 +251,7 @@ impl Sweeper {
         &mut self,
         now: Now,
         ticket: Ticket,
-        part: Result<SharedPart, NoAnswer>,
+        part: Result<SharedPart, NoResponse>,
     ) {
         let Some(Comparison { stage: Stage::Walking(walk), .. }) = &mut self.comparison else {
             return;
@@ -259,53 +261,55 @@ impl Sweeper {
         }
         walk.own.asked = None;
         match part.and_then(|part| walk.own.take(part)) {
-            Ok(()) => self.walk_on(now),
-            Err(NoAnswer) => self.end_comparison(now, End::Interrupted),
+            Ok(()) => self.advance_walk(now),
+            Err(NoResponse) => self.end_comparison(now, ComparisonOutcome::Interrupted),
         }
     }
 
-    pub(super) fn on_looked(
+    pub(super) fn on_heads_read(
         &mut self,
         now: Now,
         ticket: Ticket,
-        heads: Result<Vec<Option<ReplicaHead>>, NoAnswer>,
+        heads: Result<Vec<Option<ReplicaHead>>, NoResponse>,
     ) {
         let Some(Comparison { stage: Stage::Walking(walk), .. }) = &mut self.comparison else {
             return;
         };
-        let Some(look) = walk.look.as_mut().filter(|look| look.own_ticket == ticket) else {
+        let Some(recheck) = walk.recheck.as_mut().filter(|recheck| recheck.own_ticket == ticket)
+        else {
             return;
         };
         match heads {
-            Ok(heads) if heads.len() == look.ids.len() => look.own = Some(heads),
-            _ => self.end_comparison(now, End::Interrupted),
+            Ok(heads) if heads.len() == recheck.ids.len() => recheck.own = Some(heads),
+            _ => self.end_comparison(now, ComparisonOutcome::Interrupted),
         }
     }
 
     /// Does what can be done about a walk now.
-    fn walk_on(&mut self, now: Now) {
-        self.finish_look(now);
+    fn advance_walk(&mut self, now: Now) {
+        self.finish_recheck(now);
         let Some(Comparison { with, stage: Stage::Walking(walk) }) = &mut self.comparison else {
             return;
         };
         walk.merge();
         if walk.is_over() {
-            return self.end_comparison(now, End::Walked);
+            return self.end_comparison(now, ComparisonOutcome::Walked);
         }
         let (with, buckets) = (*with, walk.buckets);
-        let (own, other) = (walk.own.wants(), walk.other.wants());
+        let (own, other) = (walk.own.next_request(), walk.other.next_request());
         // The look comes right before the rounds.
-        let is_near = self.running.count(Reason::Differs) < HEADS_MAX;
-        let looks = walk.look.is_none() && is_near && self.running.room() >= HEADS_MAX;
+        let is_near = self.scheduler.count(Reason::Differs) < HEADS_MAX;
+        let should_recheck =
+            walk.recheck.is_none() && is_near && self.scheduler.capacity() >= HEADS_MAX;
         let mut ids = Vec::new();
-        while looks && ids.len() < HEADS_MAX {
+        while should_recheck && ids.len() < HEADS_MAX {
             let Some((_, id)) = walk.candidates.pop_first() else { break };
             ids.push(id);
         }
         let Some(scope) = self.scope.clone() else { return };
         let (group, epoch) = (scope.group.clone(), scope.epoch);
         let tickets = [self.ticket(), self.ticket(), self.ticket(), self.ticket()];
-        let [own_ticket, other_ticket, own_look, other_look] = tickets;
+        let [own_ticket, other_ticket, own_recheck, other_recheck] = tickets;
         let Some(Comparison { stage: Stage::Walking(walk), .. }) = &mut self.comparison else {
             return;
         };
@@ -321,30 +325,30 @@ impl Sweeper {
         }
         if let Some(from) = other {
             walk.other.asked = Some(other_ticket);
-            let question = RepairRequest::Walk { group: group.clone(), epoch, buckets, from };
-            self.out.push(RepairEffect::Ask { ticket: other_ticket, to: with, question });
+            let request = RepairRequest::Walk { group: group.clone(), epoch, buckets, from };
+            self.out.push(RepairEffect::Ask { ticket: other_ticket, to: with, request });
         }
         if !ids.is_empty() {
-            self.out.push(RepairEffect::Look { ticket: own_look, ids: ids.clone() });
-            let question = RepairRequest::Heads { group, epoch, ids: ids.clone() };
-            self.out.push(RepairEffect::Ask { ticket: other_look, to: with, question });
-            let (own_ticket, other_ticket) = (own_look, other_look);
-            walk.look = Some(Look { ids, own_ticket, other_ticket, own: None, other: None });
+            self.out.push(RepairEffect::ReadHeads { ticket: own_recheck, ids: ids.clone() });
+            let request = RepairRequest::Heads { group, epoch, ids: ids.clone() };
+            self.out.push(RepairEffect::Ask { ticket: other_recheck, to: with, request });
+            let (own_ticket, other_ticket) = (own_recheck, other_recheck);
+            walk.recheck = Some(Recheck { ids, own_ticket, other_ticket, own: None, other: None });
         }
     }
 
     /// Wants a round for each register that still differs after a second look.
-    fn finish_look(&mut self, now: Now) {
+    fn finish_recheck(&mut self, now: Now) {
         let Some(Comparison { stage: Stage::Walking(walk), .. }) = &mut self.comparison else {
             return;
         };
-        let is_ready = |look: &mut Look| look.own.is_some() && look.other.is_some();
-        let Some(look) = walk.look.take_if(is_ready) else { return };
-        let (own, other) = (look.own.unwrap_or_default(), look.other.unwrap_or_default());
+        let is_ready = |recheck: &mut Recheck| recheck.own.is_some() && recheck.other.is_some();
+        let Some(recheck) = walk.recheck.take_if(is_ready) else { return };
+        let (own, other) = (recheck.own.unwrap_or_default(), recheck.other.unwrap_or_default());
         let others = self.scope.as_ref().map_or(0, |scope| {
             u64::from(scope.replication_factor).min(scope.members.len() as u64).saturating_sub(1)
         });
-        for ((id, own), other) in look.ids.into_iter().zip(own).zip(other) {
+        for ((id, own), other) in recheck.ids.into_iter().zip(own).zip(other) {
             let held = |seen: Option<ReplicaHead>| seen.map(|seen| (seen.accepted, seen.checksum));
             if held(own) == held(other) {
                 continue;
@@ -353,10 +357,10 @@ impl Sweeper {
             // A promise and an acceptance of each other replica carry the value.
             let bytes = bytes(own).max(bytes(other)).saturating_mul(2 * others).min(1 << 32);
             self.status.differing += 1;
-            let (order, reason, since) = (RegisterOrder::Repair, Reason::Differs, now.wall);
-            self.running.want(RepairTask {
+            let (operation, reason, since) = (RegisterOp::Repair, Reason::Differs, now.wall);
+            self.scheduler.enqueue(RepairTask {
                 id,
-                order,
+                operation,
                 reason,
                 bytes,
                 epoch: None,
@@ -366,22 +370,22 @@ impl Sweeper {
         }
     }
 
-    fn end_comparison(&mut self, now: Now, end: End) {
+    fn end_comparison(&mut self, now: Now, end: ComparisonOutcome) {
         let Some(Comparison { with, .. }) = self.comparison.take() else { return };
         let interval = self.options.interval_us;
         let Some(due) = self.due.get_mut(&with) else { return };
-        if matches!(end, End::Interrupted) {
+        if matches!(end, ComparisonOutcome::Interrupted) {
             self.status.interrupted += 1;
             due.failures = due.failures.saturating_add(1);
-            let pause = pause::doubled(AGAIN_US, due.failures, interval.max(AGAIN_US));
-            due.at = now.monotonic.plus_us(pause);
+            let backoff_us = pause::exponential(RETRY_US, due.failures, interval.max(RETRY_US));
+            due.at = now.monotonic.plus_us(backoff_us);
             return;
         }
         self.status.compared += 1;
-        self.status.equal += u64::from(matches!(end, End::Equal));
+        self.status.equal += u64::from(matches!(end, ComparisonOutcome::Equal));
         self.status.last_compared = Some(now.wall);
         let at = now.monotonic.plus_us(interval);
-        *due = Due { at, failures: 0, is_ordered: false, is_known: true, ..*due };
+        *due = PeerSchedule { at, failures: 0, is_requested: false, is_known: true, ..*due };
     }
 
     /// Another member has found that this node has the same.

@@ -35,12 +35,12 @@ pub struct Fingerprint(u128);
 
 impl Fingerprint {
     /// An object that is held at a version.
-    pub fn of_version(id: &str, version: Version) -> Self {
+    pub fn from_version(id: &str, version: Version) -> Self {
         Self::of(id, [1, version.time, version.node, 0])
     }
 
     /// A register whose value was accepted under a ballot. Two that hold different bytes under one ballot differ.
-    pub fn of_register(id: &str, ballot: Ballot, checksum: Option<Checksum>) -> Self {
+    pub fn from_register(id: &str, ballot: Ballot, checksum: Option<Checksum>) -> Self {
         let Ballot { epoch, counter, node } = ballot;
         match checksum {
             Some(checksum) => Self::of(id, [3, epoch, counter, node, checksum.number()]),
@@ -48,14 +48,14 @@ impl Fingerprint {
         }
     }
 
-    fn of<const WORDS: usize>(id: &str, words: [u64; WORDS]) -> Self {
+    fn of<const LIMBS: usize>(id: &str, limbs: [u64; LIMBS]) -> Self {
         let mut bytes = [0; 16 + 5 * 8];
         let (name, rest) = bytes.split_at_mut(16);
         name.copy_from_slice(&xxh3_128(id.as_bytes()).to_le_bytes());
-        for (place, word) in rest.chunks_exact_mut(8).zip(words) {
-            place.copy_from_slice(&word.to_le_bytes());
+        for (chunk, limb) in rest.chunks_exact_mut(8).zip(limbs) {
+            chunk.copy_from_slice(&limb.to_le_bytes());
         }
-        Self(xxh3_128(bytes.get(..16 + WORDS * 8).unwrap_or(&bytes)))
+        Self(xxh3_128(bytes.get(..16 + LIMBS * 8).unwrap_or(&bytes)))
     }
 }
 
@@ -146,24 +146,24 @@ impl BucketSet {
 
     /// Puts a bucket in.
     pub fn insert(&mut self, bucket: u16) {
-        if let Some(word) = self.0.get_mut(usize::from(bucket) / 64) {
-            *word |= 1 << (bucket % 64);
+        if let Some(limb) = self.0.get_mut(usize::from(bucket) / 64) {
+            *limb |= 1 << (bucket % 64);
         }
     }
 
     /// Tells whether a bucket is in.
     pub fn contains(&self, bucket: u16) -> bool {
-        self.0.get(usize::from(bucket) / 64).is_some_and(|word| word >> (bucket % 64) & 1 == 1)
+        self.0.get(usize::from(bucket) / 64).is_some_and(|limb| limb >> (bucket % 64) & 1 == 1)
     }
 
     /// Tells whether none is in.
     pub fn is_empty(&self) -> bool {
-        self.0.iter().all(|word| *word == 0)
+        self.0.iter().all(|limb| *limb == 0)
     }
 
     /// Returns how many are in.
     pub fn len(&self) -> usize {
-        self.0.iter().map(|word| word.count_ones() as usize).sum()
+        self.0.iter().map(|limb| limb.count_ones() as usize).sum()
     }
 
     /// Returns the first bucket at `from` or behind.
@@ -188,13 +188,13 @@ mod tests {
     fn digest(entries: &BTreeMap<String, u64>) -> Digest {
         let mut digest = Digest::default();
         for (id, time) in entries {
-            digest.add(bucket_of(id), Fingerprint::of_version(id, version(*time)));
+            digest.add(bucket_of(id), Fingerprint::from_version(id, version(*time)));
         }
         digest
     }
 
     #[test]
-    fn a_bucket_lies_in_the_shard_of_its_id_and_all_are_used() {
+    fn buckets_match_shards_and_are_all_used() {
         let mut seen = BTreeSet::new();
         for n in 0..20_000 {
             let id = format!("object/{n}");
@@ -207,16 +207,16 @@ mod tests {
     }
 
     #[test]
-    fn a_version_a_ballot_and_another_object_never_look_the_same() {
+    fn fingerprints_differ_by_version_ballot_and_id() {
         let ballot = Ballot { epoch: 1, counter: 2, node: 0 };
         let prints = [
-            Fingerprint::of_version("a", Version { time: 1, node: 2 }),
-            Fingerprint::of_version("a", Version { time: 2, node: 1 }),
-            Fingerprint::of_version("b", Version { time: 1, node: 2 }),
-            Fingerprint::of_register("a", ballot, None),
-            Fingerprint::of_register("a", Ballot { node: 1, ..ballot }, None),
-            Fingerprint::of_register("a", ballot, Checksum::from_number(1)),
-            Fingerprint::of_register("a", ballot, Checksum::from_number(2)),
+            Fingerprint::from_version("a", Version { time: 1, node: 2 }),
+            Fingerprint::from_version("a", Version { time: 2, node: 1 }),
+            Fingerprint::from_version("b", Version { time: 1, node: 2 }),
+            Fingerprint::from_register("a", ballot, None),
+            Fingerprint::from_register("a", Ballot { node: 1, ..ballot }, None),
+            Fingerprint::from_register("a", ballot, Checksum::from_number(1)),
+            Fingerprint::from_register("a", ballot, Checksum::from_number(2)),
         ];
         for (at, one) in prints.iter().enumerate() {
             assert!(prints.iter().skip(at + 1).all(|other| other != one), "{at}");
@@ -225,10 +225,10 @@ mod tests {
 
     /// Digests of nodes that run different builds are compared: these must stay as they are. Made with Python's xxhash.
     #[test]
-    fn buckets_and_fingerprints_stay_as_they_are() {
+    fn buckets_and_fingerprints_match_test_vectors() {
         let version = Version { time: 1, node: 2 };
         let ballot = Ballot { epoch: 1, counter: 2, node: 3 };
-        for (id, bucket, of_version, of_ballot, with_checksum) in [
+        for (id, bucket, from_version, of_ballot, with_checksum) in [
             (
                 "a",
                 1_011,
@@ -245,16 +245,16 @@ mod tests {
             ),
         ] {
             assert_eq!(bucket_of(id), bucket);
-            assert_eq!(Fingerprint::of_version(id, version), Fingerprint(of_version));
-            assert_eq!(Fingerprint::of_register(id, ballot, None), Fingerprint(of_ballot));
+            assert_eq!(Fingerprint::from_version(id, version), Fingerprint(from_version));
+            assert_eq!(Fingerprint::from_register(id, ballot, None), Fingerprint(of_ballot));
             let checksum = Checksum::from_number(9);
-            let with = Fingerprint::of_register(id, ballot, checksum);
+            let with = Fingerprint::from_register(id, ballot, checksum);
             assert_eq!(with, Fingerprint(with_checksum));
         }
     }
 
     #[test]
-    fn a_set_of_buckets_gives_back_what_was_put_in() {
+    fn bucket_set_returns_inserted_buckets() {
         let mut set = BucketSet::default();
         assert!(set.is_empty() && set.next(0).is_none());
         for bucket in [0, 63, 64, 1_023] {
@@ -279,10 +279,10 @@ mod tests {
             for (n, time) in steps {
                 let id = format!("{:c>1$}", n % 20, usize::from(n % 3) + 1);
                 if let Some(old) = held.remove(&id) {
-                    incremental.remove(bucket_of(&id), Fingerprint::of_version(&id, version(old)));
+                    incremental.remove(bucket_of(&id), Fingerprint::from_version(&id, version(old)));
                 }
                 if let Some(time) = time {
-                    incremental.add(bucket_of(&id), Fingerprint::of_version(&id, version(time)));
+                    incremental.add(bucket_of(&id), Fingerprint::from_version(&id, version(time)));
                     held.insert(id, time);
                 }
             }
@@ -301,10 +301,10 @@ mod tests {
         }
 
         #[test]
-        fn what_travels_reads_back(counts in prop::collection::vec((any::<u64>(), any::<u128>()), 0..8), words: [u64; 16]) {
+        fn sums_and_bucket_sets_round_trip(counts in prop::collection::vec((any::<u64>(), any::<u128>()), 0..8), limbs: [u64; 16]) {
             let sums: Vec<_> = counts.into_iter().map(|(count, sum)| Sum { count, sum }).collect();
-            let bytes = postcard::to_allocvec(&(&sums, BucketSet(words))).unwrap();
-            prop_assert_eq!(postcard::from_bytes::<(Vec<Sum>, BucketSet)>(&bytes).unwrap(), (sums, BucketSet(words)));
+            let bytes = postcard::to_allocvec(&(&sums, BucketSet(limbs))).unwrap();
+            prop_assert_eq!(postcard::from_bytes::<(Vec<Sum>, BucketSet)>(&bytes).unwrap(), (sums, BucketSet(limbs)));
         }
     }
 }

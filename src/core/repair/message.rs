@@ -123,7 +123,7 @@ pub enum RepairRequest {
 
 impl RepairRequest {
     /// Returns the group and the epoch that it is about.
-    pub fn about(&self) -> (&str, u64) {
+    pub fn group_and_epoch(&self) -> (&str, u64) {
         match self {
             Self::Compare { group, epoch, .. }
             | Self::Walk { group, epoch, .. }
@@ -140,7 +140,7 @@ impl RepairRequest {
 
 /// An answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RepairAnswer {
+pub enum RepairResponse {
     /// Both have the same.
     Equal,
     /// They differ. These are the sums of the buckets, in order.
@@ -152,7 +152,7 @@ pub enum RepairAnswer {
     /// The version. Its promise is durable.
     Watermark(Version),
     /// The member is in another group or epoch, or in the middle of a change.
-    Elsewhere,
+    WrongScope,
     /// The member has too many requests, or cannot read its store. Ask again later.
-    Later,
+    Busy,
 }

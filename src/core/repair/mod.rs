@@ -18,13 +18,13 @@ mod running;
 pub mod survey;
 mod sweeper;
 
-pub use burying::OUTLIVED_MAX;
+pub use burying::EXPIRED_MAX;
 pub use message::{
-    HEADS_MAX, PART_MAX, RegisterCursor, RepairAnswer, RepairRequest, ReplicaHead, SharedPart,
+    HEADS_MAX, PART_MAX, RegisterCursor, RepairRequest, RepairResponse, ReplicaHead, SharedPart,
     SharedRegister,
 };
 pub use running::RepairStatus;
-pub use survey::{Burial, Scope, Survey, SurveyHead, walk};
+pub use survey::{GcCandidate, RegisterScan, RepairScope, ScanHead, walk};
 pub use sweeper::{Expired, RepairEffect, RepairEvent, RepairOptions, Sweeper};
 
-use crate::machine::{NoAnswer, Now, Ticket};
+use crate::machine::{NoResponse, Now, Ticket};

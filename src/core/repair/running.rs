@@ -10,7 +10,7 @@ use crate::{
         pause,
         time::{MonotonicUs, UnixMs},
     },
-    register::{RegisterOrder, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome},
 };
 
 /// The most rounds that wait.
@@ -18,7 +18,7 @@ const QUEUE_MAX: usize = 4_096;
 /// How often a round is tried before the next comparison has to find the object again.
 const TRIES_MAX: u32 = 3;
 /// How soon a round is tried again that did not succeed.
-const AGAIN_US: u64 = 1_000_000;
+const RETRY_US: u64 = 1_000_000;
 /// What a round costs beside the values.
 const ROUND_BYTES: u64 = 256;
 
@@ -33,7 +33,7 @@ pub struct RepairStatus {
     /// The member that it is comparing with.
     pub comparing: Option<NodeId>,
     /// The members that somebody wants compared with and that were not yet.
-    pub ordered: u64,
+    pub requested: u64,
     /// Comparisons that were finished.
     pub compared: u64,
     /// Those that found no difference.
@@ -51,11 +51,11 @@ pub struct RepairStatus {
     /// Expired objects that were made tombstones.
     pub expired: u64,
     /// Tombstones that were cleared away.
-    pub cleared: u64,
+    pub purged: u64,
     /// Tombstones that were looked at last and have to stay for now.
-    pub kept_tombstones: u64,
+    pub retained_tombstones: u64,
     /// The member for whose promise they stay, if it is one.
-    pub kept_for: Option<NodeId>,
+    pub gc_blocked_by: Option<NodeId>,
     /// Rounds that were given up; the next pass finds their objects again.
     pub failed: u64,
     /// Objects that wait for a round, or are in one.
@@ -77,7 +77,7 @@ pub(super) enum Reason {
 #[derive(Debug, Clone)]
 pub(super) struct RepairTask {
     pub id: ObjectId,
-    pub order: RegisterOrder,
+    pub operation: RegisterOp,
     pub reason: Reason,
     /// The bytes that it will move.
     pub bytes: u64,
@@ -89,37 +89,37 @@ pub(super) struct RepairTask {
 
 /// The rounds.
 #[derive(Debug)]
-pub(super) struct RepairRounds {
+pub(super) struct RepairScheduler {
     options: RepairOptions,
     queue: VecDeque<RepairTask>,
-    again: BTreeMap<(MonotonicUs, Ticket), RepairTask>,
-    under_way: BTreeMap<Ticket, RepairTask>,
+    retries: BTreeMap<(MonotonicUs, Ticket), RepairTask>,
+    in_flight: BTreeMap<Ticket, RepairTask>,
     counts: BTreeMap<Reason, usize>, // invariant: how many tasks of each reason the three above have
     /// How many bytes may be spent; below 0 = too many were.
     budget: i64,
-    filled: MonotonicUs,
+    last_refill: MonotonicUs,
 }
 
-impl RepairRounds {
+impl RepairScheduler {
     pub fn new(options: RepairOptions, now: MonotonicUs) -> Self {
         Self {
             options,
             queue: VecDeque::new(),
-            again: BTreeMap::new(),
-            under_way: BTreeMap::new(),
+            retries: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             counts: BTreeMap::new(),
             budget: 0,
-            filled: now,
+            last_refill: now,
         }
     }
 
     /// Returns how many more rounds may be wanted.
-    pub fn room(&self) -> usize {
+    pub fn capacity(&self) -> usize {
         QUEUE_MAX.saturating_sub(self.left())
     }
 
     pub fn left(&self) -> usize {
-        self.queue.len() + self.again.len() + self.under_way.len()
+        self.queue.len() + self.retries.len() + self.in_flight.len()
     }
 
     /// Returns how many rounds for this reason are wanted or under way.
@@ -143,19 +143,19 @@ impl RepairRounds {
     }
 
     fn tasks(&self) -> impl Iterator<Item = &RepairTask> {
-        self.queue.iter().chain(self.again.values()).chain(self.under_way.values())
+        self.queue.iter().chain(self.retries.values()).chain(self.in_flight.values())
     }
 
-    pub fn want(&mut self, task: RepairTask) {
+    pub fn enqueue(&mut self, task: RepairTask) {
         *self.counts.entry(task.reason).or_default() += 1;
         self.queue.push_back(task);
     }
 
     /// Drops what may only be run in another epoch, if it has not begun.
-    pub fn keep_epoch(&mut self, epoch: Option<u64>) {
+    pub fn retain_epoch(&mut self, epoch: Option<u64>) {
         let fits = |task: &RepairTask| task.epoch.is_none() || task.epoch == epoch;
         self.queue.retain(fits);
-        self.again.retain(|_, task| fits(task));
+        self.retries.retain(|_, task| fits(task));
         let reasons: Vec<_> = self.tasks().map(|task| task.reason).collect();
         self.counts.clear();
         for reason in reasons {
@@ -170,7 +170,7 @@ impl RepairRounds {
         ended: &RegisterOutcome,
         status: &mut super::RepairStatus,
     ) {
-        let Some(mut task) = self.under_way.remove(&ticket) else { return };
+        let Some(mut task) = self.in_flight.remove(&ticket) else { return };
         if *ended == RegisterOutcome::Done {
             self.drop_one(task.reason);
             match task.reason {
@@ -179,7 +179,7 @@ impl RepairRounds {
                     status.repaired_bytes += task.bytes;
                 }
                 Reason::Expired => status.expired += 1,
-                Reason::Tombstone => status.cleared += 1,
+                Reason::Tombstone => status.purged += 1,
             }
             return;
         }
@@ -189,46 +189,47 @@ impl RepairRounds {
             status.failed += 1;
             return;
         }
-        let at = now.monotonic.plus_us(pause::doubled(AGAIN_US, task.tries, AGAIN_US << TRIES_MAX));
-        self.again.insert((at, ticket), task);
+        let at =
+            now.monotonic.plus_us(pause::exponential(RETRY_US, task.tries, RETRY_US << TRIES_MAX));
+        self.retries.insert((at, ticket), task);
     }
 
     fn refill(&mut self, now: MonotonicUs) {
         let rate = self.options.bytes_per_s.max(1);
-        let us = now.since(self.filled).min(1_000_000);
+        let us = now.since(self.last_refill).min(1_000_000);
         let added = (u128::from(rate) * u128::from(us) / 1_000_000) as i64;
         if added > 0 {
             self.budget = self.budget.saturating_add(added).min(rate as i64);
-            self.filled = now;
+            self.last_refill = now;
         }
     }
 
     pub fn next_due(&self) -> Option<MonotonicUs> {
-        let again = self.again.keys().next().map(|(at, _)| *at);
+        let retries = self.retries.keys().next().map(|(at, _)| *at);
         let is_held = self.budget < 0 && !self.queue.is_empty();
         let rate = self.options.bytes_per_s.max(1);
         let us = u128::from(self.budget.unsigned_abs()) * 1_000_000 / u128::from(rate) + 1_000;
-        let paid = is_held.then(|| self.filled.plus_us(us.min(1_000_000) as u64));
-        let paid = paid.filter(|_| self.under_way.len() < self.options.rounds_max);
-        again.into_iter().chain(paid).min()
+        let refilled_at = is_held.then(|| self.last_refill.plus_us(us.min(1_000_000) as u64));
+        let refilled_at = refilled_at.filter(|_| self.in_flight.len() < self.options.rounds_max);
+        retries.into_iter().chain(refilled_at).min()
     }
 
     /// Begins what may be begun.
     pub fn run(&mut self, now: Now, last: &mut Ticket, effects: &mut Vec<RepairEffect>) {
         self.refill(now.monotonic);
-        while let Some(entry) = self.again.first_entry() {
+        while let Some(entry) = self.retries.first_entry() {
             if entry.key().0 > now.monotonic {
                 break;
             }
             self.queue.push_back(entry.remove());
         }
-        while self.under_way.len() < self.options.rounds_max && self.budget >= 0 {
+        while self.in_flight.len() < self.options.rounds_max && self.budget >= 0 {
             let Some(task) = self.queue.pop_front() else { break };
             self.budget = self.budget.saturating_sub_unsigned(task.bytes + ROUND_BYTES);
-            let (id, order) = (task.id.clone(), task.order.clone());
-            let ticket = last.draw();
-            effects.push(RepairEffect::Run { ticket, id, order });
-            self.under_way.insert(ticket, task);
+            let (id, operation) = (task.id.clone(), task.operation.clone());
+            let ticket = last.issue();
+            effects.push(RepairEffect::Run { ticket, id, operation });
+            self.in_flight.insert(ticket, task);
         }
     }
 }

@@ -16,19 +16,19 @@ use crate::{
 };
 
 /// The most registers that one survey names for clearing.
-pub const BURIALS_MAX: usize = 4_096;
+pub const GC_CANDIDATES_MAX: usize = 4_096;
 
 /// The most objects that one survey names of which other groups have still to hear. Fewer are moved at a time.
-const UNSETTLED_MAX: usize = 4_096;
+const PENDING_TRANSFERS_MAX: usize = 4_096;
 
 /// The most registers that are read at a time.
 const READ_MAX: usize = 1_000;
 /// The most registers that one part of a walk looks at.
-const LOOKS_MAX: usize = 20_000;
+const VISITS_MAX: usize = 20_000;
 
 /// The stable configuration that replica sets are taken from, seen from one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Scope {
+pub struct RepairScope {
     /// This node.
     pub this: NodeId,
     /// The group.
@@ -43,17 +43,17 @@ pub struct Scope {
     pub home_floor: HomeEpoch,
 }
 
-impl Scope {
+impl RepairScope {
     /// Reads it from a view, with the members that answer. `None` without a group and while one changes: the rescan of the
     /// change does what a repair would do.
-    pub fn of(view: &View) -> Option<(Self, BTreeSet<NodeId>)> {
+    pub fn from_view(view: &View) -> Option<(Self, BTreeSet<NodeId>)> {
         let table = view.group()?;
         let configuration = table.configuration();
         let this = view.this.node;
         if configuration.is_joint() || !configuration.members.contains(&this) {
             return None;
         }
-        let alive = |node: &&NodeId| view.sighting(node).liveness == Liveness::Alive;
+        let alive = |node: &&NodeId| view.observation(node).liveness == Liveness::Alive;
         let alive = configuration.members.iter().filter(alive).copied().collect();
         let scope = Self {
             this,
@@ -79,7 +79,7 @@ impl Scope {
 
     /// Tells whether this node is the one to look after an object: the first replica that answers. Two members may both
     /// take it on for a moment; that costs a round and does no harm.
-    pub fn looks_after(&self, id: &ObjectId, alive: &BTreeSet<NodeId>) -> bool {
+    pub fn is_responsible_for(&self, id: &ObjectId, alive: &BTreeSet<NodeId>) -> bool {
         let replicas = self.replicas(id);
         let first = replicas.iter().find(|node| **node == self.this || alive.contains(node));
         first == Some(&self.this)
@@ -88,7 +88,7 @@ impl Scope {
 
 /// What a survey looks at of one register.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SurveyHead {
+pub struct ScanHead {
     /// The object.
     pub id: ObjectId,
     /// Under which ballot its value was accepted.
@@ -102,12 +102,12 @@ pub struct SurveyHead {
     /// The least floor at which it may be forgotten when it is none; `None` = at none.
     pub forgotten_from: Option<HomeEpoch>,
     /// Whether other groups have still to hear of it.
-    pub is_unsettled: bool,
+    pub has_pending_transfer: bool,
 }
 
 /// A register that can go once every replica has the same.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Burial {
+pub struct GcCandidate {
     /// The object.
     pub id: ObjectId,
     /// The version of the tombstone; [`Version::default`] = there never was an object.
@@ -116,56 +116,56 @@ pub struct Burial {
 
 /// What a pass has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Survey {
+pub struct RegisterScan {
     /// For each other member the digest of what both share.
     pub shared: BTreeMap<NodeId, Digest>,
-    /// Registers that this node should clear away, at most [`BURIALS_MAX`].
-    pub burials: Vec<Burial>,
+    /// Registers that this node should clear away, at most [`GC_CANDIDATES_MAX`].
+    pub gc_candidates: Vec<GcCandidate>,
     /// Whether there are more of those.
-    pub more_burials: bool,
+    pub has_more_gc_candidates: bool,
     /// Objects of which other groups have still to hear, and that this node looks after.
-    pub unsettled: Vec<ObjectId>,
+    pub pending_transfers: Vec<ObjectId>,
     /// How many registers there are.
     pub registers: u64,
 }
 
-impl Survey {
+impl RegisterScan {
     /// Passes over all registers. `read` returns those of a shard behind an id, sorted, at most so many; none = there are no
     /// more.
     ///
     /// # Errors
     /// As `read`.
-    pub fn take<E>(
-        scope: &Scope,
+    pub fn run<E>(
+        scope: &RepairScope,
         alive: &BTreeSet<NodeId>,
-        mut read: impl FnMut(u8, Option<&ObjectId>, usize) -> Result<Vec<SurveyHead>, E>,
+        mut read: impl FnMut(u8, Option<&ObjectId>, usize) -> Result<Vec<ScanHead>, E>,
     ) -> Result<Self, E> {
-        let mut survey = Self::begin(scope);
+        let mut scan = Self::begin(scope);
         for shard in 0..SHARDS {
             let mut after = None;
             loop {
                 let heads = read(shard, after.as_ref(), READ_MAX)?;
                 let Some(last) = heads.last() else { break };
                 after = Some(last.id.clone());
-                heads.into_iter().for_each(|head| survey.add(scope, alive, head));
+                heads.into_iter().for_each(|head| scan.add(scope, alive, head));
             }
         }
-        Ok(survey)
+        Ok(scan)
     }
 
-    fn begin(scope: &Scope) -> Self {
+    fn begin(scope: &RepairScope) -> Self {
         let others = scope.members.iter().filter(|node| **node != scope.this);
         Self { shared: others.map(|node| (*node, Digest::default())).collect(), ..Self::default() }
     }
 
-    fn add(&mut self, scope: &Scope, alive: &BTreeSet<NodeId>, head: SurveyHead) {
+    fn add(&mut self, scope: &RepairScope, alive: &BTreeSet<NodeId>, head: ScanHead) {
         self.registers += 1;
         if head.version.is_some() {
             let replicas = scope.replicas(&head.id);
             if replicas.contains(&scope.this) {
                 let bucket = bucket_of(head.id.as_str());
                 let print =
-                    Fingerprint::of_register(head.id.as_str(), head.accepted, head.checksum);
+                    Fingerprint::from_register(head.id.as_str(), head.accepted, head.checksum);
                 for node in replicas {
                     if let Some(digest) = self.shared.get_mut(&node) {
                         digest.add(bucket, print);
@@ -173,51 +173,51 @@ impl Survey {
                 }
             }
         }
-        let has_place = self.unsettled.len() < UNSETTLED_MAX;
-        if head.is_unsettled && has_place && scope.looks_after(&head.id, alive) {
-            self.unsettled.push(head.id.clone());
+        let has_capacity = self.pending_transfers.len() < PENDING_TRANSFERS_MAX;
+        if head.has_pending_transfer && has_capacity && scope.is_responsible_for(&head.id, alive) {
+            self.pending_transfers.push(head.id.clone());
         }
         let may_go = head.forgotten_from.is_some_and(|least| least <= scope.home_floor);
-        if !head.is_live && may_go && scope.looks_after(&head.id, alive) {
-            if self.burials.len() < BURIALS_MAX {
+        if !head.is_live && may_go && scope.is_responsible_for(&head.id, alive) {
+            if self.gc_candidates.len() < GC_CANDIDATES_MAX {
                 let version = head.version.unwrap_or_default();
-                self.burials.push(Burial { id: head.id, version });
+                self.gc_candidates.push(GcCandidate { id: head.id, version });
             } else {
-                self.more_burials = true;
+                self.has_more_gc_candidates = true;
             }
         }
     }
 }
 
 /// Reads a part of the registers that this node and another one share, in these buckets and behind a place. `read` is as for
-/// [`Survey::take`].
+/// [`RegisterScan::run`].
 ///
 /// # Errors
 /// As `read`.
 pub fn walk<E>(
-    scope: &Scope,
+    scope: &RepairScope,
     other: NodeId,
     buckets: &BucketSet,
     from: &RegisterCursor,
-    mut read: impl FnMut(u8, Option<&ObjectId>, usize) -> Result<Vec<SurveyHead>, E>,
+    mut read: impl FnMut(u8, Option<&ObjectId>, usize) -> Result<Vec<ScanHead>, E>,
 ) -> Result<SharedPart, E> {
-    let (mut part, mut place, mut looks) = (SharedPart::default(), from.clone(), 0);
-    while place.shard < SHARDS {
-        let heads = read(place.shard, place.after.as_ref(), READ_MAX)?;
+    let (mut part, mut cursor, mut visits) = (SharedPart::default(), from.clone(), 0);
+    while cursor.shard < SHARDS {
+        let heads = read(cursor.shard, cursor.after.as_ref(), READ_MAX)?;
         if heads.is_empty() {
-            place = RegisterCursor { shard: place.shard + 1, after: None };
+            cursor = RegisterCursor { shard: cursor.shard + 1, after: None };
             continue;
         }
         for head in heads {
-            if part.registers.len() == PART_MAX || looks == LOOKS_MAX {
-                part.next = Some(place);
+            if part.registers.len() == PART_MAX || visits == VISITS_MAX {
+                part.next = Some(cursor);
                 return Ok(part);
             }
-            looks += 1;
-            place.after = Some(head.id.clone());
+            visits += 1;
+            cursor.after = Some(head.id.clone());
             let is_wanted = head.version.is_some() && buckets.contains(bucket_of(head.id.as_str()));
             if is_wanted && scope.shares(&head.id, other) {
-                let SurveyHead { id, accepted, checksum, .. } = head;
+                let ScanHead { id, accepted, checksum, .. } = head;
                 part.registers.push(SharedRegister { id, accepted, checksum });
             }
         }

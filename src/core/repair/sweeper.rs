@@ -3,26 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    RegisterCursor, RepairAnswer, RepairRequest, RepairStatus, ReplicaHead, Scope, SharedPart,
-    Survey,
-    burying::{Burials, ExpirySearch},
+    RegisterCursor, RegisterScan, RepairRequest, RepairResponse, RepairScope, RepairStatus,
+    ReplicaHead, SharedPart,
+    burying::{ExpiryScan, TombstoneGc},
     comparing::Comparison,
-    mending::DamageSearch,
-    running::{Reason, RepairRounds},
+    mending::CorruptionScan,
+    running::{Reason, RepairScheduler},
 };
 use crate::{
-    machine::{Core, NoAnswer, Now, Ticket},
+    machine::{NoResponse, Now, StateMachine, Ticket},
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixSecs},
     },
-    register::{RegisterOrder, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome},
     repair::digest::BucketSet,
 };
 
 /// How much later the second of two members compares, so that they do not repair the same at the same time.
-const SECOND_US: u64 = 30_000_000;
+const STAGGER_US: u64 = 30_000_000;
 
 /// How much, and how often.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,9 +32,9 @@ pub struct RepairOptions {
     /// How soon after a change of the group, or after a member is back.
     pub soon_us: u64,
     /// How often expired objects are looked for.
-    pub expire_us: u64,
+    pub expiry_interval_us: u64,
     /// How often tombstones are.
-    pub bury_us: u64,
+    pub gc_interval_us: u64,
     /// The most rounds at a time.
     pub rounds_max: usize,
     /// The most bytes of values that repairs move in a second.
@@ -56,23 +56,23 @@ pub struct Expired {
 #[derive(Debug, Clone, PartialEq)]
 pub enum RepairEvent {
     /// The group, and which of its members answer; `None` = there is none, or it changes.
-    Viewed(Option<(Scope, BTreeSet<NodeId>)>),
+    ViewChanged(Option<(RepairScope, BTreeSet<NodeId>)>),
     /// A pass over this node's registers has ended.
-    Surveyed(Ticket, Result<Survey, NoAnswer>),
+    Scanned(Ticket, Result<RegisterScan, NoResponse>),
     /// What a question has brought.
-    Answered(Ticket, Result<RepairAnswer, NoAnswer>),
+    Response(Ticket, Result<RepairResponse, NoResponse>),
     /// Another member has compared itself with this node, and both have the same. It asked at this time.
     Matched(NodeId, MonotonicUs),
     /// A part of what this node shares with another one.
-    Walked(Ticket, Result<SharedPart, NoAnswer>),
+    Walked(Ticket, Result<SharedPart, NoResponse>),
     /// What this node has of some objects.
-    Looked(Ticket, Result<Vec<Option<ReplicaHead>>, NoAnswer>),
+    HeadsRead(Ticket, Result<Vec<Option<ReplicaHead>>, NoResponse>),
     /// Objects that have expired, oldest first.
-    Outlived(Ticket, Result<Vec<Expired>, NoAnswer>),
+    ExpiredListed(Ticket, Result<Vec<Expired>, NoResponse>),
     /// Objects that do not read back from this node's store.
-    Damaged(Ticket, Result<Vec<ObjectId>, NoAnswer>),
+    DamagedListed(Ticket, Result<Vec<ObjectId>, NoResponse>),
     /// Up to which version this node will submit nothing any more.
-    Watermark(Ticket, Result<Version, NoAnswer>),
+    Watermark(Ticket, Result<Version, NoResponse>),
     /// A round has ended.
     Ended(Ticket, RegisterOutcome),
     /// Time has passed.
@@ -83,11 +83,11 @@ pub enum RepairEvent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepairEffect {
     /// Pass over this node's registers.
-    Survey {
+    Scan {
         /// Names it.
         ticket: Ticket,
         /// The replica sets.
-        scope: Scope,
+        scope: RepairScope,
         /// Which members answer.
         alive: BTreeSet<NodeId>,
     },
@@ -98,14 +98,14 @@ pub enum RepairEffect {
         /// Whom.
         to: NodeId,
         /// What.
-        question: RepairRequest,
+        request: RepairRequest,
     },
     /// Read a part of what this node shares with another one.
     Walk {
         /// Names it.
         ticket: Ticket,
         /// The replica sets.
-        scope: Scope,
+        scope: RepairScope,
         /// The other one.
         other: NodeId,
         /// In which buckets.
@@ -114,21 +114,21 @@ pub enum RepairEffect {
         from: RegisterCursor,
     },
     /// Look at some registers of this node.
-    Look {
+    ReadHeads {
         /// Names it.
         ticket: Ticket,
         /// The objects.
         ids: Vec<ObjectId>,
     },
     /// List objects that have expired.
-    Outlived {
+    ListExpired {
         /// Names it.
         ticket: Ticket,
         /// Behind which one.
         after: Option<Expired>,
     },
     /// List the objects that do not read back.
-    Damaged {
+    ListDamaged {
         /// Names it.
         ticket: Ticket,
     },
@@ -138,7 +138,7 @@ pub enum RepairEffect {
         ticket: Ticket,
     },
     /// See to these objects: other groups have still to hear of them, and whoever was to tell them may be gone.
-    Unsettled(Vec<ObjectId>),
+    ResumeTransfers(Vec<ObjectId>),
     /// Run a round.
     Run {
         /// Names it.
@@ -146,17 +146,17 @@ pub enum RepairEffect {
         /// The object.
         id: ObjectId,
         /// What.
-        order: RegisterOrder,
+        operation: RegisterOp,
     },
 }
 
 /// When a member is compared with next.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Due {
+pub(super) struct PeerSchedule {
     pub at: MonotonicUs,
     pub failures: u32,
     /// Whether somebody waits for it.
-    pub is_ordered: bool,
+    pub is_requested: bool,
     /// Whether it was compared with since it last did not answer.
     pub is_known: bool,
     /// Since when it answers, and the replica sets are as they are.
@@ -167,43 +167,43 @@ pub(super) struct Due {
 #[derive(Debug)]
 pub struct Sweeper {
     pub(super) options: RepairOptions,
-    pub(super) scope: Option<Scope>,
+    pub(super) scope: Option<RepairScope>,
     pub(super) alive: BTreeSet<NodeId>,
-    pub(super) due: BTreeMap<NodeId, Due>,
+    pub(super) due: BTreeMap<NodeId, PeerSchedule>,
     pub(super) comparison: Option<Comparison>,
-    pub(super) expiry: ExpirySearch,
-    pub(super) damage: DamageSearch,
-    pub(super) burials: Burials,
-    pub(super) running: RepairRounds,
+    pub(super) expiry: ExpiryScan,
+    pub(super) corruption: CorruptionScan,
+    pub(super) gc: TombstoneGc,
+    pub(super) scheduler: RepairScheduler,
     pub(super) status: RepairStatus,
     last_ticket: Ticket,
     pub(super) out: Vec<RepairEffect>,
 }
 
-impl Core for Sweeper {
+impl StateMachine for Sweeper {
     type Event = RepairEvent;
     type Effect = RepairEffect;
-    type Shelf<'a> = ();
+    type Env<'a> = ();
 
     fn step(&mut self, now: Now, event: RepairEvent, (): &()) -> Vec<RepairEffect> {
         match event {
-            RepairEvent::Viewed(view) => self.on_view(now, view),
-            RepairEvent::Surveyed(ticket, survey) => self.on_surveyed(now, ticket, survey),
-            RepairEvent::Answered(ticket, answer) => self.on_answered(now, ticket, answer),
+            RepairEvent::ViewChanged(view) => self.on_view(now, view),
+            RepairEvent::Scanned(ticket, scan) => self.on_scanned(now, ticket, scan),
+            RepairEvent::Response(ticket, response) => self.on_response(now, ticket, response),
             RepairEvent::Matched(with, asked) => self.on_matched(with, asked),
             RepairEvent::Walked(ticket, part) => self.on_walked(now, ticket, part),
-            RepairEvent::Looked(ticket, heads) => self.on_looked(now, ticket, heads),
-            RepairEvent::Outlived(ticket, found) => self.on_outlived(now, ticket, found),
-            RepairEvent::Damaged(ticket, found) => self.on_damaged(now, ticket, found),
+            RepairEvent::HeadsRead(ticket, heads) => self.on_heads_read(now, ticket, heads),
+            RepairEvent::ExpiredListed(ticket, found) => self.on_expired_listed(now, ticket, found),
+            RepairEvent::DamagedListed(ticket, found) => self.on_damaged(now, ticket, found),
             RepairEvent::Watermark(ticket, watermark) => {
                 self.on_own_watermark(now, ticket, watermark)
             }
             RepairEvent::Ended(ticket, ended) => {
-                self.running.on_ended(now, ticket, &ended, &mut self.status);
+                self.scheduler.on_ended(now, ticket, &ended, &mut self.status);
             }
             RepairEvent::Tick => {}
         }
-        self.on_time(now);
+        self.on_tick(now);
         std::mem::take(&mut self.out)
     }
 
@@ -211,9 +211,9 @@ impl Core for Sweeper {
         let idle = self.scope.is_some() && self.comparison.is_none();
         let with = self.due.iter().filter(|(node, _)| self.alive.contains(node));
         let compares = with.map(|(_, due)| due.at).min().filter(|_| idle);
-        let chores = [self.expire_due(), self.bury_due(), self.mend_due()];
+        let chores = [self.expire_due(), self.gc_due(), self.corruption_scan_due()];
         let chores = chores.into_iter().flatten().min().filter(|_| self.scope.is_some());
-        [compares, chores, self.running.next_due()].into_iter().flatten().min()
+        [compares, chores, self.scheduler.next_due()].into_iter().flatten().min()
     }
 }
 
@@ -226,11 +226,11 @@ impl Sweeper {
             alive: BTreeSet::new(),
             due: BTreeMap::new(),
             comparison: None,
-            expiry: ExpirySearch::new(now.plus_us(options.expire_us)),
-            damage: DamageSearch::new(now.plus_us(options.soon_us)),
-            burials: Burials::new(now.plus_us(options.bury_us)),
-            running: RepairRounds::new(options, now),
-            status: RepairStatus { kept_tombstones: 0, kept_for: None, ..before },
+            expiry: ExpiryScan::new(now.plus_us(options.expiry_interval_us)),
+            corruption: CorruptionScan::new(now.plus_us(options.soon_us)),
+            gc: TombstoneGc::new(now.plus_us(options.gc_interval_us)),
+            scheduler: RepairScheduler::new(options, now),
+            status: RepairStatus { retained_tombstones: 0, gc_blocked_by: None, ..before },
             last_ticket: Ticket::default(),
             out: Vec::new(),
         }
@@ -238,51 +238,57 @@ impl Sweeper {
 
     /// Returns what has been done and what is left.
     pub fn status(&self) -> RepairStatus {
-        let left = self.running.left();
+        let left = self.scheduler.left();
         let found = self.comparison.as_ref().map_or(0, Comparison::candidates);
-        let ordered =
-            self.due.iter().filter(|(node, due)| due.is_ordered && self.alive.contains(node));
-        let is_known = |(node, due): (&NodeId, &Due)| due.is_known && self.alive.contains(node);
+        let requested =
+            self.due.iter().filter(|(node, due)| due.is_requested && self.alive.contains(node));
+        let is_known =
+            |(node, due): (&NodeId, &PeerSchedule)| due.is_known && self.alive.contains(node);
         RepairStatus {
             is_current: self.scope.is_some()
                 && self.due.iter().all(is_known)
-                && self.running.count(Reason::Differs) == 0,
-            ordered: ordered.count() as u64,
+                && self.scheduler.count(Reason::Differs) == 0,
+            requested: requested.count() as u64,
             left: (left + found) as u64,
             comparing: self.comparison.as_ref().map(|comparison| comparison.with),
-            oldest: self.running.oldest(),
+            oldest: self.scheduler.oldest(),
             ..self.status.clone()
         }
     }
 
     pub(super) fn ticket(&mut self) -> Ticket {
-        self.last_ticket.draw()
+        self.last_ticket.issue()
     }
 
     /// Compares with everybody that answers and looks for what can be cleared away, now.
-    pub fn hurry(&mut self, now: MonotonicUs) {
+    pub fn expedite(&mut self, now: MonotonicUs) {
         for (node, due) in &mut self.due {
-            *due = Due { at: due.at.min(now), is_ordered: self.alive.contains(node), ..*due };
+            *due = PeerSchedule {
+                at: due.at.min(now),
+                is_requested: self.alive.contains(node),
+                ..*due
+            };
         }
-        self.expiry.hurry(now);
-        self.burials.hurry(now);
+        self.expiry.expedite(now);
+        self.gc.expedite(now);
     }
 
-    fn on_view(&mut self, now: Now, view: Option<(Scope, BTreeSet<NodeId>)>) {
+    fn on_view(&mut self, now: Now, view: Option<(RepairScope, BTreeSet<NodeId>)>) {
         let (scope, alive) = match view {
             Some((scope, alive)) => (Some(scope), alive),
             None => (None, BTreeSet::new()),
         };
         let soon = now.monotonic.plus_us(self.options.soon_us);
         let since = now.monotonic;
-        let soon = Due { at: soon, failures: 0, is_ordered: false, is_known: false, since };
+        let soon =
+            PeerSchedule { at: soon, failures: 0, is_requested: false, is_known: false, since };
         if scope != self.scope {
             // What was under way is about other replica sets, or other members.
             self.comparison = None;
-            self.burials.give_up(now.monotonic.plus_us(self.options.soon_us));
-            self.expiry.give_up(now.monotonic.plus_us(self.options.soon_us));
+            self.gc.reset(now.monotonic.plus_us(self.options.soon_us));
+            self.expiry.reset(now.monotonic.plus_us(self.options.soon_us));
             let epoch = scope.as_ref().map(|scope| scope.epoch);
-            self.running.keep_epoch(epoch);
+            self.scheduler.retain_epoch(epoch);
             let others = scope.iter().flat_map(|scope| {
                 scope.members.iter().filter(|node| **node != scope.this).copied()
             });
@@ -293,34 +299,35 @@ impl Sweeper {
         let this = self.scope.as_ref().map(|scope| scope.this);
         if !self.alive.is_subset(&alive) {
             // Who has gone may have been about to move objects.
-            self.burials.hurry(soon.at);
+            self.gc.expedite(soon.at);
         }
         for node in alive.difference(&self.alive) {
             if let Some(due) = self.due.get_mut(node) {
                 // One of the two repairs both. The other one looks a little later whether it has.
                 let is_second = this.is_some_and(|this| this > *node);
-                let later = if is_second { SECOND_US.min(self.options.interval_us / 2) } else { 0 };
+                let later =
+                    if is_second { STAGGER_US.min(self.options.interval_us / 2) } else { 0 };
                 let at = soon.at.plus_us(later);
-                *due = Due { at, failures: 0, is_known: false, since, ..*due };
+                *due = PeerSchedule { at, failures: 0, is_known: false, since, ..*due };
             }
         }
         self.alive = alive;
     }
 
-    fn on_time(&mut self, now: Now) {
+    fn on_tick(&mut self, now: Now) {
         if self.scope.is_some() {
-            self.expire_on(now);
-            self.mend_on(now);
-            self.bury_on(now);
-            self.compare_on(now);
+            self.poll_expiry(now);
+            self.poll_corruption_scan(now);
+            self.poll_gc(now);
+            self.poll_comparison(now);
         }
-        let is_busy = self.comparison.is_some() || self.running.left() > 0;
+        let is_busy = self.comparison.is_some() || self.scheduler.left() > 0;
         match (is_busy, self.status.running_since) {
             (true, None) => self.status.running_since = Some(now.wall),
             (false, Some(_)) => self.status.running_since = None,
             _ => {}
         }
-        self.running.run(now, &mut self.last_ticket, &mut self.out);
+        self.scheduler.run(now, &mut self.last_ticket, &mut self.out);
     }
 }
 

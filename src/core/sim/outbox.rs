@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    group::clocks::ClockStanding,
-    machine::{Core, Now, Ticket},
+    group::clocks::ClockStatus,
+    machine::{Now, StateMachine, Ticket},
     model::{
         change::{Change, Condition, Content, WriteRefusal, Written},
         object::{Object, ObjectId, Version},
@@ -12,8 +12,8 @@ use crate::{
         trace::TraceContext,
     },
     outbox::{
-        Draft, Figures, IN_FLIGHT_MAX, Limits, LoadedEntry, MergeEnd, Outbox, OutboxEffect,
-        OutboxEvent, OutboxRefusal, OutboxShelf,
+        FastWrite, IN_FLIGHT_MAX, LoadedEntry, MergeOutcome, Outbox, OutboxEffect, OutboxEnv,
+        OutboxEvent, OutboxLimits, OutboxRefusal, OutboxStats,
     },
     register::{OpId, Tombstone, Value},
     sim::count_step,
@@ -22,9 +22,9 @@ use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 /// The first and the longest pause before a merge is tried again.
-const PAUSE_US: u64 = 100_000;
-const PAUSE_US_MAX: u64 = 30_000_000;
-const LIMITS: Limits = Limits { entries: 100, bytes: 100_000 };
+const BACKOFF_US: u64 = 100_000;
+const BACKOFF_MAX_US: u64 = 30_000_000;
+const LIMITS: OutboxLimits = OutboxLimits { entries: 100, bytes: 100_000 };
 const TAG: u64 = 7;
 
 /// A store: what is durable, and the jobs that are not durable yet.
@@ -39,7 +39,7 @@ struct Disk {
 enum Job {
     Put(ObjectId, Value, Option<Version>),
     Remove(Vec<(ObjectId, Version)>),
-    Raise(Version),
+    RaiseWatermark(Version),
 }
 
 impl Disk {
@@ -55,17 +55,21 @@ impl Disk {
             }
             Job::Remove(entries) => {
                 for (id, version) in entries {
-                    if self.entries.get(&id).is_some_and(|kept| kept.version() == Some(version)) {
+                    if self
+                        .entries
+                        .get(&id)
+                        .is_some_and(|persisted| persisted.version() == Some(version))
+                    {
                         self.entries.remove(&id);
                     }
                 }
             }
-            Job::Raise(watermark) => self.clock = self.clock.max(watermark),
+            Job::RaiseWatermark(watermark) => self.clock = self.clock.max(watermark),
         }
     }
 }
 
-impl OutboxShelf for Disk {
+impl OutboxEnv for Disk {
     fn entry(&self, id: &ObjectId) -> Result<Option<Value>, String> {
         Ok(self.entries.get(id).cloned())
     }
@@ -82,8 +86,8 @@ struct Node {
     now: Now,
     merges: BTreeMap<ObjectId, Value>,
     pages: VecDeque<Vec<LoadedEntry>>,
-    answers: BTreeMap<OpId, Result<Written, OutboxRefusal>>,
-    kept: BTreeMap<Ticket, (OpId, Written)>,
+    responses: BTreeMap<OpId, Result<Written, OutboxRefusal>>,
+    pending_replies: BTreeMap<Ticket, (OpId, Written)>,
     promised: Vec<(OpId, Version)>,
     discarded: Vec<OpId>,
     next_op: OpId,
@@ -99,8 +103,8 @@ impl Node {
             now,
             merges: BTreeMap::new(),
             pages: VecDeque::new(),
-            answers: BTreeMap::new(),
-            kept: BTreeMap::new(),
+            responses: BTreeMap::new(),
+            pending_replies: BTreeMap::new(),
             promised: Vec::new(),
             discarded: Vec::new(),
             next_op: 0,
@@ -121,17 +125,17 @@ impl Node {
         count_step(&mut self.steps);
         for effect in self.outbox.step(self.now, event, &self.disk) {
             match effect {
-                OutboxEffect::Keep { ticket, asked, id, value, over, .. } => {
-                    if let Some(asked) = asked {
-                        self.kept.insert(ticket, asked);
+                OutboxEffect::Persist { ticket, reply, id, value, replaces, .. } => {
+                    if let Some(reply) = reply {
+                        self.pending_replies.insert(ticket, reply);
                     }
-                    self.disk.jobs.push_back((ticket, Job::Put(id, value, over)));
+                    self.disk.jobs.push_back((ticket, Job::Put(id, value, replaces)));
                 }
                 OutboxEffect::Remove { ticket, entries } => {
                     self.disk.jobs.push_back((ticket, Job::Remove(entries)));
                 }
-                OutboxEffect::Raise { ticket, watermark } => {
-                    self.disk.jobs.push_back((ticket, Job::Raise(watermark)));
+                OutboxEffect::RaiseWatermark { ticket, watermark } => {
+                    self.disk.jobs.push_back((ticket, Job::RaiseWatermark(watermark)));
                 }
                 OutboxEffect::Load { after } => {
                     let behind = |id: &ObjectId| after.as_ref().is_none_or(|after| id > after);
@@ -148,15 +152,15 @@ impl Node {
                     assert!(again.is_none(), "{id} is merged twice at a time");
                     assert!(self.merges.len() <= IN_FLIGHT_MAX);
                 }
-                OutboxEffect::Refuse { op, refused } => self.answer(op, Err(refused)),
+                OutboxEffect::Refuse { op, refused } => self.respond(op, Err(refused)),
                 OutboxEffect::Promised { op, watermark } => self.promised.push((op, watermark)),
                 OutboxEffect::Discarded { op } => self.discarded.push(op),
             }
         }
     }
 
-    fn answer(&mut self, op: OpId, answer: Result<Written, OutboxRefusal>) {
-        assert!(self.answers.insert(op, answer).is_none(), "{op} is answered twice");
+    fn respond(&mut self, op: OpId, response: Result<Written, OutboxRefusal>) {
+        assert!(self.responses.insert(op, response).is_none(), "{op} is answered twice");
     }
 
     fn op(&mut self) -> OpId {
@@ -167,8 +171,8 @@ impl Node {
     fn begin(&mut self, id: &str, change: Change, seen: Value) -> OpId {
         let op = self.op();
         let id = object(id);
-        let (draft, trace) = (Box::new(Draft { change, seen }), TraceContext::default());
-        self.step(OutboxEvent::Put { op, id, draft, trace });
+        let (write, trace) = (Box::new(FastWrite { change, seen }), TraceContext::default());
+        self.step(OutboxEvent::Put { op, id, write, trace });
         op
     }
 
@@ -178,8 +182,11 @@ impl Node {
         if is_durable {
             self.disk.apply(job);
         }
-        if let Some((op, written)) = self.kept.remove(&ticket) {
-            self.answer(op, if is_durable { Ok(written) } else { Err(OutboxRefusal::NotKept) });
+        if let Some((op, written)) = self.pending_replies.remove(&ticket) {
+            self.respond(
+                op,
+                if is_durable { Ok(written) } else { Err(OutboxRefusal::NotPersisted) },
+            );
         }
         self.step(OutboxEvent::Stored { ticket, is_durable });
     }
@@ -196,7 +203,7 @@ impl Node {
         }
     }
 
-    fn end(&mut self, id: &str, end: MergeEnd) -> Value {
+    fn end(&mut self, id: &str, end: MergeOutcome) -> Value {
         let id = object(id);
         let value = self.merges.remove(&id).expect("it is being merged");
         self.step(OutboxEvent::Merged { id, end });
@@ -206,7 +213,7 @@ impl Node {
     /// Lets time pass until an object is merged again.
     fn wait_for(&mut self, id: &str) {
         while !self.merges.contains_key(&object(id)) {
-            self.pass(PAUSE_US);
+            self.advance(BACKOFF_US);
             self.store_all();
         }
     }
@@ -214,13 +221,13 @@ impl Node {
     fn put(&mut self, id: &str, value: &str) -> Version {
         let op = self.begin(id, write(value, Condition::Any), Value::Absent);
         self.store_all();
-        match self.answers[&op] {
-            Ok(Written::Kept { version, .. }) => version,
+        match self.responses[&op] {
+            Ok(Written::Stored { version, .. }) => version,
             ref other => panic!("{other:?}"),
         }
     }
 
-    fn pass(&mut self, us: u64) {
+    fn advance(&mut self, us: u64) {
         self.now.monotonic = self.now.monotonic.plus_us(us);
         self.now.wall = UnixMs(self.now.wall.0 + us / 1000);
         self.step(OutboxEvent::Tick);
@@ -233,7 +240,7 @@ impl Node {
             self.disk.apply(job);
         }
         self.disk.jobs.clear();
-        self.kept.clear();
+        self.pending_replies.clear();
         self.merges.clear();
         self.pages.clear();
         self.outbox = Outbox::new(TAG, LIMITS);
@@ -271,55 +278,55 @@ fn live(id: &str, version: Version, expires_at: Option<Expiry>) -> Value {
 }
 
 #[test]
-fn a_put_is_merged_once_it_is_durable_and_leaves_once_that_is_done() {
+fn put_is_merged_when_durable_then_removed() {
     let mut node = Node::ready();
     let op = node.begin("a", write("1", Condition::Absent), Value::Absent);
-    assert!(node.merges.is_empty() && !node.answers.contains_key(&op));
+    assert!(node.merges.is_empty() && !node.responses.contains_key(&op));
     node.store(true);
-    assert!(matches!(node.answers[&op], Ok(Written::Kept { created: true, .. })));
-    assert_eq!(node.outbox.figures().in_flight, 1);
-    node.pass(1_500_000);
-    let oldest = node.outbox.figures().oldest.unwrap();
+    assert!(matches!(node.responses[&op], Ok(Written::Stored { created: true, .. })));
+    assert_eq!(node.outbox.stats().in_flight, 1);
+    node.advance(1_500_000);
+    let oldest = node.outbox.stats().oldest.unwrap();
     assert_eq!(node.now.wall.0 - (oldest.time >> 16), 1_500);
-    node.end("a", MergeEnd::Done);
+    node.end("a", MergeOutcome::Done);
     // Until the removal is durable it counts.
-    assert_eq!(node.outbox.figures().entries, 1);
+    assert_eq!(node.outbox.stats().entries, 1);
     node.store(true);
-    let figures = node.outbox.figures();
-    assert_eq!(figures, Figures { drained: 1, ..Figures::default() });
+    let stats = node.outbox.stats();
+    assert_eq!(stats, OutboxStats { drained: 1, ..OutboxStats::default() });
     assert!(node.disk.entries.is_empty());
 }
 
 #[test]
-fn a_newer_write_replaces_one_that_waits_and_follows_one_under_way() {
+fn newer_write_replaces_queued_and_follows_in_flight() {
     let mut node = Node::ready();
     let first = node.put("a", "1");
     let second = node.put("a", "2");
     let third = node.put("a", "3");
     assert!(first < second && second < third);
-    assert_eq!(node.end("a", MergeEnd::Done).version(), Some(first));
+    assert_eq!(node.end("a", MergeOutcome::Done).version(), Some(first));
     node.store_all();
     assert_eq!(node.disk.entries[&object("a")].version(), Some(third));
-    assert_eq!(node.end("a", MergeEnd::NoQuorum).version(), Some(third));
-    node.pass(PAUSE_US);
-    assert_eq!(node.end("a", MergeEnd::Done).version(), Some(third));
+    assert_eq!(node.end("a", MergeOutcome::NoQuorum).version(), Some(third));
+    node.advance(BACKOFF_US);
+    assert_eq!(node.end("a", MergeOutcome::Done).version(), Some(third));
     node.store_all();
-    assert_eq!(node.outbox.figures().entries, 0);
-    assert_eq!(node.outbox.figures().bytes, 0);
+    assert_eq!(node.outbox.stats().entries, 0);
+    assert_eq!(node.outbox.stats().bytes, 0);
 }
 
 /// Of two creates at once on one node one wins, though neither can read the other yet.
 #[test]
-fn conditions_hold_against_what_is_on_its_way_and_what_the_writer_saw() {
+fn conditions_check_pending_and_seen_values() {
     let mut node = Node::ready();
     let first = node.begin("a", write("1", Condition::Absent), Value::Absent);
     let second = node.begin("a", write("2", Condition::Absent), Value::Absent);
     assert!(matches!(
-        node.answers[&second],
+        node.responses[&second],
         Err(OutboxRefusal::Condition(WriteRefusal::Exists { .. }))
     ));
     node.store_all();
-    let Ok(Written::Kept { version, .. }) = node.answers[&first] else { panic!("refused") };
+    let Ok(Written::Stored { version, .. }) = node.responses[&first] else { panic!("refused") };
     // What is kept here is newer than what the writer saw, and the other way round.
     let seen = live("a", Version { time: 1, node: 1 }, None);
     let stale = Condition::Version(seen.version().unwrap());
@@ -328,88 +335,88 @@ fn conditions_hold_against_what_is_on_its_way_and_what_the_writer_saw() {
         current: version,
         wanted: Version { time: 1, node: 1 },
     });
-    assert_eq!(node.answers[&third], Err(mismatch));
+    assert_eq!(node.responses[&third], Err(mismatch));
     let deleted = Value::Tombstone(Tombstone { version: Version { time: u64::MAX / 2, node: 1 } });
     let fourth = node.begin("a", write("4", Condition::Present), deleted.clone());
-    assert_eq!(node.answers[&fourth], Err(OutboxRefusal::Condition(WriteRefusal::Missing)));
+    assert_eq!(node.responses[&fourth], Err(OutboxRefusal::Condition(WriteRefusal::Missing)));
     let fifth = node.begin("a", write("5", Condition::Absent), deleted.clone());
     node.store_all();
-    let Ok(Written::Kept { version, created: true }) = node.answers[&fifth] else { panic!() };
+    let Ok(Written::Stored { version, created: true }) = node.responses[&fifth] else { panic!() };
     assert!(Some(version) > deleted.version());
     let delete = Change::Delete { condition: Condition::Version(version) };
     let sixth = node.begin("a", delete, Value::Absent);
     node.store_all();
-    assert_eq!(node.answers[&sixth], Ok(Written::Removed));
+    assert_eq!(node.responses[&sixth], Ok(Written::Removed));
     assert!(matches!(node.disk.entries[&object("a")], Value::Tombstone(_)));
 }
 
 #[test]
-fn an_expired_object_is_absent_to_a_condition() {
+fn expired_object_is_absent_to_conditions() {
     let mut node = Node::ready();
     let expired = live("a", Version { time: 1, node: 1 }, Some(node.now.wall.secs().into()));
     let update = node.begin("a", write("1", Condition::Present), expired.clone());
-    assert_eq!(node.answers[&update], Err(OutboxRefusal::Condition(WriteRefusal::Missing)));
+    assert_eq!(node.responses[&update], Err(OutboxRefusal::Condition(WriteRefusal::Missing)));
     let create = node.begin("a", write("1", Condition::Absent), expired);
     node.store_all();
-    assert!(matches!(node.answers[&create], Ok(Written::Kept { created: true, .. })));
+    assert!(matches!(node.responses[&create], Ok(Written::Stored { created: true, .. })));
 }
 
 #[test]
-fn a_full_outbox_refuses_what_makes_it_grow_and_says_the_way_out() {
+fn full_outbox_refuses_growth_and_names_limit() {
     let mut node = Node::ready();
     for index in 0..LIMITS.entries {
         node.put(&format!("k{index}"), "x");
     }
     let full = node.begin("more", write("x", Condition::Any), Value::Absent);
-    let text = node.answers[&full].as_ref().unwrap_err().to_string();
+    let text = node.responses[&full].as_ref().unwrap_err().to_string();
     assert!(text.contains("100 fast writes") && text.contains("limits.outboxEntries"), "{text}");
     node.put("k7", "y");
     let large = "x".repeat(LIMITS.bytes as usize);
     let full = node.begin("k7", write(&large, Condition::Any), Value::Absent);
-    assert!(matches!(node.answers[&full], Err(OutboxRefusal::Full { entries: 100, .. })));
+    assert!(matches!(node.responses[&full], Err(OutboxRefusal::Full { entries: 100, .. })));
     // A change that makes it smaller is accepted.
     let delete = Change::Delete { condition: Condition::Any };
     let deleted = node.begin("k7", delete, Value::Absent);
     node.store_all();
-    assert_eq!(node.answers[&deleted], Ok(Written::Removed));
+    assert_eq!(node.responses[&deleted], Ok(Written::Removed));
     assert_eq!(node.merges.len(), IN_FLIGHT_MAX);
     let ids: Vec<_> = node.merges.keys().map(ToString::to_string).collect();
-    node.end(&ids[0], MergeEnd::Done);
+    node.end(&ids[0], MergeOutcome::Done);
     node.store_all();
     node.put("more", "x");
 }
 
 #[test]
-fn pauses_double_up_to_half_a_minute_and_a_nudge_ends_them() {
+fn backoff_doubles_to_cap_and_resets_on_retry_now() {
     let mut node = Node::ready();
     node.put("a", "1");
-    let mut pauses = Vec::new();
+    let mut backoffs_ms = Vec::new();
     for _ in 0..12 {
-        node.end("a", MergeEnd::NoQuorum);
+        node.end("a", MergeOutcome::NoQuorum);
         let due = node.outbox.next_due().unwrap();
-        let pause = due.since(node.now.monotonic);
-        pauses.push(pause / 1000);
-        node.pass(pause - 1);
+        let backoff_us = due.since(node.now.monotonic);
+        backoffs_ms.push(backoff_us / 1000);
+        node.advance(backoff_us - 1);
         assert!(node.merges.is_empty());
-        node.pass(1);
+        node.advance(1);
         assert_eq!(node.merges.len(), 1);
     }
     // Chance is 0 here: half of each pause.
     let expected = [50, 100, 200, 400, 800, 1_600, 3_200, 6_400, 12_800, 15_000, 15_000, 15_000];
-    assert_eq!(pauses, expected);
+    assert_eq!(backoffs_ms, expected);
     node.now.entropy = u64::MAX;
-    node.end("a", MergeEnd::NoQuorum);
-    let most = node.outbox.next_due().unwrap().since(node.now.monotonic);
-    assert!((15_000_000..=30_000_000).contains(&most), "{most}");
-    node.step(OutboxEvent::Nudge);
+    node.end("a", MergeOutcome::NoQuorum);
+    let limit = node.outbox.next_due().unwrap().since(node.now.monotonic);
+    assert!((15_000_000..=30_000_000).contains(&limit), "{limit}");
+    node.step(OutboxEvent::RetryNow);
     assert_eq!(node.merges.len(), 1);
-    node.end("a", MergeEnd::NoQuorum);
+    node.end("a", MergeOutcome::NoQuorum);
     assert!(node.outbox.next_due().unwrap().since(node.now.monotonic) <= 100_000);
-    assert_eq!(node.outbox.figures().retried, 14);
+    assert_eq!(node.outbox.stats().retried, 14);
 }
 
 #[test]
-fn while_the_registers_take_nothing_all_wait_together() {
+fn not_ready_registers_back_off_all_merges() {
     let mut node = Node::ready();
     for index in 0..10 {
         node.put(&format!("k{index}"), "x");
@@ -417,38 +424,39 @@ fn while_the_registers_take_nothing_all_wait_together() {
     let ids: Vec<_> = node.merges.keys().map(ToString::to_string).collect();
     assert_eq!(ids.len(), 10);
     for id in ids {
-        node.end(&id, MergeEnd::NotReady);
+        node.end(&id, MergeOutcome::NotReady);
     }
     assert!(node.merges.is_empty());
-    let pause = node.outbox.next_due().unwrap().since(node.now.monotonic);
-    assert_eq!(pause, PAUSE_US / 2);
-    node.pass(pause);
+    let backoff_us = node.outbox.next_due().unwrap().since(node.now.monotonic);
+    assert_eq!(backoff_us, BACKOFF_US / 2);
+    node.advance(backoff_us);
     assert_eq!(node.merges.len(), 10);
 }
 
 #[test]
-fn merges_begin_together_and_one_that_hangs_holds_up_none() {
+fn merges_are_batched_within_window() {
     let mut node = Node::ready();
-    node.outbox = std::mem::replace(&mut node.outbox, Outbox::new(TAG, LIMITS)).gathering(5_000);
+    node.outbox =
+        std::mem::replace(&mut node.outbox, Outbox::new(TAG, LIMITS)).with_batch_window(5_000);
     let versions: Vec<_> = ["a", "b", "c"].map(|id| node.put(id, "x")).into();
     // Nothing is under way: the first one begins at once.
     assert_eq!(node.merges.len(), 1);
-    node.end("a", MergeEnd::Done);
+    node.end("a", MergeOutcome::Done);
     assert_eq!(node.merges.len(), 2, "the others begin together once it has ended");
     assert_eq!(node.merges[&object("c")].version(), Some(versions[2]));
-    node.end("b", MergeEnd::Done);
+    node.end("b", MergeOutcome::Done);
     node.put("d", "x");
     let due = node.outbox.next_due().unwrap().since(node.now.monotonic);
     assert_eq!(due, 5_000);
-    node.pass(due - 1);
+    node.advance(due - 1);
     assert_eq!(node.merges.len(), 1);
-    node.pass(1);
+    node.advance(1);
     assert_eq!(node.merges.len(), 2);
 }
 
 /// An object moves each 50 ms, and a merge takes 100 ms: some of its positions are never merged, the last one is.
 #[test]
-fn the_longer_merges_take_the_fewer_moves_are_merged() {
+fn slow_merges_coalesce_moves() {
     let mut node = Node::ready();
     let (seen, name) = (live("a", Version { time: 1, node: 1 }, None), object("a").of_move());
     let (mut merged, mut takes) = (Vec::new(), 0);
@@ -457,40 +465,40 @@ fn the_longer_merges_take_the_fewer_moves_are_merged() {
         if step < 100 {
             let op = node.begin("a", Change::Move { spot: None, version: None }, seen.clone());
             node.store_all();
-            let Ok(Written::Kept { version, .. }) = node.answers[&op] else { panic!() };
+            let Ok(Written::Stored { version, .. }) = node.responses[&op] else { panic!() };
             last = Some(version);
         }
         takes += usize::from(node.merges.contains_key(&name));
         if takes == 2 {
             takes = 0;
             merged.push(node.merges.remove(&name).unwrap().version());
-            node.step(OutboxEvent::Merged { id: name.clone(), end: MergeEnd::Done });
+            node.step(OutboxEvent::Merged { id: name.clone(), end: MergeOutcome::Done });
             node.store_all();
         }
-        node.pass(50_000);
+        node.advance(50_000);
     }
     assert!((10..30).contains(&merged.len()), "{} merges", merged.len());
-    assert_eq!((merged.last(), node.outbox.figures().entries), (Some(&last), 0));
+    assert_eq!((merged.last(), node.outbox.stats().entries), (Some(&last), 0));
 }
 
 /// Another member has created the object fast, and its register does not know it yet. Or the group has ended long after the move, and other
 /// members bring the object along.
 #[test]
-fn a_move_waits_a_minute_for_an_object_that_is_not_there() {
+fn move_of_missing_object_expires_after_a_minute() {
     let mut node = Node::ready();
     let (seen, name) = (live("a", Version { time: 1, node: 1 }, None), object("a").of_move());
     node.begin("a", Change::Move { spot: None, version: None }, seen);
     node.store_all();
     node.merges.remove(&name);
-    node.step(OutboxEvent::Merged { id: name.clone(), end: MergeEnd::NoQuorum });
-    node.pass(600_000_000);
+    node.step(OutboxEvent::Merged { id: name.clone(), end: MergeOutcome::NoQuorum });
+    node.advance(600_000_000);
     let mut missing = 0;
-    while node.outbox.figures().entries > 0 {
+    while node.outbox.stats().entries > 0 {
         if node.merges.remove(&name).is_some() {
             missing += 1;
-            node.step(OutboxEvent::Merged { id: name.clone(), end: MergeEnd::Missing });
+            node.step(OutboxEvent::Merged { id: name.clone(), end: MergeOutcome::Missing });
         }
-        node.pass(100_000);
+        node.advance(100_000);
         node.store_all();
     }
     let waited_ms = node.now.wall.0 - 1_700_000_600_000;
@@ -498,7 +506,7 @@ fn a_move_waits_a_minute_for_an_object_that_is_not_there() {
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_crash_and_is_merged_again() {
+fn acknowledged_writes_survive_crash() {
     let mut node = Node::ready();
     let versions: Vec<_> = (0..10).map(|index| node.put(&format!("k{index}"), "x")).collect();
     let lost = node.begin("lost", write("x", Condition::Any), Value::Absent);
@@ -507,9 +515,9 @@ fn what_was_acknowledged_survives_a_crash_and_is_merged_again() {
     assert!(node.merges.is_empty());
     node.store_all();
     node.load_all();
-    assert!(!node.answers.contains_key(&lost));
+    assert!(!node.responses.contains_key(&lost));
     assert!(matches!(
-        node.answers[&held],
+        node.responses[&held],
         Err(OutboxRefusal::Condition(WriteRefusal::Exists { .. }))
     ));
     assert_eq!(node.merges.len(), 10);
@@ -520,27 +528,27 @@ fn what_was_acknowledged_survives_a_crash_and_is_merged_again() {
 }
 
 #[test]
-fn entries_that_cannot_be_read_are_tried_again_and_requests_are_told() {
+fn failed_load_is_retried_and_refuses_requests() {
     let mut node = Node::new();
     let op = node.begin("a", write("1", Condition::Any), Value::Absent);
     // A store that is opened a little late costs nobody an answer.
     for _ in 0..3 {
         node.store(false);
-        assert!(!node.answers.contains_key(&op));
+        assert!(!node.responses.contains_key(&op));
         let due = node.outbox.next_due().unwrap().since(node.now.monotonic);
-        node.pass(due);
+        node.advance(due);
     }
     node.store(false);
-    assert_eq!(node.answers[&op], Err(OutboxRefusal::NotLoaded));
+    assert_eq!(node.responses[&op], Err(OutboxRefusal::NotLoaded));
     let again = node.begin("a", write("1", Condition::Any), Value::Absent);
-    assert_eq!(node.answers[&again], Err(OutboxRefusal::NotLoaded));
+    assert_eq!(node.responses[&again], Err(OutboxRefusal::NotLoaded));
     let due = node.outbox.next_due().unwrap().since(node.now.monotonic);
-    node.pass(due);
+    node.advance(due);
     node.store(true);
     node.pages.clear();
     node.step(OutboxEvent::LoadFailed);
     let due = node.outbox.next_due().unwrap().since(node.now.monotonic);
-    node.pass(due);
+    node.advance(due);
     node.store(true);
     node.load_all();
     node.put("a", "1");
@@ -548,32 +556,32 @@ fn entries_that_cannot_be_read_are_tried_again_and_requests_are_told() {
 
 /// A write of unknown outcome is sent if it is on the disk, and forgotten if not.
 #[test]
-fn an_unknown_outcome_is_found_out_by_the_next_look() {
-    for (first, is_there) in [(false, false), (false, true), (true, false), (true, true)] {
+fn unknown_outcome_is_resolved_by_next_read() {
+    for (first, is_on_disk) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut node = Node::ready();
-        let kept = first.then(|| node.put("a", "1"));
+        let persisted = first.then(|| node.put("a", "1"));
         node.begin("a", write("2", Condition::Any), Value::Absent);
-        if is_there {
+        if is_on_disk {
             let (_, job) = node.disk.jobs[0].clone();
             node.disk.apply(job);
         }
         let newest = node.disk.entries.get(&object("a")).and_then(Value::version);
-        assert_eq!(kept.is_some() || is_there, newest.is_some());
+        assert_eq!(persisted.is_some() || is_on_disk, newest.is_some());
         node.store(false);
         for _ in 0..3 {
             if !node.merges.is_empty() {
-                node.end("a", MergeEnd::Done);
+                node.end("a", MergeOutcome::Done);
             }
             node.store_all();
         }
-        assert!(node.disk.entries.is_empty(), "{first} {is_there}");
-        assert_eq!(node.outbox.figures().entries, 0, "{first} {is_there}");
-        assert_eq!(node.outbox.figures().bytes, 0, "{first} {is_there}");
+        assert!(node.disk.entries.is_empty(), "{first} {is_on_disk}");
+        assert_eq!(node.outbox.stats().entries, 0, "{first} {is_on_disk}");
+        assert_eq!(node.outbox.stats().bytes, 0, "{first} {is_on_disk}");
     }
 }
 
 #[test]
-fn a_watermark_is_below_every_entry_and_every_later_version_and_durable() {
+fn watermark_is_durable_and_below_pending_versions() {
     let mut node = Node::ready();
     let op = node.op();
     node.step(OutboxEvent::Watermark { op });
@@ -590,9 +598,9 @@ fn a_watermark_is_below_every_entry_and_every_later_version_and_durable() {
     let (_, watermark) = node.promised.pop().unwrap();
     // The first version is still under way.
     assert!(idle <= watermark && watermark < first);
-    node.end("a", MergeEnd::Done);
-    node.end("a", MergeEnd::Done);
-    node.end("b", MergeEnd::Done);
+    node.end("a", MergeOutcome::Done);
+    node.end("a", MergeOutcome::Done);
+    node.end("b", MergeOutcome::Done);
     // Until the removal is durable, a restart would submit it again.
     node.step(OutboxEvent::Watermark { op });
     assert!(node.promised.pop().is_none_or(|(_, watermark)| watermark < first));
@@ -612,41 +620,41 @@ fn a_watermark_is_below_every_entry_and_every_later_version_and_durable() {
 
 /// Its clock was an hour ahead when it took them. The register has not let them in, and never will have to.
 #[test]
-fn a_fast_write_of_a_wrong_clock_gets_a_new_version_when_it_is_right() {
+fn future_version_is_replaced_after_clock_correction() {
     const HOUR_MS: u64 = 3_600_000;
     for is_restarted in [false, true] {
         let mut node = Node::ready();
         node.now.wall = UnixMs(node.now.wall.0 + HOUR_MS);
         let (early, other) = (node.put("a", "1"), node.put("b", "1"));
         node.now.wall = UnixMs(node.now.wall.0 - HOUR_MS);
-        let most = node.now.wall.0 + 10_000;
-        let is_late = |version: Version| version.time >> 16 > most;
+        let limit = node.now.wall.0 + 10_000;
+        let is_late = |version: Version| version.time >> 16 > limit;
         assert!(is_late(early) && is_late(other));
         if is_restarted {
             node.crash(0);
             node.store_all();
             node.load_all();
         }
-        node.now.clock = ClockStanding::Agrees;
+        node.now.clock = ClockStatus::InSync;
         // Nobody has said yet that it is not there.
-        node.end("b", MergeEnd::NoQuorum);
+        node.end("b", MergeOutcome::NoQuorum);
         node.wait_for("b");
-        assert_eq!(node.end("b", MergeEnd::Ahead(None)).version(), Some(other));
-        assert_eq!(node.end("a", MergeEnd::Ahead(None)).version(), Some(early));
+        assert_eq!(node.end("b", MergeOutcome::FutureVersion(None)).version(), Some(other));
+        assert_eq!(node.end("a", MergeOutcome::FutureVersion(None)).version(), Some(early));
         // A write that comes now follows on the early one, and gets a new version in its turn.
         node.put("a", "2");
         node.wait_for("a");
-        assert!(node.end("a", MergeEnd::Ahead(None)).version() > Some(early));
+        assert!(node.end("a", MergeOutcome::FutureVersion(None)).version() > Some(early));
         node.wait_for("a");
         node.wait_for("b");
         for id in ["a", "b"] {
-            let merged = node.end(id, MergeEnd::Done);
+            let merged = node.end(id, MergeOutcome::Done);
             assert!(!merged.version().is_some_and(is_late), "{id}: {merged:?}");
             let Value::Live(object) = merged else { panic!("{merged:?}") };
             assert_eq!(object.value, if id == "a" { "2" } else { "1" });
         }
         node.store_all();
-        assert!(node.disk.entries.is_empty() && node.outbox.figures().entries == 0);
+        assert!(node.disk.entries.is_empty() && node.outbox.stats().entries == 0);
         assert!(!is_late(node.put("c", "1")));
         let op = node.op();
         node.step(OutboxEvent::Watermark { op });
@@ -656,32 +664,32 @@ fn a_fast_write_of_a_wrong_clock_gets_a_new_version_when_it_is_right() {
 }
 
 #[test]
-fn what_others_have_gone_on_without_is_discarded() {
+fn discard_drops_entries_up_to_version() {
     let mut node = Node::ready();
     let old: Vec<_> = (0..5).map(|index| node.put(&format!("k{index}"), "x")).collect();
-    node.end("k0", MergeEnd::NoQuorum);
+    node.end("k0", MergeOutcome::NoQuorum);
     let op = node.op();
     node.step(OutboxEvent::Discard { op, upto: old[3] });
     node.store_all();
     assert!(node.discarded.is_empty(), "what is under way has to end first");
     for id in ["k1", "k2", "k3"] {
-        node.end(id, MergeEnd::NoQuorum);
+        node.end(id, MergeOutcome::NoQuorum);
     }
     node.store_all();
     assert_eq!(node.discarded, [op]);
     assert_eq!(node.disk.entries.len(), 1);
-    assert_eq!(node.outbox.figures().discarded, 4);
-    let far = Version { time: old[4].time + (1 << 40), node: 0 };
-    node.step(OutboxEvent::Discard { op, upto: far });
-    node.end("k4", MergeEnd::NotReady);
+    assert_eq!(node.outbox.stats().discarded, 4);
+    let future = Version { time: old[4].time + (1 << 40), node: 0 };
+    node.step(OutboxEvent::Discard { op, upto: future });
+    node.end("k4", MergeOutcome::NotReady);
     node.store_all();
     assert_eq!((node.discarded.len(), node.disk.entries.len()), (2, 0));
-    assert!(node.put("k4", "y") > far);
+    assert!(node.put("k4", "y") > future);
 }
 
 /// Goal: no order of failures loses an acknowledged write or sends one below a promise, and in the end the outbox is empty.
 #[test]
-fn no_order_of_failures_loses_an_acknowledged_write() {
+fn acknowledged_writes_survive_random_faults() {
     let seeds = match std::env::var("NOMAD_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => (0..2_000).collect::<Vec<u64>>(),
@@ -722,15 +730,15 @@ impl Run {
         }
         // All faults end.
         for _ in 0..2_000 {
-            self.node.pass(PAUSE_US_MAX);
+            self.node.advance(BACKOFF_MAX_US);
             self.node.load_all();
             while let Some(id) = self.node.merges.keys().next().cloned() {
-                self.merge(&id, MergeEnd::Done);
+                self.merge(&id, MergeOutcome::Done);
             }
             self.node.store_all();
             self.check();
             let is_idle = self.node.disk.jobs.is_empty() && self.node.pages.is_empty();
-            if is_idle && self.node.outbox.figures().entries == 0 {
+            if is_idle && self.node.outbox.stats().entries == 0 {
                 break;
             }
         }
@@ -740,12 +748,8 @@ impl Run {
             "NOMAD_SEED={seed}: {:?}",
             self.node.disk.entries
         );
-        let figures = self.node.outbox.figures();
-        assert_eq!(
-            (figures.entries, figures.bytes, figures.in_flight),
-            (0, 0, 0),
-            "NOMAD_SEED={seed}"
-        );
+        let stats = self.node.outbox.stats();
+        assert_eq!((stats.entries, stats.bytes, stats.in_flight), (0, 0, 0), "NOMAD_SEED={seed}");
         for (id, version) in &self.acknowledged {
             let merged = self.registers.get(id);
             assert!(
@@ -766,20 +770,20 @@ impl Run {
                 if !ids.is_empty() {
                     let id = ids[self.rng.random_range(0..ids.len())].clone();
                     let end = match self.rng.random_range(0..10) {
-                        0..6 => MergeEnd::Done,
-                        6..8 => MergeEnd::NoQuorum,
-                        8 => MergeEnd::Busy,
-                        _ => MergeEnd::NotReady,
+                        0..6 => MergeOutcome::Done,
+                        6..8 => MergeOutcome::NoQuorum,
+                        8 => MergeOutcome::Busy,
+                        _ => MergeOutcome::NotReady,
                     };
                     self.merge(&id, end);
                 }
             }
-            78..88 => self.node.pass(self.rng.random_range(0..400_000)),
+            78..88 => self.node.advance(self.rng.random_range(0..400_000)),
             88..91 => {
                 let op = self.node.op();
                 self.node.step(OutboxEvent::Watermark { op });
             }
-            91..93 => self.node.step(OutboxEvent::Nudge),
+            91..93 => self.node.step(OutboxEvent::RetryNow),
             93..96 => self.node.load_all(),
             96..97 => {
                 let back = self.rng.random_range(0..10_000);
@@ -822,7 +826,7 @@ impl Run {
         self.node.store(false);
     }
 
-    fn merge(&mut self, id: &ObjectId, end: MergeEnd) {
+    fn merge(&mut self, id: &ObjectId, end: MergeOutcome) {
         let version = self.node.merges[id].version().unwrap();
         let seed = self.seed;
         assert!(
@@ -831,7 +835,7 @@ impl Run {
             self.watermark
         );
         // It may have been merged although this node does not know it.
-        if end == MergeEnd::Done || self.rng.random() {
+        if end == MergeOutcome::Done || self.rng.random() {
             let merged = self.registers.entry(id.clone()).or_default();
             *merged = version.max(*merged);
         }
@@ -839,9 +843,9 @@ impl Run {
     }
 
     fn check(&mut self) {
-        for (op, answer) in std::mem::take(&mut self.node.answers) {
+        for (op, response) in std::mem::take(&mut self.node.responses) {
             let Some(id) = self.ops.remove(&op) else { continue };
-            if let Ok(Written::Kept { version, .. }) = answer {
+            if let Ok(Written::Stored { version, .. }) = response {
                 let last = self.acknowledged.entry(id).or_default();
                 assert!(version > *last, "NOMAD_SEED={}: {version} after {last}", self.seed);
                 assert!(version > self.watermark, "NOMAD_SEED={}: below the watermark", self.seed);

@@ -18,10 +18,12 @@ pub struct Density {
 
 impl Density {
     /// Counts objects.
-    pub fn of(world: World, places: impl IntoIterator<Item = Position>) -> Self {
-        let at = |side: f64, place: f64| ((place / side * f64::from(SIDE)) as u16).min(SIDE - 1);
+    pub fn from_positions(world: World, positions: impl IntoIterator<Item = Position>) -> Self {
+        let at = |side: f64, coordinate: f64| {
+            ((coordinate / side * f64::from(SIDE)) as u16).min(SIDE - 1)
+        };
         let mut density = Self::default();
-        for Position { x, y } in places {
+        for Position { x, y } in positions {
             let square = at(world.height, y) * SIDE + at(world.width, x);
             *density.squares.entry(square).or_default() += 1;
         }
@@ -66,11 +68,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_are_counted_in_their_squares_and_the_far_border_belongs_to_the_last_ones() {
+    fn density_counts_per_square_including_upper_border() {
         let world = World { width: 64.0, height: 128.0 };
-        let places = [(0.5, 1.0), (0.9, 0.0), (64.0, 128.0), (1.0, 2.0)];
-        let places = places.map(|(x, y)| Position { x, y });
-        let mut density = Density::of(world, places);
+        let positions = [(0.5, 1.0), (0.9, 0.0), (64.0, 128.0), (1.0, 2.0)];
+        let positions = positions.map(|(x, y)| Position { x, y });
+        let mut density = Density::from_positions(world, positions);
         assert_eq!(density.squares(64), [(0, 2), (65, 1), (4095, 1)].into());
         assert_eq!(density.squares(2), [(0, 3), (3, 1)].into());
         let strange = Density { squares: [(0, 1), (u16::MAX, 7)].into() };

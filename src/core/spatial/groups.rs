@@ -7,23 +7,24 @@ use std::{cmp::Reverse, collections::VecDeque, sync::Arc};
 
 use strum::IntoStaticStr;
 
-use super::{PlacedObject, PlacesWord, Rank, SpatialQuery};
+use super::{PartialSpatialPage, PlacedObject, Rank, SpatialQuery};
 use crate::{
     home::GroupName,
     world::{Extent, World},
 };
 
 /// The most groups that one question goes to. Of more, the answer says that it has not everything.
-pub const ASKED_GROUPS_MAX: usize = 64;
+pub const FAN_OUT_MAX: usize = 64;
 /// How many groups are asked who is near when those where the point is do not have enough. Then twice as many each time.
-const FIRST: usize = 4;
+const FIRST_BATCH: usize = 4;
 
 /// How a group has answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub enum GroupState {
     /// It has.
-    Answered,
+    #[strum(serialize = "answered")]
+    Responded,
     /// It has, but too few of its members have taken part.
     Partial,
     /// It has taken the question, and has not answered in time.
@@ -43,14 +44,14 @@ impl GroupState {
 
 /// One question to several groups.
 #[derive(Debug)]
-pub struct GroupSearch {
+pub struct SpatialFanOut {
     query: SpatialQuery,
     /// Who is still to be asked, and the square of how far its objects are at least. The nearest first.
     waiting: VecDeque<(f64, GroupName)>,
     /// How many come next, besides those that may have something where the point is.
     batch: usize,
     /// Whether there are more than can be asked.
-    is_crowded: bool,
+    exceeds_fan_out: bool,
     /// Up to where everything is known that the groups have; `None` = to the end.
     until: Option<Rank>,
     /// In their order, each once.
@@ -60,7 +61,7 @@ pub struct GroupSearch {
 
 /// What was found in all groups.
 #[derive(Debug, Clone, PartialEq)]
-pub struct FoundInGroups {
+pub struct FanOutResult {
     /// The objects in their order, each with the group in which it lives.
     pub items: Vec<(GroupName, PlacedObject)>,
     /// Behind which one the next page begins; `None` on the last one.
@@ -71,37 +72,38 @@ pub struct FoundInGroups {
     pub groups: Vec<(GroupName, GroupState)>,
 }
 
-impl GroupSearch {
-    /// Begins a question. `reaches`: in which parts of the world each group has objects. `asks_all`: whether all are asked wherever they
+impl SpatialFanOut {
+    /// Begins a question. `extents`: in which parts of the world each group has objects. `queries_all`: whether all are asked wherever they
     /// have them, as for an answer that has every write.
     pub fn new(
         query: SpatialQuery,
         world: World,
-        reaches: impl IntoIterator<Item = (GroupName, Extent)>,
-        asks_all: bool,
+        extents: impl IntoIterator<Item = (GroupName, Extent)>,
+        queries_all: bool,
     ) -> Self {
         let wanted = query.area.as_ref().map(|area| Extent::around(world, &area.bounds()));
-        let touches = |reach: &Extent| wanted.is_none_or(|wanted| reach.meets(&wanted));
-        let far = |reach: &Extent| query.from.map_or(0.0, |from| reach.square_to(world, from));
-        let reaches = reaches.into_iter();
-        let mut waiting: Vec<_> = match asks_all {
-            true => reaches.map(|(group, _)| (0.0, group)).collect(),
+        let touches = |extent: &Extent| wanted.is_none_or(|wanted| extent.intersects(&wanted));
+        let min_distance =
+            |extent: &Extent| query.from.map_or(0.0, |from| extent.distance_squared(world, from));
+        let extents = extents.into_iter();
+        let mut waiting: Vec<_> = match queries_all {
+            true => extents.map(|(group, _)| (0.0, group)).collect(),
             false => {
-                let asked = reaches.filter(|(_, reach)| touches(reach));
-                let asked = asked.map(|(group, reach)| (far(&reach), group));
+                let asked = extents.filter(|(_, extent)| touches(extent));
+                let asked = asked.map(|(group, extent)| (min_distance(&extent), group));
                 asked.filter(|(square, _)| square.is_finite()).collect()
             }
         };
         waiting.sort_by(|(a, _), (b, _)| a.total_cmp(b));
         let (found, groups) = Default::default();
         let waiting = waiting.into();
-        Self { query, waiting, batch: 0, is_crowded: false, until: None, found, groups }
+        Self { query, waiting, batch: 0, exceeds_fan_out: false, until: None, found, groups }
     }
 
     /// Returns who is to be asked next, at the same time: first those who are asked whatever others say, and then, as long as that is
     /// not enough, who comes next. From the second time on, nobody = it is over.
     pub fn next_groups(&mut self) -> Vec<GroupName> {
-        let known = self.known_square();
+        let known = self.known_distance_squared();
         let mut next = Vec::new();
         while let Some((square, group)) = self.waiting.pop_front() {
             // At equal distance the lower id comes first, whoever has it.
@@ -109,77 +111,82 @@ impl GroupSearch {
                 self.waiting.push_front((square, group));
                 break;
             }
-            if self.groups.len() + next.len() >= ASKED_GROUPS_MAX {
-                self.is_crowded = true;
+            if self.groups.len() + next.len() >= FAN_OUT_MAX {
+                self.exceeds_fan_out = true;
                 self.waiting.clear();
                 break;
             }
             next.push(group);
         }
-        self.batch = FIRST.max(self.batch * 2);
+        self.batch = FIRST_BATCH.max(self.batch * 2);
         next
     }
 
     /// Returns the square of the distance up to which enough is known, if nobody who was not asked has something nearer.
-    fn known_square(&self) -> f64 {
+    fn known_distance_squared(&self) -> f64 {
         let until = self.until.as_ref().map_or(f64::INFINITY, Rank::square);
         let last = self.found.get(self.query.limit.saturating_sub(1));
         last.map_or(until, |(_, last)| until.min(self.query.rank(last).square()))
     }
 
     /// Takes what a group says. The first one is the own group, which is trusted to name no object twice.
-    pub fn take(&mut self, group: GroupName, said: Result<PlacesWord, GroupState>) {
-        let PlacesWord { page, is_complete } = match said {
-            Ok(word) if self.is_sound(&word) => word,
+    pub fn on_response(
+        &mut self,
+        group: GroupName,
+        response: Result<PartialSpatialPage, GroupState>,
+    ) {
+        let PartialSpatialPage { page, is_complete } = match response {
+            Ok(partial) if self.is_valid(&partial) => partial,
             Ok(_) => return self.groups.push((group, GroupState::Unreachable)),
             Err(state) => return self.groups.push((group, state)),
         };
         let Self { query, found, groups, .. } = self;
         let may_have_twice = !groups.is_empty() && !page.items.is_empty();
-        found.extend(page.items.into_iter().map(|placed| (Arc::clone(&group), placed)));
+        found.extend(page.items.into_iter().map(|item| (Arc::clone(&group), item)));
         if may_have_twice {
-            let stamp = |placed: &PlacedObject| Reverse((placed.moved, placed.version));
+            let stamp = |item: &PlacedObject| Reverse((item.moved, item.version));
             found.sort_by(|(_, a), (_, b)| (&a.id, stamp(a)).cmp(&(&b.id, stamp(b))));
             found.dedup_by(|(_, a), (_, b)| a.id == b.id);
         }
         found.sort_unstable_by(|(_, a), (_, b)| query.order(a).cmp(&query.order(b)));
         self.until = [self.until.take(), page.next].into_iter().flatten().min();
-        let state = if is_complete { GroupState::Answered } else { GroupState::Partial };
+        let state = if is_complete { GroupState::Responded } else { GroupState::Partial };
         self.groups.push((group, state));
     }
 
     /// With less than this a client would go on paging for ever.
-    fn is_sound(&self, PlacesWord { page, .. }: &PlacesWord) -> bool {
+    fn is_valid(&self, PartialSpatialPage { page, .. }: &PartialSpatialPage) -> bool {
         let is_behind = |rank: &Rank| self.query.after.as_ref().is_none_or(|after| rank > after);
         page.items.len() <= self.query.limit
-            && page.items.iter().all(|placed| self.query.is_next(placed))
+            && page.items.iter().all(|item| self.query.is_after_cursor(item))
             && page.next.as_ref().is_none_or(is_behind)
     }
 
     /// Tells whether there are more groups than can be asked.
-    pub fn is_crowded(&self) -> bool {
-        self.is_crowded
+    pub fn exceeds_fan_out(&self) -> bool {
+        self.exceeds_fan_out
     }
 
     /// Returns the groups that have not told all that was wanted of them.
-    pub fn silent(&self) -> impl Iterator<Item = &GroupName> {
-        let silent = self.groups.iter().filter(|(_, state)| *state != GroupState::Answered);
-        silent.map(|(group, _)| group)
+    pub fn incomplete_groups(&self) -> impl Iterator<Item = &GroupName> {
+        let incomplete_groups =
+            self.groups.iter().filter(|(_, state)| *state != GroupState::Responded);
+        incomplete_groups.map(|(group, _)| group)
     }
 
     /// Returns one page.
-    pub fn end(self) -> FoundInGroups {
-        let is_complete = !self.is_crowded && self.silent().next().is_none();
+    pub fn finish(self) -> FanOutResult {
+        let is_complete = !self.exceeds_fan_out && self.incomplete_groups().next().is_none();
         let Self { query, waiting, until: mut next, found: mut items, groups, .. } = self;
         if let Some(until) = &next {
-            items.retain(|(_, placed)| !query.is_behind(placed, until));
+            items.retain(|(_, item)| !query.is_after(item, until));
         }
         // Who was not asked may have more, behind all of this.
         if items.len() > query.limit || (!waiting.is_empty() && next.is_none()) {
             items.truncate(query.limit);
             next = items.last().map(|(_, last)| query.rank(last));
         }
-        FoundInGroups { items, next, is_complete, groups }
+        FanOutResult { items, next, is_complete, groups }
     }
 }
 
@@ -202,7 +209,7 @@ mod tests {
 
     /// What others have got wrong.
     #[derive(Debug, Clone, Copy, PartialEq)]
-    enum Mistake {
+    enum PlantedBug {
         None,
         /// Only the groups of the cells that the area touches are asked: what has not settled yet is missed.
         PrunesByCell,
@@ -212,7 +219,7 @@ mod tests {
         TiesByGroup,
     }
 
-    fn placed(id: usize, at: Position) -> PlacedObject {
+    fn test_item(id: usize, at: Position) -> PlacedObject {
         PlacedObject {
             id: ObjectId::parse(&format!("{}{id}", if id.is_multiple_of(3) { "a" } else { "b" }))
                 .unwrap(),
@@ -225,18 +232,18 @@ mod tests {
     }
 
     /// On a coarse grid, so that many objects are equally near.
-    fn place(rng: &mut SmallRng) -> Position {
+    fn random_position(rng: &mut SmallRng) -> Position {
         let mut side = || f64::from(rng.random_range(0..=32)) * 2.0;
         Position { x: side(), y: side() }
     }
 
     fn draw_query(rng: &mut SmallRng) -> SpatialQuery {
-        let from = place(rng);
+        let from = random_position(rng);
         let radius = f64::from(rng.random_range(0..40));
         let shape = match rng.random_range(0..4) {
             0 | 1 => None,
             2 => Some(Shape::Circle(Circle { centre: from, radius })),
-            _ => Bounds::around([from, place(rng)]).map(Shape::Box),
+            _ => Bounds::around([from, random_position(rng)]).map(Shape::Box),
         };
         SpatialQuery {
             from: rng.random_bool(0.7).then_some(from),
@@ -252,34 +259,34 @@ mod tests {
     struct Group {
         name: GroupName,
         index: PositionIndex,
-        reach: Extent,
+        extent: Extent,
     }
 
     impl Group {
-        fn answers(&self, query: &SpatialQuery, mistake: Mistake) -> PlacesWord {
-            let mut page = match mistake {
-                Mistake::LimitsBeforeFilter => {
+        fn respond(&self, query: &SpatialQuery, bug: PlantedBug) -> PartialSpatialPage {
+            let mut page = match bug {
+                PlantedBug::LimitsBeforeFilter => {
                     let all = SpatialQuery { prefix: String::new(), ..query.clone() };
                     let mut page = self.index.page(&all, NOW);
-                    page.items.retain(|placed| query.wants(placed, NOW));
+                    page.items.retain(|item| query.wants(item, NOW));
                     SpatialPage { next: None, ..page }
                 }
                 _ => self.index.page(query, NOW),
             };
-            if mistake == Mistake::TiesByGroup && page.items.len() == query.limit {
+            if bug == PlantedBug::TiesByGroup && page.items.len() == query.limit {
                 // As if nothing of another group could come in between.
                 page.next = None;
             }
-            PlacesWord { page, is_complete: true }
+            PartialSpatialPage { page, is_complete: true }
         }
     }
 
     /// Asks a question, page by page. Returns the ids, and how many groups were asked for the first page.
-    fn ask(groups: &[Group], mut query: SpatialQuery, mistake: Mistake) -> (Vec<ObjectId>, usize) {
+    fn ask(groups: &[Group], mut query: SpatialQuery, bug: PlantedBug) -> (Vec<ObjectId>, usize) {
         let (mut found, mut first) = (Vec::new(), None);
         loop {
-            let reaches = groups.iter().map(|group| (group.name.clone(), group.reach));
-            let mut search = GroupSearch::new(query.clone(), WORLD, reaches, false);
+            let extents = groups.iter().map(|group| (group.name.clone(), group.extent));
+            let mut search = SpatialFanOut::new(query.clone(), WORLD, extents, false);
             let mut is_first = true;
             loop {
                 let next = search.next_groups();
@@ -288,13 +295,13 @@ mod tests {
                 }
                 for name in next {
                     let group = groups.iter().find(|group| group.name == name).unwrap();
-                    search.take(name, Ok(group.answers(&query, mistake)));
+                    search.on_response(name, Ok(group.respond(&query, bug)));
                 }
             }
-            let page = search.end();
+            let page = search.finish();
             assert!(page.is_complete && page.items.len() <= query.limit);
             first.get_or_insert(page.groups.len());
-            found.extend(page.items.into_iter().map(|(_, placed)| placed.id));
+            found.extend(page.items.into_iter().map(|(_, item)| item.id));
             query.after = page.next;
             if query.after.is_none() || found.len() > 1_000 {
                 return (found, first.unwrap_or_default());
@@ -303,16 +310,17 @@ mod tests {
     }
 
     /// Runs seeds, and returns how many of the answers were wrong and how many groups were left out.
-    fn run(seeds: u64, mistake: Mistake) -> (usize, usize) {
-        let (mut wrong, mut spared) = (0, 0);
+    fn run(seeds: u64, bug: PlantedBug) -> (usize, usize) {
+        let (mut wrong, mut skipped) = (0, 0);
         for seed in 0..seeds {
             let mut rng = SmallRng::seed_from_u64(seed);
             // Many groups take long.
             let count = rng.random_range(1..=if seed % 20 == 0 { 64 } else { 6 });
-            let site = |n| Site { group: format!("g{n}"), at: place(&mut rng) };
+            let site = |n| Site { group: format!("g{n}"), at: random_position(&mut rng) };
             let cells = Cells::new(WORLD, (0..count).map(site));
-            let objects: Vec<_> =
-                (0..rng.random_range(0..200)).map(|n| placed(n, place(&mut rng))).collect();
+            let objects: Vec<_> = (0..rng.random_range(0..200))
+                .map(|n| test_item(n, random_position(&mut rng)))
+                .collect();
             let mut held = vec![Vec::new(); cells.all().len()];
             for object in &objects {
                 let owner = cells.owner(object.at).map(|owner| &owner.group);
@@ -327,44 +335,45 @@ mod tests {
                 .zip(held)
                 .map(|(cell, held)| {
                     let index = PositionIndex::load(held);
-                    let stood = match mistake {
-                        Mistake::PrunesByCell => Extent::default(),
+                    let stood = match bug {
+                        PlantedBug::PrunesByCell => Extent::default(),
                         _ => index.extent(WORLD),
                     };
-                    let reach = cell.extent(WORLD).with(&stood);
-                    Group { name: cell.site.group.as_str().into(), index, reach }
+                    let extent = cell.extent(WORLD).union(&stood);
+                    Group { name: cell.site.group.as_str().into(), index, extent }
                 })
                 .collect();
             let query = draw_query(&mut rng);
-            let mut wanted: Vec<_> =
-                objects.iter().filter(|placed| query.wants(placed, NOW)).collect();
-            wanted.sort_by_key(|placed| query.rank(placed));
-            let wanted: Vec<_> = wanted.into_iter().map(|placed| placed.id.clone()).collect();
-            let (found, asked) = ask(&groups, query.clone(), mistake);
-            spared += groups.len() - asked;
+            let mut wanted: Vec<_> = objects.iter().filter(|item| query.wants(item, NOW)).collect();
+            wanted.sort_by_key(|item| query.rank(item));
+            let wanted: Vec<_> = wanted.into_iter().map(|item| item.id.clone()).collect();
+            let (found, asked) = ask(&groups, query.clone(), bug);
+            skipped += groups.len() - asked;
             wrong += usize::from(found != wanted);
-            assert!(mistake != Mistake::None || found == wanted, "NOMAD_SEED={seed}: {query:?}");
+            assert!(bug != PlantedBug::None || found == wanted, "NOMAD_SEED={seed}: {query:?}");
         }
-        (wrong, spared)
+        (wrong, skipped)
     }
 
     /// Goal: at rest a complete answer is exact, whoever is asked. Method: random cells of 1 to 64 groups, of which some have objects that
     /// stand elsewhere, against a sorted list.
     #[test]
-    fn a_question_to_many_groups_is_answered_exactly() {
-        let (_, spared) = run(5_000, Mistake::None);
-        assert!(spared > 3_000, "only {spared} groups were not asked");
+    fn fan_out_query_matches_brute_force() {
+        let (_, skipped) = run(5_000, PlantedBug::None);
+        assert!(skipped > 3_000, "only {skipped} groups were not asked");
     }
 
     #[test]
-    fn what_others_have_got_wrong_is_caught() {
-        for mistake in [Mistake::PrunesByCell, Mistake::LimitsBeforeFilter, Mistake::TiesByGroup] {
-            assert!(run(300, mistake).0 > 0, "{mistake:?}");
+    fn detects_planted_fan_out_bugs() {
+        for bug in
+            [PlantedBug::PrunesByCell, PlantedBug::LimitsBeforeFilter, PlantedBug::TiesByGroup]
+        {
+            assert!(run(300, bug).0 > 0, "{bug:?}");
         }
     }
 
     #[test]
-    fn who_does_not_answer_is_named_and_what_does_not_fit_counts_for_nothing() {
+    fn failed_groups_are_reported_and_invalid_pages_ignored() {
         let query = SpatialQuery {
             from: None,
             area: None,
@@ -375,19 +384,22 @@ mod tests {
         };
         let names = ["a", "b", "c"].map(GroupName::from);
         let all = names.clone().map(|name| (name, Extent::default()));
-        let mut search = GroupSearch::new(query, WORLD, all, true);
+        let mut search = SpatialFanOut::new(query, WORLD, all, true);
         assert_eq!(search.next_groups(), names);
         let page = |count| {
-            let items = (0..count).map(|n| placed(n, Position::default())).collect();
-            PlacesWord { page: SpatialPage { items, next: None }, is_complete: true }
+            let items = (0..count).map(|n| test_item(n, Position::default())).collect();
+            PartialSpatialPage { page: SpatialPage { items, next: None }, is_complete: true }
         };
         let [a, b, c] = names;
-        search.take(a, Ok(page(1)));
-        assert_eq!(search.silent().count(), 0);
-        search.take(b, Err(GroupState::Lost));
-        search.take(c, Ok(page(3)));
-        assert_eq!(search.silent().map(|group| &**group).collect::<Vec<_>>(), ["b", "c"]);
-        let found = search.end();
+        search.on_response(a, Ok(page(1)));
+        assert_eq!(search.incomplete_groups().count(), 0);
+        search.on_response(b, Err(GroupState::Lost));
+        search.on_response(c, Ok(page(3)));
+        assert_eq!(
+            search.incomplete_groups().map(|group| &**group).collect::<Vec<_>>(),
+            ["b", "c"]
+        );
+        let found = search.finish();
         let states: Vec<_> = found.groups.iter().map(|(_, state)| state.as_str()).collect();
         assert_eq!((states, found.items.len()), (vec!["answered", "lost", "unreachable"], 1));
         assert!(!found.is_complete);

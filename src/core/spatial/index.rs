@@ -9,7 +9,7 @@ use rstar::{
     AABB, Envelope as _, PointDistance, RStarInsertionStrategy, RTree, RTreeObject, RTreeParams,
 };
 
-use super::{Density, PLACED_MAX, PlacedObject, SpatialPage, SpatialQuery};
+use super::{Density, PlacedObject, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery};
 use crate::{
     model::{
         object::{ObjectId, Version},
@@ -19,13 +19,13 @@ use crate::{
 };
 
 /// How many steps like the last one an object can make in any direction within its box.
-const STEPS: f64 = 4.0;
+const BOX_STEPS: f64 = 4.0;
 
 /// The most objects that are looked at to count them.
 const COUNTED_MAX: usize = 100_000;
 
 /// How many steps by id are taken for each object that is wanted, before all in the area are looked through.
-const STEPS_MAX: usize = 16;
+const SCAN_STEPS_MAX: usize = 16;
 
 /// The objects of a node, by place.
 #[derive(Debug, Default)]
@@ -33,14 +33,14 @@ pub struct PositionIndex {
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
     by_id: BTreeMap<ObjectId, u32>,
-    tree: RTree<Leaf, Wide>,
+    tree: RTree<Leaf, WideNodeParams>,
 }
 
 /// Nodes of the tree with more children than usual: of these there are fewer, which take less room.
 #[derive(Debug)]
-struct Wide;
+struct WideNodeParams;
 
-impl RTreeParams for Wide {
+impl RTreeParams for WideNodeParams {
     const MIN_SIZE: usize = 6;
     const MAX_SIZE: usize = 16;
     const REINSERTION_COUNT: usize = 4;
@@ -53,51 +53,52 @@ struct Slot {
     id: ObjectId,
     at: Position,
     moved: Version,
-    beside: Option<Box<Beside>>,
+    extra: Option<Box<SlotExtra>>,
 }
 
 /// What few objects have.
 #[derive(Debug, PartialEq)]
-struct Beside {
+struct SlotExtra {
     /// The version of the value. Else it is that of the position: the object was put there with it.
     version: Version,
     z: Option<f64>,
     expires_at: Option<UnixSecs>,
-    walk: Walk,
+    motion: Motion,
 }
 
 /// How an object moves.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Walk {
+struct Motion {
     /// Its box.
     bounds: AABB<[f64; 2]>,
     /// How far its last move went.
     step: f64,
 }
 
-impl Walk {
+impl Motion {
     /// Of an object that stands there, and has not moved.
-    fn none(at: Position) -> Self {
+    fn stationary(at: Position) -> Self {
         Self { bounds: AABB::from_point([at.x, at.y]), step: 0.0 }
     }
 }
 
 impl Slot {
-    fn new(placed: PlacedObject, walk: Walk) -> Self {
-        let PlacedObject { id, at, z, moved, version, expires_at } = placed;
-        let beside = Beside { version, z, expires_at, walk };
-        let plain = Beside { version: moved, z: None, expires_at: None, walk: Walk::none(at) };
-        Self { id, at, moved, beside: (beside != plain).then(|| Box::new(beside)) }
+    fn new(item: PlacedObject, motion: Motion) -> Self {
+        let PlacedObject { id, at, z, moved, version, expires_at } = item;
+        let extra = SlotExtra { version, z, expires_at, motion };
+        let plain =
+            SlotExtra { version: moved, z: None, expires_at: None, motion: Motion::stationary(at) };
+        Self { id, at, moved, extra: (extra != plain).then(|| Box::new(extra)) }
     }
 
-    fn walk(&self) -> Walk {
-        self.beside.as_ref().map_or_else(|| Walk::none(self.at), |beside| beside.walk)
+    fn motion(&self) -> Motion {
+        self.extra.as_ref().map_or_else(|| Motion::stationary(self.at), |extra| extra.motion)
     }
 
-    fn placed(&self) -> PlacedObject {
+    fn to_item(&self) -> PlacedObject {
         let Self { at, moved, .. } = *self;
-        let (version, z, expires_at) = match self.beside.as_deref() {
-            Some(beside) => (beside.version, beside.z, beside.expires_at),
+        let (version, z, expires_at) = match self.extra.as_deref() {
+            Some(extra) => (extra.version, extra.z, extra.expires_at),
             None => (moved, None, None),
         };
         PlacedObject { id: self.id.clone(), at, z, moved, version, expires_at }
@@ -127,7 +128,7 @@ impl PointDistance for Leaf {
             let of = |corner: &[f64; 2]| corner.get(at).copied().unwrap_or_default();
             of(point).max(of(&lower)).min(of(&upper))
         };
-        position(*point).square_to(Position { x: near(0), y: near(1) })
+        position(*point).distance_squared(Position { x: near(0), y: near(1) })
     }
 }
 
@@ -138,16 +139,17 @@ fn position([x, y]: [f64; 2]) -> Position {
 impl PositionIndex {
     /// Makes one of many objects at once, each of which comes once.
     pub fn load(all: impl IntoIterator<Item = PlacedObject>) -> Self {
-        let slot = |placed: PlacedObject| {
-            let walk = Walk::none(placed.at);
-            Some(Slot::new(placed, walk))
+        let slot = |item: PlacedObject| {
+            let motion = Motion::stationary(item.at);
+            Some(Slot::new(item, motion))
         };
         let mut slots: Vec<_> = all.into_iter().map(slot).collect();
         slots.shrink_to_fit();
         let held = || slots.iter().flatten().zip(0..);
         let by_id: BTreeMap<_, _> = held().map(|(held, slot)| (held.id.clone(), slot)).collect();
         debug_assert_eq!(by_id.len(), slots.len(), "an object came twice");
-        let leaves = held().map(|(held, slot)| Leaf { bounds: held.walk().bounds, slot }).collect();
+        let leaves =
+            held().map(|(held, slot)| Leaf { bounds: held.motion().bounds, slot }).collect();
         let tree = RTree::bulk_load_with_params(leaves);
         Self { slots, free: Vec::new(), by_id, tree }
     }
@@ -163,31 +165,31 @@ impl PositionIndex {
     }
 
     /// Takes note of where an object stands now.
-    pub fn put(&mut self, placed: PlacedObject) {
-        let [x, y] = [placed.at.x, placed.at.y];
-        let known = self.by_id.get(&placed.id).copied();
+    pub fn put(&mut self, item: PlacedObject) {
+        let [x, y] = [item.at.x, item.at.y];
+        let known = self.by_id.get(&item.id).copied();
         let held = known.and_then(|slot| Some((slot, self.slots.get_mut(slot as usize)?)));
-        let Some((slot, Some(held))) = held else { return self.add(placed) };
-        let before = held.walk();
-        let mut walk = Walk { step: held.at.square_to(placed.at).sqrt(), ..before };
+        let Some((slot, Some(held))) = held else { return self.add(item) };
+        let before = held.motion();
+        let mut motion = Motion { step: held.at.distance_squared(item.at).sqrt(), ..before };
         if !before.bounds.contains_point(&[x, y]) {
             // One leap is no reason for a large box.
-            let reach = before.step.min(walk.step) * STEPS;
-            walk.bounds = AABB::from_corners([x - reach, y - reach], [x + reach, y + reach]);
+            let reach = before.step.min(motion.step) * BOX_STEPS;
+            motion.bounds = AABB::from_corners([x - reach, y - reach], [x + reach, y + reach]);
         }
-        *held = Slot::new(placed, walk);
-        if walk.bounds != before.bounds {
+        *held = Slot::new(item, motion);
+        if motion.bounds != before.bounds {
             self.tree.remove(&Leaf { bounds: before.bounds, slot });
-            self.tree.insert(Leaf { bounds: walk.bounds, slot });
+            self.tree.insert(Leaf { bounds: motion.bounds, slot });
         }
     }
 
-    fn add(&mut self, placed: PlacedObject) {
+    fn add(&mut self, item: PlacedObject) {
         let slot = self.free.pop().unwrap_or(self.slots.len() as u32);
-        self.by_id.insert(placed.id.clone(), slot);
-        let walk = Walk::none(placed.at);
-        self.tree.insert(Leaf { bounds: walk.bounds, slot });
-        let new = Some(Slot::new(placed, walk));
+        self.by_id.insert(item.id.clone(), slot);
+        let motion = Motion::stationary(item.at);
+        self.tree.insert(Leaf { bounds: motion.bounds, slot });
+        let new = Some(Slot::new(item, motion));
         match self.slots.get_mut(slot as usize) {
             Some(free) => *free = new,
             None => self.slots.push(new),
@@ -198,7 +200,7 @@ impl PositionIndex {
     pub fn remove(&mut self, id: &ObjectId) {
         let Some(slot) = self.by_id.remove(id) else { return };
         if let Some(held) = self.slots.get_mut(slot as usize).and_then(Option::take) {
-            self.tree.remove(&Leaf { bounds: held.walk().bounds, slot });
+            self.tree.remove(&Leaf { bounds: held.motion().bounds, slot });
             self.free.push(slot);
         }
     }
@@ -207,7 +209,7 @@ impl PositionIndex {
     pub fn density(&self, world: World) -> Density {
         let step = self.slots.len() / COUNTED_MAX + 1;
         let held = self.slots.iter().step_by(step).flatten();
-        let mut density = Density::of(world, held.map(|held| held.at));
+        let mut density = Density::from_positions(world, held.map(|held| held.at));
         density.scale(step as f64);
         density
     }
@@ -226,12 +228,12 @@ impl PositionIndex {
             (Some(from), _) => self.nearest(query, from, now),
             // Where many are wanted the next ones are soon found by id; where few are, they are few to look through.
             (None, Some(area)) => {
-                let steps = query.limit.saturating_mul(STEPS_MAX);
-                let has_many = self.around(area).nth(steps).is_some();
-                let walked = has_many.then(|| self.walk(query, now, steps)).flatten();
-                walked.unwrap_or_else(|| self.within(query, area, now))
+                let steps = query.limit.saturating_mul(SCAN_STEPS_MAX);
+                let has_many = self.candidates(area).nth(steps).is_some();
+                let scanned = has_many.then(|| self.scan_by_id(query, now, steps)).flatten();
+                scanned.unwrap_or_else(|| self.within(query, area, now))
             }
-            (None, None) => self.walk(query, now, usize::MAX).unwrap_or_default(),
+            (None, None) => self.scan_by_id(query, now, usize::MAX).unwrap_or_default(),
         }
     }
 
@@ -241,28 +243,30 @@ impl PositionIndex {
 
     /// Walks outwards, until no box is left that could have something for the page.
     fn nearest(&self, query: &SpatialQuery, from: Position, now: UnixMs) -> SpatialPage {
-        let mut most = query.area.as_ref().map_or(f64::INFINITY, |area| far_side(area, from));
-        let mut items = Vec::with_capacity(query.limit.min(PLACED_MAX) + 1);
+        let mut distance_max =
+            query.area.as_ref().map_or(f64::INFINITY, |area| max_distance_squared(area, from));
+        let mut items = Vec::with_capacity(query.limit.min(SPATIAL_PAGE_MAX) + 1);
         // One more than there is room for says whether there are more.
         let enough = query.limit.saturating_add(1);
         let mut full = enough;
-        let keep_nearest = |items: &mut Vec<PlacedObject>| {
+        let retain_nearest = |items: &mut Vec<PlacedObject>| {
             items.sort_unstable_by(|a, b| query.order(a).cmp(&query.order(b)));
             items.truncate(enough);
         };
         for (leaf, square) in self.tree.nearest_neighbor_iter_with_distance_2([from.x, from.y]) {
-            if square > most {
+            if square > distance_max {
                 break;
             }
-            let placed = self.at(leaf.slot).map(Slot::placed);
-            items.extend(placed.filter(|placed| query.wants(placed, now) && query.is_next(placed)));
+            let item = self.at(leaf.slot).map(Slot::to_item);
+            items.extend(item.filter(|item| query.wants(item, now) && query.is_after_cursor(item)));
             if items.len() >= full {
-                keep_nearest(&mut items);
-                most = items.last().map_or(most, |last| from.square_to(last.at));
+                retain_nearest(&mut items);
+                distance_max =
+                    items.last().map_or(distance_max, |last| from.distance_squared(last.at));
                 full = enough.saturating_mul(2);
             }
         }
-        keep_nearest(&mut items);
+        retain_nearest(&mut items);
         let has_more = items.len() > query.limit;
         items.truncate(query.limit);
         let next = items.last().filter(|_| has_more).map(|last| query.rank(last));
@@ -270,7 +274,7 @@ impl PositionIndex {
     }
 
     /// Walks through them by id. `None` = so many steps were not enough for a page.
-    fn walk(&self, query: &SpatialQuery, now: UnixMs, steps: usize) -> Option<SpatialPage> {
+    fn scan_by_id(&self, query: &SpatialQuery, now: UnixMs, steps: usize) -> Option<SpatialPage> {
         let start =
             query.after.as_ref().map_or(Bound::Unbounded, |after| Bound::Excluded(&after.id));
         let mut page = SpatialPage::default();
@@ -279,19 +283,19 @@ impl PositionIndex {
             if step >= steps {
                 return None;
             }
-            let placed = self.at(*slot).map(Slot::placed);
-            let Some(placed) = placed.filter(|placed| query.wants(placed, now)) else { continue };
+            let item = self.at(*slot).map(Slot::to_item);
+            let Some(item) = item.filter(|item| query.wants(item, now)) else { continue };
             if page.items.len() >= query.limit {
                 page.next = page.items.last().map(|last| query.rank(last));
                 break;
             }
-            page.items.push(placed);
+            page.items.push(item);
         }
         Some(page)
     }
 
     /// Returns the boxes of all that may be in an area.
-    fn around(&self, area: &Area) -> impl Iterator<Item = &Leaf> {
+    fn candidates(&self, area: &Area) -> impl Iterator<Item = &Leaf> {
         let bounds = area.bounds();
         let [min, max] = [bounds.min, bounds.max].map(|corner| [corner.x, corner.y]);
         self.tree.locate_in_envelope_intersecting(AABB::from_corners(min, max))
@@ -301,12 +305,12 @@ impl PositionIndex {
     fn within(&self, query: &SpatialQuery, area: &Area, now: UnixMs) -> SpatialPage {
         // One more than there is room for: whether there are more.
         let mut lowest: BinaryHeap<(&ObjectId, u32)> = BinaryHeap::new();
-        for leaf in self.around(area) {
+        for leaf in self.candidates(area) {
             let Some(held) = self.at(leaf.slot) else { continue };
             let is_behind = query.after.as_ref().is_none_or(|after| held.id > after.id);
             let is_low = lowest.len() <= query.limit
                 || lowest.peek().is_some_and(|(highest, _)| held.id < **highest);
-            if is_behind && is_low && query.wants(&held.placed(), now) {
+            if is_behind && is_low && query.wants(&held.to_item(), now) {
                 lowest.push((&held.id, leaf.slot));
                 if lowest.len() > query.limit + 1 {
                     lowest.pop();
@@ -317,21 +321,21 @@ impl PositionIndex {
         let has_more = found.len() > query.limit;
         found.truncate(query.limit);
         let held = found.into_iter().filter_map(|(_, slot)| self.at(slot));
-        let items: Vec<_> = held.map(Slot::placed).collect();
+        let items: Vec<_> = held.map(Slot::to_item).collect();
         let next = items.last().filter(|_| has_more).map(|last| query.rank(last));
         SpatialPage { items, next }
     }
 }
 
 /// The square of the distance beyond which nothing is in this area.
-fn far_side(area: &Area, from: Position) -> f64 {
+fn max_distance_squared(area: &Area, from: Position) -> f64 {
     match area.shape() {
         Shape::Circle(circle) if circle.centre == from => circle.radius * circle.radius,
         _ => area
             .bounds()
             .corners()
             .into_iter()
-            .map(|corner| corner.square_to(from))
+            .map(|corner| corner.distance_squared(from))
             .fold(0.0, f64::max),
     }
 }

@@ -11,13 +11,13 @@ use crate::{
 };
 
 /// Tells whether at least one of those who answered has the newest of each object, whichever majority has taken it.
-pub fn shows_all_writes(configuration: &Configuration, answered: &BTreeSet<NodeId>) -> bool {
+pub fn covers_all_writes(configuration: &Configuration, responded: &BTreeSet<NodeId>) -> bool {
     let shows = |members: &BTreeSet<NodeId>, replication_factor: u32| {
         let replicas = members.len().min(replication_factor as usize);
-        members.difference(answered).count() <= replicas.saturating_sub(1) / 2
+        members.difference(responded).count() <= replicas.saturating_sub(1) / 2
     };
     if configuration.is_forced() {
-        return configuration.everybody().is_subset(answered);
+        return configuration.participants().is_subset(responded);
     }
     shows(&configuration.members, configuration.replication_factor)
         && configuration.old.as_ref().is_none_or(|old| shows(&old.members, old.replication_factor))
@@ -31,66 +31,66 @@ pub struct SpatialMerge {
     /// Up to where everything is known; `None` = to the end.
     until: Option<Rank>,
     found: BTreeMap<ObjectId, Vec<(NodeId, PlacedObject)>>,
-    answered: BTreeSet<NodeId>,
+    responded: BTreeSet<NodeId>,
     rows: BTreeMap<Rank, PlacedObject>,
 }
 
 impl SpatialMerge {
     /// Begins a page.
     pub fn new(query: SpatialQuery, now: UnixMs) -> Self {
-        let (found, answered, rows) = Default::default();
-        Self { query, now, until: None, found, answered, rows }
+        let (found, responded, rows) = Default::default();
+        Self { query, now, until: None, found, responded, rows }
     }
 
     /// Takes a member's page. `false` = it is no answer to the question, and is ignored.
-    pub fn take(&mut self, from: NodeId, page: SpatialPage) -> bool {
-        let ranks: Vec<_> = page.items.iter().map(|placed| self.query.rank(placed)).collect();
+    pub fn add_page(&mut self, from: NodeId, page: SpatialPage) -> bool {
+        let ranks: Vec<_> = page.items.iter().map(|item| self.query.rank(item)).collect();
         let is_behind = |rank: &Rank| self.query.after.as_ref().is_none_or(|after| rank > after);
-        let is_sound = page.items.len() <= self.query.limit
+        let is_valid = page.items.len() <= self.query.limit
             && ranks.is_sorted_by(|one, next| one < next)
             && ranks.iter().chain(&page.next).all(is_behind)
             && page.next.as_ref().is_none_or(|next| ranks.last() == Some(next));
-        if !is_sound {
+        if !is_valid {
             return false;
         }
-        self.answered.insert(from);
-        for placed in page.items {
-            self.found.entry(placed.id.clone()).or_default().push((from, placed));
+        self.responded.insert(from);
+        for item in page.items {
+            self.found.entry(item.id.clone()).or_default().push((from, item));
         }
         self.until = [self.until.take(), page.next].into_iter().flatten().min();
         true
     }
 
     /// Returns the members whose pages were taken in.
-    pub fn answered(&self) -> &BTreeSet<NodeId> {
-        &self.answered
+    pub fn responded(&self) -> &BTreeSet<NodeId> {
+        &self.responded
     }
 
     /// Ends the taking in of pages. Returns the objects whose replicas do not all say the same, each as the newest of them has it: where
     /// they stand has to be found out. Copies at members that are no replicas do not count.
-    pub fn settle(&mut self, configuration: &Configuration) -> Vec<PlacedObject> {
+    pub fn find_disputed(&mut self, configuration: &Configuration) -> Vec<PlacedObject> {
         let mut disputed = Vec::new();
-        let is_beyond = |placed: &PlacedObject| {
-            self.until.as_ref().is_some_and(|until| self.query.rank(placed) > *until)
+        let is_after_end = |item: &PlacedObject| {
+            self.until.as_ref().is_some_and(|until| self.query.rank(item) > *until)
         };
         let found = std::mem::take(&mut self.found);
         // Whoever has it nearer has named it.
         let found: Vec<_> = found
             .into_iter()
-            .filter(|(_, copies)| copies.iter().any(|(_, copy)| !is_beyond(copy)))
+            .filter(|(_, copies)| copies.iter().any(|(_, copy)| !is_after_end(copy)))
             .collect();
         for (id, mut copies) in found {
             let set = ReplicaSet::of(&id, configuration);
-            copies.retain(|(node, _)| set.place_of(*node).is_some());
-            let stamp = |placed: &PlacedObject| (placed.version, placed.moved);
-            let asked = set.nodes().filter(|(_, node)| self.answered.contains(node)).count();
+            copies.retain(|(node, _)| set.index_of(*node).is_some());
+            let stamp = |item: &PlacedObject| (item.version, item.moved);
+            let asked = set.nodes().filter(|(_, node)| self.responded.contains(node)).count();
             copies.sort_by_key(|(_, copy)| stamp(copy));
             let is_one = copies.len() == asked
                 && copies.first().map(|(_, copy)| stamp(copy))
                     == copies.last().map(|(_, copy)| stamp(copy));
             let Some((_, newest)) = copies.pop() else { continue };
             if is_one {
-                self.keep(newest);
+                self.insert_row(newest);
             } else {
                 disputed.push(newest);
             }
@@ -99,15 +99,15 @@ impl SpatialMerge {
     }
 
     /// Takes in where a disputed object stands, if it is there and does.
-    pub fn learn(&mut self, placed: Option<PlacedObject>) {
-        placed.into_iter().for_each(|placed| self.keep(placed));
+    pub fn resolve(&mut self, item: Option<PlacedObject>) {
+        item.into_iter().for_each(|item| self.insert_row(item));
     }
 
-    fn keep(&mut self, placed: PlacedObject) {
-        let rank = self.query.rank(&placed);
+    fn insert_row(&mut self, item: PlacedObject) {
+        let rank = self.query.rank(&item);
         let is_behind = self.query.after.as_ref().is_none_or(|after| rank > *after);
-        if is_behind && self.query.wants(&placed, self.now) {
-            self.rows.insert(rank, placed);
+        if is_behind && self.query.wants(&item, self.now) {
+            self.rows.insert(rank, item);
         }
     }
 
@@ -138,13 +138,13 @@ mod tests {
     };
 
     /// Few different places, so that many are equally near.
-    fn place(rng: &mut SmallRng) -> Position {
+    fn random_position(rng: &mut SmallRng) -> Position {
         let mut side = || f64::from(rng.random_range(0..=16));
         Position { x: side(), y: side() }
     }
 
     fn draw_query(rng: &mut SmallRng) -> SpatialQuery {
-        let from = place(rng);
+        let from = random_position(rng);
         let radius = f64::from(rng.random_range(0..12));
         let shape = match rng.random_range(0..4) {
             0 => None,
@@ -154,7 +154,7 @@ mod tests {
                 Position { x: 15.0, y: 3.0 },
                 Position { x: 6.0, y: 14.0 },
             ])),
-            _ => Bounds::around([from, place(rng)]).map(Shape::Box),
+            _ => Bounds::around([from, random_position(rng)]).map(Shape::Box),
         };
         SpatialQuery {
             from: rng.random_bool(0.6).then_some(from),
@@ -169,7 +169,7 @@ mod tests {
     /// Goal: paging through any question names each object that is wanted once, in order. Method: random objects that are moved, on
     /// members of which some lag behind, against a sorted list.
     #[test]
-    fn every_question_is_answered_exactly() {
+    fn merged_pages_match_brute_force() {
         let now = UnixMs(1_000_000);
         for seed in 0..3_000 {
             let mut rng = SmallRng::seed_from_u64(seed);
@@ -181,7 +181,7 @@ mod tests {
                 members: members.clone(),
                 replication_factor: 3,
                 old: None,
-                open: None,
+                federated: None,
             };
             let mut indexes: BTreeMap<_, _> =
                 members.iter().map(|node| (*node, PositionIndex::default())).collect();
@@ -189,9 +189,9 @@ mod tests {
             for time in 1..rng.random_range(2..200) {
                 let id = ObjectId::parse(&format!("o{}", rng.random_range(0..40))).unwrap();
                 let version = Version { time, node: 1 };
-                let placed = PlacedObject {
+                let item = PlacedObject {
                     id: id.clone(),
-                    at: place(&mut rng),
+                    at: random_position(&mut rng),
                     z: rng.random_bool(0.5).then(|| f64::from(rng.random_range(0..6))),
                     moved: version,
                     version: Version::default(),
@@ -203,26 +203,26 @@ mod tests {
                 let misses = set.len() == 3 && rng.random_bool(0.2);
                 for node in set.iter().skip(usize::from(misses)) {
                     let index = indexes.get_mut(node).unwrap();
-                    if is_gone { index.remove(&id) } else { index.put(placed.clone()) }
+                    if is_gone { index.remove(&id) } else { index.put(item.clone()) }
                 }
                 if is_gone {
                     truth.remove(&id)
                 } else {
-                    truth.insert(id, placed)
+                    truth.insert(id, item)
                 };
             }
             let mut query = draw_query(&mut rng);
             let mut wanted: Vec<_> =
-                truth.values().filter(|placed| query.wants(placed, now)).cloned().collect();
-            wanted.sort_by_key(|placed| query.rank(placed));
+                truth.values().filter(|item| query.wants(item, now)).cloned().collect();
+            wanted.sort_by_key(|item| query.rank(item));
             let mut found = Vec::new();
             loop {
                 let mut merge = SpatialMerge::new(query.clone(), now);
                 for (node, index) in &indexes {
-                    assert!(merge.take(*node, index.page(&query, now)), "NOMAD_SEED={seed}");
+                    assert!(merge.add_page(*node, index.page(&query, now)), "NOMAD_SEED={seed}");
                 }
-                for newest in merge.settle(&configuration) {
-                    merge.learn(truth.get(&newest.id).cloned());
+                for newest in merge.find_disputed(&configuration) {
+                    merge.resolve(truth.get(&newest.id).cloned());
                 }
                 let page = merge.page();
                 assert!(page.items.len() <= query.limit, "NOMAD_SEED={seed}");

@@ -10,10 +10,10 @@ mod merging;
 mod query;
 
 pub use density::Density;
-pub use groups::{ASKED_GROUPS_MAX, FoundInGroups, GroupSearch, GroupState};
+pub use groups::{FAN_OUT_MAX, FanOutResult, GroupState, SpatialFanOut};
 pub use index::PositionIndex;
-pub use merging::{SpatialMerge, shows_all_writes};
+pub use merging::{SpatialMerge, covers_all_writes};
 pub use query::{
-    PLACED_MAX, PlacedObject, PlacesQuestion, PlacesReply, PlacesWord, Rank, SpatialAnswer,
-    SpatialPage, SpatialQuery,
+    GroupSpatialRequest, GroupSpatialResponse, PartialSpatialPage, PlacedObject, Rank,
+    SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery, SpatialResponse,
 };

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The most objects of one member's page.
-pub const PLACED_MAX: usize = 1_000;
+pub const SPATIAL_PAGE_MAX: usize = 1_000;
 
 /// An object that stands somewhere.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ impl PlacedObject {
         })
     }
 
-    fn is_there(&self, now: UnixMs) -> bool {
+    fn is_live(&self, now: UnixMs) -> bool {
         self.expires_at.is_none_or(|at| now.secs() < at)
     }
 }
@@ -118,38 +118,38 @@ impl SpatialQuery {
     }
 
     /// Returns the place of an object in the order.
-    pub fn rank(&self, placed: &PlacedObject) -> Rank {
-        let (square, id) = self.order(placed);
+    pub fn rank(&self, item: &PlacedObject) -> Rank {
+        let (square, id) = self.order(item);
         Rank { square, id: id.clone() }
     }
 
     /// The same only to compare it: the id is not copied.
-    pub(super) fn order<'a>(&self, placed: &'a PlacedObject) -> (u64, &'a ObjectId) {
-        (self.from.map_or(0.0, |from| from.square_to(placed.at)).abs().to_bits(), &placed.id)
+    pub(super) fn order<'a>(&self, item: &'a PlacedObject) -> (u64, &'a ObjectId) {
+        (self.from.map_or(0.0, |from| from.distance_squared(item.at)).abs().to_bits(), &item.id)
     }
 
     /// Tells whether an object comes behind a place of the order.
-    pub(super) fn is_behind(&self, placed: &PlacedObject, rank: &Rank) -> bool {
-        self.order(placed) > (rank.square, &rank.id)
+    pub(super) fn is_after(&self, item: &PlacedObject, rank: &Rank) -> bool {
+        self.order(item) > (rank.square, &rank.id)
     }
 
     /// Tells whether an object comes behind the pages before.
-    pub(super) fn is_next(&self, placed: &PlacedObject) -> bool {
-        self.after.as_ref().is_none_or(|after| self.is_behind(placed, after))
+    pub(super) fn is_after_cursor(&self, item: &PlacedObject) -> bool {
+        self.after.as_ref().is_none_or(|after| self.is_after(item, after))
     }
 
     /// Tells whether an object is wanted, wherever a page begins.
-    pub fn wants(&self, placed: &PlacedObject, now: UnixMs) -> bool {
-        let (least, most) = self.heights;
-        let is_high = match placed.z {
-            Some(z) => least.is_none_or(|least| z >= least) && most.is_none_or(|most| z <= most),
-            None => least.is_none() && most.is_none(),
+    pub fn wants(&self, item: &PlacedObject, now: UnixMs) -> bool {
+        let (min, max) = self.heights;
+        let is_high = match item.z {
+            Some(z) => min.is_none_or(|min| z >= min) && max.is_none_or(|max| z <= max),
+            None => min.is_none() && max.is_none(),
         };
         is_high
-            && placed.id.as_str().starts_with(&self.prefix)
-            && !placed.id.is_hidden()
-            && placed.is_there(now)
-            && self.area.as_ref().is_none_or(|area| area.contains(placed.at))
+            && item.id.as_str().starts_with(&self.prefix)
+            && !item.id.is_hidden()
+            && item.is_live(now)
+            && self.area.as_ref().is_none_or(|area| area.contains(item.at))
     }
 }
 
@@ -163,34 +163,34 @@ pub struct SpatialPage {
 }
 
 /// What a node has of that; `None` = it does not know yet, since it has just started.
-pub type SpatialAnswer = Option<SpatialPage>;
+pub type SpatialResponse = Option<SpatialPage>;
 
 /// What a group asks another one about places.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum PlacesQuestion {
-    /// Which of its objects are wanted. Answered with [`PlacesReply::Found`].
+pub enum GroupSpatialRequest {
+    /// Which of its objects are wanted. Answered with [`GroupSpatialResponse::Found`].
     Find {
         /// Which ones.
         query: SpatialQuery,
         /// Whether every write counts that was acknowledged before.
         is_safe: bool,
     },
-    /// How many of them stand where. Answered with [`PlacesReply::Counted`].
+    /// How many of them stand where. Answered with [`GroupSpatialResponse::Counted`].
     Count,
 }
 
 /// What it answers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum PlacesReply {
+pub enum GroupSpatialResponse {
     /// The objects.
-    Found(PlacesWord),
+    Found(PartialSpatialPage),
     /// About how many there are.
     Counted(Density),
 }
 
 /// What a group has found.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct PlacesWord {
+pub struct PartialSpatialPage {
     /// The objects that live there.
     pub page: SpatialPage,
     /// Whether enough of its members have answered.

@@ -11,7 +11,7 @@ use super::Position;
 /// The most corners of a polygon.
 pub const CORNERS_MAX: usize = 1_000;
 /// How far from 0 a coordinate of an area may be. Worlds are smaller.
-const FAR: f64 = 1e12;
+const COORDINATE_MAX: f64 = 1e12;
 
 /// A rectangle along the axes.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -115,10 +115,16 @@ impl Bounds {
     }
 
     /// Returns the square of how far a point is from it; 0 inside.
-    pub fn square_to(&self, point: Position) -> f64 {
+    pub fn distance_squared(&self, point: Position) -> f64 {
         let x = point.x.max(self.min.x).min(self.max.x);
         let y = point.y.max(self.min.y).min(self.max.y);
-        point.square_to(Position { x, y })
+        point.distance_squared(Position { x, y })
+    }
+
+    /// Former name of [`distance_squared`](Self::distance_squared).
+    #[deprecated(since = "0.2.0", note = "renamed to `distance_squared`")]
+    pub fn square_to(&self, point: Position) -> f64 {
+        self.distance_squared(point)
     }
 
     /// Returns its corners, in order.
@@ -159,7 +165,7 @@ impl Area {
             }
             Shape::Circle(Circle { centre, radius }) => {
                 check([centre])?;
-                if !(0.0..=FAR).contains(&radius) {
+                if !(0.0..=COORDINATE_MAX).contains(&radius) {
                     return Err(AreaError::Radius { given: radius });
                 }
                 let corner = |by: f64| Position { x: centre.x + by, y: centre.y + by };
@@ -207,7 +213,7 @@ impl Area {
         match &self.shape {
             Shape::Box(own) => own.touches(bounds),
             Shape::Circle(Circle { centre, radius }) => {
-                bounds.square_to(*centre) <= radius * radius
+                bounds.distance_squared(*centre) <= radius * radius
             }
             Shape::Polygon(_) => self.touches_polygon(&bounds.corners()),
         }
@@ -220,23 +226,23 @@ impl Area {
             return false;
         }
         match &self.shape {
-            Shape::Box(own) => meet(&own.corners(), corners),
+            Shape::Box(own) => polygons_intersect(&own.corners(), corners),
             Shape::Circle(circle) => {
                 encloses(corners.iter().copied(), circle.centre)
-                    || sides(corners.iter().copied()).any(|side| circle.reaches(side))
+                    || sides(corners.iter().copied()).any(|side| circle.intersects_side(side))
             }
-            Shape::Polygon(own) => meet(own, corners),
+            Shape::Polygon(own) => polygons_intersect(own, corners),
         }
     }
 }
 
 impl Circle {
     fn contains(&self, point: Position) -> bool {
-        self.centre.square_to(point) <= self.radius * self.radius
+        self.centre.distance_squared(point) <= self.radius * self.radius
     }
 
     /// Tells whether it has a point in common with a side.
-    fn reaches(&self, (a, b): Side) -> bool {
+    fn intersects_side(&self, (a, b): Side) -> bool {
         let (dx, dy) = (b.x - a.x, b.y - a.y);
         let along = (self.centre.x - a.x) * dx + (self.centre.y - a.y) * dy;
         let length = dx * dx + dy * dy;
@@ -255,13 +261,13 @@ fn sides(corners: impl Iterator<Item = Position> + Clone) -> impl Iterator<Item 
 }
 
 /// Tells on which side of a line from `a` to `b` a point is: above 0 = left, 0 = on it. Exact.
-fn turn(a: Position, b: Position, point: Position) -> f64 {
+fn orientation(a: Position, b: Position, point: Position) -> f64 {
     let [a, b, point] = [a, b, point].map(|Position { x, y }| Coord { x, y });
     orient2d(a, b, point)
 }
 
 /// Tells whether two sides have a point in common.
-fn cross((a, b): Side, (c, d): Side) -> bool {
+fn segments_intersect((a, b): Side, (c, d): Side) -> bool {
     let spans = |a: Position, b: Position| Bounds {
         min: Position { x: a.x.min(b.x), y: a.y.min(b.y) },
         max: Position { x: a.x.max(b.x), y: a.y.max(b.y) },
@@ -269,18 +275,18 @@ fn cross((a, b): Side, (c, d): Side) -> bool {
     // Both ends strictly on one side: it does not reach the line of the other one.
     let parts = |side: (f64, f64)| (side.0 > 0.0 && side.1 > 0.0) || (side.0 < 0.0 && side.1 < 0.0);
     spans(a, b).touches(&spans(c, d))
-        && !parts((turn(a, b, c), turn(a, b, d)))
-        && !parts((turn(c, d, a), turn(c, d, b)))
+        && !parts((orientation(a, b, c), orientation(a, b, d)))
+        && !parts((orientation(c, d, a), orientation(c, d, b)))
 }
 
 /// Tells whether a point lies in a polygon, by how many sides are crossed on the way out.
 fn encloses(corners: impl Iterator<Item = Position> + Clone, point: Position) -> bool {
     let mut is_inside = false;
     for (a, b) in sides(corners) {
-        if cross((a, b), (point, point)) {
+        if segments_intersect((a, b), (point, point)) {
             return true;
         }
-        if (a.y > point.y) != (b.y > point.y) && (turn(a, b, point) > 0.0) == (b.y > a.y) {
+        if (a.y > point.y) != (b.y > point.y) && (orientation(a, b, point) > 0.0) == (b.y > a.y) {
             is_inside = !is_inside;
         }
     }
@@ -288,19 +294,20 @@ fn encloses(corners: impl Iterator<Item = Position> + Clone, point: Position) ->
 }
 
 /// Tells whether two polygons have a point in common: a corner of one lies in the other, or sides cross.
-fn meet(one: &[Position], other: &[Position]) -> bool {
+fn polygons_intersect(one: &[Position], other: &[Position]) -> bool {
     let lies_in = |corners: &[Position], of: &[Position]| {
         corners.first().is_some_and(|corner| encloses(of.iter().copied(), *corner))
     };
     let others = sides(other.iter().copied());
     lies_in(one, other)
         || lies_in(other, one)
-        || sides(one.iter().copied()).any(|side| others.clone().any(|other| cross(side, other)))
+        || sides(one.iter().copied())
+            .any(|side| others.clone().any(|other| segments_intersect(side, other)))
 }
 
 fn check(points: impl IntoIterator<Item = Position>) -> Result<(), AreaError> {
     let mut numbers = points.into_iter().flat_map(|Position { x, y }| [x, y]);
-    let wrong = numbers.find(|number| !(-FAR..=FAR).contains(number));
+    let wrong = numbers.find(|number| !(-COORDINATE_MAX..=COORDINATE_MAX).contains(number));
     wrong.map_or(Ok(()), |given| Err(AreaError::Coordinate { given }))
 }
 
@@ -312,10 +319,10 @@ fn check_simple(corners: &[Position]) -> Result<(), AreaError> {
             let is_next = other == one + 1;
             let is_last = one == 0 && other + 1 == corners.len();
             let is_crossed = match (is_next, is_last) {
-                (false, false) => cross(side, next),
+                (false, false) => segments_intersect(side, next),
                 // Neighbours share a corner, and may not lie on each other.
-                (true, _) => folds(side.0, side.1, next.1),
-                (false, true) => folds(next.0, side.0, side.1),
+                (true, _) => doubles_back(side.0, side.1, next.1),
+                (false, true) => doubles_back(next.0, side.0, side.1),
             };
             if is_crossed {
                 return Err(AreaError::Crossed { one: one + 1, other: other + 1 });
@@ -326,9 +333,9 @@ fn check_simple(corners: &[Position]) -> Result<(), AreaError> {
 }
 
 /// Tells whether the way from `a` over `b` to `c` turns back onto itself, or stands still.
-fn folds(a: Position, b: Position, c: Position) -> bool {
+fn doubles_back(a: Position, b: Position, c: Position) -> bool {
     let turns_back = (a.x - b.x) * (c.x - b.x) + (a.y - b.y) * (c.y - b.y) > 0.0;
-    a == b || b == c || (turns_back && turn(a, b, c) == 0.0)
+    a == b || b == c || (turns_back && orientation(a, b, c) == 0.0)
 }
 
 #[cfg(test)]
@@ -348,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_area_is_refused_with_what_is_wrong_about_it() {
+    fn invalid_shape_is_rejected_with_reason() {
         let circle = |radius| Area::new(Shape::Circle(Circle { centre: at(1.0, 1.0), radius }));
         let text = |area: Result<Area, AreaError>| area.unwrap_err().to_string();
         assert!(text(circle(-1.0)).contains("radius -1"));
@@ -364,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_polygon_that_meets_itself_is_refused() {
+    fn self_intersecting_polygon_is_rejected() {
         let bow_tie = [(0.0, 0.0), (2.0, 2.0), (2.0, 0.0), (0.0, 2.0)];
         assert_eq!(polygon(&bow_tie), Err(AreaError::Crossed { one: 1, other: 3 }));
         for (name, corners) in [
@@ -383,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn the_border_belongs_to_an_area_and_a_notch_does_not() {
+    fn polygon_contains_border_but_not_notch() {
         let notched = [(0.0, 0.0), (4.0, 0.0), (4.0, 4.0), (2.0, 1.0), (0.0, 4.0)];
         let mut backwards = notched;
         backwards.reverse();
@@ -403,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_circle_touches_what_is_as_far_as_its_radius() {
+    fn circle_touches_shapes_within_radius() {
         let circle =
             Area::new(Shape::Circle(Circle { centre: at(0.0, 0.0), radius: 5.0 })).unwrap();
         assert!(circle.contains(at(3.0, 4.0)) && !circle.contains(at(3.1, 4.0)));
@@ -416,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn an_area_of_another_node_is_checked_too() {
+    fn deserialized_area_is_validated() {
         let area = polygon(&[(0.0, 0.0), (4.0, 0.0), (4.0, 4.0)]).unwrap();
         let bytes = postcard::to_allocvec(&area).unwrap();
         assert_eq!(postcard::from_bytes::<Area>(&bytes), Ok(area));

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::{Area, Bounds, Extent, Position, Shape, World};
 
 /// Sides shorter than this part of the world's longer side are corners in which several cells meet: rounding made them.
-const SHORT: f64 = 1e-12;
+const EDGE_EPSILON: f64 = 1e-12;
 
 /// Where a group stands.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,7 +53,7 @@ pub struct Cells {
 struct Corner {
     at: Position,
     /// The site beyond the side that begins here; `None` = the end of the world.
-    beyond: Option<usize>,
+    neighbour: Option<usize>,
 }
 
 impl Cells {
@@ -63,26 +63,27 @@ impl Cells {
         let mut sites: Vec<_> = sites.into_iter().filter(is_in).collect();
         sites.sort_by(|a, b| a.group.cmp(&b.group));
         sites.dedup_by(|later, first| later.group == first.group);
-        let places: Vec<_> = sites.iter().map(|site| site.at).collect();
-        let all_corners = divide(world, &places);
+        let positions: Vec<_> = sites.iter().map(|site| site.at).collect();
+        let all_corners = voronoi_cells(world, &positions);
 
-        let least = SHORT * world.width.max(world.height);
+        let least = EDGE_EPSILON * world.width.max(world.height);
         let mut borders = BTreeSet::new();
         for (own, corners) in all_corners.iter().enumerate() {
             let next = corners.iter().cycle().skip(1);
             for (corner, next) in corners.iter().zip(next) {
-                let is_long = corner.at.square_to(next.at) > least * least;
-                if let Some(beyond) = corner.beyond.filter(|_| is_long) {
+                let is_long = corner.at.distance_squared(next.at) > least * least;
+                if let Some(neighbour) = corner.neighbour.filter(|_| is_long) {
                     // Both ways: one of the two cells may see the side a little shorter.
-                    borders.extend([(own, beyond), (beyond, own)]);
+                    borders.extend([(own, neighbour), (neighbour, own)]);
                 }
             }
         }
         let names: Vec<_> = sites.iter().map(|site| site.group.clone()).collect();
         let cells = sites.into_iter().zip(all_corners).enumerate();
         let cells = cells.map(|(own, (site, corners))| {
-            let beyond = borders.range((own, 0)..(own + 1, 0)).map(|(_, beyond)| *beyond);
-            let neighbours = beyond.filter_map(|beyond| names.get(beyond).cloned()).collect();
+            let neighbour = borders.range((own, 0)..(own + 1, 0)).map(|(_, neighbour)| *neighbour);
+            let neighbours =
+                neighbour.filter_map(|neighbour| names.get(neighbour).cloned()).collect();
             Cell { site, corners: corners.iter().map(|corner| corner.at).collect(), neighbours }
         });
         Self { cells: cells.collect() }
@@ -92,13 +93,13 @@ impl Cells {
     /// sites there is none.
     pub fn owner(&self, of: Position) -> Option<&Site> {
         let sites = self.cells.iter().map(|cell| &cell.site);
-        sites.min_by(|a, b| a.at.square_to(of).total_cmp(&b.at.square_to(of)))
+        sites.min_by(|a, b| a.at.distance_squared(of).total_cmp(&b.at.distance_squared(of)))
     }
 
-    /// Returns the group to which a point belongs, if it is another one and well nearer: see [`Position::is_well_nearer`].
-    pub fn beyond(&self, group: &str, of: Position, margin: f64) -> Option<&Site> {
-        let own = &self.of(group)?.site;
-        self.owner(of).filter(|owner| of.is_well_nearer(owner.at, own.at, margin))
+    /// Returns the group to which a point belongs, if it is another one and well nearer: see [`Position::is_nearer_by_margin`].
+    pub fn better_owner(&self, group: &str, of: Position, margin: f64) -> Option<&Site> {
+        let own = &self.get(group)?.site;
+        self.owner(of).filter(|owner| of.is_nearer_by_margin(owner.at, own.at, margin))
     }
 
     /// Returns all cells.
@@ -107,7 +108,7 @@ impl Cells {
     }
 
     /// Returns the cell of a group.
-    pub fn of(&self, group: &str) -> Option<&Cell> {
+    pub fn get(&self, group: &str) -> Option<&Cell> {
         let at = self.cells.binary_search_by(|cell| cell.site.group.as_str().cmp(group)).ok()?;
         self.cells.get(at)
     }
@@ -119,29 +120,29 @@ impl Cells {
 }
 
 /// Returns the corners of each site's cell.
-fn divide(world: World, sites: &[Position]) -> Vec<Vec<Corner>> {
-    let mut proposed = proposals(world, sites);
+fn voronoi_cells(world: World, sites: &[Position]) -> Vec<Vec<Corner>> {
+    let mut proposed = delaunay_neighbours(world, sites);
     // By x, so that those near a site are those beside it here.
     let mut by_x: Vec<_> = sites.iter().copied().enumerate().collect();
     by_x.sort_by(|(_, a), (_, b)| a.x.total_cmp(&b.x));
     let mut cells = vec![Vec::new(); sites.len()];
     for (rank, (own, site)) in by_x.iter().enumerate() {
-        let mut cell = Outline::of(world, *own, *site);
+        let mut cell = CellBuilder::new(world, *own, *site);
         for other in proposed.get_mut(*own).map(std::mem::take).unwrap_or_default() {
-            sites.get(other).into_iter().for_each(|place| cell.cut(other, *place));
+            sites.get(other).into_iter().for_each(|position| cell.cut(other, *position));
         }
         let (before, after) = by_x.split_at(rank);
-        for (other, place) in after.iter().skip(1) {
-            if place.x - site.x > cell.reach {
+        for (other, position) in after.iter().skip(1) {
+            if position.x - site.x > cell.reach {
                 break;
             }
-            cell.cut(*other, *place);
+            cell.cut(*other, *position);
         }
-        for (other, place) in before.iter().rev() {
-            if site.x - place.x > cell.reach {
+        for (other, position) in before.iter().rev() {
+            if site.x - position.x > cell.reach {
                 break;
             }
-            cell.cut(*other, *place);
+            cell.cut(*other, *position);
         }
         if let Some(corners) = cells.get_mut(*own) {
             *corners = cell.corners;
@@ -151,7 +152,7 @@ fn divide(world: World, sites: &[Position]) -> Vec<Vec<Corner>> {
 }
 
 /// Returns for each site those that are likely to be beside it.
-fn proposals(world: World, sites: &[Position]) -> Vec<BTreeSet<usize>> {
+fn delaunay_neighbours(world: World, sites: &[Position]) -> Vec<BTreeSet<usize>> {
     // What is almost the same vanishes in a triangulation, depending on how large the numbers are.
     let side = world.width.max(world.height);
     let scaled = |site: &Position| delaunator::Point { x: site.x / side, y: site.y / side };
@@ -167,7 +168,7 @@ fn proposals(world: World, sites: &[Position]) -> Vec<BTreeSet<usize>> {
 }
 
 /// A cell in the making.
-struct Outline {
+struct CellBuilder {
     index: usize,
     site: Position,
     corners: Vec<Corner>,
@@ -175,18 +176,18 @@ struct Outline {
     reach: f64,
 }
 
-impl Outline {
-    fn of(world: World, index: usize, site: Position) -> Self {
+impl CellBuilder {
+    fn new(world: World, index: usize, site: Position) -> Self {
         let max = Position { x: world.width, y: world.height };
         let corners = Bounds { min: Position::default(), max }.corners();
-        let corners = corners.map(|at| Corner { at, beyond: None }).to_vec();
+        let corners = corners.map(|at| Corner { at, neighbour: None }).to_vec();
         let mut outline = Self { index, site, corners, reach: 0.0 };
         outline.measure();
         outline
     }
 
     fn measure(&mut self) {
-        let squares = self.corners.iter().map(|corner| corner.at.square_to(self.site));
+        let squares = self.corners.iter().map(|corner| corner.at.distance_squared(self.site));
         // A little more than it is, for what is rounded.
         self.reach = 2.000_001 * squares.fold(0.0, f64::max).sqrt();
     }
@@ -204,14 +205,14 @@ impl Outline {
         // The same numbers from either side, with the other sign: both cells end at one line.
         let (dx, dy) = (site.x - self.site.x, site.y - self.site.y);
         let middle = Position { x: (site.x + self.site.x) / 2.0, y: (site.y + self.site.y) / 2.0 };
-        let beyond = |at: Position| (at.x - middle.x) * dx + (at.y - middle.y) * dy;
-        if !self.corners.iter().any(|corner| beyond(corner.at) > 0.0) {
+        let across = |at: Position| (at.x - middle.x) * dx + (at.y - middle.y) * dy;
+        if !self.corners.iter().any(|corner| across(corner.at) > 0.0) {
             return;
         }
         let next = self.corners.iter().cycle().skip(1);
         let mut left: Vec<Corner> = Vec::with_capacity(self.corners.len() + 1);
         for (corner, next) in self.corners.iter().zip(next) {
-            let (a, b) = (beyond(corner.at), beyond(next.at));
+            let (a, b) = (across(corner.at), across(next.at));
             if a <= 0.0 {
                 left.push(*corner);
             }
@@ -221,8 +222,8 @@ impl Outline {
                 let at =
                     Position { x: along(corner.at.x, next.at.x), y: along(corner.at.y, next.at.y) };
                 // On the way out the side along the cut begins; on the way in, the rest of this one.
-                let beyond = if a > 0.0 { corner.beyond } else { Some(index) };
-                left.push(Corner { at, beyond });
+                let across = if a > 0.0 { corner.neighbour } else { Some(index) };
+                left.push(Corner { at, neighbour: across });
             }
         }
         // A side without a length is none.
@@ -246,13 +247,13 @@ mod tests {
         Position { x, y }
     }
 
-    fn named(places: &[Position]) -> Vec<Site> {
+    fn named(positions: &[Position]) -> Vec<Site> {
         let site = |(n, at): (usize, &Position)| Site { group: format!("g{n:04}"), at: *at };
-        places.iter().enumerate().map(site).collect()
+        positions.iter().enumerate().map(site).collect()
     }
 
     /// Twice the area, seen from the site: large coordinates would round it away.
-    fn area_of(cell: &Cell) -> f64 {
+    fn cell_area(cell: &Cell) -> f64 {
         let corners: Vec<_> = cell.corners.iter().collect();
         let from = |corner: &Position| (corner.x - cell.site.at.x, corner.y - cell.site.at.y);
         let pairs = corners.iter().zip(corners.iter().cycle().skip(1));
@@ -266,7 +267,7 @@ mod tests {
     }
 
     /// Sites as they are hard to divide a world among, and the world.
-    fn drawn(rng: &mut SmallRng) -> (&'static str, World, Vec<Position>) {
+    fn random_sites(rng: &mut SmallRng) -> (&'static str, World, Vec<Position>) {
         let side = [1e-3, 1.0, 10.0, 1e3, 1e9][rng.random_range(0..5)];
         let world = World { width: side, height: side * [1.0, 0.01, 7.0][rng.random_range(0..3)] };
         let World { width, height } = world;
@@ -309,27 +310,27 @@ mod tests {
     }
 
     #[test]
-    fn cells_divide_the_world_whatever_the_sites_are() {
+    fn cells_partition_world_for_any_sites() {
         for seed in 0..10_000 {
             let mut rng = SmallRng::seed_from_u64(seed);
-            let (kind, world, places) = drawn(&mut rng);
-            let sites = named(&places);
+            let (kind, world, positions) = random_sites(&mut rng);
+            let sites = named(&positions);
             let cells = Cells::new(world, sites.clone());
-            let told = || format!("seed {seed}: {} sites, {kind}, {world:?}", places.len());
+            let context = || format!("seed {seed}: {} sites, {kind}, {world:?}", positions.len());
 
             let whole = world.width * world.height;
-            let sum: f64 = cells.all().iter().map(area_of).sum();
-            assert!((sum - whole).abs() <= 1e-9 * whole, "{}: {sum} of {whole}", told());
+            let sum: f64 = cells.all().iter().map(cell_area).sum();
+            assert!((sum - whole).abs() <= 1e-9 * whole, "{}: {sum} of {whole}", context());
             for cell in cells.all() {
                 for neighbour in &cell.neighbours {
-                    let back = &cells.of(neighbour).unwrap().neighbours;
-                    assert!(back.contains(&cell.site.group), "{}: one-sided", told());
+                    let back = &cells.get(neighbour).unwrap().neighbours;
+                    assert!(back.contains(&cell.site.group), "{}: one-sided", context());
                 }
             }
 
             let mut shuffled = sites;
             shuffled.reverse();
-            assert_eq!(Cells::new(world, shuffled), cells, "{}: the order matters", told());
+            assert_eq!(Cells::new(world, shuffled), cells, "{}: the order matters", context());
 
             let side = world.width.max(world.height);
             for _ in 0..5 {
@@ -340,33 +341,35 @@ mod tests {
                 let near = Area::new(Shape::Circle(near)).unwrap();
                 // The owner may have the same place as another one, whose cell is empty.
                 let is_its = cells.touching(&near).any(|cell| {
-                    let apart = cell.site.at.square_to(owner.at).sqrt();
+                    let apart = cell.site.at.distance_squared(owner.at).sqrt();
                     apart <= 1e-9 * side
                 });
-                assert!(is_its, "{}: ({x}, {y}) is not in the cell of its owner", told());
+                assert!(is_its, "{}: ({x}, {y}) is not in the cell of its owner", context());
             }
         }
     }
 
     #[test]
-    fn a_thousand_cells_are_those_of_comparing_everything() {
+    fn thousand_cells_match_brute_force() {
         let mut rng = SmallRng::seed_from_u64(7);
         let mut any = || at(rng.random_range(0.0..=10.0), rng.random_range(0.0..=10.0));
-        let places: Vec<_> = (0..1_000).map(|_| any()).collect();
+        let positions: Vec<_> = (0..1_000).map(|_| any()).collect();
         let world = World { width: 10.0, height: 10.0 };
-        let cells = Cells::new(world, named(&places));
+        let cells = Cells::new(world, named(&positions));
         for (own, cell) in cells.all().iter().enumerate().step_by(50) {
-            let mut plain = Outline::of(world, own, cell.site.at);
-            let others = places.iter().enumerate().filter(|(other, _)| *other != own);
-            others.for_each(|(other, place)| plain.cut(other, *place));
-            let beyond: BTreeSet<_> = plain.corners.iter().map(|corner| corner.beyond).collect();
-            let beyond: Vec<_> = beyond.into_iter().flatten().map(|n| format!("g{n:04}")).collect();
-            assert_eq!(cell.neighbours, beyond);
+            let mut plain = CellBuilder::new(world, own, cell.site.at);
+            let others = positions.iter().enumerate().filter(|(other, _)| *other != own);
+            others.for_each(|(other, position)| plain.cut(other, *position));
+            let neighbour: BTreeSet<_> =
+                plain.corners.iter().map(|corner| corner.neighbour).collect();
+            let neighbour: Vec<_> =
+                neighbour.into_iter().flatten().map(|n| format!("g{n:04}")).collect();
+            assert_eq!(cell.neighbours, neighbour);
         }
     }
 
     #[test]
-    fn equally_near_sites_go_by_name_and_those_outside_get_nothing() {
+    fn ties_break_by_name_and_outside_sites_are_ignored() {
         let world = World { width: 10.0, height: 10.0 };
         let site = |group: &str, x, y| Site { group: group.into(), at: at(x, y) };
         let given = [
@@ -380,8 +383,8 @@ mod tests {
         let owner = |x, y| cells.owner(at(x, y)).unwrap().group.as_str();
         assert_eq!((owner(4.9, 1.0), owner(5.0, 1.0), owner(8.0, 5.0)), ("b", "a", "a"));
         assert_eq!(cells.all().len(), 3);
-        let [a, b, c] = ["a", "b", "c"].map(|name| cells.of(name).unwrap());
-        assert_eq!((area_of(a), area_of(b), area_of(c)), (50.0, 50.0, 0.0));
+        let [a, b, c] = ["a", "b", "c"].map(|name| cells.get(name).unwrap());
+        assert_eq!((cell_area(a), cell_area(b), cell_area(c)), (50.0, 50.0, 0.0));
         assert_eq!((a.neighbours.as_slice(), c.neighbours.len()), (&["b".to_owned()][..], 0));
         let left = Bounds { min: at(1.0, 1.0), max: at(4.9, 9.0) };
         let touching = |max| {

@@ -9,7 +9,7 @@ use crate::model::time::MonotonicUs;
 /// How many squares there are along each side of the world.
 const SIDE: u8 = 32;
 /// For how long a square counts at least after something stood in it.
-const LATELY_US: u64 = 300_000_000;
+const RETENTION_US: u64 = 300_000_000;
 
 /// Some squares of the world: a number for each row from the bottom, with a bit for each column from the left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -41,8 +41,8 @@ impl Extent {
         extent
     }
 
-    /// Finds the squares in which something stands. `is_there` tells whether anything stands in a rectangle; it may say yes too often.
-    pub fn find(world: World, mut is_there: impl FnMut(&Bounds) -> bool) -> Self {
+    /// Finds the squares in which something stands. `is_occupied` tells whether anything stands in a rectangle; it may say yes too often.
+    pub fn find(world: World, mut is_occupied: impl FnMut(&Bounds) -> bool) -> Self {
         let mut extent = Self::default();
         // Parts of the world that are still to be looked at: column, row, and how many squares along each side.
         let mut parts = vec![(0, 0, SIDE)];
@@ -51,7 +51,7 @@ impl Extent {
                 |column, row| Position { x: edge(world.width, column), y: edge(world.height, row) };
             let bounds =
                 Bounds { min: corner(column, row), max: corner(column + size, row + size) };
-            if !is_there(&bounds) {
+            if !is_occupied(&bounds) {
                 continue;
             }
             if size == 1 {
@@ -75,29 +75,29 @@ impl Extent {
 
     /// Returns the squares of both.
     #[must_use]
-    pub fn with(mut self, other: &Self) -> Self {
+    pub fn union(mut self, other: &Self) -> Self {
         self.0.iter_mut().zip(other.0).for_each(|(row, other)| *row |= other);
         self
     }
 
     /// Tells whether two have a square in common.
-    pub fn meets(&self, other: &Self) -> bool {
+    pub fn intersects(&self, other: &Self) -> bool {
         self.0.iter().zip(other.0).any(|(row, other)| row & other != 0)
     }
 
     /// Returns the square of how far a point is from the nearest of these squares; infinite if there are none.
-    pub fn square_to(&self, world: World, point: Position) -> f64 {
-        let way = |side: f64, at: u8, to: f64| {
+    pub fn distance_squared(&self, world: World, point: Position) -> f64 {
+        let axis_distance = |side: f64, at: u8, to: f64| {
             let nearest = to.max(edge(side, at)).min(edge(side, at + 1));
             (to - nearest).powi(2)
         };
         let rows = self.0.iter().zip(0..).filter(|(row, _)| **row != 0);
-        let ways = rows.flat_map(|(row, at)| {
-            let up = way(world.height, at, point.y);
+        let distances = rows.flat_map(|(row, at)| {
+            let up = axis_distance(world.height, at, point.y);
             let columns = (0..SIDE).filter(move |column| row & 1 << column != 0);
-            columns.map(move |column| up + way(world.width, column, point.x))
+            columns.map(move |column| up + axis_distance(world.width, column, point.x))
         });
-        ways.fold(f64::INFINITY, f64::min)
+        distances.fold(f64::INFINITY, f64::min)
     }
 }
 
@@ -113,12 +113,12 @@ pub struct RecentExtent {
 
 impl RecentExtent {
     /// Takes note of where the objects stand, and returns where they do or did lately.
-    pub fn see(&mut self, now: MonotonicUs, extent: &Extent) -> Extent {
-        if now.since(self.since) >= LATELY_US {
+    pub fn observe(&mut self, now: MonotonicUs, extent: &Extent) -> Extent {
+        if now.since(self.since) >= RETENTION_US {
             (self.before, self.now, self.since) = (self.now, Extent::default(), now);
         }
-        self.now = self.now.with(extent);
-        self.now.with(&self.before)
+        self.now = self.now.union(extent);
+        self.now.union(&self.before)
     }
 }
 
@@ -134,7 +134,7 @@ mod tests {
 
     /// Goal: whoever is left out has nothing there. Method: random objects and rectangles, also on the edges of the grid.
     #[test]
-    fn what_stands_in_an_area_is_in_its_squares() {
+    fn extent_covers_every_object_in_area() {
         for seed in 0..2_000 {
             let mut rng = SmallRng::seed_from_u64(seed);
             let side = [1e-3, 1.0, 7.0, 1e9][rng.random_range(0..4)];
@@ -150,29 +150,30 @@ mod tests {
             let area = Bounds::around([point(), point()]).unwrap();
             let asked = Extent::around(world, &area);
             if objects.iter().any(|at| area.contains(*at)) {
-                assert!(extent.meets(&asked), "NOMAD_SEED={seed}");
+                assert!(extent.intersects(&asked), "NOMAD_SEED={seed}");
             }
             let from = point();
-            let nearest = objects.iter().map(|at| at.square_to(from)).fold(f64::INFINITY, f64::min);
-            assert!(extent.square_to(world, from) <= nearest, "NOMAD_SEED={seed}");
+            let nearest =
+                objects.iter().map(|at| at.distance_squared(from)).fold(f64::INFINITY, f64::min);
+            assert!(extent.distance_squared(world, from) <= nearest, "NOMAD_SEED={seed}");
             assert!(squares(&extent) as usize <= 4 * objects.len(), "NOMAD_SEED={seed}");
         }
     }
 
     #[test]
-    fn a_square_counts_at_once_and_goes_after_minutes() {
+    fn recent_extent_grows_immediately_and_shrinks_after_retention() {
         let world = World { width: 32.0, height: 32.0 };
         let at = |x| {
             let point = Position { x, y: 0.5 };
             Extent::around(world, &Bounds { min: point, max: point })
         };
-        let now = |minutes: u64| MonotonicUs(LATELY_US + minutes * 60_000_000);
+        let now = |minutes: u64| MonotonicUs(RETENTION_US + minutes * 60_000_000);
         let mut recent = RecentExtent::default();
-        assert_eq!(recent.see(now(0), &at(0.5)), at(0.5));
-        let both = at(0.5).with(&at(9.5));
-        assert_eq!(recent.see(now(1), &at(9.5)), both);
-        assert_eq!(recent.see(now(6), &at(9.5)), both);
-        assert_eq!(recent.see(now(12), &at(9.5)), at(9.5));
-        assert!(!at(0.5).meets(&at(9.5)) && both.meets(&at(9.5)));
+        assert_eq!(recent.observe(now(0), &at(0.5)), at(0.5));
+        let both = at(0.5).union(&at(9.5));
+        assert_eq!(recent.observe(now(1), &at(9.5)), both);
+        assert_eq!(recent.observe(now(6), &at(9.5)), both);
+        assert_eq!(recent.observe(now(12), &at(9.5)), at(9.5));
+        assert!(!at(0.5).intersects(&at(9.5)) && both.intersects(&at(9.5)));
     }
 }

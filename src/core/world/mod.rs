@@ -25,14 +25,26 @@ pub struct Position {
 
 impl Position {
     /// Returns the square of how far apart two positions are.
-    pub fn square_to(self, other: Position) -> f64 {
+    pub fn distance_squared(self, other: Position) -> f64 {
         (self.x - other.x).powi(2) + (self.y - other.y).powi(2)
     }
 
     /// Tells whether a site is nearer than another one by a part of the way (`spatial.margin`). Only then does a node or an object go
     /// there: so nothing swings that walks along a border.
+    pub fn is_nearer_by_margin(self, site: Position, than: Position, margin: f64) -> bool {
+        self.distance_squared(site) < (1.0 - margin).powi(2) * self.distance_squared(than)
+    }
+
+    /// Former name of [`distance_squared`](Self::distance_squared).
+    #[deprecated(since = "0.2.0", note = "renamed to `distance_squared`")]
+    pub fn square_to(self, other: Position) -> f64 {
+        self.distance_squared(other)
+    }
+
+    /// Former name of [`is_nearer_by_margin`](Self::is_nearer_by_margin).
+    #[deprecated(since = "0.2.0", note = "renamed to `is_nearer_by_margin`")]
     pub fn is_well_nearer(self, site: Position, than: Position, margin: f64) -> bool {
-        self.square_to(site) < (1.0 - margin).powi(2) * self.square_to(than)
+        self.is_nearer_by_margin(site, than, margin)
     }
 }
 
@@ -87,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_points_of_the_rectangle_are_positions() {
+    fn position_outside_world_is_rejected() {
         let world = World { width: 10.0, height: 5.0 };
         assert!(world.position(0.0, 0.0).is_ok());
         assert!(world.position(10.0, 5.0).is_ok());

@@ -19,13 +19,13 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use super::{
-    checksum::is_whole,
+    checksum::is_intact,
     link::Link,
-    outbox::Item,
+    outbox::QueuedFrame,
     work::{Work, WorkGauge},
 };
 use nomad_core::model::{
-    sparing::Sparing,
+    sparing::LogLimiter,
     time::MonotonicUs,
     trace::{SpanId, TraceContext, TraceId},
 };
@@ -34,16 +34,16 @@ use nomad_proto::link::{Frame, frame::Kind};
 
 /// The handlers by service, and the requests in hand on all links.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(super) struct Dispatcher {
     handlers: ArcSwap<BTreeMap<Service, Arc<dyn PeerHandler>>>,
-    all: Arc<WorkGauge>,
-    log: Mutex<Sparing>,
+    total_load: Arc<WorkGauge>,
+    log_limiter: Mutex<LogLimiter>,
     tasks: TaskTracker,
 }
 
-const BROKE: &str = "the handler broke while it answered";
+const HANDLER_PANICKED: &str = "the handler broke while it answered";
 
-impl Answers {
+impl Dispatcher {
     /// Sets what answers for a service.
     pub(super) fn serve(&self, service: Service, handler: Arc<dyn PeerHandler>) {
         self.handlers.rcu(|old| {
@@ -61,95 +61,95 @@ impl Answers {
     }
 
     /// Takes the frames of one message. The error is what is wrong with them.
-    pub(super) fn take(&self, link: &Arc<Link>, frames: Vec<Frame>) -> Result<(), String> {
+    pub(super) fn dispatch(&self, link: &Arc<Link>, frames: Vec<Frame>) -> Result<(), String> {
         let bytes = frames.iter().map(|frame| frame.body.len()).sum();
         link.on_received(frames.len(), bytes);
-        let (mut answers, mut replies) = (Vec::new(), Vec::new());
+        let (mut responses, mut replies) = (Vec::new(), Vec::new());
         for frame in frames {
             if frame.body.len() > link.options.body_bytes_max {
                 let max = link.options.body_bytes_max;
                 return Err(format!("it sent {} bytes at once, over {max}", frame.body.len()));
             }
-            if !is_whole(&frame) {
-                link.counters.changed.fetch_add(1, Relaxed);
+            if !is_intact(&frame) {
+                link.counters.corrupted.fetch_add(1, Relaxed);
                 let line = format!(
                     "a message of {} has changed on its way and is dropped: look at the network between the two nodes",
                     link.node
                 );
-                if let Some(count) = self.log.lock().count(link.clock.monotonic(), &line) {
+                if let Some(count) = self.log_limiter.lock().admit(link.clock.monotonic(), &line) {
                     warn!(bytes = frame.body.len(), count, "{line}");
                 }
                 continue;
             }
             match Kind::try_from(frame.kind) {
-                Ok(Kind::Notice) => self.on_notice(link, frame),
+                Ok(Kind::Notice) => self.on_notification(link, frame),
                 Ok(Kind::Request) => replies.extend(self.on_request(link, frame)),
-                Ok(Kind::Answer | Kind::Refused | Kind::Busy) => answers.push(frame),
+                Ok(Kind::Answer | Kind::Refused | Kind::Busy) => responses.push(frame),
                 Err(_) => {
                     return Err(format!("it sent a frame of the unknown kind {}", frame.kind));
                 }
             }
         }
-        if !answers.is_empty() {
-            link.on_answers(answers);
+        if !responses.is_empty() {
+            link.on_responses(responses);
         }
         if !replies.is_empty() {
-            link.answer(replies);
+            link.respond(replies);
         }
         Ok(())
     }
 
     fn handler(&self, frame: &Frame) -> Result<Arc<dyn PeerHandler>, String> {
-        let service = Service::of(frame.service)
+        let service = Service::from_number(frame.service)
             .ok_or_else(|| format!("this node knows no service {}", frame.service))?;
         let handler = self.handlers.load().get(&service).cloned();
         handler.ok_or_else(|| format!("this node does not serve {service:?} now"))
     }
 
-    fn on_notice(&self, link: &Arc<Link>, frame: Frame) {
+    fn on_notification(&self, link: &Arc<Link>, frame: Frame) {
         // A notice for a service that is not there is lost, as notices may be.
         let Ok(handler) = self.handler(&frame) else { return };
         let (service, trace) = (frame.service, trace(&frame));
-        let heard = AssertUnwindSafe(|| handler.heard(link.node, trace, frame.body));
-        if catch_unwind(heard).is_err() {
+        let handle = AssertUnwindSafe(|| handler.handle_notification(link.node, trace, frame.body));
+        if catch_unwind(handle).is_err() {
             tracing::error!(peer = %link.node, service, "a handler of notices broke");
         }
     }
 
     /// Begins a request, and returns its answer if there is one at once.
-    fn on_request(&self, link: &Arc<Link>, frame: Frame) -> Option<Item> {
+    fn on_request(&self, link: &Arc<Link>, frame: Frame) -> Option<QueuedFrame> {
         let (id, service, now) = (frame.id, frame.service, link.clock.monotonic());
         let mut request =
-            Request { link: Arc::clone(link), id, service, deadline: now, work: None };
+            InboundRequest { link: Arc::clone(link), id, service, deadline: now, permit: None };
         if frame.limit_ms == 0 {
             return Some(request.reply(Kind::Refused, "it waits for no time at all".into()));
         }
         request.deadline = now.plus_us(u64::from(frame.limit_ms) * 1000);
-        let is_blocked = link.outbox().answer_bytes() > link.options.queue_bytes_max;
-        let work = Work::take(&link.work, &self.all, frame.body.len(), &link.options);
-        let (Some(work), false) = (work, is_blocked) else {
-            link.counters.turned_away.fetch_add(1, Relaxed);
+        let is_blocked = link.send_queue().response_bytes() > link.options.queue_bytes_max;
+        let permit = Work::take(&link.inbound, &self.total_load, frame.body.len(), &link.options);
+        let (Some(permit), false) = (permit, is_blocked) else {
+            link.counters.shed.fetch_add(1, Relaxed);
             return Some(request.reply(Kind::Busy, "the node has too much in hand".into()));
         };
-        request.work = Some(work);
+        request.permit = Some(permit);
         let handler = match self.handler(&frame) {
             Ok(handler) => handler,
             Err(reason) => return Some(request.reply(Kind::Refused, reason.into())),
         };
         let (from, trace, limit_ms) = (link.node, trace(&frame), frame.limit_ms);
         let begun = catch_unwind(AssertUnwindSafe(|| {
-            let mut answer = handler.answer(from, trace, frame.body);
+            let mut response = handler.handle_request(from, trace, frame.body);
             // Polled for an answer at once; whoever polls it next leaves a waker of his own.
-            match answer.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                Poll::Ready(answer) => Ok(answer),
-                Poll::Pending => Err(answer),
+            match response.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(response) => Ok(response),
+                Poll::Pending => Err(response),
             }
         }));
         match begun {
-            Err(_) => Some(request.reply(Kind::Refused, BROKE.into())),
-            Ok(Ok(answer)) => Some(request.answer(answer)),
-            Ok(Err(answer)) => {
-                self.tasks.spawn(finish(request, answer, limit_ms));
+            Err(_) => Some(request.reply(Kind::Refused, HANDLER_PANICKED.into())),
+            Ok(Ok(response)) => Some(request.response_frame(response)),
+            Ok(Err(response)) => {
+                self.tasks.spawn(finish(request, response, limit_ms));
                 None
             }
         }
@@ -158,70 +158,71 @@ impl Answers {
 
 /// Waits for an answer while the asker waits and the link is open.
 async fn finish(
-    mut request: Request,
-    answer: BoxFuture<'static, Result<Bytes, String>>,
+    mut request: InboundRequest,
+    response: BoxFuture<'static, Result<Bytes, String>>,
     limit_ms: u32,
 ) {
     let link = Arc::clone(&request.link);
-    let mut fate = link.watch();
-    let unanswered = Unanswered(Some(&mut request));
-    let ended = fate.wait_for(|fate| matches!(fate, super::link::LinkState::Ended(_)));
+    let mut state = link.watch();
+    let guard = ResponseGuard(Some(&mut request));
+    let ended = state.wait_for(|state| matches!(state, super::link::LinkState::Ended(_)));
     let limit = Duration::from_millis(limit_ms.into());
     tokio::select! {
         biased;
-        answered = tokio::time::timeout(limit, answer) => match answered {
-            Ok(answer) => unanswered.answer(answer),
+        responded = tokio::time::timeout(limit, response) => match responded {
+            Ok(response) => guard.respond(response),
             // Nobody waits for it any more.
-            Err(_) => unanswered.forget(),
+            Err(_) => guard.disarm(),
         },
-        _ = ended => unanswered.forget(),
+        _ = ended => guard.disarm(),
     }
 }
 
 /// If a request's handler panics, the request is refused, and not left without an answer.
-struct Unanswered<'a>(Option<&'a mut Request>);
+struct ResponseGuard<'a>(Option<&'a mut InboundRequest>);
 
-impl Unanswered<'_> {
-    fn answer(mut self, answer: Result<Bytes, String>) {
+impl ResponseGuard<'_> {
+    fn respond(mut self, response: Result<Bytes, String>) {
         if let Some(request) = self.0.take() {
-            let item = request.answer(answer);
-            request.link.answer([item]);
+            let item = request.response_frame(response);
+            request.link.respond([item]);
         }
     }
 
-    fn forget(mut self) {
+    fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Unanswered<'_> {
+impl Drop for ResponseGuard<'_> {
     fn drop(&mut self) {
         if let Some(request) = self.0.take() {
-            let item = request.reply(Kind::Refused, BROKE.into());
-            request.link.answer([item]);
+            let item = request.reply(Kind::Refused, HANDLER_PANICKED.into());
+            request.link.respond([item]);
         }
     }
 }
 
 /// A request in hand.
-struct Request {
+struct InboundRequest {
     link: Arc<Link>,
     id: u64,
     service: u32,
     deadline: MonotonicUs,
-    work: Option<Work>,
+    permit: Option<Work>,
 }
 
-impl Request {
-    fn answer(&mut self, answer: Result<Bytes, String>) -> Item {
+impl InboundRequest {
+    fn response_frame(&mut self, response: Result<Bytes, String>) -> QueuedFrame {
         let (max, options) = (self.link.options.body_bytes_max, &self.link.options);
-        match answer {
+        match response {
             Ok(body) if body.len() > max => {
                 let text = format!("its answer of {} bytes is over the limit of {max}", body.len());
                 self.reply(Kind::Refused, text.into())
             }
             Ok(body)
-                if self.link.outbox().answer_bytes() + body.len() > 2 * options.queue_bytes_max =>
+                if self.link.send_queue().response_bytes() + body.len()
+                    > 2 * options.queue_bytes_max =>
             {
                 let text =
                     "it was done, but too many answers wait to be read; ask for less at once";
@@ -232,11 +233,11 @@ impl Request {
         }
     }
 
-    fn reply(&mut self, kind: Kind, body: Bytes) -> Item {
+    fn reply(&mut self, kind: Kind, body: Bytes) -> QueuedFrame {
         let (id, service) = (self.id, self.service);
         let frame = Frame { kind: kind.into(), id, service, body, ..Frame::default() };
         let deadline = (kind == Kind::Answer).then_some(self.deadline);
-        Item { frame, deadline, work: self.work.take() }
+        QueuedFrame { frame, deadline, permit: self.permit.take() }
     }
 }
 
@@ -245,7 +246,7 @@ fn trace(frame: &Frame) -> TraceContext {
         trace: TraceId(u128::from(frame.trace_high) << 64 | u128::from(frame.trace_low)),
         span: SpanId(frame.span),
         sampled: frame.sampled,
-        name: None,
-        asked: frame.asked,
+        idempotency_key: None,
+        is_client_request: frame.asked,
     }
 }

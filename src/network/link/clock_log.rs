@@ -5,47 +5,46 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tracing::{error, info};
 
-use nomad_core::{group::clocks::ClockStanding, model::time::MonotonicUs};
+use nomad_core::{group::clocks::ClockStatus, model::time::MonotonicUs};
 use nomad_ports::Clock;
 
 /// How long after a warning the next one may come. A clock at the very edge would fill the log.
-const PAUSE: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What was said last.
 #[derive(Debug, Default)]
-pub(super) struct ClockLog(Mutex<Said>);
+pub(super) struct SkewLog(Mutex<SkewLogState>);
 
 #[derive(Debug, Default)]
-struct Said {
+struct SkewLogState {
     /// How the clock stood, if it differed from the others.
-    differed: Option<ClockStanding>,
+    differed: Option<ClockStatus>,
     warned: Option<MonotonicUs>,
     is_warning: bool,
 }
 
-impl ClockLog {
+impl SkewLog {
     /// Looks at the clock, and logs what there is to say. Tells whether it differs from the others otherwise than the last time.
-    pub(super) fn look(&self, clock: &dyn Clock) -> bool {
+    pub(super) fn check(&self, clock: &dyn Clock) -> bool {
         let now = clock.monotonic();
-        let trouble =
-            clock.trouble().filter(|trouble| trouble.standing != ClockStanding::Uncompared);
-        let mut said = self.0.lock();
-        let is_soon = |at| now.since(at) < PAUSE.as_micros() as u64;
+        let trouble = clock.fault().filter(|trouble| trouble.status != ClockStatus::Unchecked);
+        let mut state = self.0.lock();
+        let is_soon = |at| now.since(at) < WARN_INTERVAL.as_micros() as u64;
         match trouble {
-            Some(trouble) if !said.is_warning && !said.warned.is_some_and(is_soon) => {
-                (said.is_warning, said.warned) = (true, Some(now));
+            Some(trouble) if !state.is_warning && !state.warned.is_some_and(is_soon) => {
+                (state.is_warning, state.warned) = (true, Some(now));
                 error!(
                     ahead_ms = trouble.ahead_ms(),
                     "{trouble}. Until then this node takes no writes with a ttl and ends no objects"
                 );
             }
-            None if said.is_warning => {
-                said.is_warning = false;
+            None if state.is_warning => {
+                state.is_warning = false;
                 info!("this node's clock agrees with those of its group again");
             }
             _ => {}
         }
-        let differs = trouble.map(|trouble| trouble.standing);
-        std::mem::replace(&mut said.differed, differs) != differs
+        let differs = trouble.map(|trouble| trouble.status);
+        std::mem::replace(&mut state.differed, differs) != differs
     }
 }

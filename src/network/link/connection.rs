@@ -22,14 +22,14 @@ use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 
-use super::{options::LinkOptions, outgoing::Outgoing};
+use super::{options::LinkOptions, outgoing::SendStream};
 use nomad_ports::{SharedTask, TaskSpawner};
 use nomad_proto::link::{Frames, link_client::LinkClient};
 
 /// After how long without a sign of life the kernel asks, how often it asks again, and when it gives up.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-const GONE_AFTER: Duration = Duration::from_millis(3_500);
+const USER_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 /// What may be on its way on a link before it is read.
 const WINDOW_BYTES: u32 = 4 << 20;
@@ -39,20 +39,20 @@ const WINDOW_BYTES: u32 = 4 << 20;
 ///
 /// # Errors
 /// When the operating system refuses.
-pub fn watch_socket(socket: &impl AsFd) -> io::Result<()> {
+pub fn enable_keep_alive(socket: &impl AsFd) -> io::Result<()> {
     let socket = SockRef::from(socket);
     let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY);
     socket.set_tcp_keepalive(&probes.with_retries(2))?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(GONE_AFTER))?;
+    socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
     Ok(())
 }
 
 /// Where a connection and the body of its only request run: on one task.
 #[derive(Clone)]
-struct Tasks(TaskSpawner);
+struct ConnectionExecutor(TaskSpawner);
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Tasks {
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for ConnectionExecutor {
     fn execute(&self, task: F) {
         self.0.spawn(task);
     }
@@ -81,31 +81,34 @@ impl tower_service::Service<Request<Body>> for Sender {
 /// Opens a stream to the peer listener at `address`. The error is a text for people.
 pub(super) async fn open(
     address: &str,
-    outgoing: Outgoing,
+    outgoing: SendStream,
     options: &LinkOptions,
 ) -> Result<(LinkConnection, BoxStream<'static, Result<Frames, String>>), String> {
     let origin = format!("http://{address}");
     let origin = Uri::try_from(origin).map_err(|error| format!("it is no host:port: {error}"))?;
-    let connecting = tokio::time::timeout(options.connect_limit, TcpStream::connect(address));
+    let connecting = tokio::time::timeout(options.connect_timeout, TcpStream::connect(address));
     let stream = match connecting.await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return Err(error.to_string()),
-        Err(_) => return Err(format!("no connection within {:?}", options.connect_limit)),
+        Err(_) => return Err(format!("no connection within {:?}", options.connect_timeout)),
     };
-    stream.set_nodelay(true).and_then(|()| watch_socket(&stream)).map_err(|e| e.to_string())?;
+    stream
+        .set_nodelay(true)
+        .and_then(|()| enable_keep_alive(&stream))
+        .map_err(|e| e.to_string())?;
     let task = SharedTask::default();
-    let tasks = Tasks(task.spawner());
+    let tasks = ConnectionExecutor(task.spawner());
     let connection = AbortOnDropHandle::new(tokio::spawn(task.run(std::future::pending())));
     let (sender, driver) = http2::Builder::new(tasks.clone())
         .timer(TokioTimer::new())
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .keep_alive_interval(options.keep_alive_interval)
-        .keep_alive_timeout(options.keep_alive_limit)
+        .keep_alive_timeout(options.keep_alive_timeout)
         .keep_alive_while_idle(true)
         .handshake(TokioIo::new(stream))
         .await
-        .map_err(|error| told(&error))?;
+        .map_err(|error| root_cause(&error))?;
     tasks.0.spawn(async move {
         // How it ends is what the stream says.
         let _ = driver.await;
@@ -113,21 +116,21 @@ pub(super) async fn open(
     let mut client = LinkClient::with_origin(Sender(sender), origin)
         .max_decoding_message_size(options.message_bytes_max())
         .max_encoding_message_size(usize::MAX);
-    let answer = client.open(outgoing).await.map_err(|status| told_status(&status))?;
-    let messages = answer.into_inner().map(|m| m.map_err(|status| told_status(&status)));
+    let response = client.open(outgoing).await.map_err(|status| status_message(&status))?;
+    let messages = response.into_inner().map(|m| m.map_err(|status| status_message(&status)));
     Ok((connection, messages.boxed()))
 }
 
 /// What a status says of a broken stream.
-pub(super) fn told_status(status: &tonic::Status) -> String {
+pub(super) fn status_message(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
-        Some(source) => told(source),
-        None => super::handshake::shown(status.message()),
+        Some(source) => root_cause(source),
+        None => super::handshake::sanitize(status.message()),
     }
 }
 
 /// The innermost cause, which is the one that says something.
-fn told(error: &(dyn std::error::Error + 'static)) -> String {
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {
         innermost = source;
@@ -142,17 +145,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_streams_of_a_watched_listener_are_watched_too() {
+    async fn accepted_streams_inherit_keep_alive() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        watch_socket(&socket).unwrap();
+        enable_keep_alive(&socket).unwrap();
         let address = socket.local_addr().unwrap();
-        let (near, far) = tokio::join!(TcpStream::connect(address), socket.accept());
-        let (near, (far, _)) = (near.unwrap(), far.unwrap());
-        let far = SockRef::from(&far);
-        assert!(far.keepalive().unwrap());
-        assert_eq!(far.tcp_keepalive_time().unwrap(), PROBE_AFTER);
-        assert_eq!(far.tcp_keepalive_interval().unwrap(), PROBE_EVERY);
-        assert_eq!(far.tcp_user_timeout().unwrap(), Some(GONE_AFTER));
+        let (near, remote) = tokio::join!(TcpStream::connect(address), socket.accept());
+        let (near, (remote, _)) = (near.unwrap(), remote.unwrap());
+        let remote = SockRef::from(&remote);
+        assert!(remote.keepalive().unwrap());
+        assert_eq!(remote.tcp_keepalive_time().unwrap(), PROBE_AFTER);
+        assert_eq!(remote.tcp_keepalive_interval().unwrap(), PROBE_EVERY);
+        assert_eq!(remote.tcp_user_timeout().unwrap(), Some(USER_TIMEOUT));
         assert!(!SockRef::from(&near).keepalive().unwrap());
     }
 }

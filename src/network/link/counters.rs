@@ -10,8 +10,8 @@ pub(super) struct Counters {
     pub(super) sent: Flow,
     pub(super) received: Flow,
     pub(super) refused: AtomicU64,
-    pub(super) turned_away: AtomicU64,
-    pub(super) changed: AtomicU64,
+    pub(super) shed: AtomicU64,
+    pub(super) corrupted: AtomicU64,
     pub(super) links: AtomicU64,
     /// 0 = none yet.
     pub(super) round_trip_us: AtomicU64,

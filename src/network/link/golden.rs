@@ -1,7 +1,7 @@
 //! Golden bytes of what the link protocol defines outside its `.proto` file.
 
 use super::{
-    checksum::sum_of,
+    checksum::frame_checksum,
     handshake::{HandshakeSide, VERSION, transcript},
 };
 use nomad_doubles::golden::check_bytes;
@@ -22,7 +22,7 @@ fn handshake_transcripts_match() {
     };
     let history = vec![Ended { start: 6, kept: 7, logged: 8 }];
     let boot = Start { claim: 1, start: 2, count: 3, kept: 4, logged: 5, past: history };
-    let signers = [(HandshakeSide::Opens, None), (HandshakeSide::Accepts, Some(&boot))];
+    let signers = [(HandshakeSide::Opener, None), (HandshakeSide::Acceptor, Some(&boot))];
     let transcripts = signers.map(|signer| transcript(signer, &hello(0x10), &hello(0x20)));
     check_bytes("link-transcript", VERSION, transcripts);
 }
@@ -31,7 +31,7 @@ fn handshake_transcripts_match() {
 fn frame_checksum_matches() {
     let body = b"body".as_slice().into();
     let frame = Frame { kind: 1, id: 2, service: 3, body, ..Frame::default() };
-    check_bytes("link-checksum", VERSION, [sum_of(&frame).to_be_bytes()]);
+    check_bytes("link-checksum", VERSION, [frame_checksum(&frame).to_be_bytes()]);
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn service_numbers_match() {
         Service::Repair,
         Service::Listing,
         Service::Home,
-        Service::Places,
+        Service::Spatial,
         Service::Location,
     ];
     check_bytes("link-services", VERSION, services.map(|service| [service as u8]));

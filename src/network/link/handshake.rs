@@ -7,7 +7,7 @@
 use libp2p_identity::{Keypair, ed25519::PublicKey};
 
 use nomad_core::{
-    group::starts::{KnownStart, StartFlaw},
+    group::starts::{BootRecord, BootRejection},
     model::node_id::NodeId,
 };
 use nomad_ports::Entropy;
@@ -20,31 +20,31 @@ pub(super) const VERSION: u32 = 2;
 const DOMAIN: &[u8] = b"nomad link handshake, version 1\0";
 
 /// The most characters shown of what another node says.
-const SHOWN_MAX: usize = 200;
+const PEER_TEXT_MAX: usize = 200;
 
 /// Which side of the handshake signs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HandshakeSide {
     /// Who opens the stream.
-    Opens = 1,
+    Opener = 1,
     /// Who is asked.
-    Accepts = 2,
+    Acceptor = 2,
 }
 
 /// Who signs, and the start that it says it is.
-pub(super) type Speaker<'a> = (HandshakeSide, Option<&'a Start>);
+pub(super) type Signer<'a> = (HandshakeSide, Option<&'a Start>);
 
 /// Somebody who says nothing of its start.
 #[cfg(test)]
-pub(super) const OPENS: Speaker<'static> = (HandshakeSide::Opens, None);
+pub(super) const OPENER: Signer<'static> = (HandshakeSide::Opener, None);
 #[cfg(test)]
-pub(super) const ACCEPTS: Speaker<'static> = (HandshakeSide::Accepts, None);
+pub(super) const ACCEPTOR: Signer<'static> = (HandshakeSide::Acceptor, None);
 
 /// Why a handshake does not end in a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Failed {
+pub(super) enum HandshakeError {
     /// Another network, version or node, or no valid proof.
-    Stranger(String),
+    UnknownPeer(String),
     /// Another link to this node is open.
     Crossed(NodeId),
     /// One of the two sides takes no link now.
@@ -52,9 +52,9 @@ pub(super) enum Failed {
     /// The other side goes on with a state that is not the one which others have gone on with.
     Superseded {
         /// What is on record of it.
-        known: KnownStart,
+        known: BootRecord,
         /// What is wrong.
-        why: StartFlaw,
+        why: BootRejection,
     },
     /// The stream broke, or what came was no handshake.
     Broken(String),
@@ -66,7 +66,7 @@ pub(super) struct LinkIdentity {
     pub(super) key: Keypair,
     pub(super) network: String,
     pub(super) name: String,
-    pub(super) incarnation: u64,
+    pub(super) process_nonce: u64,
 }
 
 impl LinkIdentity {
@@ -84,64 +84,69 @@ impl LinkIdentity {
             node: self.node.key().to_vec(),
             nonce,
             expected: expected.map(|node| node.key().to_vec()).unwrap_or_default(),
-            incarnation: self.incarnation,
+            incarnation: self.process_nonce,
             opened,
             name: self.name.clone(),
         }
     }
 
     /// Reads another node's hello, and says who it is.
-    pub(super) fn check(&self, hello: &Hello, expected: Option<NodeId>) -> Result<NodeId, Failed> {
-        let stranger = |text: String| Err(Failed::Stranger(text));
+    pub(super) fn check(
+        &self,
+        hello: &Hello,
+        expected: Option<NodeId>,
+    ) -> Result<NodeId, HandshakeError> {
+        let unknown_peer = |text: String| Err(HandshakeError::UnknownPeer(text));
         let (theirs, ours) = (hello.version, VERSION);
         if theirs != ours {
-            return stranger(format!(
+            return unknown_peer(format!(
                 "it speaks version {theirs} of the link protocol, this node version {ours}"
             ));
         }
         if hello.network != self.network {
-            let (theirs, ours) = (shown(&hello.network), &self.network);
-            return stranger(format!(
+            let (theirs, ours) = (sanitize(&hello.network), &self.network);
+            return unknown_peer(format!(
                 "it belongs to the network {theirs:?}, this node to {ours:?}"
             ));
         }
         let key = <[u8; 32]>::try_from(hello.node.as_slice());
         let (Ok(key), 32) = (key, hello.nonce.len()) else {
-            return stranger("its hello has no key or no nonce of 32 bytes".to_owned());
+            return unknown_peer("its hello has no key or no nonce of 32 bytes".to_owned());
         };
         let node = NodeId::from_key(key);
         if let Some(expected) = expected.filter(|&expected| expected != node) {
-            return stranger(format!("it is {node}, where {expected} was expected"));
+            return unknown_peer(format!("it is {node}, where {expected} was expected"));
         }
         // With another number it is a copy of this one, whose start tells what becomes of it.
-        if node == self.node && hello.incarnation == self.incarnation {
-            return stranger(format!("it is this node itself, {node}"));
+        if node == self.node && hello.incarnation == self.process_nonce {
+            return unknown_peer(format!("it is this node itself, {node}"));
         }
         Ok(node)
     }
 
     /// Looks whether a hello is for this node.
-    pub(super) fn check_expected(&self, hello: &Hello) -> Result<(), Failed> {
+    pub(super) fn check_expected(&self, hello: &Hello) -> Result<(), HandshakeError> {
         let expected = hello.expected.as_slice();
         if expected.is_empty() || expected == self.node.key() {
             return Ok(());
         }
-        let named = <[u8; 32]>::try_from(expected)
+        let expected_text = <[u8; 32]>::try_from(expected)
             .map_or_else(|_| "no node".to_owned(), |key| NodeId::from_key(key).to_string());
         let here = self.node;
         // It is one of ours all the same: the address of a node that was lost is often that of the next one.
-        Err(Failed::Refused(format!("it expected {named} here, where {here} is")))
+        Err(HandshakeError::Refused(format!("it expected {expected_text} here, where {here} is")))
     }
 
     /// Proves that this node holds its key.
     pub(super) fn prove(
         &self,
-        speaker: Speaker<'_>,
+        signer: Signer<'_>,
         opener: &Hello,
         acceptor: &Hello,
-    ) -> Result<Proof, Failed> {
-        let signature = self.key.sign(&transcript(speaker, opener, acceptor));
-        let broken = |error| Failed::Broken(format!("this node's key does not sign: {error}"));
+    ) -> Result<Proof, HandshakeError> {
+        let signature = self.key.sign(&transcript(signer, opener, acceptor));
+        let broken =
+            |error| HandshakeError::Broken(format!("this node's key does not sign: {error}"));
         signature.map(|signature| Proof { signature }).map_err(broken)
     }
 }
@@ -150,19 +155,23 @@ impl LinkIdentity {
 pub(super) fn verify(
     node: NodeId,
     proof: &Proof,
-    speaker: Speaker<'_>,
+    signer: Signer<'_>,
     opener: &Hello,
     acceptor: &Hello,
-) -> Result<(), Failed> {
-    let signed = transcript(speaker, opener, acceptor);
+) -> Result<(), HandshakeError> {
+    let signed = transcript(signer, opener, acceptor);
     let holds = PublicKey::try_from_bytes(node.key())
         .is_ok_and(|key| key.verify(&signed, &proof.signature));
-    let bad = || Failed::Stranger(format!("it says that it is {node}, but its proof is not valid"));
+    let bad = || {
+        HandshakeError::UnknownPeer(format!(
+            "it says that it is {node}, but its proof is not valid"
+        ))
+    };
     holds.then_some(()).ok_or_else(bad)
 }
 
 /// What is signed: every field of both hellos, each with its length where it has none of its own, and the speaker's start.
-pub(super) fn transcript((part, start): Speaker<'_>, opener: &Hello, acceptor: &Hello) -> Vec<u8> {
+pub(super) fn transcript((part, boot): Signer<'_>, opener: &Hello, acceptor: &Hello) -> Vec<u8> {
     let mut bytes = DOMAIN.to_vec();
     bytes.push(part as u8);
     for hello in [opener, acceptor] {
@@ -174,9 +183,17 @@ pub(super) fn transcript((part, start): Speaker<'_>, opener: &Hello, acceptor: &
         bytes.extend(hello.incarnation.to_be_bytes());
         bytes.extend(hello.opened.to_be_bytes());
     }
-    if let Some(&Start { claim, start, count, kept, logged, ref past }) = start {
-        bytes.extend([claim, start, count, kept, logged].map(u64::to_be_bytes).concat());
-        for ended in past {
+    if let Some(&Start {
+        claim: incarnation,
+        start: boot,
+        count,
+        kept: store_seq,
+        logged: log_seq,
+        past: ref history,
+    }) = boot
+    {
+        bytes.extend([incarnation, boot, count, store_seq, log_seq].map(u64::to_be_bytes).concat());
+        for ended in history {
             bytes.extend([ended.start, ended.kept, ended.logged].map(u64::to_be_bytes).concat());
         }
     }
@@ -190,18 +207,20 @@ pub(super) fn refusal(reason: Reason, detail: impl Into<String>) -> Frames {
 }
 
 /// What another node's no means here. `node` is who it is, as far as that is known.
-pub(super) fn refused(refusal: &Refusal, node: Option<NodeId>) -> Failed {
-    let detail = shown(&refusal.detail);
+pub(super) fn refusal_error(refusal: &Refusal, node: Option<NodeId>) -> HandshakeError {
+    let detail = sanitize(&refusal.detail);
     match (refusal.reason(), node) {
-        (Reason::Stranger, _) => Failed::Stranger(format!("it refused this node: {detail}")),
-        (Reason::Crossed, Some(node)) => Failed::Crossed(node),
-        _ => Failed::Refused(format!("it refused the link: {detail}")),
+        (Reason::Stranger, _) => {
+            HandshakeError::UnknownPeer(format!("it refused this node: {detail}"))
+        }
+        (Reason::Crossed, Some(node)) => HandshakeError::Crossed(node),
+        _ => HandshakeError::Refused(format!("it refused the link: {detail}")),
     }
 }
 
 /// Cuts text of another node to a length that can be shown.
-pub(super) fn shown(text: &str) -> String {
-    text.chars().take(SHOWN_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+pub(super) fn sanitize(text: &str) -> String {
+    text.chars().take(PEER_TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 #[cfg(test)]
@@ -213,22 +232,23 @@ mod tests {
         let key = Keypair::generate_ed25519();
         let public = key.public().try_into_ed25519().unwrap().to_bytes();
         let (network, name) = ("n".into(), String::new());
-        LinkIdentity { node: NodeId::from_key(public), key, network, name, incarnation: 7 }
+        LinkIdentity { node: NodeId::from_key(public), key, network, name, process_nonce: 7 }
     }
 
     #[test]
-    fn a_proof_holds_for_its_handshake_and_its_part_alone() {
+    fn proof_is_bound_to_transcript_and_side() {
         let (a, b) = (own(), own());
         let hellos = || (a.hello(&OsEntropy, Some(b.node), 1), b.hello(&OsEntropy, None, 0));
         let (to_b, to_a) = hellos();
-        let proof = a.prove(OPENS, &to_b, &to_a).unwrap();
-        assert_eq!(verify(a.node, &proof, OPENS, &to_b, &to_a), Ok(()));
-        let stranger = |verified| assert!(matches!(verified, Err(Failed::Stranger(_))));
-        stranger(verify(a.node, &proof, ACCEPTS, &to_b, &to_a));
-        stranger(verify(b.node, &proof, OPENS, &to_b, &to_a));
-        stranger(verify(a.node, &proof, OPENS, &to_a, &to_b));
+        let proof = a.prove(OPENER, &to_b, &to_a).unwrap();
+        assert_eq!(verify(a.node, &proof, OPENER, &to_b, &to_a), Ok(()));
+        let unknown_peer =
+            |verified| assert!(matches!(verified, Err(HandshakeError::UnknownPeer(_))));
+        unknown_peer(verify(a.node, &proof, ACCEPTOR, &to_b, &to_a));
+        unknown_peer(verify(b.node, &proof, OPENER, &to_b, &to_a));
+        unknown_peer(verify(a.node, &proof, OPENER, &to_a, &to_b));
         let (again_b, again_a) = hellos();
-        stranger(verify(a.node, &proof, OPENS, &again_b, &again_a));
+        unknown_peer(verify(a.node, &proof, OPENER, &again_b, &again_a));
         let changes: [fn(&mut Hello); 6] = [
             |hello| hello.network.push('x'),
             |hello| hello.nonce[0] ^= 1,
@@ -240,31 +260,34 @@ mod tests {
         for change in changes {
             let mut changed = to_b.clone();
             change(&mut changed);
-            stranger(verify(a.node, &proof, OPENS, &changed, &to_a));
+            unknown_peer(verify(a.node, &proof, OPENER, &changed, &to_a));
         }
     }
 
     #[test]
-    fn who_does_not_belong_here_is_told_both_values() {
+    fn hello_mismatch_error_names_both_values() {
         let (a, b) = (own(), own());
         let hello = a.hello(&OsEntropy, Some(b.node), 1);
         assert_eq!(b.check(&hello, Some(a.node)), Ok(a.node));
         assert_eq!(b.check_expected(&hello), Ok(()));
-        let told = |hello: &Hello, expected| match b.check(hello, expected).unwrap_err() {
-            Failed::Stranger(text) => text,
+        let error_text = |hello: &Hello, expected| match b.check(hello, expected).unwrap_err() {
+            HandshakeError::UnknownPeer(text) => text,
             other => panic!("{other:?}"),
         };
         let other = Hello { network: "m\n".repeat(900), ..hello.clone() };
-        let text = told(&other, None);
+        let text = error_text(&other, None);
         assert!(text.contains("\"m ") && text.contains("\"n\"") && text.len() < 400, "{text}");
-        let text = told(&Hello { version: 9, ..hello.clone() }, None);
+        let text = error_text(&Hello { version: 9, ..hello.clone() }, None);
         assert!(text.contains("version 9") && text.contains("version 2"), "{text}");
-        let text = told(&hello, Some(b.node));
+        let text = error_text(&hello, Some(b.node));
         assert!(text.contains(&a.node.to_string()) && text.contains(&b.node.to_string()), "{text}");
-        told(&b.hello(&OsEntropy, None, 1), None);
-        told(&Hello { node: vec![1; 31], ..hello.clone() }, None);
-        told(&Hello { nonce: vec![1; 31], ..hello.clone() }, None);
-        let stranger = |expected| b.check_expected(&Hello { expected, ..hello.clone() }).is_err();
-        assert!(stranger(a.node.key().to_vec()) && stranger(vec![1]) && !stranger(vec![]));
+        error_text(&b.hello(&OsEntropy, None, 1), None);
+        error_text(&Hello { node: vec![1; 31], ..hello.clone() }, None);
+        error_text(&Hello { nonce: vec![1; 31], ..hello.clone() }, None);
+        let unknown_peer =
+            |expected| b.check_expected(&Hello { expected, ..hello.clone() }).is_err();
+        assert!(
+            unknown_peer(a.node.key().to_vec()) && unknown_peer(vec![1]) && !unknown_peer(vec![])
+        );
     }
 }

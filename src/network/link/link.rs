@@ -19,16 +19,16 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
 use super::{
-    beats::Beats,
-    checksum::sum_of,
+    beats::Heartbeats,
+    checksum::frame_checksum,
     counters::Counters,
     options::LinkOptions,
-    outbox::{Item, LinkAnswer, LinkQueue, NotTaken},
-    starts::LinkStarts,
+    outbox::{EnqueueError, LinkResponse, QueuedFrame, SendQueue},
+    starts::LinkBoots,
     work::WorkGauge,
 };
 use nomad_core::{
-    group::clocks::ClockSighting,
+    group::clocks::ClockSample,
     model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
 };
 use nomad_ports::{
@@ -39,7 +39,7 @@ use nomad_proto::link::{Beat, Frame, Frames, frame::Kind};
 
 /// Between which two processes a link is, and when each of them began it, in counts of links that each has opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Birth {
+pub(super) struct LinkOrigin {
     /// Who opened it.
     pub(super) opener: NodeId,
     /// Who accepted it.
@@ -49,15 +49,15 @@ pub(super) struct Birth {
     /// How many the acceptor had opened when it said hello.
     pub(super) acceptor_opened: u64,
     /// The other process.
-    pub(super) incarnation: u64,
+    pub(super) process_nonce: u64,
 }
 
-impl Birth {
+impl LinkOrigin {
     /// Tells whether this link replaces `old`. Both sides know the same about both links, so both decide the same. If a link was
     /// opened after its opener had said hello on the other one, it is the later one: its opener did not need the other. If the two
     /// crossed, the link that the smaller node opened stays.
     pub(super) fn replaces(&self, old: &Self) -> bool {
-        if self.incarnation != old.incarnation || self.is_after(old) {
+        if self.process_nonce != old.process_nonce || self.is_after(old) {
             return true;
         }
         !old.is_after(self) && self.opener == self.opener.min(self.acceptor)
@@ -76,7 +76,7 @@ pub(super) const CLOSED: &str = "the connection was closed";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum LinkState {
     /// It stands.
-    Stands,
+    Open,
     /// Another has replaced it.
     Replaced,
     /// It has ended.
@@ -86,58 +86,60 @@ pub(super) enum LinkState {
 /// See the module.
 pub(super) struct Link {
     pub(super) node: NodeId,
-    pub(super) birth: Birth,
+    pub(super) origin: LinkOrigin,
     /// Where it was opened to; `None` = the other node has opened it.
     pub(super) address: Option<String>,
     pub(super) since: MonotonicUs,
     pub(super) counters: Arc<Counters>,
-    pub(super) work: Arc<WorkGauge>,
+    pub(super) inbound: Arc<WorkGauge>,
     pub(super) options: Arc<LinkOptions>,
     pub(super) clock: Arc<GroupClock>,
     /// Messages of the stream, both ways.
     activity: AtomicU64,
-    outbox: Mutex<LinkQueue>,
-    beats: Mutex<Beats>,
-    pub(super) starts: LinkStarts,
-    fate: watch::Sender<LinkState>,
+    send_queue: Mutex<SendQueue>,
+    heartbeats: Mutex<Heartbeats>,
+    pub(super) boots: LinkBoots,
+    state: watch::Sender<LinkState>,
 }
 
 impl Link {
     pub(super) fn new(
         node: NodeId,
-        birth: Birth,
+        origin: LinkOrigin,
         address: Option<String>,
         counters: Arc<Counters>,
         options: Arc<LinkOptions>,
         clock: Arc<GroupClock>,
-        starts: LinkStarts,
+        boots: LinkBoots,
     ) -> Arc<Self> {
         Arc::new(Self {
             node,
-            birth,
+            origin,
             address,
             since: clock.monotonic(),
             counters,
-            work: Arc::default(),
+            inbound: Arc::default(),
             options,
             clock,
             activity: AtomicU64::new(0),
-            outbox: Mutex::default(),
-            beats: Mutex::default(),
-            starts,
-            fate: watch::channel(LinkState::Stands).0,
+            send_queue: Mutex::default(),
+            heartbeats: Mutex::default(),
+            boots,
+            state: watch::channel(LinkState::Open).0,
         })
     }
 
-    pub(super) fn outbox(&self) -> MutexGuard<'_, LinkQueue> {
-        self.outbox.lock()
+    pub(super) fn send_queue(&self) -> MutexGuard<'_, SendQueue> {
+        self.send_queue.lock()
     }
 
-    fn not_taken(&self, why: NotTaken) -> LinkError {
+    fn enqueue_error(&self, why: EnqueueError) -> LinkError {
         let to = self.node.to_string();
         match why {
-            NotTaken::Ended => LinkError::Unreachable { to, reason: "it has just ended".into() },
-            NotTaken::Full(waiting) => {
+            EnqueueError::Ended => {
+                LinkError::Unreachable { to, reason: "it has just ended".into() }
+            }
+            EnqueueError::Full(waiting) => {
                 self.counters.refused.fetch_add(1, Relaxed);
                 LinkError::Full { to, waiting }
             }
@@ -161,71 +163,75 @@ impl Link {
         body: Bytes,
     ) -> Result<(), LinkError> {
         self.check_size(&body)?;
-        let item =
-            Item { frame: frame(Kind::Notice, service, trace, body), deadline: None, work: None };
-        let taken = self.outbox().tell(item, &self.options);
-        taken.map(wake).map_err(|why| self.not_taken(why))
+        let item = QueuedFrame {
+            frame: frame(Kind::Notice, service, trace, body),
+            deadline: None,
+            permit: None,
+        };
+        let taken = self.send_queue().push_outbound(item, &self.options);
+        taken.map(wake).map_err(|why| self.enqueue_error(why))
     }
 
-    /// Sends a request. The answer is waited for by [`Asked`].
+    /// Sends a request. The answer is waited for by [`ResponseFuture`].
     pub(super) fn ask(
         self: &Arc<Self>,
         service: Service,
         trace: TraceContext,
         body: Bytes,
         limit: Duration,
-    ) -> Result<Asked, LinkError> {
+    ) -> Result<ResponseFuture, LinkError> {
         self.check_size(&body)?;
         let deadline = self.clock.monotonic().plus_us(limit.as_micros() as u64);
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let frame = frame(Kind::Request, service, trace, body);
-        let item = Item { frame, deadline: Some(deadline), work: None };
-        let taken = self.outbox().ask(item, sender, &self.options);
-        let (id, waker) = taken.map_err(|why| self.not_taken(why))?;
+        let item = QueuedFrame { frame, deadline: Some(deadline), permit: None };
+        let taken = self.send_queue().push_request(item, sender, &self.options);
+        let (id, waker) = taken.map_err(|why| self.enqueue_error(why))?;
         wake(waker);
-        Ok(Asked { link: Arc::clone(self), id, answer, is_answered: false })
+        Ok(ResponseFuture { link: Arc::clone(self), id, response, is_responded: false })
     }
 
     /// Hands the answers of a batch to those who wait for them.
-    pub(super) fn on_answers(&self, answers: Vec<Frame>) {
+    pub(super) fn on_responses(&self, responses: Vec<Frame>) {
         let now = self.clock.monotonic();
-        let mut found = Vec::with_capacity(answers.len());
+        let mut found = Vec::with_capacity(responses.len());
         {
-            let mut outbox = self.outbox();
-            for frame in answers {
+            let mut send_queue = self.send_queue();
+            for frame in responses {
                 // Nobody waits any more for some: they came too late.
-                if let Some((answer, sent)) = outbox.answered(frame.id) {
-                    found.push((answer, sent, frame));
+                if let Some((response, sent)) = send_queue.take_pending(frame.id) {
+                    found.push((response, sent, frame));
                 }
             }
         }
         if let Some((_, Some(sent), _)) = found.first() {
             self.counters.on_round_trip(now.since(*sent));
         }
-        for (answer, _, frame) in found {
-            let is_answer = frame.kind() == Kind::Answer;
-            let text = |body: &[u8]| super::handshake::shown(&String::from_utf8_lossy(body));
-            let _ = answer.send(if is_answer { Ok(frame.body) } else { Err(text(&frame.body)) });
+        for (response, _, frame) in found {
+            let is_response = frame.kind() == Kind::Answer;
+            let text = |body: &[u8]| super::handshake::sanitize(&String::from_utf8_lossy(body));
+            let _ =
+                response.send(if is_response { Ok(frame.body) } else { Err(text(&frame.body)) });
         }
     }
 
     /// Sends answers.
-    pub(super) fn answer(&self, items: impl IntoIterator<Item = Item>) {
-        let taken = self.outbox().answer(items);
+    pub(super) fn respond(&self, items: impl IntoIterator<Item = QueuedFrame>) {
+        let taken = self.send_queue().push_responses(items);
         match taken {
             Some(waker) => wake(waker),
-            None => self.end("the other node asks without end and reads no answers"),
+            None => self.close("the other node asks without end and reads no answers"),
         }
     }
 
     /// Ends the link, for this reason unless it has ended before.
-    pub(super) fn end(&self, reason: &str) {
+    pub(super) fn close(&self, reason: &str) {
         let reason: Arc<str> = reason.into();
-        let waker = self.outbox().end(&reason);
-        self.fate.send_if_modified(|fate| {
-            let is_first = !matches!(fate, LinkState::Ended(_));
+        let waker = self.send_queue().close(&reason);
+        self.state.send_if_modified(|state| {
+            let is_first = !matches!(state, LinkState::Ended(_));
             if is_first {
-                *fate = LinkState::Ended(reason);
+                *state = LinkState::Ended(reason);
             }
             is_first
         });
@@ -234,27 +240,27 @@ impl Link {
 
     /// Says that another link has taken its place.
     pub(super) fn replace(&self) {
-        self.fate.send_if_modified(|fate| {
-            let stood = *fate == LinkState::Stands;
-            if stood {
-                *fate = LinkState::Replaced;
+        self.state.send_if_modified(|state| {
+            let was_open = *state == LinkState::Open;
+            if was_open {
+                *state = LinkState::Replaced;
             }
-            stood
+            was_open
         });
     }
 
-    pub(super) fn fate(&self) -> LinkState {
-        self.fate.borrow().clone()
+    pub(super) fn state(&self) -> LinkState {
+        self.state.borrow().clone()
     }
 
     /// Follows its life.
     pub(super) fn watch(&self) -> watch::Receiver<LinkState> {
-        self.fate.subscribe()
+        self.state.subscribe()
     }
 
     /// Tells whether nothing is waiting on it.
     pub(super) fn is_idle(&self) -> bool {
-        self.work.count() == 0 && self.outbox().is_idle()
+        self.inbound.count() == 0 && self.send_queue().is_idle()
     }
 
     /// Takes note of a message of the stream.
@@ -269,52 +275,52 @@ impl Link {
     }
 
     /// Sends a beat as soon as the stream takes one. It does not count as use.
-    pub(super) fn beat(&self) {
-        self.beats.lock().want();
-        let waker = self.outbox().woken();
+    pub(super) fn send_heartbeat(&self) {
+        self.heartbeats.lock().schedule();
+        let waker = self.send_queue().take_waker();
         wake(waker);
     }
 
     /// Takes the other side's beat.
-    pub(super) fn on_beat(&self, beat: &Beat) {
-        let is_first = self.beats.lock().hear(self.clock.monotonic(), beat);
+    pub(super) fn on_heartbeat(&self, heartbeat: &Beat) {
+        let is_first = self.heartbeats.lock().on_received(self.clock.monotonic(), heartbeat);
         if is_first {
-            self.beat();
+            self.send_heartbeat();
         }
     }
 
     /// Returns what the other node's wall clock was seen to show.
-    pub(super) fn seen_clock(&self) -> Option<ClockSighting> {
-        self.beats.lock().seen()
+    pub(super) fn clock_sample(&self) -> Option<ClockSample> {
+        self.heartbeats.lock().sample()
     }
 
     /// Tells whether what is to be sent may wait for its turn, since more is likely to come.
-    pub(super) fn is_talkative(&self) -> bool {
-        self.outbox().is_talkative(self.clock.monotonic())
+    pub(super) fn should_coalesce(&self) -> bool {
+        self.send_queue().should_coalesce(self.clock.monotonic())
     }
 
     pub(super) fn poll_batch(&self, cx: &Context<'_>) -> Poll<Option<Frames>> {
         let now = self.clock.monotonic();
-        let mut outbox = self.outbox();
-        if outbox.has_ended() {
+        let mut send_queue = self.send_queue();
+        if send_queue.is_closed() {
             return Poll::Ready(None);
         }
-        let mut batch = outbox.batch(now, self.options.batch_bytes);
-        let beat = self.beats.lock().take(now, || self.clock.own_wall());
-        if batch.frames.is_empty() && beat.is_none() {
-            outbox.wake_later(cx.waker());
+        let mut batch = send_queue.batch(now, self.options.batch_bytes);
+        let heartbeat = self.heartbeats.lock().take(now, || self.clock.own_wall());
+        if batch.frames.is_empty() && heartbeat.is_none() {
+            send_queue.register_waker(cx.waker());
             return Poll::Pending;
         }
-        drop(outbox);
+        drop(send_queue);
         for frame in &mut batch.frames {
-            frame.sum = sum_of(frame);
+            frame.sum = frame_checksum(frame);
         }
         if !batch.frames.is_empty() {
             self.activity.fetch_add(1, Relaxed);
             self.counters.sent.add(batch.frames.len(), batch.body_bytes);
         }
-        let mut frames = Frames { frames: batch.frames, beat, ..Frames::default() };
-        self.starts.say(&mut frames);
+        let mut frames = Frames { frames: batch.frames, beat: heartbeat, ..Frames::default() };
+        self.boots.annotate(&mut frames);
         Poll::Ready(Some(frames))
     }
 }
@@ -335,34 +341,34 @@ fn frame(kind: Kind, service: Service, trace: TraceContext, body: Bytes) -> Fram
         trace_low: trace.trace.0 as u64,
         span: trace.span.0,
         sampled: trace.sampled,
-        asked: trace.asked,
+        asked: trace.is_client_request,
         body,
         sum: 0,
     }
 }
 
 /// Waits for an answer: `None` = the link broke first. Dropping it gives the request up.
-pub(super) struct Asked {
+pub(super) struct ResponseFuture {
     link: Arc<Link>,
     id: u64,
-    answer: oneshot::Receiver<LinkAnswer>,
-    is_answered: bool,
+    response: oneshot::Receiver<LinkResponse>,
+    is_responded: bool,
 }
 
-impl Future for Asked {
-    type Output = Option<LinkAnswer>;
+impl Future for ResponseFuture {
+    type Output = Option<LinkResponse>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = std::task::ready!(Pin::new(&mut self.answer).poll(cx));
-        self.is_answered = true;
-        Poll::Ready(answer.ok())
+        let response = std::task::ready!(Pin::new(&mut self.response).poll(cx));
+        self.is_responded = true;
+        Poll::Ready(response.ok())
     }
 }
 
-impl Drop for Asked {
+impl Drop for ResponseFuture {
     fn drop(&mut self) {
-        if !self.is_answered {
-            self.link.outbox().answered(self.id);
+        if !self.is_responded {
+            self.link.send_queue().take_pending(self.id);
         }
     }
 }
@@ -371,33 +377,33 @@ impl Drop for Asked {
 mod tests {
     use super::*;
 
-    fn birth(opener: u8, acceptor: u8, opened: u64, acceptor_opened: u64) -> Birth {
+    fn origin(opener: u8, acceptor: u8, opened: u64, acceptor_opened: u64) -> LinkOrigin {
         let node = |n| NodeId::from_key([n; 32]);
         let (opener, acceptor) = (node(opener), node(acceptor));
-        Birth { opener, acceptor, opened, acceptor_opened, incarnation: 1 }
+        LinkOrigin { opener, acceptor, opened, acceptor_opened, process_nonce: 1 }
     }
 
     #[test]
-    fn of_two_that_cross_the_smaller_nodes_stays() {
+    fn crossed_links_prefer_smaller_opener() {
         // Both have opened theirs before they say hello on the other's.
-        let (ours, theirs) = (birth(1, 2, 5, 8), birth(2, 1, 8, 5));
+        let (ours, theirs) = (origin(1, 2, 5, 8), origin(2, 1, 8, 5));
         assert!(ours.replaces(&theirs) && !theirs.replaces(&ours));
     }
 
     #[test]
-    fn a_link_that_was_opened_after_the_other_was_known_is_the_later() {
+    fn later_link_replaces_earlier() {
         // Node 1 said hello on node 2's link when it had opened 5; its sixth comes after that link has broken for it.
-        let (old, new) = (birth(2, 1, 8, 5), birth(1, 2, 6, 8));
+        let (old, new) = (origin(2, 1, 8, 5), origin(1, 2, 6, 8));
         assert!(new.replaces(&old) && !old.replaces(&new));
-        let (old, new) = (birth(1, 2, 5, 8), birth(2, 1, 9, 5));
+        let (old, new) = (origin(1, 2, 5, 8), origin(2, 1, 9, 5));
         assert!(new.replaces(&old) && !old.replaces(&new));
-        let (old, new) = (birth(2, 1, 8, 5), birth(2, 1, 9, 5));
+        let (old, new) = (origin(2, 1, 8, 5), origin(2, 1, 9, 5));
         assert!(new.replaces(&old) && !old.replaces(&new));
     }
 
     #[test]
-    fn a_restarted_process_replaces_what_its_last_one_had() {
-        let (old, new) = (birth(1, 2, 500, 8), birth(1, 2, 1, 8));
-        assert!(Birth { incarnation: 2, ..new }.replaces(&old));
+    fn link_from_restarted_process_replaces_old() {
+        let (old, new) = (origin(1, 2, 500, 8), origin(1, 2, 1, 8));
+        assert!(LinkOrigin { process_nonce: 2, ..new }.replaces(&old));
     }
 }

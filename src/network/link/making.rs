@@ -7,11 +7,11 @@ use tracing::warn;
 
 use super::{
     LinksInner, connection,
-    greet::{FrameStream, farewell},
-    handshake::Failed,
+    greet::{FrameStream, refusal_frames},
+    handshake::HandshakeError,
     left,
     link::{Link, LinkState},
-    outgoing::{Out, Outgoing},
+    outgoing::{SendItem, SendStream},
 };
 use nomad_core::model::node_id::NodeId;
 use nomad_ports::{
@@ -21,15 +21,15 @@ use nomad_ports::{
 use nomad_proto::link::Frames;
 
 impl LinksInner {
-    /// See [`LinkMaker::hold`].
+    /// See [`LinkConnector::hold`].
     pub(super) async fn hold(self: &Arc<Self>, node: NodeId) -> LinkEnd {
         let began = self.clock.monotonic();
         let mut reason: Option<String> = None;
-        let mut moves = self.table.moves();
+        let mut address_changes = self.table.watch_addresses();
         loop {
             if let Some(link) = self.table.link(node) {
-                let mut fate = link.watch();
-                let ended = fate.wait_for(|fate| *fate != LinkState::Stands).await;
+                let mut state = link.watch();
+                let ended = state.wait_for(|state| *state != LinkState::Open).await;
                 if let Ok(LinkState::Ended(why)) = ended.as_deref() {
                     self.table.remove(&link, why);
                     reason = Some(why.to_string());
@@ -37,20 +37,20 @@ impl LinksInner {
                 continue;
             }
             if let Some(reason) = reason {
-                let stood = Some(left(self.clock.monotonic(), began));
+                let uptime = Some(left(self.clock.monotonic(), began));
                 return LinkEnd {
-                    stood,
+                    uptime,
                     error: LinkError::Unreachable { to: node.to_string(), reason },
                 };
             }
-            moves.mark_unchanged();
+            address_changes.mark_unchanged();
             let Some(address) = self.table.address(node) else {
-                return LinkEnd { stood: None, error: self.unreachable(node) };
+                return LinkEnd { uptime: None, error: self.unreachable(node) };
             };
             let opened = tokio::select! {
                 biased;
                 opened = self.open(&address, Some(node)) => opened,
-                () = self.moved(&mut moves, node, &address) => continue,
+                () = self.address_changed(&mut address_changes, node, &address) => continue,
             };
             if self.table.link(node).is_some() {
                 continue;
@@ -62,15 +62,20 @@ impl LinksInner {
                     LinkError::Unreachable { to: node.to_string(), reason }
                 }
             };
-            self.table.failed(node, &error.to_string());
-            return LinkEnd { stood: None, error };
+            self.table.on_connect_failed(node, &error.to_string());
+            return LinkEnd { uptime: None, error };
         }
     }
 
     /// Waits until a node has another address than this one.
-    async fn moved(&self, moves: &mut watch::Receiver<u64>, node: NodeId, address: &str) {
+    async fn address_changed(
+        &self,
+        address_changes: &mut watch::Receiver<u64>,
+        node: NodeId,
+        address: &str,
+    ) {
         while self.table.address(node).as_deref() == Some(address) {
-            if moves.changed().await.is_err() {
+            if address_changes.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
         }
@@ -82,24 +87,25 @@ impl LinksInner {
         address: &str,
         expected: Option<NodeId>,
     ) -> Result<NodeId, LinkError> {
-        let turn = {
+        let dial_lock = {
             let mut opening = self.opening.lock();
             // Those that nobody waits for are of no use.
-            opening.retain(|_, turn| Arc::strong_count(turn) > 1);
+            opening.retain(|_, dial_lock| Arc::strong_count(dial_lock) > 1);
             Arc::clone(opening.entry(address.to_owned()).or_default())
         };
-        let _turn = turn.lock().await;
-        let standing = expected.and_then(|node| self.table.link(node));
-        if let Some(link) = standing.or_else(|| self.table.link_at(address))
+        let _dial_guard = dial_lock.lock().await;
+        let existing = expected.and_then(|node| self.table.link(node));
+        if let Some(link) = existing.or_else(|| self.table.link_at(address))
             && expected.is_none_or(|expected| expected == link.node)
         {
             return Ok(link.node);
         }
-        let limit = self.options.connect_limit + self.options.handshake_limit;
-        let late = Failed::Broken(format!("it did not finish the handshake within {limit:?}"));
+        let limit = self.options.connect_timeout + self.options.handshake_timeout;
+        let late =
+            HandshakeError::Broken(format!("it did not finish the handshake within {limit:?}"));
         let opened = tokio::select! {
             biased;
-            () = self.stop.cancelled() => Err(Failed::Refused("this node is stopping".into())),
+            () = self.stop.cancelled() => Err(HandshakeError::Refused("this node is stopping".into())),
             opened = tokio::time::timeout(limit, self.dial(address, expected)) => {
                 opened.unwrap_or(Err(late))
             }
@@ -110,18 +116,18 @@ impl LinksInner {
         };
         match opened {
             Ok(node) => Ok(node),
-            Err(Failed::Crossed(node)) => {
-                self.table.meet(node, address);
+            Err(HandshakeError::Crossed(node)) => {
+                self.table.record_address(node, address);
                 Ok(node)
             }
-            Err(Failed::Stranger(reason)) => {
-                self.log_stranger(&format!("the node at {address}"), &reason);
-                Err(LinkError::Stranger { to, reason })
+            Err(HandshakeError::UnknownPeer(reason)) => {
+                self.log_unknown_peer(&format!("the node at {address}"), &reason);
+                Err(LinkError::ForeignPeer { to, reason })
             }
-            Err(Failed::Refused(reason) | Failed::Broken(reason)) => {
+            Err(HandshakeError::Refused(reason) | HandshakeError::Broken(reason)) => {
                 Err(LinkError::Unreachable { to, reason })
             }
-            Err(Failed::Superseded { why, .. }) => {
+            Err(HandshakeError::Superseded { why, .. }) => {
                 Err(LinkError::Unreachable { to, reason: format!("it is refused: {why}") })
             }
         }
@@ -131,17 +137,19 @@ impl LinksInner {
         self: &Arc<Self>,
         address: &str,
         expected: Option<NodeId>,
-    ) -> Result<NodeId, Failed> {
-        let (sender, outgoing) = Outgoing::new();
-        let then = expected.and_then(|node| self.start_on_record(node));
+    ) -> Result<NodeId, HandshakeError> {
+        let (sender, outgoing) = SendStream::new();
+        let recorded = expected.and_then(|node| self.recorded_boot(node));
         let hello = self.hello_as_opener(expected);
         let message = Frames { hello: Some(hello.clone()), ..Frames::default() };
-        let _ = sender.try_send(Out::Message(Box::new(message)));
+        let _ = sender.try_send(SendItem::Message(Box::new(message)));
         let opened = connection::open(address, outgoing, &self.options).await;
-        let (connection, mut messages) = opened.map_err(Failed::Broken)?;
-        let link = self.introduce(address, (hello, then), expected, &mut messages, &sender).await?;
+        let (connection, mut messages) = opened.map_err(HandshakeError::Broken)?;
+        let link = self
+            .handshake_outbound(address, (hello, recorded), expected, &mut messages, &sender)
+            .await?;
         let (inner, node) = (Arc::clone(self), link.node);
-        self.tasks.spawn(async move { inner.follow(link, messages, Some(connection)).await });
+        self.tasks.spawn(async move { inner.run_link(link, messages, Some(connection)).await });
         Ok(node)
     }
 
@@ -149,32 +157,32 @@ impl LinksInner {
     pub(super) async fn accept(
         &self,
         messages: &mut FrameStream,
-        sender: &mpsc::Sender<Out>,
+        sender: &mpsc::Sender<SendItem>,
         proven: Box<dyn FnOnce() + Send>,
     ) -> Option<Arc<Link>> {
-        let limit = self.options.handshake_limit;
-        let late = Failed::Broken(format!("the handshake took longer than {limit:?}"));
-        let greeted = tokio::select! {
+        let limit = self.options.handshake_timeout;
+        let late = HandshakeError::Broken(format!("the handshake took longer than {limit:?}"));
+        let handshake = tokio::select! {
             biased;
-            () = self.stop.cancelled() => Err(Failed::Refused("the node is stopping".into())),
-            greeted = tokio::time::timeout(limit, self.receive(messages, sender, proven)) => {
-                greeted.unwrap_or(Err(late))
+            () = self.stop.cancelled() => Err(HandshakeError::Refused("the node is stopping".into())),
+            handshake = tokio::time::timeout(limit, self.handshake_inbound(messages, sender, proven)) => {
+                handshake.unwrap_or(Err(late))
             }
         };
-        let failed = match greeted {
+        let failure = match handshake {
             Ok(link) => return Some(link),
-            Err(failed) => failed,
+            Err(failure) => failure,
         };
-        if let Failed::Stranger(reason) = &failed {
-            self.log_stranger("a node that opened a link", reason);
+        if let HandshakeError::UnknownPeer(reason) = &failure {
+            self.log_unknown_peer("a node that opened a link", reason);
         }
-        let _ = sender.try_send(Out::Message(Box::new(farewell(&failed))));
+        let _ = sender.try_send(SendItem::Message(Box::new(refusal_frames(&failure))));
         None
     }
 
-    fn log_stranger(&self, who: &str, reason: &str) {
+    fn log_unknown_peer(&self, who: &str, reason: &str) {
         let line = format!("{who} is not one of ours: {reason}");
-        if let Some(count) = self.count_line(&line) {
+        if let Some(count) = self.admit_log_line(&line) {
             warn!(network = %self.own.network, count, "{line}");
         }
     }

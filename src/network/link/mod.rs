@@ -6,7 +6,7 @@
 //! mailbox per link, which would be one more hop and could not be bounded.
 //!
 //! Both sides of a pair may open a link. When two cross, both sides know from the hellos which one stays
-//! (`link::Birth`); the other takes nothing new, finishes what it has and is closed.
+//! (`link::LinkOrigin`); the other takes nothing new, finishes what it has and is closed.
 //!
 //! Invariants: nothing is answered before the other side has proved its key; every queue, count and time is bounded by
 //! [`LinkOptions`]; a request that was taken ends with its answer, or as broken, refused or late; nothing that another
@@ -51,22 +51,22 @@ use tokio_util::{
 };
 
 use self::{
-    answers::Answers,
-    clock_log::ClockLog,
+    answers::Dispatcher,
+    clock_log::SkewLog,
     greet::FrameStream,
     handshake::LinkIdentity,
-    link::{Asked, Link},
-    outgoing::{Out, Outgoing},
+    link::{Link, ResponseFuture},
+    outgoing::{SendItem, SendStream},
     table::LinkTable,
 };
-pub use self::{connection::watch_socket, options::LinkOptions, table::LinkSink};
+pub use self::{connection::enable_keep_alive, options::LinkOptions, table::LinkSink};
 use nomad_core::model::{
-    node_id::NodeId, sparing::Sparing, time::MonotonicUs, trace::TraceContext,
+    node_id::NodeId, sparing::LogLimiter, time::MonotonicUs, trace::TraceContext,
 };
 use nomad_ports::{
-    Clock as _, Entropy, GroupClock, LinkAcceptor, LinkMaker, PeerHandler, PeerTransport,
-    StartKeeper,
-    peer_transport::{LinkEnd, LinkError, LinkReading, Service},
+    BootTracker, Clock as _, Entropy, GroupClock, LinkAcceptor, LinkConnector, PeerHandler,
+    PeerTransport,
+    peer_transport::{LinkEnd, LinkError, LinkStats, Service},
 };
 use nomad_proto::link::{Frames, refusal::Reason};
 
@@ -85,19 +85,19 @@ struct LinksInner {
     own: LinkIdentity,
     options: Arc<LinkOptions>,
     clock: Arc<GroupClock>,
-    clock_log: ClockLog,
+    skew_log: SkewLog,
     entropy: Arc<dyn Entropy>,
     /// What is known of starts; set once, or never.
-    starts: OnceLock<Arc<dyn StartKeeper>>,
+    boots: OnceLock<Arc<dyn BootTracker>>,
     table: LinkTable,
-    answers: Answers,
+    dispatcher: Dispatcher,
     /// How many links this node has opened.
     opened: AtomicU64,
     /// Places of streams whose other side has not proved who it is.
-    strangers: Arc<Semaphore>,
+    handshake_slots: Arc<Semaphore>,
     /// One opening per address at a time.
     opening: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
-    log: Mutex<Sparing>,
+    log_limiter: Mutex<LogLimiter>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -118,39 +118,39 @@ impl Links {
         let public = key.public().try_into_ed25519().map_err(|_| KeyError)?;
         let node = NodeId::from_key(public.to_bytes());
         let (network, name) = (options.network.clone(), options.name.clone());
-        let incarnation = entropy.next_u64();
+        let process_nonce = entropy.next_u64();
         let stop = CancellationToken::new();
         let inner = LinksInner {
-            own: LinkIdentity { node, key, network, name, incarnation },
+            own: LinkIdentity { node, key, network, name, process_nonce },
             table: LinkTable::new(options.guests_max, sink),
-            answers: Answers::default(),
+            dispatcher: Dispatcher::default(),
             opened: AtomicU64::new(0),
-            strangers: Arc::new(Semaphore::new(options.strangers_max)),
+            handshake_slots: Arc::new(Semaphore::new(options.handshakes_max)),
             opening: Mutex::default(),
-            log: Mutex::default(),
+            log_limiter: Mutex::default(),
             tasks: TaskTracker::new(),
             stop: stop.clone(),
             options: Arc::new(options),
             clock,
-            clock_log: ClockLog::default(),
+            skew_log: SkewLog::default(),
             entropy,
-            starts: OnceLock::new(),
+            boots: OnceLock::new(),
         };
         Ok(Arc::new(Self { inner: Arc::new(inner), _stop: stop.drop_guard() }))
     }
 
     /// Sets what answers for a service. Until then its requests are refused.
     pub fn serve(&self, service: Service, handler: Arc<dyn PeerHandler>) {
-        self.inner.answers.serve(service, handler);
+        self.inner.dispatcher.serve(service, handler);
     }
 
     /// Has starts compared from now on, in every handshake and with every batch. Before the first link, or never.
-    pub fn keep_starts(&self, keeper: Arc<dyn StartKeeper>) {
-        let _ = self.inner.starts.set(keeper);
+    pub fn set_boot_registry(&self, registry: Arc<dyn BootTracker>) {
+        let _ = self.inner.boots.set(registry);
     }
 
     /// Tells whether a link stands that this node has opened, or keeps: then the other node is where it says, and holds its key.
-    pub fn has_met(&self, node: NodeId) -> bool {
+    pub fn has_verified_link(&self, node: NodeId) -> bool {
         self.inner
             .table
             .link(node)
@@ -161,14 +161,14 @@ impl Links {
     ///
     /// # Errors
     /// When no link stands.
-    pub fn meet<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, LinkError>> {
+    pub fn identify<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, LinkError>> {
         // Boxed: else the client of a link is compiled once more, in the room that awaits this.
         Box::pin(self.inner.open(address, None))
     }
 
     /// Ends all links. They are made again, with new handshakes.
-    pub fn renew(&self, reason: &str) {
-        self.inner.table.end_all(reason);
+    pub fn reconnect_all(&self, reason: &str) {
+        self.inner.table.close_all(reason);
     }
 
     /// Ends all links at once, and takes no new ones.
@@ -181,11 +181,11 @@ impl Links {
         self.inner.stop.cancel();
         self.inner.tasks.close();
         self.inner.tasks.wait().await;
-        self.inner.answers.close().await;
+        self.inner.dispatcher.close().await;
     }
 
     /// Opens a link to the node at `address`, or finds the one that is open.
-    async fn reach(inner: &Arc<LinksInner>, address: &str) -> Result<Arc<Link>, LinkError> {
+    async fn connect(inner: &Arc<LinksInner>, address: &str) -> Result<Arc<Link>, LinkError> {
         if let Some(link) = inner.table.link_at(address) {
             return Ok(link);
         }
@@ -197,10 +197,10 @@ impl Links {
 }
 
 impl PeerTransport for Links {
-    fn keep(&self, mut peers: BTreeMap<NodeId, String>) {
+    fn maintain(&self, mut peers: BTreeMap<NodeId, String>) {
         peers.remove(&self.inner.own.node);
-        self.inner.clock.keep(peers.keys().copied().collect());
-        self.inner.table.keep(peers);
+        self.inner.clock.set_peers(peers.keys().copied().collect());
+        self.inner.table.maintain(peers);
     }
 
     fn ask(
@@ -213,7 +213,7 @@ impl PeerTransport for Links {
     ) -> BoxFuture<'static, Result<Bytes, LinkError>> {
         // Taken at once, so that the order of the calls is the order in the queue.
         match self.inner.ask(to, service, trace, body, limit) {
-            Ok(asked) => wait(asked, to, limit).boxed(),
+            Ok(asked) => await_response(asked, to, limit).boxed(),
             Err(error) => futures::future::ready(Err(error)).boxed(),
         }
     }
@@ -231,7 +231,7 @@ impl PeerTransport for Links {
         }
     }
 
-    fn reaches(&self, node: NodeId) -> bool {
+    fn is_connected(&self, node: NodeId) -> bool {
         self.inner.table.link(node).is_some()
     }
 
@@ -247,16 +247,16 @@ impl PeerTransport for Links {
         let deadline = inner.clock.monotonic().plus_us(limit.as_micros() as u64);
         async move {
             let late = |_| LinkError::TimedOut { to: address.clone(), limit };
-            let reached = tokio::time::timeout(limit, Self::reach(&inner, &address));
+            let reached = tokio::time::timeout(limit, Self::connect(&inner, &address));
             let link = reached.await.map_err(late)??;
             let left = left(deadline, inner.clock.monotonic());
             let asked = link.ask(service, trace, body, left)?;
-            Ok((link.node, wait(asked, link.node, left).await?))
+            Ok((link.node, await_response(asked, link.node, left).await?))
         }
         .boxed()
     }
 
-    fn readings(&self) -> Vec<LinkReading> {
+    fn link_stats(&self) -> Vec<LinkStats> {
         self.inner.table.readings()
     }
 }
@@ -266,7 +266,11 @@ fn left(deadline: MonotonicUs, now: MonotonicUs) -> Duration {
 }
 
 /// Waits for an answer.
-async fn wait(asked: Asked, to: NodeId, limit: Duration) -> Result<Bytes, LinkError> {
+async fn await_response(
+    asked: ResponseFuture,
+    to: NodeId,
+    limit: Duration,
+) -> Result<Bytes, LinkError> {
     let to = || to.to_string();
     match tokio::time::timeout(limit, asked).await {
         Err(_) => Err(LinkError::TimedOut { to: to(), limit }),
@@ -276,11 +280,11 @@ async fn wait(asked: Asked, to: NodeId, limit: Duration) -> Result<Bytes, LinkEr
     }
 }
 
-impl LinkMaker for Links {
+impl LinkConnector for Links {
     fn hold(&self, node: NodeId) -> BoxFuture<'static, LinkEnd> {
         let inner = Arc::clone(&self.inner);
         async move {
-            let _released = Held { inner: &inner, node };
+            let _released = HoldGuard { inner: &inner, node };
             inner.hold(node).await
         }
         .boxed()
@@ -288,12 +292,12 @@ impl LinkMaker for Links {
 }
 
 /// Ends a node's link when its holder has gone, unless the link is still to be kept.
-struct Held<'a> {
+struct HoldGuard<'a> {
     inner: &'a LinksInner,
     node: NodeId,
 }
 
-impl Drop for Held<'_> {
+impl Drop for HoldGuard<'_> {
     fn drop(&mut self) {
         let table = &self.inner.table;
         if table.address(self.node).is_some()
@@ -301,7 +305,7 @@ impl Drop for Held<'_> {
         {
             let reason = "what held it here has ended";
             table.remove(&link, reason);
-            link.end(reason);
+            link.close(reason);
         }
     }
 }
@@ -316,24 +320,25 @@ impl LinkAcceptor<Frames> for Links {
         messages: FrameStream,
         proven: Box<dyn FnOnce() + Send>,
     ) -> BoxStream<'static, Frames> {
-        let (sender, outgoing) = Outgoing::new();
+        let (sender, outgoing) = SendStream::new();
         let refuse = |reason, detail: &str| {
-            let _ = sender.try_send(Out::Message(Box::new(handshake::refusal(reason, detail))));
+            let _ =
+                sender.try_send(SendItem::Message(Box::new(handshake::refusal(reason, detail))));
         };
-        let place = Arc::clone(&self.inner.strangers).try_acquire_owned();
-        match place {
+        let slot = Arc::clone(&self.inner.handshake_slots).try_acquire_owned();
+        match slot {
             _ if self.inner.stop.is_cancelled() => refuse(Reason::Stopping, "the node is stopping"),
             Err(_) => refuse(Reason::Full, "too many nodes are in their handshakes; try again"),
-            Ok(place) => {
+            Ok(slot) => {
                 let inner = Arc::clone(&self.inner);
                 self.inner.tasks.spawn(async move {
                     let mut messages = messages;
-                    let greeted = inner.accept(&mut messages, &sender, proven).await;
-                    drop(place);
-                    if let Some(link) = greeted {
+                    let link_opened = inner.accept(&mut messages, &sender, proven).await;
+                    drop(slot);
+                    if let Some(link) = link_opened {
                         // The stream has all that the handshake sends.
                         drop(sender);
-                        inner.follow(link, messages, None).await;
+                        inner.run_link(link, messages, None).await;
                     }
                 });
             }
@@ -350,7 +355,7 @@ impl LinksInner {
         trace: TraceContext,
         body: Bytes,
         limit: Duration,
-    ) -> Result<Asked, LinkError> {
+    ) -> Result<ResponseFuture, LinkError> {
         match self.table.link(to) {
             Some(link) => link.ask(service, trace, body, limit),
             None => Err(self.unreachable(to)),
@@ -358,8 +363,8 @@ impl LinksInner {
     }
 
     /// Counts a reason for a line that other nodes can cause. `None` = it is not to be written now.
-    fn count_line(&self, line: &str) -> Option<u64> {
-        self.log.lock().count(self.clock.monotonic(), line)
+    fn admit_log_line(&self, line: &str) -> Option<u64> {
+        self.log_limiter.lock().admit(self.clock.monotonic(), line)
     }
 
     fn unreachable(&self, to: NodeId) -> LinkError {

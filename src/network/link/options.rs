@@ -18,29 +18,29 @@ pub struct LinkOptions {
     /// Most bytes of them, and of answers.
     pub queue_bytes_max: usize,
     /// Most requests of ours without an answer, per link.
-    pub asks_max: usize,
-    /// Most requests of the other node at a time, per link. If it is less than that node's `asks_max`, a busy link refuses requests.
-    pub work_max: usize,
+    pub outbound_requests_max: usize,
+    /// Most requests of the other node at a time, per link. If it is less than that node's `outbound_requests_max`, a busy link refuses requests.
+    pub inbound_requests_max: usize,
     /// Most bytes of those, per link.
-    pub work_bytes_max: usize,
+    pub inbound_bytes_max: usize,
     /// Most bytes of those on all links together.
-    pub work_bytes_total_max: usize,
+    pub inbound_bytes_total_max: usize,
     /// Most streams whose other side has not proved who it is.
-    pub strangers_max: usize,
+    pub handshakes_max: usize,
     /// Most links to nodes that no link is to be kept to.
     pub guests_max: usize,
     /// Longest time to connect.
-    pub connect_limit: Duration,
+    pub connect_timeout: Duration,
     /// Longest time for the handshake.
-    pub handshake_limit: Duration,
+    pub handshake_timeout: Duration,
     /// After how long without a message a link that is not to be kept is closed.
-    pub idle_limit: Duration,
+    pub idle_timeout: Duration,
     /// How long a link that another has replaced may take to finish.
-    pub linger_limit: Duration,
+    pub linger_timeout: Duration,
     /// How often the side that has opened a link looks whether the other is there.
     pub keep_alive_interval: Duration,
     /// How long it waits for the sign of life.
-    pub keep_alive_limit: Duration,
+    pub keep_alive_timeout: Duration,
 }
 
 impl LinkOptions {
@@ -55,18 +55,18 @@ impl LinkOptions {
             batch_bytes: 256 << 10,
             queue_messages_max: 16_384,
             queue_bytes_max: 4 * body_bytes_max,
-            asks_max: 16_384,
-            work_max: 16_384,
-            work_bytes_max: 4 * body_bytes_max,
-            work_bytes_total_max: 16 * body_bytes_max,
-            strangers_max: 64,
+            outbound_requests_max: 16_384,
+            inbound_requests_max: 16_384,
+            inbound_bytes_max: 4 * body_bytes_max,
+            inbound_bytes_total_max: 16 * body_bytes_max,
+            handshakes_max: 64,
             guests_max: 256,
-            connect_limit: Duration::from_secs(3),
-            handshake_limit: Duration::from_secs(5),
-            idle_limit: Duration::from_secs(30),
-            linger_limit: Duration::from_secs(5),
+            connect_timeout: Duration::from_secs(3),
+            handshake_timeout: Duration::from_secs(5),
+            idle_timeout: Duration::from_secs(30),
+            linger_timeout: Duration::from_secs(5),
             keep_alive_interval: Duration::from_secs(5),
-            keep_alive_limit: Duration::from_secs(3),
+            keep_alive_timeout: Duration::from_secs(3),
         }
     }
 

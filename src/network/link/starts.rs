@@ -16,121 +16,136 @@ use tracing::{error, warn};
 
 use super::{
     LinksInner, connection,
-    handshake::{self, Failed, HandshakeSide},
-    outgoing::{Out, Outgoing},
+    handshake::{self, HandshakeError, HandshakeSide},
+    outgoing::{SendItem, SendStream},
 };
 use nomad_core::{
-    group::starts::{EndedStart, Introduction, KnownStart, Marks, StartFlaw, StartVerdict},
+    group::starts::{
+        BootIntroduction, BootRecord, BootRejection, BootVerdict, DurableSeq, EndedBoot,
+    },
     model::node_id::NodeId,
 };
-use nomad_ports::StartKeeper;
+use nomad_ports::BootTracker;
 use nomad_proto::link::{Ended, Frames, Known, Refusal, Start, refusal};
 
 /// How long a node may take to say that it still runs.
-const SIGN_OF_LIFE_LIMIT: Duration = Duration::from_secs(1);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The claim and the name of a start.
-pub(super) type StartName = (u64, u64);
+pub(super) type BootId = (u64, u64);
 
 impl LinksInner {
     /// Says what this node is.
-    pub(super) fn own_start(&self) -> Option<Start> {
-        self.starts.get().map(|keeper| to_wire(keeper.introduce()))
+    pub(super) fn own_boot(&self) -> Option<Start> {
+        self.boots.get().map(|registry| to_wire(registry.introduce()))
     }
 
     /// Returns what is on record of a node.
-    pub(super) fn start_on_record(&self, node: NodeId) -> Option<KnownStart> {
-        self.starts.get()?.on_record(node)
+    pub(super) fn recorded_boot(&self, node: NodeId) -> Option<BootRecord> {
+        self.boots.get()?.record(node)
     }
 
     /// Looks at the start of a node that has proved who it is. If it may go on, this ends when that is durably noted.
-    pub(super) async fn check_start(
+    pub(super) async fn check_boot(
         &self,
         node: NodeId,
-        said: Option<Start>,
-        then: Option<KnownStart>,
-    ) -> Result<StartName, Failed> {
-        let Some(keeper) = self.starts.get() else { return Ok((0, 0)) };
-        let silent = || Failed::Broken("it does not say how far its state is".into());
-        let said = from_wire(said.ok_or_else(silent)?);
-        let name = (said.claim, said.start);
-        match keeper.judge(node, &said, then) {
-            StartVerdict::Refused(known, why) => return Err(self.refuse(known, why)),
-            StartVerdict::Later(Some(known)) if self.still_runs(&known).await => {
-                return Err(self.refuse(known, StartFlaw::Runs));
+        announced: Option<Start>,
+        recorded: Option<BootRecord>,
+    ) -> Result<BootId, HandshakeError> {
+        let Some(registry) = self.boots.get() else { return Ok((0, 0)) };
+        let silent = || HandshakeError::Broken("it does not say how far its state is".into());
+        let announced = from_wire(announced.ok_or_else(silent)?);
+        let boot_id = (announced.incarnation, announced.boot);
+        match registry.verify(node, &announced, recorded) {
+            BootVerdict::Refused(known, why) => return Err(self.refuse(known, why)),
+            BootVerdict::Later(Some(known)) if self.is_still_running(&known).await => {
+                return Err(self.refuse(known, BootRejection::OriginalRunning));
             }
-            StartVerdict::Overtaken => {
+            BootVerdict::Overtaken => {
                 let reason =
                     "other members know a later start of it, and have to say so themselves";
-                return Err(Failed::Refused(reason.into()));
+                return Err(HandshakeError::Refused(reason.into()));
             }
-            StartVerdict::Later(_) | StartVerdict::Same => {}
+            BootVerdict::Later(_) | BootVerdict::Same => {}
         }
-        let not_noted = |reason| Failed::Refused(format!("no note of it can be taken: {reason}"));
-        keeper.note(node, said).await.map_err(not_noted)?;
-        Ok(name)
+        let not_acknowledged =
+            |reason| HandshakeError::Refused(format!("no note of it can be taken: {reason}"));
+        registry.acknowledge(node, announced).await.map_err(not_acknowledged)?;
+        Ok(boot_id)
     }
 
-    fn refuse(&self, known: KnownStart, why: StartFlaw) -> Failed {
+    fn refuse(&self, known: BootRecord, why: BootRejection) -> HandshakeError {
         let node = known.node;
         let line = format!(
             "{node} is refused, because {why}. Stop it, and start it with --rejoin-as-new to have it come back as a new node"
         );
-        if let Some(count) = self.count_line(&line) {
-            error!(kept = known.marks.kept, logged = known.marks.logged, count, "{line}");
+        if let Some(count) = self.admit_log_line(&line) {
+            error!(kept = known.durable_seq.store, logged = known.durable_seq.log, count, "{line}");
         }
-        Failed::Superseded { known, why }
+        HandshakeError::Superseded { known, why }
     }
 
     /// Has met another node that holds this one's key: one of them is a copy of the other, and has to go. Both sides see which, from
     /// what they have said of themselves.
-    pub(super) fn meet_copy(&self, ours: Option<Start>, theirs: Option<Start>) -> Failed {
+    pub(super) fn on_clone_detected(
+        &self,
+        ours: Option<Start>,
+        theirs: Option<Start>,
+    ) -> HandshakeError {
         let node = self.own.node;
-        let (Some(keeper), Some(ours), Some(theirs)) = (self.starts.get(), ours, theirs) else {
-            return Failed::Refused(format!("it says that it is {node}, as this node is"));
+        let (Some(registry), Some(ours), Some(theirs)) = (self.boots.get(), ours, theirs) else {
+            return HandshakeError::Refused(format!("it says that it is {node}, as this node is"));
         };
         let (ours, theirs) = (from_wire(ours), from_wire(theirs));
-        if ours.outlasts(&theirs) {
+        if ours.supersedes(&theirs) {
             let line = format!(
                 "another node runs with the key of this one, {node}, and takes no part any more: one is a copy of the other. Stop it, \
                  or start it with --rejoin-as-new to have it come back as a new node"
             );
-            if let Some(count) = self.count_line(&line) {
-                error!(kept = theirs.marks.kept, logged = theirs.marks.logged, count, "{line}");
+            if let Some(count) = self.admit_log_line(&line) {
+                error!(
+                    kept = theirs.durable_seq.store,
+                    logged = theirs.durable_seq.log,
+                    count,
+                    "{line}"
+                );
             }
-            return Failed::Superseded { known: ours.known_of(node), why: StartFlaw::Runs };
+            return HandshakeError::Superseded {
+                known: ours.to_record(node),
+                why: BootRejection::OriginalRunning,
+            };
         }
-        keeper.refused_by(node, theirs.known_of(node), StartFlaw::Runs);
-        Failed::Refused(format!("this node is a copy of {node}, which runs there"))
+        registry.refused_by(node, theirs.to_record(node), BootRejection::OriginalRunning);
+        HandshakeError::Refused(format!("this node is a copy of {node}, which runs there"))
     }
 
     /// Tells whether the start on record answers where its node was last. One that stands still does not.
-    async fn still_runs(&self, known: &KnownStart) -> bool {
+    async fn is_still_running(&self, known: &BootRecord) -> bool {
         let Some(address) = self.table.address(known.node) else { return false };
-        let asked = tokio::time::timeout(SIGN_OF_LIFE_LIMIT, self.start_at(&address, known.node));
+        let asked = tokio::time::timeout(LIVENESS_TIMEOUT, self.query_boot(&address, known.node));
         let found = asked.await.ok().flatten();
-        found.is_some_and(|found| (found.claim, found.start) == (known.claim, known.start))
+        found.is_some_and(|found| (found.claim, found.start) == (known.incarnation, known.boot))
     }
 
     /// Asks the node at an address for its start, by the first half of a handshake.
-    async fn start_at(&self, address: &str, node: NodeId) -> Option<Start> {
-        let (sender, outgoing) = Outgoing::new();
+    async fn query_boot(&self, address: &str, node: NodeId) -> Option<Start> {
+        let (sender, outgoing) = SendStream::new();
         let hello = self.hello_as_opener(Some(node));
         let message = Frames { hello: Some(hello.clone()), ..Frames::default() };
-        sender.try_send(Out::Message(Box::new(message))).ok()?;
+        sender.try_send(SendItem::Message(Box::new(message))).ok()?;
         let opened = connection::open(address, outgoing, &self.options).await;
         let (_connection, mut messages) = opened.ok()?;
-        let answer = messages.next().await?.ok()?;
-        let (theirs, proof) = (answer.hello?, answer.proof?);
-        let speaker = (HandshakeSide::Accepts, answer.start.as_ref());
+        let response = messages.next().await?.ok()?;
+        let (theirs, proof) = (response.hello?, response.proof?);
+        let speaker = (HandshakeSide::Acceptor, response.start.as_ref());
         handshake::verify(node, &proof, speaker, &hello, &theirs).ok()?;
-        answer.start
+        response.start
     }
 
     /// Hears that a node has taken note of what this one has said of itself.
-    pub(super) fn on_noted(&self, by: NodeId, said: Option<StartName>) {
-        if let (Some(keeper), Some((claim, start))) = (self.starts.get(), said) {
-            keeper.noted_by(by, claim, start);
+    pub(super) fn on_boot_acknowledged(&self, by: NodeId, announced: Option<BootId>) {
+        if let (Some(registry), Some((incarnation, boot))) = (self.boots.get(), announced) {
+            registry.acknowledged_by(by, incarnation, boot);
         }
     }
 
@@ -138,14 +153,14 @@ impl LinksInner {
     pub(super) fn on_refused(&self, by: NodeId, refusal: &Refusal) {
         let known = refusal.known.as_ref().and_then(known_from_wire);
         if refusal.reason() == refusal::Reason::Superseded
-            && let (Some(keeper), Some(known)) = (self.starts.get(), known)
+            && let (Some(registry), Some(known)) = (self.boots.get(), known)
         {
-            let why = why_from_wire(refusal.why());
-            if keeper.refused_by(by, known, why) {
+            let why = rejection_from_wire(refusal.why());
+            if registry.refused_by(by, known, why) {
                 return;
             }
             let line = format!("{by}, which is no member of the group, refuses this node: {why}");
-            if let Some(count) = self.count_line(&line) {
+            if let Some(count) = self.admit_log_line(&line) {
                 warn!(count, "{line}");
             }
         }
@@ -153,90 +168,148 @@ impl LinksInner {
 }
 
 /// What is said of starts on one link.
-pub(super) struct LinkStarts {
-    keeper: Option<Arc<dyn StartKeeper>>,
+pub(super) struct LinkBoots {
+    registry: Option<Arc<dyn BootTracker>>,
     /// Of the other side.
-    start: StartName,
+    boot: BootId,
     /// Up to which revision the other side has heard of other starts, and of everything.
-    said: [AtomicU64; 2],
+    sent_revisions: [AtomicU64; 2],
 }
 
-impl LinkStarts {
-    pub(super) fn new(keeper: Option<Arc<dyn StartKeeper>>, start: StartName) -> Self {
-        Self { keeper, start, said: Default::default() }
+impl LinkBoots {
+    pub(super) fn new(registry: Option<Arc<dyn BootTracker>>, boot: BootId) -> Self {
+        Self { registry, boot, sent_revisions: Default::default() }
     }
 
     /// Adds what there is to say to a batch that leaves.
-    pub(super) fn say(&self, frames: &mut Frames) {
-        let Some(keeper) = &self.keeper else { return };
-        let (is_beat, [starts, all]) = (frames.beat.is_some(), &self.said);
-        let news = keeper.news(if is_beat { all } else { starts }.load(SeqCst), is_beat);
-        starts.store(news.revision, SeqCst);
-        if is_beat {
-            all.store(news.revision, SeqCst);
+    pub(super) fn annotate(&self, frames: &mut Frames) {
+        let Some(registry) = &self.registry else { return };
+        let (is_heartbeat, [boots, all]) = (frames.beat.is_some(), &self.sent_revisions);
+        let update = registry
+            .update_since(if is_heartbeat { all } else { boots }.load(SeqCst), is_heartbeat);
+        boots.store(update.revision, SeqCst);
+        if is_heartbeat {
+            all.store(update.revision, SeqCst);
         }
-        frames.kept = news.marks.kept;
-        frames.logged = news.marks.logged;
-        frames.known = news.known.into_iter().map(known_to_wire).collect();
+        frames.kept = update.durable_seq.store;
+        frames.logged = update.durable_seq.log;
+        frames.known = update.known.into_iter().map(known_to_wire).collect();
     }
 
     /// Hears what a batch says, before its frames are looked at. False: nothing of this link counts any more.
-    pub(super) fn hear(&self, from: NodeId, marks: Marks, known: &[Known]) -> bool {
-        let Some(keeper) = &self.keeper else { return true };
+    pub(super) fn on_batch(&self, from: NodeId, durable_seq: DurableSeq, known: &[Known]) -> bool {
+        let Some(registry) = &self.registry else { return true };
         let known: Vec<_> = known.iter().filter_map(known_from_wire).collect();
-        keeper.hear(from, self.start, marks, &known)
+        registry.observe(from, self.boot, durable_seq, &known)
     }
 }
 
 /// Says no to a state that others have gone on from.
-pub(super) fn refusal(known: KnownStart, why: StartFlaw) -> Frames {
+pub(super) fn refusal(known: BootRecord, why: BootRejection) -> Frames {
     let refusal = Refusal {
         reason: refusal::Reason::Superseded.into(),
         detail: why.to_string(),
         known: Some(known_to_wire(known)),
-        why: why_to_wire(why).into(),
+        why: rejection_to_wire(why).into(),
     };
     Frames { refusal: Some(refusal), ..Frames::default() }
 }
 
-fn to_wire(said: Introduction) -> Start {
-    let Introduction { claim, start, count, past, marks: Marks { kept, logged } } = said;
-    let ended = |EndedStart { start, marks: Marks { kept, logged } }| Ended { start, kept, logged };
-    let past = past.into_iter().map(ended).collect();
-    Start { claim, start, count, past, kept, logged }
-}
-
-fn from_wire(said: Start) -> Introduction {
-    let Start { claim, start, count, past, kept, logged } = said;
-    let ended = |Ended { start, kept, logged }| EndedStart { start, marks: Marks { kept, logged } };
-    let past = past.into_iter().map(ended).collect();
-    Introduction { claim, start, count, past, marks: Marks { kept, logged } }
-}
-
-fn known_to_wire(known: KnownStart) -> Known {
-    let KnownStart { node, claim, start, count, marks: Marks { kept, logged } } = known;
-    Known { node: node.key().to_vec(), claim, start, count, kept, logged }
-}
-
-/// `None` = it names no node.
-fn known_from_wire(known: &Known) -> Option<KnownStart> {
-    let &Known { ref node, claim, start, count, kept, logged } = known;
-    let node = NodeId::from_key(node.as_slice().try_into().ok()?);
-    Some(KnownStart { node, claim, start, count, marks: Marks { kept, logged } })
-}
-
-fn why_to_wire(why: StartFlaw) -> refusal::Why {
-    match why {
-        StartFlaw::Unknown => refusal::Why::Forked,
-        StartFlaw::Older => refusal::Why::Older,
-        StartFlaw::Runs => refusal::Why::Runs,
+fn to_wire(announced: BootIntroduction) -> Start {
+    let BootIntroduction {
+        incarnation,
+        boot,
+        count,
+        history,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    } = announced;
+    let ended = |EndedBoot { boot, durable_seq: DurableSeq { store: store_seq, log: log_seq } }| {
+        Ended { start: boot, kept: store_seq, logged: log_seq }
+    };
+    let history = history.into_iter().map(ended).collect();
+    Start {
+        claim: incarnation,
+        start: boot,
+        count,
+        past: history,
+        kept: store_seq,
+        logged: log_seq,
     }
 }
 
-fn why_from_wire(why: refusal::Why) -> StartFlaw {
+fn from_wire(announced: Start) -> BootIntroduction {
+    let Start {
+        claim: incarnation,
+        start: boot,
+        count,
+        past: history,
+        kept: store_seq,
+        logged: log_seq,
+    } = announced;
+    let ended = |Ended { start: boot, kept: store_seq, logged: log_seq }| EndedBoot {
+        boot,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    };
+    let history = history.into_iter().map(ended).collect();
+    BootIntroduction {
+        incarnation,
+        boot,
+        count,
+        history,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    }
+}
+
+fn known_to_wire(known: BootRecord) -> Known {
+    let BootRecord {
+        node,
+        incarnation,
+        boot,
+        count,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    } = known;
+    Known {
+        node: node.key().to_vec(),
+        claim: incarnation,
+        start: boot,
+        count,
+        kept: store_seq,
+        logged: log_seq,
+    }
+}
+
+/// `None` = it names no node.
+fn known_from_wire(known: &Known) -> Option<BootRecord> {
+    let &Known {
+        ref node,
+        claim: incarnation,
+        start: boot,
+        count,
+        kept: store_seq,
+        logged: log_seq,
+    } = known;
+    let node = NodeId::from_key(node.as_slice().try_into().ok()?);
+    Some(BootRecord {
+        node,
+        incarnation,
+        boot,
+        count,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    })
+}
+
+fn rejection_to_wire(why: BootRejection) -> refusal::Why {
     match why {
-        refusal::Why::Forked => StartFlaw::Unknown,
-        refusal::Why::Older => StartFlaw::Older,
-        refusal::Why::Runs => StartFlaw::Runs,
+        BootRejection::Unknown => refusal::Why::Forked,
+        BootRejection::RolledBack => refusal::Why::Older,
+        BootRejection::OriginalRunning => refusal::Why::Runs,
+    }
+}
+
+fn rejection_from_wire(why: refusal::Why) -> BootRejection {
+    match why {
+        refusal::Why::Forked => BootRejection::Unknown,
+        refusal::Why::Older => BootRejection::RolledBack,
+        refusal::Why::Runs => BootRejection::OriginalRunning,
     }
 }

@@ -14,7 +14,7 @@ use tracing::{debug, info};
 
 use super::{counters::Counters, link::Link};
 use nomad_core::model::{node_id::NodeId, text::is_name};
-use nomad_ports::peer_transport::{LinkEvent, LinkReading};
+use nomad_ports::peer_transport::{LinkEvent, LinkStats};
 
 /// Takes what becomes of links, in the order of its happening. Called under the table's lock: it hands on and returns.
 pub type LinkSink = Arc<dyn Fn(LinkEvent) + Send + Sync>;
@@ -26,10 +26,10 @@ struct Peer {
     address: Option<String>,
     link: Option<Arc<Link>>,
     /// Where it was found to be while this link stood, if that was opened by the node itself.
-    met_at: Option<String>,
+    observed_address: Option<String>,
     counters: Arc<Counters>,
     /// What was said of it last: whether its link is up.
-    said: Option<bool>,
+    reported_up: Option<bool>,
     reason: Option<String>,
     /// What people call it.
     name: Option<String>,
@@ -39,7 +39,7 @@ struct Peer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinkAdmission {
     /// It stands.
-    Stands,
+    Admitted,
     /// Another link to the same node is open, and stays.
     Crossed,
     /// There are as many links to nodes that none is kept to as there may be.
@@ -49,9 +49,9 @@ pub(super) enum LinkAdmission {
 /// See the module.
 pub(super) struct LinkTable {
     peers: Mutex<BTreeMap<NodeId, Peer>>,
-    standing: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
+    open: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
     /// Changes with the addresses.
-    moved: watch::Sender<u64>,
+    address_changes: watch::Sender<u64>,
     guests_max: usize,
     sink: LinkSink,
 }
@@ -60,8 +60,8 @@ impl LinkTable {
     pub(super) fn new(guests_max: usize, sink: LinkSink) -> Self {
         Self {
             peers: Mutex::default(),
-            standing: ArcSwap::default(),
-            moved: watch::channel(0).0,
+            open: ArcSwap::default(),
+            address_changes: watch::channel(0).0,
             guests_max,
             sink,
         }
@@ -73,40 +73,41 @@ impl LinkTable {
 
     /// Returns the open link to a node.
     pub(super) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
-        self.standing.load().get(&node).cloned()
+        self.open.load().get(&node).cloned()
     }
 
     /// Returns the open link to the node at an address.
     pub(super) fn link_at(&self, address: &str) -> Option<Arc<Link>> {
         let peers = self.peers();
-        let is_there = |peer: &&Peer| {
+        let is_at_address = |peer: &&Peer| {
             let opened_to = peer.link.as_ref().and_then(|link| link.address.as_deref());
-            [opened_to, peer.address.as_deref(), peer.met_at.as_deref()].contains(&Some(address))
+            [opened_to, peer.address.as_deref(), peer.observed_address.as_deref()]
+                .contains(&Some(address))
         };
-        peers.values().filter(is_there).find_map(|peer| peer.link.clone())
+        peers.values().filter(is_at_address).find_map(|peer| peer.link.clone())
     }
 
     /// Takes note that a node to which a link stands is at this address. Who asks there again needs no other link.
-    pub(super) fn meet(&self, node: NodeId, address: &str) {
+    pub(super) fn record_address(&self, node: NodeId, address: &str) {
         if let Some(peer) = self.peers().get_mut(&node) {
-            peer.met_at = peer.link.is_some().then(|| address.to_owned());
+            peer.observed_address = peer.link.is_some().then(|| address.to_owned());
         }
     }
 
     /// Sets to which nodes links are to be kept, and where they are.
-    pub(super) fn keep(&self, kept: BTreeMap<NodeId, String>) {
+    pub(super) fn maintain(&self, maintained: BTreeMap<NodeId, String>) {
         let mut peers = self.peers();
         for (node, peer) in peers.iter_mut() {
-            if !kept.contains_key(node) {
+            if !maintained.contains_key(node) {
                 peer.address = None;
             }
         }
-        for (node, address) in kept {
+        for (node, address) in maintained {
             peers.entry(node).or_default().address = Some(address);
         }
         peers.retain(|_, peer| peer.address.is_some() || peer.link.is_some());
         drop(peers);
-        self.moved.send_modify(|times| *times += 1);
+        self.address_changes.send_modify(|times| *times += 1);
     }
 
     /// Returns where a kept node is.
@@ -120,8 +121,8 @@ impl LinkTable {
     }
 
     /// Follows changes of the addresses.
-    pub(super) fn moves(&self) -> watch::Receiver<u64> {
-        self.moved.subscribe()
+    pub(super) fn watch_addresses(&self) -> watch::Receiver<u64> {
+        self.address_changes.subscribe()
     }
 
     /// Returns the counters of a node, which outlive its links while it is kept.
@@ -130,17 +131,18 @@ impl LinkTable {
     }
 
     /// Gives a link its place, if it is to have it.
-    pub(super) fn put(&self, link: &Arc<Link>) -> LinkAdmission {
+    pub(super) fn insert(&self, link: &Arc<Link>) -> LinkAdmission {
         let mut peers = self.peers();
         let is_guest = |peer: &Peer| peer.link.is_some() && peer.address.is_none();
         let old = peers.get(&link.node).and_then(|peer| peer.link.clone());
         match &old {
-            Some(old) if !link.birth.replaces(&old.birth) => return LinkAdmission::Crossed,
+            Some(old) if !link.origin.replaces(&old.origin) => return LinkAdmission::Crossed,
             Some(_) => {}
             None => {
-                let is_kept = peers.get(&link.node).is_some_and(|peer| peer.address.is_some());
+                let is_maintained =
+                    peers.get(&link.node).is_some_and(|peer| peer.address.is_some());
                 let guests = peers.values().filter(|peer| is_guest(peer)).count();
-                if !is_kept && guests >= self.guests_max {
+                if !is_maintained && guests >= self.guests_max {
                     return LinkAdmission::Full;
                 }
             }
@@ -149,20 +151,20 @@ impl LinkTable {
             .entry(link.node)
             .or_insert_with(|| Peer { counters: Arc::clone(&link.counters), ..Peer::default() });
         peer.link = Some(Arc::clone(link));
-        (peer.met_at, peer.reason) = (None, None);
+        (peer.observed_address, peer.reason) = (None, None);
         // The node may have become one to keep while the link was made.
         peer.counters = Arc::clone(&link.counters);
         peer.counters.links.fetch_add(1, Relaxed);
-        self.show(&peers);
+        self.publish_snapshot(&peers);
         if let Some(old) = old {
             old.replace();
         }
-        self.say(&mut peers, link.node, None);
-        LinkAdmission::Stands
+        self.report_state(&mut peers, link.node, None);
+        LinkAdmission::Admitted
     }
 
     /// Takes note of what a node with a link says that people call it.
-    pub(super) fn call(&self, node: NodeId, name: &str) {
+    pub(super) fn set_name(&self, node: NodeId, name: &str) {
         if let Some(peer) = self.peers().get_mut(&node) {
             peer.name = is_name(name).then(|| name.to_owned());
         }
@@ -172,39 +174,39 @@ impl LinkTable {
     pub(super) fn remove(&self, link: &Arc<Link>, reason: &str) {
         let mut peers = self.peers();
         let Some(peer) = peers.get_mut(&link.node) else { return };
-        if peer.link.as_ref().is_some_and(|standing| Arc::ptr_eq(standing, link)) {
-            (peer.link, peer.met_at) = (None, None);
-            self.show(&peers);
-            self.say(&mut peers, link.node, Some(reason));
+        if peer.link.as_ref().is_some_and(|open| Arc::ptr_eq(open, link)) {
+            (peer.link, peer.observed_address) = (None, None);
+            self.publish_snapshot(&peers);
+            self.report_state(&mut peers, link.node, Some(reason));
         }
     }
 
     /// Tells that this node's clock stands otherwise than before, compared with those of the others.
-    pub(super) fn tell_clock(&self) {
+    pub(super) fn report_clock(&self) {
         let _in_order = self.peers();
         (self.sink)(LinkEvent::Clock);
     }
 
     /// Takes note that a kept link could not be made.
-    pub(super) fn failed(&self, node: NodeId, reason: &str) {
+    pub(super) fn on_connect_failed(&self, node: NodeId, reason: &str) {
         let mut peers = self.peers();
         let is_down = peers.get(&node).is_some_and(|peer| peer.link.is_none());
         if is_down {
-            self.say(&mut peers, node, Some(reason));
+            self.report_state(&mut peers, node, Some(reason));
         }
     }
 
-    fn show(&self, peers: &BTreeMap<NodeId, Peer>) {
-        let standing = |(node, peer): (&NodeId, &Peer)| Some((*node, peer.link.clone()?));
-        self.standing.store(Arc::new(peers.iter().filter_map(standing).collect()));
+    fn publish_snapshot(&self, peers: &BTreeMap<NodeId, Peer>) {
+        let open = |(node, peer): (&NodeId, &Peer)| Some((*node, peer.link.clone()?));
+        self.open.store(Arc::new(peers.iter().filter_map(open).collect()));
     }
 
     /// Says that a node's link is up, or down for a reason, unless that was said last.
-    fn say(&self, peers: &mut BTreeMap<NodeId, Peer>, node: NodeId, reason: Option<&str>) {
+    fn report_state(&self, peers: &mut BTreeMap<NodeId, Peer>, node: NodeId, reason: Option<&str>) {
         let Some(peer) = peers.get_mut(&node) else { return };
         let is_up = reason.is_none();
         peer.reason = reason.map(str::to_owned).or(peer.reason.take());
-        if peer.said.replace(is_up) != Some(is_up) {
+        if peer.reported_up.replace(is_up) != Some(is_up) {
             let opened_here = peer.link.as_ref().is_some_and(|link| link.address.is_some());
             let why = reason.unwrap_or_default();
             // Guests come and go as they like, which must not fill the log.
@@ -224,35 +226,37 @@ impl LinkTable {
     }
 
     /// Ends all links that stand.
-    pub(super) fn end_all(&self, reason: &str) {
-        let standing = self.standing.load_full();
-        standing.values().for_each(|link| link.end(reason));
+    pub(super) fn close_all(&self, reason: &str) {
+        let open = self.open.load_full();
+        open.values().for_each(|link| link.close(reason));
     }
 
-    pub(super) fn readings(&self) -> Vec<LinkReading> {
+    pub(super) fn readings(&self) -> Vec<LinkStats> {
         let peers = self.peers();
         let read = |(node, peer): (&NodeId, &Peer)| {
             let (link, counters) = (peer.link.as_ref(), &peer.counters);
-            let outbox = link.map(|link| link.outbox());
-            LinkReading {
+            let send_queue = link.map(|link| link.send_queue());
+            LinkStats {
                 node: *node,
                 name: peer.name.clone(),
                 address: link.and_then(|link| link.address.clone()).or(peer.address.clone()),
-                is_kept: peer.address.is_some(),
+                is_maintained: peer.address.is_some(),
                 up_since: link.map(|link| link.since),
-                is_ours: link.is_some_and(|link| link.address.is_some()),
+                is_outbound: link.is_some_and(|link| link.address.is_some()),
                 reason: peer.reason.clone(),
                 sent: counters.sent.read(),
                 received: counters.received.read(),
                 reconnects: counters.links.load(Relaxed).saturating_sub(1),
                 refused: counters.refused.load(Relaxed),
-                turned_away: counters.turned_away.load(Relaxed),
-                changed: counters.changed.load(Relaxed),
-                waiting: outbox.as_ref().map_or(0, |outbox| outbox.waiting()),
-                asked: outbox.as_ref().map_or(0, |outbox| outbox.asked()),
-                in_hand: link.map_or(0, |link| link.work.count()),
+                shed: counters.shed.load(Relaxed),
+                checksum_failures: counters.corrupted.load(Relaxed),
+                waiting: send_queue.as_ref().map_or(0, |send_queue| send_queue.waiting()),
+                outbound_in_flight: send_queue
+                    .as_ref()
+                    .map_or(0, |send_queue| send_queue.pending_count()),
+                inbound_in_flight: link.map_or(0, |link| link.inbound.count()),
                 round_trip_us: Some(counters.round_trip_us.load(Relaxed)).filter(|&us| us > 0),
-                clock: link.and_then(|link| link.seen_clock()),
+                clock: link.and_then(|link| link.clock_sample()),
             }
         };
         peers.iter().map(read).collect()

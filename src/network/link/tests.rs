@@ -31,28 +31,28 @@ use nomad_ports::{Clock, OsEntropy, SystemClock, peer_transport::LinkEvent};
 use nomad_proto::link::link_server::{Link as LinkService, LinkServer};
 
 /// How long anything in a test may take that needs no time.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits for something that will happen.
-async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("{what} in time"))
+async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("{what} in time"))
 }
 
 /// Lets others run until something is so.
-async fn until(what: &str, is_so: impl Fn() -> bool) {
+async fn until(what: &str, condition: impl Fn() -> bool) {
     let so = async {
-        while !is_so() {
+        while !condition() {
             tokio::task::yield_now().await;
         }
     };
-    soon(what, so).await;
+    with_timeout(what, so).await;
 }
 
 /// Hands the streams of a tonic server on.
-struct Door(Arc<Links>);
+struct LinkRpcHandler(Arc<Links>);
 
 #[tonic::async_trait]
-impl LinkService for Door {
+impl LinkService for LinkRpcHandler {
     type OpenStream = BoxStream<'static, Result<Frames, Status>>;
 
     async fn open(
@@ -60,31 +60,31 @@ impl LinkService for Door {
         request: Request<Streaming<Frames>>,
     ) -> Result<Response<Self::OpenStream>, Status> {
         let messages = request.into_inner();
-        let messages = messages.map(|m| m.map_err(|status| connection::told_status(&status)));
-        let answers = self.0.accept(messages.boxed(), Box::new(|| {}));
-        Ok(Response::new(answers.map(Ok).boxed()))
+        let messages = messages.map(|m| m.map_err(|status| connection::status_message(&status)));
+        let responses = self.0.accept(messages.boxed(), Box::new(|| {}));
+        Ok(Response::new(responses.map(Ok).boxed()))
     }
 }
 
 /// Answers with what it was asked, counts, and can be made to wait for ever or to break.
 #[derive(Default)]
 struct Echo {
-    asked: AtomicUsize,
-    heard: AtomicUsize,
+    requests: AtomicUsize,
+    notifications: AtomicUsize,
     traces: Mutex<Vec<TraceContext>>,
-    news: Notify,
+    activity: Notify,
 }
 
 impl PeerHandler for Echo {
-    fn answer(
+    fn handle_request(
         &self,
         _: NodeId,
         trace: TraceContext,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>> {
-        self.asked.fetch_add(1, SeqCst);
+        self.requests.fetch_add(1, SeqCst);
         self.traces.lock().unwrap().push(trace);
-        self.news.notify_one();
+        self.activity.notify_one();
         match &*body {
             b"wait" => futures::future::pending().boxed(),
             b"refuse" => async { Err("it said no".to_owned()) }.boxed(),
@@ -103,9 +103,9 @@ impl PeerHandler for Echo {
         }
     }
 
-    fn heard(&self, _: NodeId, _: TraceContext, _: Bytes) {
-        self.heard.fetch_add(1, SeqCst);
-        self.news.notify_one();
+    fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {
+        self.notifications.fetch_add(1, SeqCst);
+        self.activity.notify_one();
     }
 }
 
@@ -113,7 +113,7 @@ fn options() -> LinkOptions {
     LinkOptions::new("test", 4 << 20)
 }
 
-type Answer = BoxFuture<'static, Result<Bytes, LinkError>>;
+type BoxedResponse = BoxFuture<'static, Result<Bytes, LinkError>>;
 
 /// A node: its links, its listener, what it says and what it hears.
 struct Peer {
@@ -133,8 +133,8 @@ impl Peer {
     async fn start_with(key: Keypair, options: LinkOptions) -> Self {
         let (sink, events) = mpsc::channel(4_096);
         let sink: LinkSink = Arc::new(move |event| {
-            let told = sink.try_send(event);
-            assert!(!matches!(told, Err(mpsc::error::TrySendError::Full(_))), "room for events");
+            let sent = sink.try_send(event);
+            assert!(!matches!(sent, Err(mpsc::error::TrySendError::Full(_))), "room for events");
         });
         let clock = GroupClock::new(Arc::new(SystemClock::new()), Skew::default());
         let links = Links::new(key, options, clock, Arc::new(OsEntropy), sink).unwrap();
@@ -142,9 +142,9 @@ impl Peer {
         links.serve(Service::Log, echo.clone());
         links.serve(Service::Replica, echo.clone());
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        watch_socket(&socket).unwrap();
+        enable_keep_alive(&socket).unwrap();
         let address = socket.local_addr().unwrap().to_string();
-        let service = LinkServer::new(Door(Arc::clone(&links)))
+        let service = LinkServer::new(LinkRpcHandler(Arc::clone(&links)))
             .max_decoding_message_size(links.message_bytes_max())
             .max_encoding_message_size(usize::MAX);
         let server = Server::builder()
@@ -156,8 +156,8 @@ impl Peer {
     }
 
     /// Says that a link to another is to be kept.
-    fn keep(&self, address: &str, other: &Peer) {
-        self.links.keep(BTreeMap::from([(other.node, address.to_owned())]));
+    fn maintain(&self, address: &str, other: &Peer) {
+        self.links.maintain(BTreeMap::from([(other.node, address.to_owned())]));
     }
 
     /// Holds the link to a node for ever, with no pause between two tries.
@@ -172,17 +172,17 @@ impl Peer {
         tokio::spawn(holding).abort_handle()
     }
 
-    fn ask(&self, to: NodeId, body: &'static [u8]) -> Answer {
+    fn ask(&self, to: NodeId, body: &'static [u8]) -> BoxedResponse {
         self.ask_with(to, Bytes::from_static(body))
     }
 
-    fn ask_with(&self, to: NodeId, body: Bytes) -> Answer {
-        self.links.ask(to, Service::Log, TraceContext::default(), body, PATIENCE)
+    fn ask_with(&self, to: NodeId, body: Bytes) -> BoxedResponse {
+        self.links.ask(to, Service::Log, TraceContext::default(), body, TIMEOUT)
     }
 
     /// Waits for the next event.
     async fn event(&mut self) -> LinkEvent {
-        soon("an event", self.events.recv()).await.unwrap()
+        with_timeout("an event", self.events.recv()).await.unwrap()
     }
 
     async fn up(&mut self, node: NodeId) {
@@ -196,8 +196,8 @@ impl Peer {
         }
     }
 
-    fn reading(&self, other: NodeId) -> LinkReading {
-        let readings = self.links.readings();
+    fn reading(&self, other: NodeId) -> LinkStats {
+        let readings = self.links.link_stats();
         readings.into_iter().find(|reading| reading.node == other).expect("a reading")
     }
 
@@ -220,20 +220,20 @@ impl Peer {
 }
 
 /// A cable between a link and a listener that can be cut and mended.
-struct Cable {
+struct TcpProxy {
     address: String,
     accepting: AbortHandle,
-    wires: Arc<Mutex<JoinSet<()>>>,
+    connections: Arc<Mutex<JoinSet<()>>>,
     is_cut: Arc<std::sync::atomic::AtomicBool>,
 }
 
-impl Cable {
+impl TcpProxy {
     async fn to(target: &str) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap().to_string();
-        let wires = Arc::new(Mutex::new(JoinSet::new()));
+        let connections = Arc::new(Mutex::new(JoinSet::new()));
         let is_cut = Arc::new(std::sync::atomic::AtomicBool::new(false));
-        let (target, all, cut) = (target.to_owned(), Arc::clone(&wires), Arc::clone(&is_cut));
+        let (target, all, cut) = (target.to_owned(), Arc::clone(&connections), Arc::clone(&is_cut));
         let accepting = tokio::spawn(async move {
             while let Ok((mut near, _)) = socket.accept().await {
                 if cut.load(SeqCst) {
@@ -241,25 +241,25 @@ impl Cable {
                 }
                 let target = target.clone();
                 all.lock().unwrap().spawn(async move {
-                    let Ok(mut far) = TcpStream::connect(target).await else { return };
-                    let _ = tokio::io::copy_bidirectional(&mut near, &mut far).await;
+                    let Ok(mut remote) = TcpStream::connect(target).await else { return };
+                    let _ = tokio::io::copy_bidirectional(&mut near, &mut remote).await;
                 });
             }
         });
-        Self { address, accepting: accepting.abort_handle(), wires, is_cut }
+        Self { address, accepting: accepting.abort_handle(), connections, is_cut }
     }
 
     fn cut(&self) {
         self.is_cut.store(true, SeqCst);
-        self.wires.lock().unwrap().abort_all();
+        self.connections.lock().unwrap().abort_all();
     }
 
-    fn mend(&self) {
+    fn restore(&self) {
         self.is_cut.store(false, SeqCst);
     }
 }
 
-impl Drop for Cable {
+impl Drop for TcpProxy {
     fn drop(&mut self) {
         self.cut();
         self.accepting.abort();

@@ -47,9 +47,9 @@ impl Work {
         options: &LinkOptions,
     ) -> Option<Self> {
         // Only the link's own reader adds, so its limits are exact; those of all together may be passed by one each.
-        let is_over = link.count() >= options.work_max
-            || link.bytes.load(Relaxed) + bytes > options.work_bytes_max
-            || all.bytes.load(Relaxed) + bytes > options.work_bytes_total_max;
+        let is_over = link.count() >= options.inbound_requests_max
+            || link.bytes.load(Relaxed) + bytes > options.inbound_bytes_max
+            || all.bytes.load(Relaxed) + bytes > options.inbound_bytes_total_max;
         if is_over && link.count() > 0 {
             return None;
         }

@@ -16,7 +16,7 @@ pub const DEFAULT_PORT: u16 = 4001;
 pub const PER_NODE_MAX: usize = 8;
 /// The most addresses that one name may stand for.
 const PER_NAME_MAX: usize = 64;
-const LOOKUP_LIMIT: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a configured text means.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,17 +32,18 @@ impl BootstrapAddress {
     ///
     /// # Errors
     /// Names the text.
-    pub fn read(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         if text.starts_with('/') {
             let parsed = text.parse().map(Self::Multi);
             return parsed.map_err(|error| format!("{text:?} is no multiaddr: {error}"));
         }
-        let place = HostPort::read(text).ok_or_else(|| format!("{text:?} is not host:port"))?;
-        let host = match place.host {
+        let parsed_address =
+            HostPort::parse(text).ok_or_else(|| format!("{text:?} is not host:port"))?;
+        let host = match parsed_address.host {
             Host::Ip(ip) => ip.to_string(),
             Host::Name(name) => name.to_owned(),
         };
-        Ok(Self::Host(host, place.port.unwrap_or(DEFAULT_PORT)))
+        Ok(Self::Host(host, parsed_address.port.unwrap_or(DEFAULT_PORT)))
     }
 
     /// Looks the names in it up, all their addresses.
@@ -53,7 +54,7 @@ impl BootstrapAddress {
         match self {
             Self::Host(host, port) => {
                 let found = lookup(host, *port).await?;
-                Ok(found.into_iter().map(of_socket).collect())
+                Ok(found.into_iter().map(from_socket).collect())
             }
             Self::Multi(address) => {
                 let mut parts = address.iter();
@@ -74,10 +75,9 @@ impl BootstrapAddress {
 }
 
 async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let found =
-        tokio::time::timeout(LOOKUP_LIMIT, tokio::net::lookup_host((host, port))).await.map_err(
-            |_| io::Error::new(io::ErrorKind::TimedOut, "the name server did not answer"),
-        )??;
+    let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, port)))
+        .await
+        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the name server did not answer"))??;
     let mut found: Vec<_> = found.collect();
     found.sort();
     found.dedup();
@@ -86,22 +86,22 @@ async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Writes a socket's address as a multiaddr.
-pub fn of_socket(address: SocketAddr) -> Multiaddr {
+pub fn from_socket(address: SocketAddr) -> Multiaddr {
     Multiaddr::from(address.ip()).with(Protocol::Tcp(address.port()))
 }
 
 /// Writes a host of `node.networkHostnames`, with the port that is bound where it names none.
-pub fn of_hostname(text: &str, bound: u16) -> Option<Multiaddr> {
-    let place = HostPort::read(text)?;
-    let host = match place.host {
+pub fn from_hostname(text: &str, bound: u16) -> Option<Multiaddr> {
+    let parsed_address = HostPort::parse(text)?;
+    let host = match parsed_address.host {
         Host::Ip(ip) => Protocol::from(ip),
         Host::Name(name) => Protocol::Dns(name.into()),
     };
-    Some(Multiaddr::empty().with(host).with(Protocol::Tcp(place.port.unwrap_or(bound))))
+    Some(Multiaddr::empty().with(host).with(Protocol::Tcp(parsed_address.port.unwrap_or(bound))))
 }
 
 /// Returns the IP address that a multiaddr begins with.
-pub fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
+pub fn leading_ip(address: &Multiaddr) -> Option<IpAddr> {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => Some(ip.into()),
         Some(Protocol::Ip6(ip)) => Some(ip.into()),
@@ -139,30 +139,31 @@ fn tcp_port(address: &Multiaddr) -> Option<u16> {
 
 /// Sorts out what a node says of its addresses, seen from a connection to `remote`: plain TCP, nothing that leads back
 /// to this machine unless the node is on it; first the address that it was seen at. At most [`PER_NODE_MAX`].
-pub fn usable(remote: Option<IpAddr>, said: &[Multiaddr]) -> Vec<Multiaddr> {
+pub fn usable(remote: Option<IpAddr>, advertised: &[Multiaddr]) -> Vec<Multiaddr> {
     let is_here = remote.is_none_or(|remote| remote.is_loopback());
-    let leads_there = |address: &Multiaddr| {
-        ip_of(address).is_none_or(|ip| !ip.is_unspecified() && (is_here || !ip.is_loopback()))
+    let is_routable = |address: &Multiaddr| {
+        leading_ip(address).is_none_or(|ip| !ip.is_unspecified() && (is_here || !ip.is_loopback()))
     };
-    let plain: Vec<_> = said.iter().take(64).map(|address| split_peer(address).0).collect();
+    let plain: Vec<_> = advertised.iter().take(64).map(|address| split_peer(address).0).collect();
     let plain = plain.into_iter().filter(|address| tcp_port(address).is_some());
     let (mut seen, mut others) = (Vec::new(), Vec::new());
     for address in plain {
-        let family = |ip: &IpAddr| ip_of(&address).is_some_and(|own| own.is_ipv4() == ip.is_ipv4());
+        let family =
+            |ip: &IpAddr| leading_ip(&address).is_some_and(|own| own.is_ipv4() == ip.is_ipv4());
         if let (Some(ip), Some(port)) = (remote.filter(family), tcp_port(&address)) {
-            seen.push(of_socket(SocketAddr::new(ip, port)));
+            seen.push(from_socket(SocketAddr::new(ip, port)));
         }
-        if leads_there(&address) {
+        if is_routable(&address) {
             others.push(address);
         }
     }
-    let mut kept: Vec<Multiaddr> = Vec::new();
+    let mut selected: Vec<Multiaddr> = Vec::new();
     for address in seen.into_iter().chain(others) {
-        if kept.len() < PER_NODE_MAX && !kept.contains(&address) {
-            kept.push(address);
+        if selected.len() < PER_NODE_MAX && !selected.contains(&address) {
+            selected.push(address);
         }
     }
-    kept
+    selected
 }
 
 #[cfg(test)]
@@ -174,53 +175,53 @@ mod tests {
     }
 
     #[test]
-    fn configured_texts_are_places() {
+    fn parses_bootstrap_addresses() {
         let host = |host: &str, port| Ok(BootstrapAddress::Host(host.into(), port));
-        assert_eq!(BootstrapAddress::read("example.org"), host("example.org", DEFAULT_PORT));
-        assert_eq!(BootstrapAddress::read("example.org:80"), host("example.org", 80));
-        assert_eq!(BootstrapAddress::read("[::1]:80"), host("::1", 80));
-        assert_eq!(BootstrapAddress::read("[::1]"), host("::1", DEFAULT_PORT));
-        assert_eq!(BootstrapAddress::read("::1"), host("::1", DEFAULT_PORT));
-        assert_eq!(BootstrapAddress::read("10.0.0.1"), host("10.0.0.1", DEFAULT_PORT));
+        assert_eq!(BootstrapAddress::parse("example.org"), host("example.org", DEFAULT_PORT));
+        assert_eq!(BootstrapAddress::parse("example.org:80"), host("example.org", 80));
+        assert_eq!(BootstrapAddress::parse("[::1]:80"), host("::1", 80));
+        assert_eq!(BootstrapAddress::parse("[::1]"), host("::1", DEFAULT_PORT));
+        assert_eq!(BootstrapAddress::parse("::1"), host("::1", DEFAULT_PORT));
+        assert_eq!(BootstrapAddress::parse("10.0.0.1"), host("10.0.0.1", DEFAULT_PORT));
         let address = "/dns4/a/tcp/1";
-        assert_eq!(BootstrapAddress::read(address), Ok(BootstrapAddress::Multi(multi(address))));
+        assert_eq!(BootstrapAddress::parse(address), Ok(BootstrapAddress::Multi(multi(address))));
         for bad in ["", "/what/is", "a:0", "a:b", ":80"] {
-            assert!(BootstrapAddress::read(bad).is_err(), "{bad}");
+            assert!(BootstrapAddress::parse(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn an_advertised_host_has_the_bound_port_unless_it_names_one() {
-        assert_eq!(of_hostname("a.org", 7), Some(multi("/dns/a.org/tcp/7")));
-        assert_eq!(of_hostname("a.org:8", 7), Some(multi("/dns/a.org/tcp/8")));
-        assert_eq!(of_hostname("10.0.0.1", 7), Some(multi("/ip4/10.0.0.1/tcp/7")));
-        assert_eq!(of_hostname("::1", 7), Some(multi("/ip6/::1/tcp/7")));
-        assert_eq!(of_hostname("[::1]:8", 7), Some(multi("/ip6/::1/tcp/8")));
+    fn advertised_host_defaults_to_bound_port() {
+        assert_eq!(from_hostname("a.org", 7), Some(multi("/dns/a.org/tcp/7")));
+        assert_eq!(from_hostname("a.org:8", 7), Some(multi("/dns/a.org/tcp/8")));
+        assert_eq!(from_hostname("10.0.0.1", 7), Some(multi("/ip4/10.0.0.1/tcp/7")));
+        assert_eq!(from_hostname("::1", 7), Some(multi("/ip6/::1/tcp/7")));
+        assert_eq!(from_hostname("[::1]:8", 7), Some(multi("/ip6/::1/tcp/8")));
     }
 
     #[tokio::test]
-    async fn names_in_multiaddrs_are_looked_up_and_the_rest_stays() {
-        let place = BootstrapAddress::read("/dns4/localhost/tcp/4001").unwrap();
-        assert_eq!(place.resolve().await.unwrap(), [multi("/ip4/127.0.0.1/tcp/4001")]);
-        let found = BootstrapAddress::read("localhost").unwrap().resolve().await.unwrap();
+    async fn resolves_dns_names_in_multiaddrs() {
+        let parsed_address = BootstrapAddress::parse("/dns4/localhost/tcp/4001").unwrap();
+        assert_eq!(parsed_address.resolve().await.unwrap(), [multi("/ip4/127.0.0.1/tcp/4001")]);
+        let found = BootstrapAddress::parse("localhost").unwrap().resolve().await.unwrap();
         assert!(found.contains(&multi("/ip4/127.0.0.1/tcp/4001")), "{found:?}");
-        assert!(BootstrapAddress::read("no.such.invalid:1").unwrap().resolve().await.is_err());
+        assert!(BootstrapAddress::parse("no.such.invalid:1").unwrap().resolve().await.is_err());
     }
 
     #[test]
-    fn only_addresses_that_lead_to_the_node_are_kept() {
-        let said = [
+    fn unroutable_addresses_are_filtered() {
+        let advertised = [
             multi("/ip4/127.0.0.1/tcp/4001"),
             multi("/ip4/10.0.0.7/tcp/4001"),
             multi("/ip4/0.0.0.0/tcp/4001"),
             multi("/ip4/10.0.0.7/udp/4001"),
             multi("/dns/a.org/tcp/5"),
         ];
-        let from_afar = usable(Some("192.168.0.9".parse().unwrap()), &said);
+        let from_remote = usable(Some("192.168.0.9".parse().unwrap()), &advertised);
         let wanted = ["/ip4/192.168.0.9/tcp/4001", "/ip4/10.0.0.7/tcp/4001", "/dns/a.org/tcp/5"];
-        assert_eq!(from_afar, wanted.map(multi));
-        let from_here = usable(Some("127.0.0.1".parse().unwrap()), &said);
-        assert_eq!(from_here[0], said[0]);
+        assert_eq!(from_remote, wanted.map(multi));
+        let from_here = usable(Some("127.0.0.1".parse().unwrap()), &advertised);
+        assert_eq!(from_here[0], advertised[0]);
         let many: Vec<_> =
             (1..200).map(|port| multi(&format!("/ip4/10.0.0.7/tcp/{port}"))).collect();
         assert_eq!(usable(None, &many).len(), PER_NODE_MAX);

@@ -22,9 +22,9 @@ use libp2p::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{OverlayOptions, packets::Packets};
+use super::{OverlayOptions, packets::PacketCodec};
 use nomad_core::{
-    group::offer::{OverlayAnswer, Seeker},
+    group::offer::{OverlayResponse, Seeker},
     world::Position,
 };
 
@@ -34,22 +34,22 @@ pub const PROTOCOL_VERSION: u32 = 5;
 /// Two nodes that dial each other at the same moment have two connections for a while.
 const PER_PEER_MAX: u32 = 3;
 /// The most bytes of a question and of an answer, which holds 64 offers of at most 700 bytes, and as many seals of 700.
-const QUESTION_BYTES_MAX: u64 = 1 << 10;
-const ANSWER_BYTES_MAX: u64 = 96 << 10;
+const REQUEST_BYTES_MAX: u64 = 1 << 10;
+const RESPONSE_BYTES_MAX: u64 = 96 << 10;
 /// The most bytes of an announcement with its signature.
 const ANNOUNCEMENT_BYTES_MAX: usize = 2 << 10;
 /// How long an answer may take.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same of a holder, which writes to its disk first; and the most messages under way with one node, of both sides.
-const HOLDER_LIMIT: Duration = Duration::from_secs(15);
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(15);
 const HOLDER_STREAMS_MAX: usize = 256;
 /// Gossip's upkeep; announcements themselves travel at once.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// How often a silent connection is tried, and how long the answer may take.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
-const PING_LIMIT: Duration = Duration::from_secs(15);
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Connections are closed by count, not by age.
-const IDLE: Duration = Duration::from_secs(24 * 3600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// The question of a node that looks for groups.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -71,16 +71,16 @@ pub struct Behaviour {
     pub identify: identify::Behaviour,
     pub kad: kad::Behaviour<kad::store::MemoryStore>,
     pub gossip: Gossip,
-    pub ask: cbor::Behaviour<OverlayRequest, OverlayAnswer>,
+    pub ask: cbor::Behaviour<OverlayRequest, OverlayResponse>,
     /// Between the holders of objects and those who ask them.
-    pub hold: request_response::Behaviour<Packets>,
+    pub hold: request_response::Behaviour<PacketCodec>,
     pub ping: ping::Behaviour,
     pub mdns: Toggle<mdns::tokio::Behaviour>,
 }
 
 /// What makes one network's protocols.
 #[derive(Debug, Clone)]
-pub struct Names {
+pub struct ProtocolNames {
     /// What identify says: `nomad/<network>/<version>`.
     pub identity: String,
     /// Where announcements go.
@@ -88,9 +88,9 @@ pub struct Names {
     network: String,
 }
 
-impl Names {
+impl ProtocolNames {
     /// Names the protocols of a network.
-    pub fn of(network: &str) -> Self {
+    pub fn new(network: &str) -> Self {
         Self {
             identity: format!("nomad/{network}/{PROTOCOL_VERSION}"),
             topic: IdentTopic::new(format!("nomad/{network}/{PROTOCOL_VERSION}/groups")),
@@ -110,7 +110,7 @@ impl Names {
 /// When a protocol refuses its settings; what the operating system lacks (DNS, multicast) is logged and left out.
 pub fn swarm(
     options: &OverlayOptions,
-    names: &Names,
+    names: &ProtocolNames,
     with_mdns: Option<mdns::Config>,
 ) -> Result<Swarm<Behaviour>, Box<dyn Error + Send + Sync>> {
     let behaviour = behaviour(options, names, with_mdns)?;
@@ -124,7 +124,7 @@ pub fn swarm(
     };
     let tuned = |config: libp2p::swarm::Config| {
         config
-            .with_idle_connection_timeout(IDLE)
+            .with_idle_connection_timeout(IDLE_TIMEOUT)
             .with_max_negotiating_inbound_streams(32)
             .with_per_connection_event_buffer_size(16)
     };
@@ -140,38 +140,38 @@ pub fn swarm(
 
 fn behaviour(
     options: &OverlayOptions,
-    names: &Names,
+    names: &ProtocolNames,
     with_mdns: Option<mdns::Config>,
 ) -> Result<Behaviour, Box<dyn Error + Send + Sync>> {
-    let (keypair, most) = (&options.keypair, options.connections_max);
+    let (keypair, max) = (&options.keypair, options.connections_max);
     let me = keypair.public().to_peer_id();
     // What others may not open is room to connect to other nodes.
     let limits = ConnectionLimits::default()
-        .with_max_established(Some(most))
-        .with_max_established_incoming(Some(most - most / 4))
+        .with_max_established(Some(max))
+        .with_max_established_incoming(Some(max - max / 4))
         .with_max_established_per_peer(Some(PER_PEER_MAX))
-        .with_max_pending_incoming(Some(most / 4))
-        .with_max_pending_outgoing(Some(most / 4));
+        .with_max_pending_incoming(Some(max / 4))
+        .with_max_pending_outgoing(Some(max / 4));
     let identify = identify::Config::new(names.identity.clone(), keypair.public())
         .with_agent_version(format!("nomad/{}", env!("CARGO_PKG_VERSION")))
         .with_interval(Duration::from_secs(3600))
         .with_push_listen_addr_updates(true)
         .with_cache_size(0);
     let ask = cbor::codec::Codec::default()
-        .set_request_size_maximum(QUESTION_BYTES_MAX)
-        .set_response_size_maximum(ANSWER_BYTES_MAX);
+        .set_request_size_maximum(REQUEST_BYTES_MAX)
+        .set_response_size_maximum(RESPONSE_BYTES_MAX);
     let ask = request_response::Behaviour::with_codec(
         ask,
         [(names.protocol("groups")?, ProtocolSupport::Full)],
         request_response::Config::default()
-            .with_request_timeout(ANSWER_LIMIT)
+            .with_request_timeout(RESPONSE_TIMEOUT)
             .with_max_concurrent_streams(16),
     );
     let hold = request_response::Behaviour::with_codec(
-        Packets,
+        PacketCodec,
         [(names.protocol("holders")?, ProtocolSupport::Full)],
         request_response::Config::default()
-            .with_request_timeout(HOLDER_LIMIT)
+            .with_request_timeout(HOLDER_TIMEOUT)
             .with_max_concurrent_streams(HOLDER_STREAMS_MAX),
     );
     let mdns = with_mdns.and_then(|config| match mdns::Behaviour::new(config, me) {
@@ -190,7 +190,7 @@ fn behaviour(
         ask,
         hold,
         ping: ping::Behaviour::new(
-            ping::Config::new().with_interval(PING_INTERVAL).with_timeout(PING_LIMIT),
+            ping::Config::new().with_interval(PING_INTERVAL).with_timeout(PING_TIMEOUT),
         ),
         mdns: mdns.into(),
     })
@@ -228,7 +228,10 @@ fn kad(
     kad
 }
 
-fn gossip(keypair: &Keypair, names: &Names) -> Result<Gossip, Box<dyn Error + Send + Sync>> {
+fn gossip(
+    keypair: &Keypair,
+    names: &ProtocolNames,
+) -> Result<Gossip, Box<dyn Error + Send + Sync>> {
     let mut config = gossipsub::ConfigBuilder::default();
     config
         .protocol_id_prefix(format!("/nomad/{}/gossip", names.network))

@@ -14,10 +14,10 @@ use libp2p::{Multiaddr, PeerId};
 
 use super::addresses::{BootstrapAddress, PER_NODE_MAX};
 use nomad_core::model::time::MonotonicUs;
-use nomad_ports::overlay::SilentPlace;
+use nomad_ports::overlay::UnreachableBootstrap;
 
 /// With this many nodes connected, no further ones are looked for.
-pub const ENOUGH: usize = 8;
+pub const CONNECTED_TARGET: usize = 8;
 /// The most nodes that are kept.
 const LEARNED_MAX: usize = 64;
 /// The most nodes that are told apart behind one configured place.
@@ -25,26 +25,26 @@ const FOUND_MAX: usize = 64;
 /// The most dials that one round starts.
 const ROUND_MAX: usize = 8;
 
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(15);
-/// The pause for a node that has failed to answer more than [`FAILURES_SOON`] times, which takes about ten minutes.
-const GONE_PAUSE: Duration = Duration::from_secs(60);
-const FAILURES_SOON: u32 = 40;
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(15);
+/// The pause for a node that has failed to answer more than [`GONE_AFTER_FAILURES`] times, which takes about ten minutes.
+const GONE_BACKOFF: Duration = Duration::from_secs(60);
+const GONE_AFTER_FAILURES: u32 = 40;
 /// The longest pause while nobody is connected.
-const LONELY_PAUSE_MAX: Duration = Duration::from_secs(4);
+const ISOLATED_BACKOFF_MAX: Duration = Duration::from_secs(4);
 /// How often a place that is connected is looked at again; a name is looked up again then.
-const SATISFIED_PAUSE: Duration = Duration::from_secs(30);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a node has to wait before news of it make it worth another try.
-const NEWS_PAUSE_US: u64 = 5_000_000;
+const BACKOFF_RESET_US: u64 = 5_000_000;
 
 /// Pauses between tries: growing, bounded, with jitter.
-struct Retry(ExponentialBackoff);
+struct Backoff(ExponentialBackoff);
 
-impl Default for Retry {
+impl Default for Backoff {
     fn default() -> Self {
         let builder = ExponentialBuilder::default()
-            .with_min_delay(PAUSE_MIN)
-            .with_max_delay(PAUSE_MAX)
+            .with_min_delay(BACKOFF_MIN)
+            .with_max_delay(BACKOFF_MAX)
             .with_factor(2.0)
             .with_jitter()
             .without_max_times();
@@ -52,25 +52,25 @@ impl Default for Retry {
     }
 }
 
-impl Retry {
-    fn next(&mut self, is_lonely: bool) -> Duration {
-        let pause = self.0.next().unwrap_or(PAUSE_MAX);
-        pause.min(if is_lonely { LONELY_PAUSE_MAX } else { PAUSE_MAX })
+impl Backoff {
+    fn next(&mut self, is_isolated: bool) -> Duration {
+        let delay = self.0.next().unwrap_or(BACKOFF_MAX);
+        delay.min(if is_isolated { ISOLATED_BACKOFF_MAX } else { BACKOFF_MAX })
     }
 }
 
 /// A configured place.
-struct Target {
+struct BootstrapTarget {
     text: String,
-    place: BootstrapAddress,
+    address: BootstrapAddress,
     is_name: bool,
-    retry: Retry,
+    backoff: Backoff,
     next: MonotonicUs,
     /// Whether a look-up is under way.
-    is_busy: bool,
+    is_resolving: bool,
     found: BTreeSet<PeerId>,
     /// Whether this node itself is there.
-    is_here: bool,
+    is_self: bool,
     /// Since when it is tried in vain; `None` = no try has ended since a node answered there.
     tried_since: Option<MonotonicUs>,
     /// What came of the last try.
@@ -79,9 +79,9 @@ struct Target {
 
 /// A node that was met or heard of.
 #[derive(Default)]
-struct Learned {
+struct LearnedPeer {
     addresses: Vec<Multiaddr>,
-    retry: Retry,
+    backoff: Backoff,
     next: MonotonicUs,
     last: MonotonicUs,
     failures: u32,
@@ -89,9 +89,9 @@ struct Learned {
 
 /// One thing to try.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Try {
+pub enum DialAttempt {
     /// Look this configured place up, then dial what comes of it.
-    Place(usize, BootstrapAddress),
+    Bootstrap(usize, BootstrapAddress),
     /// Dial this node at these addresses.
     Node(PeerId, Vec<Multiaddr>),
 }
@@ -99,8 +99,8 @@ pub enum Try {
 /// Everything that can be dialled.
 #[derive(Default)]
 pub struct AddressBook {
-    targets: Vec<Target>,
-    learned: BTreeMap<PeerId, Learned>, // invariant: at most LEARNED_MAX
+    targets: Vec<BootstrapTarget>,
+    learned: BTreeMap<PeerId, LearnedPeer>, // invariant: at most LEARNED_MAX
 }
 
 impl AddressBook {
@@ -108,16 +108,16 @@ impl AddressBook {
     pub fn new(peers: &[String], dns: &[String]) -> Self {
         let texts = peers.iter().map(|text| (text, false));
         let texts = texts.chain(dns.iter().map(|text| (text, true)));
-        let targets = texts.filter_map(|(text, is_name)| match BootstrapAddress::read(text) {
-            Ok(place) => Some(Target {
+        let targets = texts.filter_map(|(text, is_name)| match BootstrapAddress::parse(text) {
+            Ok(address) => Some(BootstrapTarget {
                 text: text.clone(),
-                place,
+                address,
                 is_name,
-                retry: Retry::default(),
+                backoff: Backoff::default(),
                 next: MonotonicUs(0),
-                is_busy: false,
+                is_resolving: false,
                 found: BTreeSet::new(),
-                is_here: false,
+                is_self: false,
                 tried_since: None,
                 reason: "no answer".to_owned(),
             }),
@@ -158,14 +158,14 @@ impl AddressBook {
         known.retain(|address| !learned.addresses.contains(address));
         learned.addresses.extend(known);
         learned.addresses.truncate(PER_NODE_MAX);
-        if learned.last == MonotonicUs(0) || now.since(learned.last) >= NEWS_PAUSE_US {
-            learned.retry = Retry::default();
+        if learned.last == MonotonicUs(0) || now.since(learned.last) >= BACKOFF_RESET_US {
+            learned.backoff = Backoff::default();
             learned.next = now.plus_us(delay_us);
         }
     }
 
     /// Takes an address back: another node is there.
-    pub fn misled(&mut self, peer: &PeerId, address: &Multiaddr) {
+    pub fn remove_address(&mut self, peer: &PeerId, address: &Multiaddr) {
         let Some(learned) = self.learned.get_mut(peer) else { return };
         learned.addresses.retain(|known| known != address);
         if learned.addresses.is_empty() {
@@ -182,60 +182,64 @@ impl AddressBook {
     }
 
     /// Returns what to try now. Every one of them counts as tried.
-    pub fn due(&mut self, now: MonotonicUs, connected: &BTreeSet<PeerId>) -> Vec<Try> {
-        let is_lonely = connected.is_empty();
-        let mut tries = Vec::new();
+    pub fn due(&mut self, now: MonotonicUs, connected: &BTreeSet<PeerId>) -> Vec<DialAttempt> {
+        let is_isolated = connected.is_empty();
+        let mut attempts = Vec::new();
         for (index, target) in self.targets.iter_mut().enumerate() {
-            if target.is_busy || target.next > now || tries.len() >= ROUND_MAX {
+            if target.is_resolving || target.next > now || attempts.len() >= ROUND_MAX {
                 continue;
             }
             let is_satisfied = target.found.iter().any(|peer| connected.contains(peer));
-            let pause = if is_satisfied {
-                target.retry = Retry::default();
-                SATISFIED_PAUSE.mul_f64(if connected.len() >= ENOUGH { 10.0 } else { 1.0 })
+            let delay = if is_satisfied {
+                target.backoff = Backoff::default();
+                RECHECK_INTERVAL.mul_f64(if connected.len() >= CONNECTED_TARGET {
+                    10.0
+                } else {
+                    1.0
+                })
             } else {
-                target.retry.next(is_lonely)
+                target.backoff.next(is_isolated)
             };
-            target.next = later(now, pause);
+            target.next = later(now, delay);
             // Behind a name there may be others by now.
             if !is_satisfied || target.is_name {
-                target.is_busy = true;
-                tries.push(Try::Place(index, target.place.clone()));
+                target.is_resolving = true;
+                attempts.push(DialAttempt::Bootstrap(index, target.address.clone()));
             }
         }
-        if connected.len() >= ENOUGH {
-            return tries;
+        if connected.len() >= CONNECTED_TARGET {
+            return attempts;
         }
         for (peer, learned) in &mut self.learned {
-            if tries.len() >= ROUND_MAX {
+            if attempts.len() >= ROUND_MAX {
                 break;
             }
             // While nobody is connected, a long pause from better days does not hold.
-            let lonely_cap = is_lonely && now.since(learned.last) >= micros(LONELY_PAUSE_MAX);
-            if connected.contains(peer) || (learned.next > now && !lonely_cap) {
+            let is_capped = is_isolated && now.since(learned.last) >= micros(ISOLATED_BACKOFF_MAX);
+            if connected.contains(peer) || (learned.next > now && !is_capped) {
                 continue;
             }
-            let pause = match learned.retry.next(is_lonely) {
-                pause if is_lonely || learned.failures <= FAILURES_SOON => pause,
-                _ => GONE_PAUSE,
+            let delay = match learned.backoff.next(is_isolated) {
+                delay if is_isolated || learned.failures <= GONE_AFTER_FAILURES => delay,
+                _ => GONE_BACKOFF,
             };
-            learned.next = later(now, pause);
+            learned.next = later(now, delay);
             learned.last = now;
             learned.failures = learned.failures.saturating_add(1);
-            tries.push(Try::Node(*peer, learned.addresses.clone()));
+            attempts.push(DialAttempt::Node(*peer, learned.addresses.clone()));
         }
-        tries
+        attempts
     }
 
     /// Takes the end of a place's look-up.
-    pub fn looked_up(
+    pub fn on_resolved(
         &mut self,
         now: MonotonicUs,
         index: usize,
         outcome: &std::io::Result<Vec<Multiaddr>>,
     ) {
         let Some(target) = self.targets.get_mut(index) else { return };
-        target.is_busy = false;
+        target.is_resolving = false;
         target.tried_since.get_or_insert(now);
         match outcome {
             Ok(found) if found.is_empty() => target.reason = "it has no address".to_owned(),
@@ -245,37 +249,37 @@ impl AddressBook {
     }
 
     /// Records why nobody answers at a configured address.
-    pub fn failed(&mut self, index: usize, reason: String) {
+    pub fn on_dial_failed(&mut self, index: usize, reason: String) {
         if let Some(target) = self.targets.get_mut(index) {
             target.reason = reason;
         }
     }
 
     /// Records that this node itself is at a configured address.
-    pub fn is_here(&mut self, index: usize) {
+    pub fn mark_self(&mut self, index: usize) {
         if let Some(target) = self.targets.get_mut(index) {
-            target.is_here = true;
+            target.is_self = true;
         }
     }
 
     /// Returns the configured places that were tried in vain for as long as `window_us`, and whether there is one that has
     /// neither answered nor been tried for so long.
-    pub fn silent(
+    pub fn unreachable_bootstrap(
         &self,
         now: MonotonicUs,
         connected: &BTreeSet<PeerId>,
         window_us: u64,
-    ) -> (Vec<SilentPlace>, bool) {
+    ) -> (Vec<UnreachableBootstrap>, bool) {
         let (mut silent, mut is_trying) = (Vec::new(), false);
-        for target in self.targets.iter().filter(|target| !target.is_here) {
+        for target in self.targets.iter().filter(|target| !target.is_self) {
             if target.found.iter().any(|peer| connected.contains(peer)) {
                 continue;
             }
             match target.tried_since.filter(|since| now.since(*since) >= window_us) {
                 None => is_trying = true,
                 Some(since) => {
-                    let (place, reason) = (target.text.clone(), target.reason.clone());
-                    silent.push(SilentPlace { place, since, reason });
+                    let (address, reason) = (target.text.clone(), target.reason.clone());
+                    silent.push(UnreachableBootstrap { address, since, reason });
                 }
             }
         }
@@ -283,7 +287,7 @@ impl AddressBook {
     }
 
     /// Records which node answers at a configured address.
-    pub fn found(&mut self, index: usize, peer: PeerId) {
+    pub fn on_bootstrap_connected(&mut self, index: usize, peer: PeerId) {
         if let Some(target) = self.targets.get_mut(index) {
             target.tried_since = None;
             target.reason = "no answer".to_owned();
@@ -295,17 +299,17 @@ impl AddressBook {
     }
 
     /// Takes note that a node is connected and one of ours.
-    pub fn met(&mut self, peer: &PeerId) {
+    pub fn on_connected(&mut self, peer: &PeerId) {
         if let Some(learned) = self.learned.get_mut(peer) {
-            learned.retry = Retry::default();
+            learned.backoff = Backoff::default();
             learned.failures = 0;
         }
     }
 
     /// Takes note that a node that was connected is no more: it is tried soon, before anything else.
-    pub fn lost(&mut self, now: MonotonicUs, peer: &PeerId) {
+    pub fn on_disconnected(&mut self, now: MonotonicUs, peer: &PeerId) {
         if let Some(learned) = self.learned.get_mut(peer) {
-            learned.next = later(now, learned.retry.next(true));
+            learned.next = later(now, learned.backoff.next(true));
         }
         for target in self.targets.iter_mut().filter(|target| target.found.contains(peer)) {
             target.next = now;
@@ -313,19 +317,19 @@ impl AddressBook {
     }
 
     /// Returns the nodes that are worth remembering: those that were met and not lost since, then the others.
-    pub fn worth_remembering(&self) -> Vec<(PeerId, Vec<Multiaddr>)> {
+    pub fn peers_to_cache(&self) -> Vec<(PeerId, Vec<Multiaddr>)> {
         let mut met: Vec<_> = self.learned.iter().collect();
         met.sort_by_key(|(_, learned)| learned.failures);
         met.into_iter().map(|(peer, learned)| (*peer, learned.addresses.clone())).collect()
     }
 }
 
-fn micros(pause: Duration) -> u64 {
-    u64::try_from(pause.as_micros()).unwrap_or(u64::MAX)
+fn micros(delay: Duration) -> u64 {
+    u64::try_from(delay.as_micros()).unwrap_or(u64::MAX)
 }
 
-fn later(now: MonotonicUs, pause: Duration) -> MonotonicUs {
-    now.plus_us(micros(pause))
+fn later(now: MonotonicUs, delay: Duration) -> MonotonicUs {
+    now.plus_us(micros(delay))
 }
 
 #[cfg(test)]
@@ -341,64 +345,70 @@ mod tests {
     }
 
     #[test]
-    fn a_lonely_node_keeps_trying_and_a_connected_one_lets_it_be() {
-        let mut book = AddressBook::new(&["localhost:1".into(), "what".into(), "/x".into()], &[]);
-        let (mut tries, nobody) = (0, BTreeSet::new());
+    fn redials_bootstrap_only_while_isolated() {
+        let mut address_book =
+            AddressBook::new(&["localhost:1".into(), "what".into(), "/x".into()], &[]);
+        let (mut attempts, nobody) = (0, BTreeSet::new());
         for ms in (0..600_000).step_by(250) {
-            for due in book.due(at(ms), &nobody) {
-                let Try::Place(index, _) = due else { panic!("{due:?}") };
-                book.looked_up(at(0), index, &Ok(Vec::new()));
-                tries += 1;
+            for due in address_book.due(at(ms), &nobody) {
+                let DialAttempt::Bootstrap(index, _) = due else { panic!("{due:?}") };
+                address_book.on_resolved(at(0), index, &Ok(Vec::new()));
+                attempts += 1;
             }
         }
         // Two places ("what" is a name without a port); a try every 4 seconds at the latest, far fewer than every round.
-        assert!((300..420).contains(&tries), "{tries}");
+        assert!((300..420).contains(&attempts), "{attempts}");
         let peer = PeerId::random();
-        book.found(0, peer);
-        book.found(1, peer);
+        address_book.on_bootstrap_connected(0, peer);
+        address_book.on_bootstrap_connected(1, peer);
         let connected = BTreeSet::from([peer]);
-        assert!((600_000..900_000).step_by(250).all(|ms| book.due(at(ms), &connected).is_empty()));
+        assert!(
+            (600_000..900_000)
+                .step_by(250)
+                .all(|ms| address_book.due(at(ms), &connected).is_empty())
+        );
     }
 
     #[test]
-    fn a_place_is_silent_once_it_was_tried_in_vain_for_the_window() {
-        let places = ["a:1", "b:2", "c:3"].map(str::to_owned);
-        let mut book = AddressBook::new(&places, &[]);
+    fn bootstrap_is_unreachable_after_discovery_window() {
+        let addresses = ["a:1", "b:2", "c:3"].map(str::to_owned);
+        let mut address_book = AddressBook::new(&addresses, &[]);
         let (connected, window_us) = (BTreeSet::new(), 5_000_000);
-        let silent = |book: &AddressBook, ms, connected: &BTreeSet<PeerId>| {
-            let (silent, is_trying) = book.silent(at(ms), connected, window_us);
-            let silent = silent.into_iter().map(|silent| (silent.place, silent.reason));
+        let silent = |address_book: &AddressBook, ms, connected: &BTreeSet<PeerId>| {
+            let (silent, is_trying) =
+                address_book.unreachable_bootstrap(at(ms), connected, window_us);
+            let silent = silent.into_iter().map(|silent| (silent.address, silent.reason));
             (silent.collect::<Vec<_>>(), is_trying)
         };
         // A slow name server takes nothing off the time for which a place is tried.
-        assert_eq!(silent(&book, 9_000, &connected), (vec![], true));
+        assert_eq!(silent(&address_book, 9_000, &connected), (vec![], true));
         for index in 0..3 {
-            book.looked_up(at(9_000), index, &Ok(address()));
+            address_book.on_resolved(at(9_000), index, &Ok(address()));
         }
-        book.is_here(2);
-        book.failed(1, "refused".to_owned());
-        assert_eq!(silent(&book, 13_999, &connected), (vec![], true));
+        address_book.mark_self(2);
+        address_book.on_dial_failed(1, "refused".to_owned());
+        assert_eq!(silent(&address_book, 13_999, &connected), (vec![], true));
         let both = ["a:1", "b:2"].map(str::to_owned);
         let both = both.into_iter().zip(["no answer", "refused"].map(str::to_owned)).collect();
-        assert_eq!(silent(&book, 14_000, &connected), (both, false));
+        assert_eq!(silent(&address_book, 14_000, &connected), (both, false));
         let peer = PeerId::random();
-        book.found(1, peer);
-        let (left, is_trying) = silent(&book, 14_000, &BTreeSet::from([peer]));
+        address_book.on_bootstrap_connected(1, peer);
+        let (left, is_trying) = silent(&address_book, 14_000, &BTreeSet::from([peer]));
         assert_eq!((left.len(), is_trying), (1, false));
         // It has gone, and is tried anew.
-        assert!(silent(&book, 20_000, &connected).1);
+        assert!(silent(&address_book, 20_000, &connected).1);
     }
 
     #[test]
-    fn a_name_is_looked_up_again_although_somebody_behind_it_is_connected() {
-        let mut book = AddressBook::new(&[], &["localhost".into()]);
+    fn dns_name_is_resolved_again_while_connected() {
+        let mut address_book = AddressBook::new(&[], &["localhost".into()]);
         let peer = PeerId::random();
         let connected = BTreeSet::from([peer]);
-        book.found(0, peer);
+        address_book.on_bootstrap_connected(0, peer);
         let mut lookups = 0;
         for ms in (0..300_000).step_by(250) {
-            for _ in book.due(at(ms), &connected) {
-                book.looked_up(at(0), 0, &Ok(Vec::new()));
+            for _ in address_book.due(at(ms), &connected) {
+                address_book.on_resolved(at(0), 0, &Ok(Vec::new()));
                 lookups += 1;
             }
         }
@@ -406,38 +416,38 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_gone_is_tried_less_and_less_and_at_once_when_there_is_news() {
-        let mut book = AddressBook::default();
+    fn dead_peer_backs_off_until_relearned() {
+        let mut address_book = AddressBook::default();
         let (gone, other) = (PeerId::random(), PeerId::random());
-        book.learn(at(0), gone, address(), 0);
+        address_book.learn(at(0), gone, address(), 0);
         let connected = BTreeSet::from([other]);
         let dials = (0..3_600_000).step_by(250);
-        let dials: usize = dials.map(|ms| book.due(at(ms), &connected).len()).sum();
+        let dials: usize = dials.map(|ms| address_book.due(at(ms), &connected).len()).sum();
         assert!((80..130).contains(&dials), "{dials}");
-        book.learn(at(3_700_000), gone, address(), 0);
-        assert_eq!(book.due(at(3_700_000), &connected).len(), 1);
+        address_book.learn(at(3_700_000), gone, address(), 0);
+        assert_eq!(address_book.due(at(3_700_000), &connected).len(), 1);
         // News that come again and again do not make it dial without a pause.
         let mut flood = 0;
         for ms in (3_700_250..3_760_000).step_by(250) {
-            book.learn(at(ms), gone, address(), 0);
-            flood += book.due(at(ms), &connected).len();
+            address_book.learn(at(ms), gone, address(), 0);
+            flood += address_book.due(at(ms), &connected).len();
         }
         assert!(flood < 60, "{flood}");
     }
 
     #[test]
-    fn it_never_holds_more_than_it_may_and_drops_the_least_promising() {
-        let mut book = AddressBook::default();
+    fn full_address_book_evicts_most_failed_peer() {
+        let mut address_book = AddressBook::default();
         let first = PeerId::random();
-        book.learn(at(0), first, address(), 0);
-        book.due(at(0), &BTreeSet::new());
+        address_book.learn(at(0), first, address(), 0);
+        address_book.due(at(0), &BTreeSet::new());
         for _ in 0..200 {
-            book.learn(at(1), PeerId::random(), address(), 0);
+            address_book.learn(at(1), PeerId::random(), address(), 0);
         }
-        assert_eq!(book.learned.len(), LEARNED_MAX);
-        assert!(!book.learned.contains_key(&first));
+        assert_eq!(address_book.learned.len(), LEARNED_MAX);
+        assert!(!address_book.learned.contains_key(&first));
         let mut round = 0;
-        while !book.due(at(1), &BTreeSet::new()).is_empty() {
+        while !address_book.due(at(1), &BTreeSet::new()).is_empty() {
             round += 1;
         }
         assert_eq!(round, LEARNED_MAX / ROUND_MAX);

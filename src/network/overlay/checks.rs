@@ -3,64 +3,65 @@
 use std::collections::BTreeMap;
 
 use nomad_core::{
-    group::{offer::Offer, seal::SealedOffer},
+    group::{offer::GroupAdvert, seal::SignedAdvert},
     model::{node_id::NodeId, time::MonotonicUs},
 };
 
 /// The most offers that are known to be good.
-const GOOD_MAX: usize = 2048;
+const VERIFIED_MAX: usize = 2048;
 /// How many new offers of one source are looked at: at once, which is one answer, and then each second.
 const CREDIT_MAX: u64 = 64;
 const CREDIT_PER_S: u64 = 32;
 /// The most sources that are told apart.
 const SOURCES_MAX: usize = 512;
 /// How often a refused offer is logged, at most.
-const TOLD_PAUSE_US: u64 = 60_000_000;
+const LOG_INTERVAL_US: u64 = 60_000_000;
 
 /// What is known of offers and of those who say them.
 #[derive(Debug, Default)]
-pub struct OfferChecks {
+pub struct AdvertVerifier {
     /// Good offers, by super-peer and start; without their numbers.
-    good: BTreeMap<(NodeId, Option<u64>), SealedOffer>, // invariant: at most GOOD_MAX
+    verified: BTreeMap<(NodeId, Option<u64>), SignedAdvert>, // invariant: at most GOOD_MAX
     /// What each source may still say, and since when.
     credits: BTreeMap<NodeId, (u64, MonotonicUs)>, // invariant: at most SOURCES_MAX
     refused: u64,
-    told: Option<MonotonicUs>,
+    logged_at: Option<MonotonicUs>,
 }
 
-impl OfferChecks {
-    /// Tells whether an offer counts. One that comes from a node that brings too many does not, for now. `said_by` has proved who
+impl AdvertVerifier {
+    /// Tells whether an offer counts. One that comes from a node that brings too many does not, for now. `author` has proved who
     /// it is: the node that it comes from, or the one whose announcement that node passes on.
-    pub fn is_good(
+    pub fn verify(
         &mut self,
         now: MonotonicUs,
         from: NodeId,
-        said_by: NodeId,
-        sealed: &SealedOffer,
+        author: NodeId,
+        signed: &SignedAdvert,
     ) -> bool {
-        let start = sealed.seal.as_ref().map(|seal| seal.start);
-        let key = (sealed.offer.super_peer, start);
+        let boot = signed.signature.as_ref().map(|signature| signature.boot);
+        let key = (signed.advert.super_peer, boot);
         // Without a seal it counts only if the super-peer says it itself.
-        if start.is_some() && self.good.get(&key).is_some_and(|good| good.says_the_same_as(sealed))
+        if boot.is_some()
+            && self.verified.get(&key).is_some_and(|good| good.has_same_content(signed))
         {
             return true;
         }
         if !self.spend(now, from) {
             return false;
         }
-        let checked = sealed.offer.check().map_err(|error| error.to_string());
+        let checked = signed.advert.check().map_err(|error| error.to_string());
         let checked =
-            checked.and_then(|()| sealed.check(said_by).map_err(|error| error.to_string()));
+            checked.and_then(|()| signed.check(author).map_err(|error| error.to_string()));
         match checked {
             Ok(()) => {
-                if self.good.len() >= GOOD_MAX && !self.good.contains_key(&key) {
-                    self.good.pop_first();
+                if self.verified.len() >= VERIFIED_MAX && !self.verified.contains_key(&key) {
+                    self.verified.pop_first();
                 }
-                self.good.insert(key, sealed.clone());
+                self.verified.insert(key, signed.clone());
                 true
             }
             Err(reason) => {
-                self.refuse(now, from, &sealed.offer, &reason);
+                self.refuse(now, from, &signed.advert, &reason);
                 false
             }
         }
@@ -90,11 +91,11 @@ impl OfferChecks {
         left.is_some()
     }
 
-    fn refuse(&mut self, now: MonotonicUs, from: NodeId, offer: &Offer, reason: &str) {
+    fn refuse(&mut self, now: MonotonicUs, from: NodeId, advert: &GroupAdvert, reason: &str) {
         self.refused += 1;
-        if self.told.is_none_or(|told| now.since(told) >= TOLD_PAUSE_US) {
-            self.told = Some(now);
-            let Offer { group, super_peer, .. } = offer;
+        if self.logged_at.is_none_or(|logged_at| now.since(logged_at) >= LOG_INTERVAL_US) {
+            self.logged_at = Some(now);
+            let GroupAdvert { group, super_peer, .. } = advert;
             let group: String = group.chars().take(80).collect();
             tracing::warn!(%from, %super_peer, group, refused = self.refused, "an offer was dropped: {reason}");
         }
@@ -108,10 +109,10 @@ mod tests {
     use super::*;
     use nomad_core::{group::founded_name, model::time::UnixSecs, world::Position};
 
-    fn offer() -> SealedOffer {
+    fn advert() -> SignedAdvert {
         let key = Keypair::generate();
         let super_peer = NodeId::from_key(key.public().to_bytes());
-        let offer = Offer {
+        let advert = GroupAdvert {
             group: founded_name(&super_peer),
             super_peer,
             peer: "a:1".into(),
@@ -126,37 +127,39 @@ mod tests {
             world: nomad_core::world::World { width: 10.0, height: 10.0 },
             extent: None,
         };
-        SealedOffer::new(offer, 7, None, |text| Some(key.sign(text)))
+        SignedAdvert::new(advert, 7, None, |text| Some(key.sign(text)))
     }
 
     #[test]
-    fn each_offer_is_checked_once_and_only_so_many_of_one_source() {
-        let mut checks = OfferChecks::default();
+    fn verification_is_cached_and_rate_limited_per_source() {
+        let mut verifier = AdvertVerifier::default();
         let (loud, calm) = (NodeId::from_key([1; 32]), NodeId::from_key([2; 32]));
         let at = |s: u64| MonotonicUs(s * 1_000_000);
-        let known = offer();
+        let known = advert();
         for seq in 0..10 * CREDIT_MAX {
-            let again = Offer { seq, ..known.offer.clone() };
-            assert!(checks.is_good(
+            let again = GroupAdvert { seq, ..known.advert.clone() };
+            assert!(verifier.verify(
                 at(1),
                 loud,
                 loud,
-                &SealedOffer { offer: again, ..known.clone() }
+                &SignedAdvert { advert: again, ..known.clone() }
             ));
         }
         let good =
-            (0..2 * CREDIT_MAX).filter(|_| checks.is_good(at(1), loud, loud, &offer())).count();
+            (0..2 * CREDIT_MAX).filter(|_| verifier.verify(at(1), loud, loud, &advert())).count();
         assert_eq!(good as u64, CREDIT_MAX - 1);
         assert!(
-            checks.is_good(at(1), loud, loud, &known)
-                && checks.is_good(at(1), calm, calm, &offer())
+            verifier.verify(at(1), loud, loud, &known)
+                && verifier.verify(at(1), calm, calm, &advert())
         );
-        assert!(checks.is_good(at(2), loud, loud, &offer()), "it may say more a second later");
-        assert_eq!(checks.refused(), 0);
-        let forged =
-            SealedOffer { offer: Offer { epoch: 2, ..known.offer.clone() }, ..known.clone() };
-        assert!(!checks.is_good(at(2), calm, calm, &forged));
-        assert!(checks.is_good(at(2), calm, calm, &known));
-        assert_eq!(checks.refused(), 1);
+        assert!(verifier.verify(at(2), loud, loud, &advert()), "it may say more a second later");
+        assert_eq!(verifier.refused(), 0);
+        let forged = SignedAdvert {
+            advert: GroupAdvert { epoch: 2, ..known.advert.clone() },
+            ..known.clone()
+        };
+        assert!(!verifier.verify(at(2), calm, calm, &forged));
+        assert!(verifier.verify(at(2), calm, calm, &known));
+        assert_eq!(verifier.refused(), 1);
     }
 }

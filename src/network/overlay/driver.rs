@@ -28,32 +28,32 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     MulticastPlan, OverlayOptions,
-    addresses::{ip_of, of_hostname, of_socket, split_peer},
-    behaviour::{self, Behaviour, Names},
-    book::{AddressBook, ENOUGH, Try},
-    exchange::QUESTIONS_PER_S,
-    holding::HolderTalks,
-    mdns::{Heard, OneInterface},
-    remembered::{REMEMBERED_MAX, Remembered},
-    shared::{Finder, OverlayShared},
-    strangers::Strangers,
+    addresses::{from_hostname, from_socket, leading_ip, split_peer},
+    behaviour::{self, Behaviour, ProtocolNames},
+    book::{AddressBook, CONNECTED_TARGET, DialAttempt},
+    exchange::REQUESTS_PER_S,
+    holding::HolderRpcState,
+    mdns::{DiscoveredPeer, InterfaceMdns},
+    remembered::{CACHED_PEERS_MAX, PeerCache},
+    shared::{SearchHandle, SharedOverlayState},
+    strangers::Blocklist,
 };
-use nomad_core::model::{node_id::NodeId, sparing::Sparing, time::MonotonicUs};
-use nomad_ports::overlay::{OverlaySources, OverlayState, SilentPlace};
+use nomad_core::model::{node_id::NodeId, sparing::LogLimiter, time::MonotonicUs};
+use nomad_ports::overlay::{OverlaySources, OverlayState, UnreachableBootstrap};
 
 /// How often the driver looks at what is due.
 const TICK: Duration = Duration::from_millis(250);
 /// How long a connection may take to say who it is.
-const IDENTIFY_LIMIT_US: u64 = 10_000_000;
+const IDENTIFY_TIMEOUT_US: u64 = 10_000_000;
 /// Above the first number of connected nodes, those that gossip does not need are let go, down to the second.
 const CONNECTED_MAX: usize = 48;
-pub(super) const CONNECTED_KEPT: usize = 32;
+pub(super) const CONNECTED_LOW_WATER: usize = 32;
 /// How long the first listening address may take.
-const LISTEN_LIMIT: Duration = Duration::from_secs(5);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shortest time between two writes of the remembered nodes.
-const SAVE_PAUSE_US: u64 = 10_000_000;
+const SAVE_INTERVAL_US: u64 = 10_000_000;
 /// How much later the greater of two nodes dials, when both hear of each other at once.
-const YIELD_US: u64 = 400_000;
+const DIAL_DELAY_US: u64 = 400_000;
 /// The most addresses that are known to be this node's own.
 const OWN_ADDRESSES_MAX: usize = 64;
 
@@ -67,38 +67,38 @@ pub(super) struct OverlayPeer {
     /// When the connection to a refused node is closed.
     pub close_at: Option<MonotonicUs>,
     pub window_start: MonotonicUs,
-    pub questions_in_window: u32,
+    pub requests_in_window: u32,
     /// When it has last answered this node as a holder.
-    pub answered: MonotonicUs,
+    pub responded_at: MonotonicUs,
 }
 
 /// The run.
-pub struct SwarmDriver {
+pub struct SwarmLoop {
     pub(super) swarm: Swarm<Behaviour>,
-    pub(super) names: Names,
+    pub(super) names: ProtocolNames,
     pub(super) network: String,
-    pub(super) shared: Arc<OverlayShared>,
-    pub(super) book: AddressBook,
+    pub(super) shared: Arc<SharedOverlayState>,
+    pub(super) address_book: AddressBook,
     pub(super) peers: BTreeMap<PeerId, OverlayPeer>,
-    pub(super) strangers: Strangers,
+    pub(super) blocklist: Blocklist,
     /// What strangers can have written into the log.
-    pub(super) log: Sparing,
+    pub(super) log_limiter: LogLimiter,
     /// Dials to configured places, by the place.
     pub(super) dials: HashMap<ConnectionId, usize>,
-    pub(super) asks: HashMap<OutboundRequestId, Arc<Finder>>,
-    pub(super) questions_left: f64,
-    pub(super) holding: HolderTalks,
+    pub(super) asks: HashMap<OutboundRequestId, Arc<SearchHandle>>,
+    pub(super) requests_left: f64,
+    pub(super) holder_state: HolderRpcState,
     pub(super) published: MonotonicUs,
     pub(super) announce_at: MonotonicUs,
     /// Whether the last announcement reached no node.
-    pub(super) is_unheard: bool,
+    pub(super) is_announce_undelivered: bool,
     /// Addresses behind which this node found itself.
     own_addresses: BTreeSet<Multiaddr>,
     lookups: JoinSet<(usize, io::Result<Vec<Multiaddr>>)>,
     listens: watch::Sender<Vec<Multiaddr>>,
-    heard: mpsc::Receiver<Heard>,
-    multicast: Option<OneInterface>,
-    remembered: Option<Remembered>,
+    discovered: mpsc::Receiver<DiscoveredPeer>,
+    multicast: Option<InterfaceMdns>,
+    peer_cache: Option<PeerCache>,
     is_unsaved: bool,
     saved: MonotonicUs,
     ticked: MonotonicUs,
@@ -106,15 +106,15 @@ pub struct SwarmDriver {
     window_us: u64,
 }
 
-impl SwarmDriver {
+impl SwarmLoop {
     /// Makes a swarm and waits until it listens.
     pub async fn start(
         options: &OverlayOptions,
         port: u16,
-        shared: Arc<OverlayShared>,
+        shared: Arc<SharedOverlayState>,
     ) -> Result<Self, String> {
-        let names = Names::of(&options.network);
-        let plan = MulticastPlan::of(options);
+        let names = ProtocolNames::new(&options.network);
+        let plan = MulticastPlan::from_options(options);
         let everywhere = plan.everywhere.map(|enable_ipv6| libp2p_mdns::Config {
             ttl: Duration::from_secs(120),
             query_interval: Duration::from_secs(60),
@@ -123,56 +123,56 @@ impl SwarmDriver {
         let swarm = behaviour::swarm(options, &names, everywhere);
         let mut swarm = swarm.map_err(|error| error.to_string())?;
         if let Some(hostname) = &options.hostname {
-            match of_hostname(hostname, port) {
+            match from_hostname(hostname, port) {
                 Some(address) => swarm.add_external_address(address),
                 None => tracing::warn!(hostname, "the overlay's host name is no host"),
             }
         }
-        let (to_heard, heard) = mpsc::channel(64);
+        let (discovered_tx, discovered) = mpsc::channel(64);
         let (listens, of_listens) = watch::channel(Vec::new());
         let multicast = plan.on.map(|ip| {
             let me = *swarm.local_peer_id();
-            OneInterface { ip, me, listens: of_listens, heard: to_heard }
+            InterfaceMdns { ip, me, listens: of_listens, discovered: discovered_tx }
         });
         let now = shared.clock.monotonic();
-        let mut driver = Self {
+        let mut swarm_loop = Self {
             swarm,
             names,
             network: options.network.clone(),
             shared,
-            book: AddressBook::new(&options.peers, &options.dns),
+            address_book: AddressBook::new(&options.peers, &options.dns),
             peers: BTreeMap::new(),
-            strangers: Strangers::default(),
-            log: Sparing::default(),
+            blocklist: Blocklist::default(),
+            log_limiter: LogLimiter::default(),
             dials: HashMap::new(),
             asks: HashMap::new(),
-            questions_left: QUESTIONS_PER_S,
-            holding: HolderTalks::default(),
+            requests_left: REQUESTS_PER_S,
+            holder_state: HolderRpcState::default(),
             published: MonotonicUs(0),
             announce_at: now,
-            is_unheard: false,
+            is_announce_undelivered: false,
             own_addresses: BTreeSet::new(),
             lookups: JoinSet::new(),
             listens,
-            heard,
+            discovered,
             multicast,
-            remembered: super::remembered(options),
+            peer_cache: super::peer_cache(options),
             is_unsaved: false,
             saved: MonotonicUs(0),
             ticked: now,
             window_us: options.discovery_window.as_micros() as u64,
         };
-        driver.tell_silent(now);
-        driver.listen(SocketAddr::new(options.listen, port)).await?;
-        let met = driver.remembered.as_ref().map(Remembered::read).unwrap_or_default();
+        swarm_loop.report_unreachable_bootstrap(now);
+        swarm_loop.listen(SocketAddr::new(options.listen, port)).await?;
+        let met = swarm_loop.peer_cache.as_ref().map(PeerCache::read).unwrap_or_default();
         for (peer, addresses) in met {
-            driver.book.learn(now, peer, addresses, 0);
+            swarm_loop.address_book.learn(now, peer, addresses, 0);
         }
-        Ok(driver)
+        Ok(swarm_loop)
     }
 
     async fn listen(&mut self, at: SocketAddr) -> Result<(), String> {
-        self.swarm.listen_on(of_socket(at)).map_err(|error| error.to_string())?;
+        self.swarm.listen_on(from_socket(at)).map_err(|error| error.to_string())?;
         let listening = async {
             loop {
                 match self.swarm.select_next_some().await {
@@ -183,7 +183,7 @@ impl SwarmDriver {
                 }
             }
         };
-        tokio::time::timeout(LISTEN_LIMIT, listening)
+        tokio::time::timeout(LISTEN_TIMEOUT, listening)
             .await
             .map_err(|_| format!("{at} has no address to listen on"))??;
         // With 0.0.0.0 there is one for each interface; the others come right behind.
@@ -195,7 +195,7 @@ impl SwarmDriver {
     /// Tells whether there is any node to dial, or a way to hear of one.
     pub fn sources(&self) -> OverlaySources {
         let is_multicast = self.multicast.is_some() || self.swarm.behaviour().mdns.is_enabled();
-        match (self.book.is_empty(), is_multicast) {
+        match (self.address_book.is_empty(), is_multicast) {
             (false, _) => OverlaySources::Addresses,
             (true, true) => OverlaySources::Multicast,
             (true, false) => OverlaySources::Nothing,
@@ -207,7 +207,7 @@ impl SwarmDriver {
         let _multicast = self
             .multicast
             .take()
-            .map(|multicast| AbortOnDropHandle::new(tokio::spawn(keep_multicast(multicast))));
+            .map(|multicast| AbortOnDropHandle::new(tokio::spawn(run_multicast(multicast))));
         let shared = Arc::clone(&self.shared);
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -220,20 +220,20 @@ impl SwarmDriver {
                 }
                 () = shared.wake.notified() => {
                     self.announce();
-                    self.ask();
+                    self.send_discovery_requests();
                 }
                 () = shared.holders.called.notified() => self.take_calls(),
-                Some(served) = self.holding.served.join_next() => {
+                Some(served) = self.holder_state.served.join_next() => {
                     if let Ok(served) = served {
                         self.on_served(served);
                     }
                 }
-                Some(looked_up) = self.lookups.join_next() => {
-                    if let Ok((index, outcome)) = looked_up {
-                        self.on_looked_up(index, outcome);
+                Some(resolved) = self.lookups.join_next() => {
+                    if let Ok((index, outcome)) = resolved {
+                        self.on_resolved(index, outcome);
                     }
                 }
-                Some((peer, addresses)) = self.heard.recv() => self.on_heard(peer, addresses),
+                Some((peer, addresses)) = self.discovered.recv() => self.on_discovered(peer, addresses),
                 _ = tick.tick() => self.on_tick(),
             }
         }
@@ -244,13 +244,13 @@ impl SwarmDriver {
     }
 
     /// Takes news of where a node is, from the local network. Of two that hear of each other at once, one waits.
-    pub(super) fn on_heard(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
-        if self.strangers.is_out(&peer) || self.peers.contains_key(&peer) {
+    pub(super) fn on_discovered(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
+        if self.blocklist.is_blocked(&peer) || self.peers.contains_key(&peer) {
             return;
         }
-        let delay = if *self.swarm.local_peer_id() > peer { YIELD_US } else { 0 };
+        let delay = if *self.swarm.local_peer_id() > peer { DIAL_DELAY_US } else { 0 };
         let now = self.now();
-        self.book.learn(now, peer, addresses, delay);
+        self.address_book.learn(now, peer, addresses, delay);
         self.dial(now);
     }
 
@@ -258,30 +258,33 @@ impl SwarmDriver {
         let now = self.now();
         self.refill(now.since(self.ticked));
         self.ticked = now;
-        for peer in self.strangers.let_back(now) {
+        for peer in self.blocklist.unblock_expired(now) {
             self.swarm.behaviour_mut().blocked.unblock_peer(peer);
         }
         self.close_unwanted(now);
         self.dial(now);
         self.announce();
-        self.ask();
+        self.send_discovery_requests();
         self.shared.expire();
         self.save(now);
-        self.tell_silent(now);
-        self.look_for_absent(now);
-        self.update_roster(now);
+        self.report_unreachable_bootstrap(now);
+        self.check_absent(now);
+        self.update_known_peers(now);
     }
 
     /// Says once of a configured place that nobody answers there, and shows it as long as that is so.
-    fn tell_silent(&mut self, now: MonotonicUs) {
-        let (mut silent, is_trying) = self.book.silent(now, &self.connected(), self.window_us);
-        let known = self.shared.state.borrow().silent.clone();
+    fn report_unreachable_bootstrap(&mut self, now: MonotonicUs) {
+        let (mut silent, is_trying) =
+            self.address_book.unreachable_bootstrap(now, &self.connected(), self.window_us);
+        let known = self.shared.state.borrow().unreachable_bootstrap.clone();
         if is_trying {
             // The others may join them in a moment: one warning names them all.
-            silent.retain(|silent| known.iter().any(|known| known.place == silent.place));
+            silent.retain(|silent| known.iter().any(|known| known.address == silent.address));
         }
-        let is_new = |silent: &&SilentPlace| known.iter().all(|known| known.place != silent.place);
-        let text = |silent: &SilentPlace| format!("{}: {}", silent.place, silent.reason);
+        let is_new = |silent: &&UnreachableBootstrap| {
+            known.iter().all(|known| known.address != silent.address)
+        };
+        let text = |silent: &UnreachableBootstrap| format!("{}: {}", silent.address, silent.reason);
         let new: Vec<_> = silent.iter().filter(is_new).map(text).collect();
         if !new.is_empty() {
             tracing::warn!(
@@ -290,7 +293,7 @@ impl SwarmDriver {
             );
         }
         if silent != known {
-            self.publish_state(|state| state.silent = silent);
+            self.publish_state(|state| state.unreachable_bootstrap = silent);
         }
         self.shared.is_trying.store(is_trying, Relaxed);
     }
@@ -299,12 +302,13 @@ impl SwarmDriver {
         let refused = |peer: &OverlayPeer| peer.close_at.is_some_and(|at| at <= now);
         let refused = self.peers.iter().filter(|(_, peer)| refused(peer));
         let (out, mut close): (Vec<_>, Vec<_>) =
-            refused.map(|(id, _)| *id).partition(|id| self.strangers.is_out(id));
+            refused.map(|(id, _)| *id).partition(|id| self.blocklist.is_blocked(id));
         for peer in out {
             self.swarm.behaviour_mut().blocked.block_peer(peer);
         }
-        let silent =
-            |peer: &OverlayPeer| peer.node.is_none() && now.since(peer.since) >= IDENTIFY_LIMIT_US;
+        let silent = |peer: &OverlayPeer| {
+            peer.node.is_none() && now.since(peer.since) >= IDENTIFY_TIMEOUT_US
+        };
         let silent = self.peers.iter().filter(|(_, peer)| silent(peer));
         close.extend(silent.map(|(id, _)| *id));
         let connected = self.connected();
@@ -313,7 +317,7 @@ impl SwarmDriver {
                 self.swarm.behaviour().gossip.all_mesh_peers().copied().collect();
             let mut spare: Vec<_> = connected.difference(&needed).copied().collect();
             spare.sort_by_key(|id| self.peers.get(id).map(|peer| peer.since));
-            spare.truncate(connected.len() - CONNECTED_KEPT);
+            spare.truncate(connected.len() - CONNECTED_LOW_WATER);
             close.extend(spare);
         }
         for peer in close {
@@ -330,12 +334,12 @@ impl SwarmDriver {
 
     fn dial(&mut self, now: MonotonicUs) {
         let connected = self.connected();
-        for due in self.book.due(now, &connected) {
+        for due in self.address_book.due(now, &connected) {
             match due {
-                Try::Place(index, place) => {
-                    self.lookups.spawn(async move { (index, place.resolve().await) });
+                DialAttempt::Bootstrap(index, bootstrap) => {
+                    self.lookups.spawn(async move { (index, bootstrap.resolve().await) });
                 }
-                Try::Node(peer, addresses) => {
+                DialAttempt::Node(peer, addresses) => {
                     let opts = DialOpts::peer_id(peer)
                         .condition(PeerCondition::DisconnectedAndNotDialing)
                         .addresses(addresses)
@@ -348,18 +352,18 @@ impl SwarmDriver {
         }
     }
 
-    fn on_looked_up(&mut self, index: usize, outcome: io::Result<Vec<Multiaddr>>) {
-        self.book.looked_up(self.now(), index, &outcome);
+    fn on_resolved(&mut self, index: usize, outcome: io::Result<Vec<Multiaddr>>) {
+        self.address_book.on_resolved(self.now(), index, &outcome);
         for address in outcome.unwrap_or_default() {
             let (bare, peer) = split_peer(&address);
             if peer == Some(*self.swarm.local_peer_id()) || self.is_own(&bare) {
-                self.book.is_here(index);
+                self.address_book.mark_self(index);
                 continue;
             }
             let at = |of: &OverlayPeer| of.node.is_some() && of.addresses.contains(&bare);
             let there = self.peers.iter().find(|(id, of)| peer == Some(**id) || at(of));
             if let Some((there, _)) = there {
-                self.book.found(index, *there);
+                self.address_book.on_bootstrap_connected(index, *there);
                 continue;
             }
             let opts: DialOpts = match peer {
@@ -389,11 +393,11 @@ impl SwarmDriver {
         peer: Option<PeerId>,
         error: &DialError,
     ) {
-        let place = self.dials.remove(&connection);
-        if let Some(index) = place {
+        let bootstrap = self.dials.remove(&connection);
+        if let Some(index) = bootstrap {
             match error {
-                DialError::LocalPeerId { .. } => self.book.is_here(index),
-                error => self.book.failed(index, cause_of(error)),
+                DialError::LocalPeerId { .. } => self.address_book.mark_self(index),
+                error => self.address_book.on_dial_failed(index, root_cause(error)),
             }
         }
         match error {
@@ -402,15 +406,15 @@ impl SwarmDriver {
                     self.own_addresses.insert(split_peer(address).0);
                 }
                 if let Some(peer) = peer {
-                    self.book.misled(&peer, &split_peer(address).0);
+                    self.address_book.remove_address(&peer, &split_peer(address).0);
                 }
             }
             DialError::WrongPeerId { obtained, address } => {
                 let (address, now) = (split_peer(address).0, self.now());
                 if let Some(peer) = peer {
-                    self.book.misled(&peer, &address);
+                    self.address_book.remove_address(&peer, &address);
                 }
-                self.book.learn(now, *obtained, vec![address], 0);
+                self.address_book.learn(now, *obtained, vec![address], 0);
             }
             error => tracing::debug!(?peer, %error, "a dial failed"),
         }
@@ -420,7 +424,7 @@ impl SwarmDriver {
     pub(super) fn on_listens(&mut self) {
         let mut bound: Vec<_> = self.swarm.listeners().cloned().collect();
         bound.sort_by_key(|address| {
-            let is_here = ip_of(address).is_some_and(|ip| ip.is_loopback());
+            let is_here = leading_ip(address).is_some_and(|ip| ip.is_loopback());
             (is_here, address.to_string())
         });
         self.listens.send_replace(bound.clone());
@@ -439,26 +443,26 @@ impl SwarmDriver {
         });
     }
 
-    pub(super) fn on_met(&mut self) {
+    pub(super) fn on_peer_added(&mut self) {
         self.is_unsaved = true;
         self.publish_state(|_| {});
-        self.ask();
+        self.send_discovery_requests();
     }
 
     /// Writes the nodes that were met, in the background.
     fn save(&mut self, now: MonotonicUs) {
-        let Some(file) = self.remembered.clone() else { return };
-        let is_early = self.saved != MonotonicUs(0) && now.since(self.saved) < SAVE_PAUSE_US;
+        let Some(file) = self.peer_cache.clone() else { return };
+        let is_early = self.saved != MonotonicUs(0) && now.since(self.saved) < SAVE_INTERVAL_US;
         if !self.is_unsaved || is_early {
             return;
         }
         (self.is_unsaved, self.saved) = (false, now);
         let here = self.peers.iter().filter(|(_, peer)| peer.node.is_some());
         let mut met: Vec<_> = here.map(|(id, peer)| (*id, peer.addresses.clone())).collect();
-        let others = self.book.worth_remembering().into_iter();
+        let others = self.address_book.peers_to_cache().into_iter();
         met.extend(others.filter(|(id, _)| self.peers.get(id).is_none_or(|p| p.node.is_none())));
         met.retain(|(_, addresses)| !addresses.is_empty());
-        met.truncate(REMEMBERED_MAX.max(ENOUGH));
+        met.truncate(CACHED_PEERS_MAX.max(CONNECTED_TARGET));
         let shared = Arc::clone(&self.shared);
         tokio::task::spawn_blocking(move || match file.write(&met) {
             Ok(()) => shared.saved.send_modify(|count| *count += 1),
@@ -470,7 +474,7 @@ impl SwarmDriver {
 }
 
 /// Returns what the system said of a dial, without the layers around it.
-fn cause_of(error: &DialError) -> String {
+fn root_cause(error: &DialError) -> String {
     let DialError::Transport(tried) = error else { return error.to_string() };
     let Some((_, TransportError::Other(error))) = tried.last() else { return error.to_string() };
     let mut cause: &(dyn Error + 'static) = error;
@@ -481,7 +485,7 @@ fn cause_of(error: &DialError) -> String {
 }
 
 /// Runs mDNS on one interface, again after a pause when the system refuses.
-async fn keep_multicast(mut multicast: OneInterface) {
+async fn run_multicast(mut multicast: InterfaceMdns) {
     let mut is_logged = false;
     loop {
         let Err(error) = multicast.run().await else { return };

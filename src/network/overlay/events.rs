@@ -6,17 +6,17 @@ use libp2p::{
 };
 
 use super::{
-    addresses::{PER_NODE_MAX, ip_of, split_peer, usable},
+    addresses::{PER_NODE_MAX, leading_ip, split_peer, usable},
     behaviour::BehaviourEvent,
-    driver::{OverlayPeer, SwarmDriver},
+    driver::{OverlayPeer, SwarmLoop},
     strangers,
 };
 use nomad_core::model::node_id::NodeId;
 
 /// How long a refused connection is kept, so that the other side reads who this node is and can say so too.
-const FAREWELL_US: u64 = 1_000_000;
+const CLOSE_DELAY_US: u64 = 1_000_000;
 
-impl SwarmDriver {
+impl SwarmLoop {
     /// Takes an event. The reason is that of the run's end.
     pub(super) fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>) -> Option<String> {
         match event {
@@ -55,13 +55,13 @@ impl SwarmDriver {
             BehaviourEvent::Mdns(mdns::Event::Discovered(found)) => {
                 for (peer, address) in found {
                     let address = split_peer(&address).0;
-                    let addresses = usable(ip_of(&address), &[address]);
-                    self.on_heard(peer, addresses);
+                    let addresses = usable(leading_ip(&address), &[address]);
+                    self.on_discovered(peer, addresses);
                 }
             }
             BehaviourEvent::Gossip(event) => self.on_gossip(event),
-            BehaviourEvent::Ask(event) => self.on_ask(event),
-            BehaviourEvent::Hold(event) => self.on_hold(event),
+            BehaviourEvent::Ask(event) => self.on_discovery_event(event),
+            BehaviourEvent::Hold(event) => self.on_holder_event(event),
             BehaviourEvent::Kad(event) => self.on_kad(event),
             // The rest says nothing that matters here.
             _ => {}
@@ -73,16 +73,16 @@ impl SwarmDriver {
         self.peers.entry(id).or_insert_with(|| OverlayPeer {
             since: now,
             node: None,
-            remote: ip_of(remote),
+            remote: leading_ip(remote),
             addresses: Vec::new(),
             close_at: None,
             window_start: now,
-            questions_in_window: 0,
-            answered: now,
+            requests_in_window: 0,
+            responded_at: now,
         });
-        self.is_back(&id);
+        self.clear_absent(&id);
         if let Some(index) = self.dials.remove(&connection) {
-            self.book.found(index, id);
+            self.address_book.on_bootstrap_connected(index, id);
         }
     }
 
@@ -91,15 +91,15 @@ impl SwarmDriver {
         if let Some(node) = peer.node {
             tracing::debug!(%node, "a node is not connected any more");
             let now = self.now();
-            self.book.lost(now, &id);
-            self.is_absent(id);
+            self.address_book.on_disconnected(now, &id);
+            self.mark_absent(id);
             self.publish_state(|_| {});
         }
     }
 
     fn on_identified(&mut self, id: PeerId, info: &identify::Info) {
         let fits = strangers::check(&self.network, &info.protocol_version);
-        let node = match (fits, node_of(&id)) {
+        let node = match (fits, to_node_id(&id)) {
             (Ok(()), Some(node)) => node,
             (Err(reason), _) => return self.refuse(id, &reason),
             (Ok(()), None) => return self.refuse(id, "its key is not an ed25519 key"),
@@ -112,38 +112,38 @@ impl SwarmDriver {
         for address in addresses.iter().take(PER_NODE_MAX) {
             self.swarm.behaviour_mut().kad.add_address(&id, address.clone());
         }
-        self.book.learn(now, id, addresses, 0);
-        self.book.met(&id);
+        self.address_book.learn(now, id, addresses, 0);
+        self.address_book.on_connected(&id);
         if is_new {
-            self.holding.met.get_or_insert(now);
+            self.holder_state.met.get_or_insert(now);
             tracing::debug!(%node, "a node is connected");
-            self.on_met();
+            self.on_peer_added();
         }
     }
 
     /// Sends a node away: nothing of it is kept, and it stays out for a while.
     fn refuse(&mut self, id: PeerId, reason: &str) {
         let now = self.now();
-        if self.strangers.refuse(now, id) {
+        if self.blocklist.block(now, id) {
             self.shared.count_refused();
             let from = self.peers.get(&id).and_then(|peer| peer.remote);
             let from = from.map(|ip| ip.to_string()).unwrap_or_default();
             // Whoever wants can make a new key for each try.
-            if let Some(count) = self.log.count(now, reason) {
+            if let Some(count) = self.log_limiter.admit(now, reason) {
                 tracing::warn!(node = %id, from, %reason, count, "a node was refused");
             }
         }
-        self.book.forget(&id);
+        self.address_book.forget(&id);
         self.forget_route(&id);
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.node = None;
-            peer.close_at.get_or_insert(now.plus_us(FAREWELL_US));
+            peer.close_at.get_or_insert(now.plus_us(CLOSE_DELAY_US));
         }
         self.publish_state(|_| {});
     }
 }
 
 /// The node with this peer id; only ed25519 keys make nodes.
-pub(super) fn node_of(id: &PeerId) -> Option<NodeId> {
+pub(super) fn to_node_id(id: &PeerId) -> Option<NodeId> {
     id.to_string().parse().ok()
 }

@@ -11,20 +11,22 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     behaviour::{OverlayRequest, PROTOCOL_VERSION},
-    packets::Packets,
-    remembered::Remembered,
-    shared::SealedAnnouncement,
+    packets::PacketCodec,
+    remembered::PeerCache,
+    shared::SignedAnnouncement,
 };
 use nomad_core::{
     group::{
-        deed::certificate,
-        offer::{Announcement, Offer, OverlayAnswer},
-        seal::{OfferSeal, SealedOffer},
+        deed::certificate_payload,
+        offer::{Announcement, GroupAdvert, OverlayResponse},
+        seal::{AdvertSignature, SignedAdvert},
     },
     home::{
-        losses::LossWord,
-        message::{EntryRefusal, HolderAnswer, HolderRequest, ObjectEntry, Record, Statement},
-        neighbour::MemberWord,
+        losses::LossDeclaration,
+        message::{
+            ClaimRefusal, HolderRequest, HolderResponse, ObjectClaim, PublishedObject, Statement,
+        },
+        neighbour::MembershipProof,
     },
     model::node_id::NodeId,
 };
@@ -46,7 +48,7 @@ fn check_cbor<T: Serialize + DeserializeOwned + Send>(name: &str) {
 fn check_packet<T: Serialize + DeserializeOwned>(name: &str) {
     check_type(name, PROTOCOL_VERSION, |message: T| {
         let (packet, mut bytes) = (postcard::to_allocvec(&message).unwrap(), Vec::<u8>::new());
-        block_on(Packets.write_request(&PROTOCOL, &mut bytes, packet)).unwrap();
+        block_on(PacketCodec.write_request(&PROTOCOL, &mut bytes, packet)).unwrap();
         bytes
     });
 }
@@ -60,40 +62,43 @@ fn check_signed(name: &str, texts: Vec<Vec<u8>>) {
 }
 
 fn check_statement<T: Statement + DeserializeOwned>(name: &str) {
-    check_signed(name, samples::<T>().iter().map(T::text).collect());
+    check_signed(name, samples::<T>().iter().map(T::signed_bytes).collect());
 }
 
 #[test]
 fn discovery_messages_match() {
     check_cbor::<OverlayRequest>("overlay-request-cbor");
-    check_cbor::<OverlayAnswer>("overlay-response-cbor");
+    check_cbor::<OverlayResponse>("overlay-response-cbor");
 }
 
 #[test]
 fn holder_messages_match() {
     check_packet::<HolderRequest>("holder-request");
-    check_packet::<HolderAnswer>("holder-response");
+    check_packet::<HolderResponse>("holder-response");
 }
 
 #[test]
 fn gossip_messages_match() {
-    let encode = |(announcement, seal): (Announcement, Option<OfferSeal>)| {
-        SealedAnnouncement { announcement, seal }.to_bytes().unwrap()
+    let encode = |(announcement, seal): (Announcement, Option<AdvertSignature>)| {
+        SignedAnnouncement { announcement, signature: seal }.to_bytes().unwrap()
     };
     check_type("overlay-gossip", PROTOCOL_VERSION, encode);
 }
 
 #[test]
 fn signed_texts_match() {
-    check_statement::<ObjectEntry>("signed-claim");
-    check_statement::<EntryRefusal>("signed-refusal");
-    check_statement::<Record>("signed-record");
-    check_statement::<LossWord>("signed-lost-group");
-    check_statement::<MemberWord>("signed-introduction");
-    check_signed("signed-certificate", vec![certificate("group", &[7; 32])]);
+    check_statement::<ObjectClaim>("signed-claim");
+    check_statement::<ClaimRefusal>("signed-refusal");
+    check_statement::<PublishedObject>("signed-record");
+    check_statement::<LossDeclaration>("signed-lost-group");
+    check_statement::<MembershipProof>("signed-introduction");
+    check_signed("signed-certificate", vec![certificate_payload("group", &[7; 32])]);
     // The signer returns the text in lieu of a signature.
-    let adverts = samples::<Offer>().into_iter().map(|advert| {
-        SealedOffer::new(advert, 7, None, |text| Some(text.to_vec())).seal.unwrap().by_super_peer
+    let adverts = samples::<GroupAdvert>().into_iter().map(|advert| {
+        SignedAdvert::new(advert, 7, None, |text| Some(text.to_vec()))
+            .signature
+            .unwrap()
+            .by_super_peer
     });
     check_signed("signed-advert", adverts.collect());
 }
@@ -102,7 +107,7 @@ fn signed_texts_match() {
 #[test]
 fn peers_file_matches_and_decodes() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, path) = (Remembered::in_dir(dir.path(), "golden"), dir.path().join("peers.json"));
+    let (file, path) = (PeerCache::in_dir(dir.path(), "golden"), dir.path().join("peers.json"));
     let peer = PeerId::from_bytes(&NodeId::from_key([7; 32]).peer_id_bytes()).unwrap();
     let address: Multiaddr = "/ip4/192.0.2.1/tcp/4001".parse().unwrap();
     let peers = vec![(peer, vec![address])];

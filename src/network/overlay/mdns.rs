@@ -35,22 +35,22 @@ const TTL_S: u32 = 120;
 /// The most bytes of a packet that is looked at.
 const PACKET_MAX: usize = 4096;
 /// Pauses between the first questions; then one a minute.
-const FIRST_PAUSES: [Duration; 4] = [
+const FIRST_QUERY_DELAYS: [Duration; 4] = [
     Duration::from_millis(200),
     Duration::from_millis(800),
     Duration::from_secs(2),
     Duration::from_secs(6),
 ];
-const PAUSE: Duration = Duration::from_secs(60);
+const QUERY_INTERVAL: Duration = Duration::from_secs(60);
 /// The shortest time between two answers (RFC 6762, section 6).
-const ANSWER_PAUSE: Duration = Duration::from_secs(1);
+const RESPONSE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node that was heard of, and where it says it is.
-pub type Heard = (PeerId, Vec<Multiaddr>);
+pub type DiscoveredPeer = (PeerId, Vec<Multiaddr>);
 
 /// mDNS on one interface.
 #[derive(Debug)]
-pub struct OneInterface {
+pub struct InterfaceMdns {
     /// The interface's address.
     pub ip: Ipv4Addr,
     /// This node.
@@ -58,7 +58,7 @@ pub struct OneInterface {
     /// Where it listens.
     pub listens: watch::Receiver<Vec<Multiaddr>>,
     /// Takes who was heard of. When it is full, they are heard of again later.
-    pub heard: mpsc::Sender<Heard>,
+    pub discovered: mpsc::Sender<DiscoveredPeer>,
 }
 
 struct Sockets {
@@ -66,19 +66,19 @@ struct Sockets {
     send: UdpSocket,
 }
 
-impl OneInterface {
+impl InterfaceMdns {
     /// Asks and answers until an error.
     ///
     /// # Errors
     /// When the operating system refuses a socket, or multicast on this interface.
     pub async fn run(&mut self) -> io::Result<()> {
         let Sockets { receive, send } = sockets(self.ip)?;
-        let mut first = FIRST_PAUSES.into_iter();
-        let (mut ask_at, mut answer_at) = (now(), None);
-        let mut answered = None::<Instant>;
+        let mut first = FIRST_QUERY_DELAYS.into_iter();
+        let (mut ask_at, mut response_at) = (now(), None);
+        let mut responded_at = None::<Instant>;
         let mut buffer = [0; PACKET_MAX];
         loop {
-            let timer = answer_at.map_or(ask_at, |answer_at: Instant| answer_at.min(ask_at));
+            let timer = response_at.map_or(ask_at, |response_at: Instant| response_at.min(ask_at));
             tokio::select! {
                 received = receive.recv_from(&mut buffer) => {
                     let (length, from) = received?;
@@ -88,14 +88,14 @@ impl OneInterface {
                         continue;
                     }
                     match read(packet, from) {
-                        Packet::Question => {
-                            let free = answered.map_or(now(), |at| at + ANSWER_PAUSE);
-                            answer_at.get_or_insert(free);
+                        Packet::Query => {
+                            let free = responded_at.map_or(now(), |at| at + RESPONSE_INTERVAL);
+                            response_at.get_or_insert(free);
                         }
                         Packet::Nodes(nodes) => {
                             for (peer, addresses) in nodes {
                                 if peer != self.me {
-                                    let _ = self.heard.try_send((peer, addresses));
+                                    let _ = self.discovered.try_send((peer, addresses));
                                 }
                             }
                         }
@@ -106,18 +106,18 @@ impl OneInterface {
                     if changed.is_err() {
                         return Ok(());
                     }
-                    answer_at = Some(now());
+                    response_at = Some(now());
                 }
                 () = sleep_until(timer) => {
                     if ask_at <= now() {
-                        send.send_to(&question()?, GROUP).await?;
-                        ask_at = now() + first.next().unwrap_or(PAUSE);
+                        send.send_to(&encode_query()?, GROUP).await?;
+                        ask_at = now() + first.next().unwrap_or(QUERY_INTERVAL);
                     }
-                    if answer_at.is_some_and(|at| at <= now()) {
-                        (answer_at, answered) = (None, Some(now()));
+                    if response_at.is_some_and(|at| at <= now()) {
+                        (response_at, responded_at) = (None, Some(now()));
                         let listens = self.listens.borrow_and_update().clone();
                         if !listens.is_empty() {
-                            send.send_to(&answer(&self.me, &listens)?, GROUP).await?;
+                            send.send_to(&encode_response(&self.me, &listens)?, GROUP).await?;
                         }
                     }
                 }
@@ -154,13 +154,13 @@ fn sockets(ip: Ipv4Addr) -> io::Result<Sockets> {
     })
 }
 
-fn question() -> io::Result<Vec<u8>> {
+fn encode_query() -> io::Result<Vec<u8>> {
     let mut message = Message::new(0, MessageType::Query, OpCode::Query);
     message.add_query(Query::query(name(SERVICE)?, RecordType::PTR));
     message.to_vec().map_err(io::Error::other)
 }
 
-fn answer(me: &PeerId, listens: &[Multiaddr]) -> io::Result<Vec<u8>> {
+fn encode_response(me: &PeerId, listens: &[Multiaddr]) -> io::Result<Vec<u8>> {
     let own = name(&format!("{me}."))?;
     let mut message = Message::new(0, MessageType::Response, OpCode::Query);
     message.metadata.authoritative = true;
@@ -183,8 +183,8 @@ fn name(text: &str) -> io::Result<Name> {
 /// What a packet is.
 #[derive(Debug, PartialEq)]
 enum Packet {
-    Question,
-    Nodes(Vec<Heard>),
+    Query,
+    Nodes(Vec<DiscoveredPeer>),
     Other,
 }
 
@@ -195,7 +195,7 @@ fn read(packet: &[u8], from: SocketAddr) -> Packet {
     };
     if message.metadata.message_type == MessageType::Query {
         let is_ours = message.queries.iter().any(|query| query.name() == &service);
-        return if is_ours { Packet::Question } else { Packet::Other };
+        return if is_ours { Packet::Query } else { Packet::Other };
     }
     let mut nodes = Vec::new();
     for record in message.answers.iter().filter(|record| record.name == service).take(8) {
@@ -210,10 +210,10 @@ fn read(packet: &[u8], from: SocketAddr) -> Packet {
             let (address, peer) = split_peer(&text.parse().ok()?);
             Some((peer?, address))
         };
-        let said: Vec<_> =
+        let advertised: Vec<_> =
             texts.flatten().filter_map(|text| read(text)).take(PER_NODE_MAX).collect();
-        let Some(&(peer, _)) = said.first() else { continue };
-        let of_peer = said.into_iter().filter(|(of, _)| *of == peer);
+        let Some(&(peer, _)) = advertised.first() else { continue };
+        let of_peer = advertised.into_iter().filter(|(of, _)| *of == peer);
         let addresses: Vec<_> = of_peer.map(|(_, address)| address).collect();
         nodes.push((peer, usable(Some(from.ip()), &addresses)));
     }
@@ -229,16 +229,17 @@ mod tests {
     }
 
     #[test]
-    fn questions_and_answers_read_back() {
-        assert_eq!(read(&question().unwrap(), here()), Packet::Question);
+    fn queries_and_responses_round_trip() {
+        assert_eq!(read(&encode_query().unwrap(), here()), Packet::Query);
         let (me, address) = (PeerId::random(), "/ip4/127.0.0.1/tcp/4001".parse().unwrap());
-        let packet = answer(&me, std::slice::from_ref(&address)).unwrap();
+        let packet = encode_response(&me, std::slice::from_ref(&address)).unwrap();
         assert_eq!(read(&packet, here()), Packet::Nodes(vec![(me, vec![address])]));
     }
 
     #[test]
-    fn whatever_is_in_a_packet_it_is_read_without_harm() {
-        let packet = answer(&PeerId::random(), &["/ip4/1.2.3.4/tcp/1".parse().unwrap()]).unwrap();
+    fn malformed_packets_do_not_panic() {
+        let packet =
+            encode_response(&PeerId::random(), &["/ip4/1.2.3.4/tcp/1".parse().unwrap()]).unwrap();
         for length in 0..packet.len() {
             read(&packet[..length], here());
             for value in [0, 0xc0, 0xff] {
@@ -257,21 +258,21 @@ mod tests {
 
     /// Two of them on loopback hear each other by real multicast, whatever other interfaces there are.
     #[tokio::test]
-    async fn on_loopback_nodes_of_one_machine_hear_each_other() {
+    async fn nodes_discover_each_other_on_loopback() {
         let address: Multiaddr = "/ip4/127.0.0.1/tcp/4001".parse().unwrap();
         let (a, b) = (PeerId::random(), PeerId::random());
-        let (_keep, listens) = watch::channel(vec![address.clone()]);
-        let (heard, mut of_a) = mpsc::channel(64);
+        let (_listens_tx, listens) = watch::channel(vec![address.clone()]);
+        let (discovered, mut of_a) = mpsc::channel(64);
         let ip = Ipv4Addr::LOCALHOST;
-        let mut first = OneInterface { ip, me: a, listens: listens.clone(), heard };
-        let (heard, mut of_b) = mpsc::channel(64);
-        let mut second = OneInterface { ip, me: b, listens, heard };
-        let until = |heard: &mut mpsc::Receiver<Heard>, peer| {
+        let mut first = InterfaceMdns { ip, me: a, listens: listens.clone(), discovered };
+        let (discovered, mut of_b) = mpsc::channel(64);
+        let mut second = InterfaceMdns { ip, me: b, listens, discovered };
+        let until = |discovered: &mut mpsc::Receiver<DiscoveredPeer>, peer| {
             let expected = (peer, vec![address.clone()]);
-            let heard = std::mem::replace(heard, mpsc::channel(1).1);
+            let discovered = std::mem::replace(discovered, mpsc::channel(1).1);
             async move {
-                let mut heard = heard;
-                while heard.recv().await.unwrap() != expected {}
+                let mut discovered = discovered;
+                while discovered.recv().await.unwrap() != expected {}
             }
         };
         let both = futures::future::join(until(&mut of_a, b), until(&mut of_b, a));

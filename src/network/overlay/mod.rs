@@ -41,30 +41,30 @@ use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 
 pub use self::addresses::DEFAULT_PORT;
-pub use self::shared::Surroundings;
+pub use self::shared::OverlayHooks;
 use self::{
-    driver::SwarmDriver,
-    remembered::Remembered,
-    shared::{Finder, OverlayShared},
+    driver::SwarmLoop,
+    remembered::PeerCache,
+    shared::{SearchHandle, SharedOverlayState},
 };
 use nomad_core::{
     group::{
-        deed::GroupDeed,
-        directory::HeardOffer,
+        deed::GroupCredentials,
+        directory::ReceivedAdvert,
         directory::merged,
-        offer::{OFFERS_MAX, Offer, OverlayAnswer, Seeker, Whereabouts},
+        offer::{ADVERTS_MAX, GroupAdvert, OverlayResponse, Seeker, Whereabouts},
     },
-    home::message::Entry,
+    home::message::HomeClaim,
     model::node_id::NodeId,
     world::Position,
 };
 use nomad_ports::{
-    Clock, HolderBook, LossKeeper,
+    Clock, LocationStore, LostGroupSink,
     overlay::{FoundGroups, Overlay, OverlayRun, OverlaySources, OverlayState},
 };
 
 /// The most answers of one search that wait to be looked at.
-const ANSWERS_WAITING_MAX: usize = 128;
+const RESPONSES_WAITING_MAX: usize = 128;
 
 /// What an overlay is started with.
 #[derive(Clone)]
@@ -127,12 +127,12 @@ pub enum OverlayError {
 /// The overlay of one node.
 pub struct Libp2pOverlay {
     options: OverlayOptions,
-    shared: Arc<OverlayShared>,
+    shared: Arc<SharedOverlayState>,
     /// The port that is bound, the same in every run.
     port: u16,
     sources: OverlaySources,
     /// The swarm that was made at the start, for the first run.
-    first: Mutex<Option<SwarmDriver>>,
+    first: Mutex<Option<SwarmLoop>>,
 }
 
 impl fmt::Debug for Libp2pOverlay {
@@ -161,9 +161,9 @@ impl Libp2pOverlay {
                 .map_err(|source| OverlayError::Bind { address, source })?;
             let port = free.port();
             let (key, clock) = (options.keypair.clone(), Arc::clone(&options.clock));
-            let shared = Arc::new(OverlayShared::new(node, key, clock));
+            let shared = Arc::new(SharedOverlayState::new(node, key, clock));
             let driver =
-                SwarmDriver::start(&options, port, Arc::clone(&shared)).await.map_err(make)?;
+                SwarmLoop::start(&options, port, Arc::clone(&shared)).await.map_err(make)?;
             let sources = driver.sources();
             let first = Mutex::new(Some(driver));
             Ok(Arc::new(Self { options, shared, port, sources, first }))
@@ -171,17 +171,17 @@ impl Libp2pOverlay {
     }
 
     /// Says what this node knows beside the overlay. Before the first run, or never.
-    pub fn surround(&self, surroundings: Surroundings) {
-        let _ = self.shared.surroundings.set(surroundings);
+    pub fn set_hooks(&self, hooks: OverlayHooks) {
+        let _ = self.shared.hooks.set(hooks);
     }
 
     /// Says what this node keeps as a holder of objects. Until then it answers that it is starting.
-    pub fn keep_book(&self, book: Arc<dyn HolderBook>) {
-        let _ = self.shared.holders.book.set(book);
+    pub fn set_location_store(&self, store: Arc<dyn LocationStore>) {
+        let _ = self.shared.holders.store.set(store);
     }
 
     /// Says who keeps which groups are lost.
-    pub fn keep_losses(&self, losses: Arc<dyn LossKeeper>) {
+    pub fn set_lost_group_store(&self, losses: Arc<dyn LostGroupSink>) {
         let _ = self.shared.holders.losses.set(losses);
     }
 
@@ -198,7 +198,7 @@ impl OverlayRun for Libp2pOverlay {
         Box::pin(async move {
             let driver = match first {
                 Some(driver) => driver,
-                None => match SwarmDriver::start(&options, port, shared).await {
+                None => match SwarmLoop::start(&options, port, shared).await {
                     Ok(driver) => driver,
                     Err(reason) => return reason,
                 },
@@ -209,15 +209,15 @@ impl OverlayRun for Libp2pOverlay {
 }
 
 impl Overlay for Libp2pOverlay {
-    fn announce(&self, offer: Option<Offer>, deed: Option<&GroupDeed>) {
-        self.shared.announce(offer, deed);
+    fn announce(&self, advert: Option<GroupAdvert>, credentials: Option<&GroupCredentials>) {
+        self.shared.announce(advert, credentials);
     }
 
     fn seek(&self, seeker: Option<Seeker>) {
         self.shared.own().seeker = seeker;
     }
 
-    fn tell_whereabouts(&self, whereabouts: Option<Whereabouts>) {
+    fn announce_whereabouts(&self, whereabouts: Option<Whereabouts>) {
         self.shared.own().whereabouts = whereabouts;
     }
 
@@ -229,37 +229,37 @@ impl Overlay for Libp2pOverlay {
     ) -> BoxFuture<'static, FoundGroups> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
-            let (answers, received) = mpsc::channel(ANSWERS_WAITING_MAX);
-            let finder = Arc::new(Finder { near, answers, asked: Mutex::default() });
-            if shared.start_finder(Arc::clone(&finder)).is_none() {
+            let (responses, received) = mpsc::channel(RESPONSES_WAITING_MAX);
+            let handle = Arc::new(SearchHandle { near, responses, asked: Mutex::default() });
+            if shared.start_search(Arc::clone(&handle)).is_none() {
                 tracing::debug!("too many searches are under way: this one asks nobody");
             }
-            let mut search = Search { shared, near, hearsay: BTreeMap::new() };
+            let mut search = GroupSearch { shared, near, responses: BTreeMap::new() };
             // Whether it ended early or with its window, what it has found is in `search`.
             let _ = tokio::time::timeout(window, search.until(received, enough)).await;
             search.found()
         })
     }
 
-    fn offers(&self) -> Vec<HeardOffer> {
-        self.shared.offers()
+    fn adverts(&self) -> Vec<ReceivedAdvert> {
+        self.shared.adverts()
     }
 
-    fn known(&self, near: Position) -> Vec<Offer> {
+    fn known(&self, near: Position) -> Vec<GroupAdvert> {
         self.shared.known(near)
     }
 
-    fn unpublished(&self) -> Vec<Entry> {
+    fn unpublished(&self) -> Vec<HomeClaim> {
         self.shared.unpublished()
     }
 
-    fn heard(&self) -> watch::Receiver<u64> {
-        self.shared.heard.subscribe()
+    fn advert_changes(&self) -> watch::Receiver<u64> {
+        self.shared.directory_changes.subscribe()
     }
 
     fn state(&self) -> OverlayState {
-        let refused_offers = self.shared.checks.lock().refused();
-        OverlayState { refused_offers, ..self.shared.state.borrow().clone() }
+        let refused_adverts = self.shared.verifier.lock().refused();
+        OverlayState { refused_adverts, ..self.shared.state.borrow().clone() }
     }
 
     fn sources(&self) -> OverlaySources {
@@ -268,60 +268,61 @@ impl Overlay for Libp2pOverlay {
 }
 
 /// A search, as its caller sees it.
-struct Search {
-    shared: Arc<OverlayShared>,
+struct GroupSearch {
+    shared: Arc<SharedOverlayState>,
     near: Position,
     /// The last answer of each node; it says what that node has heard, and counts in this search alone.
-    hearsay: BTreeMap<NodeId, OverlayAnswer>,
+    responses: BTreeMap<NodeId, OverlayResponse>,
 }
 
-impl Search {
+impl GroupSearch {
     async fn until(
         &mut self,
-        mut received: mpsc::Receiver<(NodeId, OverlayAnswer)>,
+        mut received: mpsc::Receiver<(NodeId, OverlayResponse)>,
         enough: Box<dyn Fn(&FoundGroups) -> bool + Send>,
     ) {
-        let mut heard = self.shared.heard.subscribe();
+        let mut changes = self.shared.directory_changes.subscribe();
         loop {
             if enough(&self.found()) {
                 return;
             }
             tokio::select! {
-                answer = received.recv() => match answer {
-                    Some((node, answer)) => {
-                        let said = self.hearsay.entry(node).or_default();
-                        said.seeker = answer.seeker;
-                        if answer.whereabouts.is_some() {
-                            said.whereabouts = answer.whereabouts;
+                response = received.recv() => match response {
+                    Some((node, response)) => {
+                        let reported = self.responses.entry(node).or_default();
+                        reported.seeker = response.seeker;
+                        if response.whereabouts.is_some() {
+                            reported.whereabouts = response.whereabouts;
                         }
-                        if !answer.offers.is_empty() {
-                            said.offers = answer.offers;
+                        if !response.adverts.is_empty() {
+                            reported.adverts = response.adverts;
                         }
                     }
                     None => std::future::pending().await,
                 },
                 // The sender is in what this search holds.
-                _ = heard.changed() => {}
+                _ = changes.changed() => {}
             }
         }
     }
 
     fn found(&self) -> FoundGroups {
         let mut found = FoundGroups {
-            offers: Vec::new(),
-            seekers: self.hearsay.values().filter_map(|answer| answer.seeker).collect(),
-            whereabouts: self.hearsay.values().filter_map(|a| a.whereabouts.clone()).collect(),
-            answered: self.hearsay.len(),
+            adverts: Vec::new(),
+            seekers: self.responses.values().filter_map(|response| response.seeker).collect(),
+            whereabouts: self.responses.values().filter_map(|a| a.whereabouts.clone()).collect(),
+            responders: self.responses.len(),
             is_trying: self.shared.is_trying.load(Relaxed),
         };
-        let is_there = |offer: &Offer| found.is_there(&offer.group);
+        let is_reachable = |advert: &GroupAdvert| found.has_live_member(&advert.group);
         let (now, directory) = (self.shared.clock.monotonic(), self.shared.directory.lock());
         // Of a super-peer that was heard itself, others' word counts no more.
-        let said = self.hearsay.values().flat_map(|answer| &answer.offers);
-        let said = said.filter(|said| directory.of(now, said.super_peer).next().is_none());
-        let heard = directory.all(now).map(|sealed| &sealed.offer);
-        let offers = merged(self.near, heard.chain(said), is_there, OFFERS_MAX);
-        found.offers = offers.into_iter().cloned().collect();
+        let reported = self.responses.values().flat_map(|response| &response.adverts);
+        let reported = reported
+            .filter(|reported| directory.by_super_peer(now, reported.super_peer).next().is_none());
+        let direct = directory.all(now).map(|signed| &signed.advert);
+        let adverts = merged(self.near, direct.chain(reported), is_reachable, ADVERTS_MAX);
+        found.adverts = adverts.into_iter().cloned().collect();
         found
     }
 }
@@ -336,7 +337,7 @@ struct MulticastPlan {
 }
 
 impl MulticastPlan {
-    fn of(options: &OverlayOptions) -> Self {
+    fn from_options(options: &OverlayOptions) -> Self {
         let nowhere = Self { everywhere: None, on: None };
         match options.listen {
             _ if !options.mdns => nowhere,
@@ -353,9 +354,9 @@ impl MulticastPlan {
     }
 }
 
-fn remembered(options: &OverlayOptions) -> Option<Remembered> {
+fn peer_cache(options: &OverlayOptions) -> Option<PeerCache> {
     let dir = options.data_dir.as_deref()?;
-    Some(Remembered::in_dir(dir, &options.network))
+    Some(PeerCache::in_dir(dir, &options.network))
 }
 
 #[cfg(test)]

@@ -11,9 +11,9 @@ pub const PACKET_BYTES_MAX: usize = (1 << 20) + (64 << 10);
 
 /// Reads and writes them.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Packets;
+pub struct PacketCodec;
 
-impl request_response::Codec for Packets {
+impl request_response::Codec for PacketCodec {
     type Protocol = StreamProtocol;
     type Request = Vec<u8>;
     type Response = Vec<u8>;
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_message_that_is_cut_off_is_none() {
+    async fn truncated_packet_is_an_error() {
         let mut sent = Vec::new();
         write(&mut sent, b"a message").await.unwrap();
         assert_eq!(read(&mut Cursor::new(&sent)).await.unwrap(), b"a message");

@@ -14,30 +14,30 @@ use serde::{Deserialize, Serialize};
 use super::addresses::PER_NODE_MAX;
 
 /// The most nodes that are remembered.
-pub const REMEMBERED_MAX: usize = 32;
+pub const CACHED_PEERS_MAX: usize = 32;
 /// The most bytes that are read; what is written is far smaller.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Met {
+struct CachedPeer {
     peer: String,
     addresses: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Book {
+struct PeerCacheFile {
     network: String,
-    peers: Vec<Met>,
+    peers: Vec<CachedPeer>,
 }
 
 /// The file.
 #[derive(Debug, Clone)]
-pub struct Remembered {
+pub struct PeerCache {
     path: PathBuf,
     network: String,
 }
 
-impl Remembered {
+impl PeerCache {
     /// Names the file of a data directory.
     pub fn in_dir(dir: &Path, network: &str) -> Self {
         Self { path: dir.join("peers.json"), network: network.to_owned() }
@@ -45,13 +45,13 @@ impl Remembered {
 
     /// Reads it. What is not understood, or of another network, is left out.
     pub fn read(&self) -> Vec<(PeerId, Vec<Multiaddr>)> {
-        let read = || -> io::Result<Book> {
+        let read = || -> io::Result<PeerCacheFile> {
             let mut text = String::new();
             File::open(&self.path)?.take(FILE_BYTES_MAX).read_to_string(&mut text)?;
             Ok(serde_json::from_str(&text)?)
         };
-        let book = match read() {
-            Ok(book) if book.network == self.network => book,
+        let contents = match read() {
+            Ok(contents) if contents.network == self.network => contents,
             Ok(_) => return Vec::new(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
             Err(error) => {
@@ -60,12 +60,12 @@ impl Remembered {
                 return Vec::new();
             }
         };
-        let met = book.peers.into_iter().take(REMEMBERED_MAX).filter_map(|met| {
-            let addresses = met.addresses.iter().take(PER_NODE_MAX);
+        let cached = contents.peers.into_iter().take(CACHED_PEERS_MAX).filter_map(|cached| {
+            let addresses = cached.addresses.iter().take(PER_NODE_MAX);
             let addresses: Vec<_> = addresses.filter_map(|text| text.parse().ok()).collect();
-            Some((met.peer.parse().ok()?, addresses)).filter(|(_, found)| !found.is_empty())
+            Some((cached.peer.parse().ok()?, addresses)).filter(|(_, found)| !found.is_empty())
         });
-        met.collect()
+        cached.collect()
     }
 
     /// Writes it whole: a reader, or the next start after a crash, sees the old file or the new one.
@@ -73,13 +73,13 @@ impl Remembered {
     /// # Errors
     /// When the file cannot be written.
     pub fn write(&self, peers: &[(PeerId, Vec<Multiaddr>)]) -> io::Result<()> {
-        let met = peers.iter().take(REMEMBERED_MAX).map(|(peer, addresses)| Met {
+        let cached = peers.iter().take(CACHED_PEERS_MAX).map(|(peer, addresses)| CachedPeer {
             peer: peer.to_string(),
             addresses: addresses.iter().take(PER_NODE_MAX).map(Multiaddr::to_string).collect(),
         });
-        let book = Book { network: self.network.clone(), peers: met.collect() };
+        let contents = PeerCacheFile { network: self.network.clone(), peers: cached.collect() };
         let partial = self.path.with_extension("partial");
-        fs::write(&partial, serde_json::to_vec(&book)?)?;
+        fs::write(&partial, serde_json::to_vec(&contents)?)?;
         fs::rename(&partial, &self.path)
     }
 }
@@ -89,23 +89,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_met_is_read_back_and_never_more_than_it_may_be() {
+    fn peer_cache_round_trips_within_bounds() {
         let dir = tempfile::tempdir().unwrap();
-        let file = Remembered::in_dir(dir.path(), "a");
+        let file = PeerCache::in_dir(dir.path(), "a");
         assert!(file.read().is_empty());
         let address: Multiaddr = "/ip4/127.0.0.1/tcp/4001".parse().unwrap();
-        let met: Vec<_> = (0..40).map(|_| (PeerId::random(), vec![address.clone(); 20])).collect();
-        file.write(&met).unwrap();
+        let cached: Vec<_> =
+            (0..40).map(|_| (PeerId::random(), vec![address.clone(); 20])).collect();
+        file.write(&cached).unwrap();
         let read = file.read();
-        assert_eq!(read.len(), REMEMBERED_MAX);
-        assert_eq!((read[0].0, read[0].1.len()), (met[0].0, PER_NODE_MAX));
-        assert!(Remembered::in_dir(dir.path(), "b").read().is_empty());
+        assert_eq!(read.len(), CACHED_PEERS_MAX);
+        assert_eq!((read[0].0, read[0].1.len()), (cached[0].0, PER_NODE_MAX));
+        assert!(PeerCache::in_dir(dir.path(), "b").read().is_empty());
     }
 
     #[test]
-    fn a_broken_file_is_as_good_as_none() {
+    fn corrupt_file_reads_as_empty() {
         let dir = tempfile::tempdir().unwrap();
-        let file = Remembered::in_dir(dir.path(), "a");
+        let file = PeerCache::in_dir(dir.path(), "a");
         for text in ["", "{", r#"{"network":"a","peers":[{"peer":"x","addresses":["y"]}]}"#] {
             fs::write(dir.path().join("peers.json"), text).unwrap();
             assert!(file.read().is_empty(), "{text}");

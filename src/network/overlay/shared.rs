@@ -12,217 +12,217 @@ use libp2p::{PeerId, identity::Keypair};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::{behaviour::OverlayRequest, checks::OfferChecks, desk::HolderDesk};
+use super::{behaviour::OverlayRequest, checks::AdvertVerifier, desk::HolderService};
 use nomad_core::{
     group::{
-        deed::GroupDeed,
-        directory::{AnnounceOutcome, Directory, HeardOffer, merged},
-        offer::{Announcement, OFFERS_MAX, Offer, OverlayAnswer, Seeker, Whereabouts},
-        seal::{OfferSeal, SealedOffer},
+        deed::GroupCredentials,
+        directory::{AnnounceOutcome, Directory, ReceivedAdvert, merged},
+        offer::{ADVERTS_MAX, Announcement, GroupAdvert, OverlayResponse, Seeker, Whereabouts},
+        seal::{AdvertSignature, SignedAdvert},
     },
-    home::{HomeEpoch, message::Entry},
+    home::{HomeEpoch, message::HomeClaim},
     model::{node_id::NodeId, time::MonotonicUs},
     world::Position,
 };
 use nomad_ports::{Clock, overlay::OverlayState};
 
 /// The shortest time between two looks for a copy of this node.
-const LOOK_PAUSE_US: u64 = 5_000_000;
+const CLONE_CHECK_INTERVAL_US: u64 = 5_000_000;
 /// The most searches at the same time.
-const FINDERS_MAX: usize = 64;
+const SEARCHES_MAX: usize = 64;
 
 /// What goes out by gossip: an announcement, with the seal of what it offers. Nodes of earlier versions read the first alone.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SealedAnnouncement {
+pub struct SignedAnnouncement {
     pub announcement: Announcement,
-    pub seal: Option<OfferSeal>,
+    pub signature: Option<AdvertSignature>,
 }
 
-impl SealedAnnouncement {
-    fn of(sealed: &SealedOffer) -> Self {
-        let SealedOffer { offer, seal } = sealed.clone();
-        Self { announcement: Announcement::Offer(offer), seal }
+impl SignedAnnouncement {
+    fn from_advert(signed: &SignedAdvert) -> Self {
+        let SignedAdvert { advert, signature } = signed.clone();
+        Self { announcement: Announcement::Advert(advert), signature }
     }
 
     pub fn to_bytes(&self) -> postcard::Result<Vec<u8>> {
         let bytes = postcard::to_allocvec(&self.announcement)?;
-        match &self.seal {
-            Some(seal) => postcard::to_extend(seal, bytes),
+        match &self.signature {
+            Some(signature) => postcard::to_extend(signature, bytes),
             None => Ok(bytes),
         }
     }
 
     pub fn from_bytes(bytes: &[u8]) -> postcard::Result<Self> {
         let (announcement, rest) = postcard::take_from_bytes(bytes)?;
-        let seal = if rest.is_empty() { None } else { Some(postcard::from_bytes(rest)?) };
-        Ok(Self { announcement, seal })
+        let signature = if rest.is_empty() { None } else { Some(postcard::from_bytes(rest)?) };
+        Ok(Self { announcement, signature })
     }
 }
 
 /// What this node knows beside the overlay.
-pub struct Surroundings {
+pub struct OverlayHooks {
     /// The name of its start.
-    pub start: u64,
+    pub boot: u64,
     /// Tells whether a link to a node stands that this node wanted: then that node is there, and holds its key.
-    pub has_met: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
+    pub has_verified_link: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
     /// Opens a link to the node at an address, which may be a copy of this one. Returns at once.
-    pub meet: Box<dyn Fn(String) + Send + Sync>,
+    pub identify: Box<dyn Fn(String) + Send + Sync>,
 }
 
 /// What this node says of itself.
 #[derive(Debug, Default)]
-pub struct Own {
+pub struct LocalAnnouncements {
     /// The group that it announces.
-    pub offer: Option<SealedOffer>,
+    pub advert: Option<SignedAdvert>,
     /// Set while it looks for a group.
     pub seeker: Option<Seeker>,
     /// Where it is and to which group it belongs.
     pub whereabouts: Option<Whereabouts>,
     /// What is to be announced at once.
-    pub news: Option<SealedAnnouncement>,
+    pub pending: Option<SignedAnnouncement>,
     seq: u64,
 }
 
 /// A search under way.
 #[derive(Debug)]
-pub struct Finder {
+pub struct SearchHandle {
     /// What it asks for.
     pub near: Position,
     /// Takes each answer.
-    pub answers: mpsc::Sender<(NodeId, OverlayAnswer)>,
+    pub responses: mpsc::Sender<(NodeId, OverlayResponse)>,
     /// Who was asked.
     pub asked: Mutex<BTreeSet<PeerId>>,
 }
 
 /// Everything that is shared.
-pub struct OverlayShared {
+pub struct SharedOverlayState {
     /// This node.
     pub node: NodeId,
     /// Its key, to sign its offers with.
     key: Keypair,
     pub clock: Arc<dyn Clock>,
     /// Set before the first run, unless there is nothing around.
-    pub surroundings: OnceLock<Surroundings>,
+    pub hooks: OnceLock<OverlayHooks>,
     /// Whether offers are signed by who may make them.
-    pub checks: Mutex<OfferChecks>,
+    pub verifier: Mutex<AdvertVerifier>,
     /// When a copy of this node was last looked for.
-    looked: Mutex<Option<MonotonicUs>>,
+    clone_checked_at: Mutex<Option<MonotonicUs>>,
     /// What was heard from super-peers themselves.
     pub directory: Mutex<Directory>,
-    own: Mutex<Own>,
-    finders: Mutex<Vec<Arc<Finder>>>,
+    own: Mutex<LocalAnnouncements>,
+    searches: Mutex<Vec<Arc<SearchHandle>>>,
     /// How the network looks; the running swarm writes it.
     pub state: watch::Sender<OverlayState>,
     /// Counts changes of the directory.
-    pub heard: watch::Sender<u64>,
+    pub directory_changes: watch::Sender<u64>,
     /// Counts how often the nodes that were met were written down.
     pub saved: watch::Sender<u64>,
     /// Wakes the running swarm.
     pub wake: Notify,
     /// What concerns the holders of objects.
-    pub holders: HolderDesk,
+    pub holders: HolderService,
     /// How many nodes were refused.
     pub refused: AtomicU64,
     /// Whether a configured place has neither answered nor been tried for the whole discovery window.
     pub is_trying: AtomicBool,
 }
 
-impl OverlayShared {
+impl SharedOverlayState {
     pub fn new(node: NodeId, key: Keypair, clock: Arc<dyn Clock>) -> Self {
         Self {
             node,
             key,
             clock,
-            surroundings: OnceLock::new(),
-            checks: Mutex::default(),
-            looked: Mutex::default(),
+            hooks: OnceLock::new(),
+            verifier: Mutex::default(),
+            clone_checked_at: Mutex::default(),
             directory: Mutex::default(),
             own: Mutex::default(),
-            finders: Mutex::default(),
+            searches: Mutex::default(),
             state: watch::Sender::default(),
-            heard: watch::Sender::new(0),
+            directory_changes: watch::Sender::new(0),
             saved: watch::Sender::new(0),
             wake: Notify::new(),
-            holders: HolderDesk::new(node),
+            holders: HolderService::new(node),
             refused: AtomicU64::new(0),
             is_trying: AtomicBool::new(false),
         }
     }
 
-    pub fn own(&self) -> MutexGuard<'_, Own> {
+    pub fn own(&self) -> MutexGuard<'_, LocalAnnouncements> {
         self.own.lock()
     }
 
-    fn start(&self) -> u64 {
-        self.surroundings.get().map_or(0, |around| around.start)
+    fn boot(&self) -> u64 {
+        self.hooks.get().map_or(0, |hooks| hooks.boot)
     }
 
     /// Tells whether a link has shown that a node is there.
-    fn has_met(&self, node: NodeId) -> bool {
-        self.surroundings.get().is_some_and(|around| (around.has_met)(node))
+    fn has_verified_link(&self, node: NodeId) -> bool {
+        self.hooks.get().is_some_and(|hooks| (hooks.has_verified_link)(node))
     }
 
     /// Sets what this node announces. An offer that says the same as the last one is no news.
-    pub fn announce(&self, offer: Option<Offer>, deed: Option<&GroupDeed>) {
-        let seal =
-            |offer| SealedOffer::new(offer, self.start(), deed, |text| self.key.sign(text).ok());
-        let mut offer = offer.map(seal);
+    pub fn announce(&self, advert: Option<GroupAdvert>, credentials: Option<&GroupCredentials>) {
+        let signature = |advert| {
+            SignedAdvert::new(advert, self.boot(), credentials, |text| self.key.sign(text).ok())
+        };
+        let mut advert = advert.map(signature);
         let mut own = self.own();
-        let is_same = match (&own.offer, &offer) {
-            (Some(said), Some(offer)) => said.says_the_same_as(offer),
-            (said, offer) => said.is_none() && offer.is_none(),
+        let is_same = match (&own.advert, &advert) {
+            (Some(received), Some(advert)) => received.has_same_content(advert),
+            (received, advert) => received.is_none() && advert.is_none(),
         };
         if is_same {
             return;
         }
         let seq = own.seq.max(self.clock.wall().0) + 1;
-        if let Some(sealed) = &mut offer {
-            sealed.offer.seq = seq;
+        if let Some(signed) = &mut advert {
+            signed.advert.seq = seq;
         }
         let withdrawn = Announcement::Withdrawn { super_peer: self.node, seq };
-        let withdrawn = SealedAnnouncement { announcement: withdrawn, seal: None };
-        own.news = Some(offer.as_ref().map_or(withdrawn, SealedAnnouncement::of));
-        (own.offer, own.seq) = (offer, seq);
+        let withdrawn = SignedAnnouncement { announcement: withdrawn, signature: None };
+        own.pending = Some(advert.as_ref().map_or(withdrawn, SignedAnnouncement::from_advert));
+        (own.advert, own.seq) = (advert, seq);
         drop(own);
         self.wake.notify_one();
     }
 
     /// Takes what is to be announced now: news, or the standing offer again when it `is_due`, with a number of its own.
-    pub fn next_announcement(&self, is_due: bool) -> Option<SealedAnnouncement> {
+    pub fn next_announcement(&self, is_due: bool) -> Option<SignedAnnouncement> {
         let mut own = self.own();
         let seq = own.seq.max(self.clock.wall().0) + 1;
-        if let Some(news) = own.news.take() {
-            return Some(news);
+        if let Some(pending) = own.pending.take() {
+            return Some(pending);
         }
-        let sealed = own.offer.as_mut().filter(|_| is_due)?;
-        sealed.offer.seq = seq;
-        let announcement = SealedAnnouncement::of(sealed);
+        let signed = own.advert.as_mut().filter(|_| is_due)?;
+        signed.advert.seq = seq;
+        let announcement = SignedAnnouncement::from_advert(signed);
         own.seq = seq;
         Some(announcement)
     }
 
     /// Takes an offer that comes from the super-peer itself and has been checked, or its withdrawal.
-    pub fn hear(&self, said: SealedAnnouncement) -> AnnounceOutcome {
-        let (now, super_peer) = (self.clock.monotonic(), said.announcement.super_peer());
+    pub fn on_announcement(&self, received: SignedAnnouncement) -> AnnounceOutcome {
+        let (now, super_peer) = (self.clock.monotonic(), received.announcement.super_peer());
         let verdict = {
             let mut directory = self.directory.lock();
-            directory.make_room(super_peer, |node| self.has_met(node));
-            match said.announcement {
-                Announcement::Offer(offer) => {
-                    directory.hear_offer(now, SealedOffer { offer, seal: said.seal })
-                }
-                withdrawn => directory.hear(now, withdrawn),
+            directory.evict_unverified(super_peer, |node| self.has_verified_link(node));
+            match received.announcement {
+                Announcement::Advert(advert) => directory
+                    .receive_advert(now, SignedAdvert { advert, signature: received.signature }),
+                withdrawn => directory.receive(now, withdrawn),
             }
         };
-        if verdict == AnnounceOutcome::News {
-            self.heard.send_modify(|count| *count += 1);
+        if verdict == AnnounceOutcome::New {
+            self.directory_changes.send_modify(|count| *count += 1);
         }
         verdict
     }
 
-    /// See [`OfferChecks::is_good`].
-    pub fn is_good(&self, from: NodeId, said_by: NodeId, sealed: &SealedOffer) -> bool {
-        self.checks.lock().is_good(self.clock.monotonic(), from, said_by, sealed)
+    /// See [`AdvertVerifier::verify`].
+    pub fn verify(&self, from: NodeId, author: NodeId, signed: &SignedAdvert) -> bool {
+        self.verifier.lock().verify(self.clock.monotonic(), from, author, signed)
     }
 
     /// Forgets what was not heard of for too long.
@@ -230,113 +230,121 @@ impl OverlayShared {
         self.directory.lock().expire(self.clock.monotonic());
     }
 
-    pub fn offers(&self) -> Vec<HeardOffer> {
-        let is_there = |offer: &Offer| self.has_met(offer.super_peer);
-        self.directory.lock().heard(self.clock.monotonic(), is_there)
+    pub fn adverts(&self) -> Vec<ReceivedAdvert> {
+        let is_reachable = |advert: &GroupAdvert| self.has_verified_link(advert.super_peer);
+        self.directory.lock().received(self.clock.monotonic(), is_reachable)
     }
 
-    pub fn known(&self, near: Position) -> Vec<Offer> {
-        let is_there = |offer: &Offer| self.has_met(offer.super_peer);
-        self.directory.lock().known(self.clock.monotonic(), near, is_there, OFFERS_MAX)
+    pub fn known(&self, near: Position) -> Vec<GroupAdvert> {
+        let is_reachable = |advert: &GroupAdvert| self.has_verified_link(advert.super_peer);
+        self.directory.lock().known(self.clock.monotonic(), near, is_reachable, ADVERTS_MAX)
     }
 
     /// Returns the entries of groups that have not published all that they have, this node's own too: each counts for every object.
-    pub fn unpublished(&self) -> Vec<Entry> {
-        let own = self.own().offer.clone();
+    pub fn unpublished(&self) -> Vec<HomeClaim> {
+        let own = self.own().advert.clone();
         let directory = self.directory.lock();
-        let offers = directory.all(self.clock.monotonic()).chain(&own).map(|said| &said.offer);
-        let silent: BTreeSet<_> =
-            offers.filter(|offer| !offer.is_published).map(|offer| &offer.group).collect();
-        let entry =
-            |group: &String| Entry { epoch: HomeEpoch::FIRST, group: group.as_str().into() };
-        silent.into_iter().map(entry).collect()
+        let adverts =
+            directory.all(self.clock.monotonic()).chain(&own).map(|received| &received.advert);
+        let unpublished: BTreeSet<_> =
+            adverts.filter(|advert| !advert.is_published).map(|advert| &advert.group).collect();
+        let claim =
+            |group: &String| HomeClaim { epoch: HomeEpoch::FIRST, group: group.as_str().into() };
+        unpublished.into_iter().map(claim).collect()
     }
 
     /// Answers a question for the groups near a position. First come those whose super-peers are known to be there, which no
     /// number of others crowds out. Who asks hears what it is said to offer itself: perhaps a copy of it says so.
-    pub fn answer(&self, near: Position, asked_by: Option<NodeId>) -> OverlayAnswer {
+    pub fn build_response(&self, near: Position, asked_by: Option<NodeId>) -> OverlayResponse {
         let now = self.clock.monotonic();
         let (own, seeker, whereabouts) = {
             let own = self.own();
-            (own.offer.clone(), own.seeker, own.whereabouts.clone())
+            (own.advert.clone(), own.seeker, own.whereabouts.clone())
         };
         let directory = self.directory.lock();
-        let of_asker = asked_by.into_iter().flat_map(|node| directory.of(now, node));
-        let others = directory.all(now).filter(|said| Some(said.offer.super_peer) != asked_by);
-        let is_there =
-            |offer: &Offer| offer.super_peer == self.node || self.has_met(offer.super_peer);
-        let others = merged(near, others.chain(&own), is_there, OFFERS_MAX);
-        let all = of_asker.chain(others).take(OFFERS_MAX).cloned();
-        let (offers, seals) = all.map(|sealed| (sealed.offer, sealed.seal)).unzip();
-        OverlayAnswer { offers, seals, seeker, whereabouts }
+        let of_asker = asked_by.into_iter().flat_map(|node| directory.by_super_peer(now, node));
+        let others =
+            directory.all(now).filter(|received| Some(received.advert.super_peer) != asked_by);
+        let is_reachable = |advert: &GroupAdvert| {
+            advert.super_peer == self.node || self.has_verified_link(advert.super_peer)
+        };
+        let others = merged(near, others.chain(&own), is_reachable, ADVERTS_MAX);
+        let all = of_asker.chain(others).take(ADVERTS_MAX).cloned();
+        let (adverts, signatures) = all.map(|signed| (signed.advert, signed.signature)).unzip();
+        OverlayResponse { adverts, signatures, seeker, whereabouts }
     }
 
-    pub fn question(&self, near: Position) -> OverlayRequest {
+    pub fn build_request(&self, near: Position) -> OverlayRequest {
         OverlayRequest { near, seeker: self.own().seeker }
     }
 
     /// Starts a search. `None` when too many are under way.
-    pub fn start_finder(&self, finder: Arc<Finder>) -> Option<()> {
-        let mut finders = self.finders.lock();
-        finders.retain(|finder| !finder.answers.is_closed());
-        if finders.len() >= FINDERS_MAX {
+    pub fn start_search(&self, search: Arc<SearchHandle>) -> Option<()> {
+        let mut searches = self.searches.lock();
+        searches.retain(|search| !search.responses.is_closed());
+        if searches.len() >= SEARCHES_MAX {
             return None;
         }
-        finders.push(finder);
-        drop(finders);
+        searches.push(search);
+        drop(searches);
         self.wake.notify_one();
         Some(())
     }
 
     /// Returns the searches under way.
-    pub fn finders(&self) -> Vec<Arc<Finder>> {
-        let mut finders = self.finders.lock();
-        finders.retain(|finder| !finder.answers.is_closed());
-        finders.clone()
+    pub fn searches(&self) -> Vec<Arc<SearchHandle>> {
+        let mut searches = self.searches.lock();
+        searches.retain(|search| !search.responses.is_closed());
+        searches.clone()
     }
 
     /// Sorts out what another node answered, takes in what it says of its own group, and keeps the rest as hearsay.
-    pub fn cleaned(&self, from: NodeId, answer: OverlayAnswer) -> OverlayAnswer {
-        let seals = answer.seals.into_iter().chain(std::iter::repeat(None));
-        let said = answer.offers.into_iter().zip(seals).take(OFFERS_MAX);
-        let said = said.map(|(offer, seal)| SealedOffer { offer, seal });
-        let mut offers = Vec::new();
-        for sealed in said.filter(|sealed| self.is_good(from, from, sealed)) {
-            let super_peer = sealed.offer.super_peer;
+    pub fn sanitize_response(&self, from: NodeId, response: OverlayResponse) -> OverlayResponse {
+        let signatures = response.signatures.into_iter().chain(std::iter::repeat(None));
+        let received = response.adverts.into_iter().zip(signatures).take(ADVERTS_MAX);
+        let received = received.map(|(advert, signature)| SignedAdvert { advert, signature });
+        let mut adverts = Vec::new();
+        for signed in received.filter(|signed| self.verify(from, from, signed)) {
+            let super_peer = signed.advert.super_peer;
             if super_peer == self.node {
-                self.hear_of_itself(&sealed);
+                self.on_own_advert(&signed);
                 continue;
             }
-            offers.push(sealed.offer.clone());
+            adverts.push(signed.advert.clone());
             if super_peer == from {
-                self.hear(SealedAnnouncement::of(&sealed));
+                self.on_announcement(SignedAnnouncement::from_advert(&signed));
             }
         }
-        OverlayAnswer {
-            offers,
-            seals: Vec::new(),
-            seeker: answer.seeker.filter(|seeker| seeker.node == from),
-            whereabouts: answer.whereabouts.filter(|said| said.node == from && said.check()),
+        OverlayResponse {
+            adverts,
+            signatures: Vec::new(),
+            seeker: response.seeker.filter(|seeker| seeker.node == from),
+            whereabouts: response
+                .whereabouts
+                .filter(|received| received.node == from && received.check()),
         }
     }
 
     /// Hears an offer that was signed with this node's key. If another start has made it, a copy of this node may run. Or it is an
     /// old one, so that only a link can tell.
-    fn hear_of_itself(&self, sealed: &SealedOffer) {
-        let Some(around) = self.surroundings.get() else { return };
-        let (now, address) = (self.clock.monotonic(), &sealed.offer.peer);
+    fn on_own_advert(&self, signed: &SignedAdvert) {
+        let Some(hooks) = self.hooks.get() else { return };
+        let (now, address) = (self.clock.monotonic(), &signed.advert.peer);
         let is_here = {
             let own = self.own();
-            let offered = own.offer.as_ref().map(|own| &own.offer.peer);
-            offered.or(own.whereabouts.as_ref().map(|own| &own.peer)) == Some(address)
+            let advertised = own.advert.as_ref().map(|own| &own.advert.peer);
+            advertised.or(own.whereabouts.as_ref().map(|own| &own.peer)) == Some(address)
         };
-        if is_here || sealed.seal.as_ref().is_none_or(|seal| seal.start == around.start) {
+        if is_here || signed.signature.as_ref().is_none_or(|signature| signature.boot == hooks.boot)
+        {
             return;
         }
-        let mut looked = self.looked.lock();
-        if looked.is_none_or(|looked| now.since(looked) >= LOOK_PAUSE_US) {
-            *looked = Some(now);
-            (around.meet)(address.clone());
+        let mut clone_checked_at = self.clone_checked_at.lock();
+        if clone_checked_at
+            .is_none_or(|clone_checked_at| now.since(clone_checked_at) >= CLONE_CHECK_INTERVAL_US)
+        {
+            *clone_checked_at = Some(now);
+            (hooks.identify)(address.clone());
         }
     }
 

@@ -8,58 +8,61 @@ use super::behaviour::PROTOCOL_VERSION;
 use nomad_core::model::time::MonotonicUs;
 
 /// How long a refused node stays out. Short: it may be started again with the right name.
-const OUT_US: u64 = 20_000_000;
+const BLOCK_US: u64 = 20_000_000;
 /// How long a node is not logged again.
-const QUIET_US: u64 = 600_000_000;
+const LOG_INTERVAL_US: u64 = 600_000_000;
 /// The most that are remembered.
-const STRANGERS_MAX: usize = 1024;
+const BLOCKED_MAX: usize = 1024;
 
 #[derive(Debug)]
-struct Stranger {
-    out_until: MonotonicUs,
+struct BlockedPeer {
+    blocked_until: MonotonicUs,
     logged: MonotonicUs,
-    is_out: bool,
+    is_blocked: bool,
 }
 
 /// The refused nodes.
 #[derive(Debug, Default)]
-pub struct Strangers {
-    peers: BTreeMap<PeerId, Stranger>, // invariant: at most STRANGERS_MAX
+pub struct Blocklist {
+    peers: BTreeMap<PeerId, BlockedPeer>, // invariant: at most STRANGERS_MAX
 }
 
-impl Strangers {
+impl Blocklist {
     /// Takes note of a refused node and says whether that is worth a log line. With no place left it is not.
-    pub fn refuse(&mut self, now: MonotonicUs, peer: PeerId) -> bool {
-        let out_until = now.plus_us(OUT_US);
-        if let Some(stranger) = self.peers.get_mut(&peer) {
-            let is_news = now.since(stranger.logged) >= QUIET_US;
-            (stranger.out_until, stranger.is_out) = (out_until, true);
-            if is_news {
-                stranger.logged = now;
+    pub fn block(&mut self, now: MonotonicUs, peer: PeerId) -> bool {
+        let blocked_until = now.plus_us(BLOCK_US);
+        if let Some(blocked_peer) = self.peers.get_mut(&peer) {
+            let should_log = now.since(blocked_peer.logged) >= LOG_INTERVAL_US;
+            (blocked_peer.blocked_until, blocked_peer.is_blocked) = (blocked_until, true);
+            if should_log {
+                blocked_peer.logged = now;
             }
-            return is_news;
+            return should_log;
         }
-        if self.peers.len() >= STRANGERS_MAX {
-            let oldest = self.peers.iter().filter(|(_, stranger)| !stranger.is_out);
-            let oldest = oldest.min_by_key(|(_, stranger)| stranger.logged).map(|(peer, _)| *peer);
+        if self.peers.len() >= BLOCKED_MAX {
+            let oldest = self.peers.iter().filter(|(_, blocked_peer)| !blocked_peer.is_blocked);
+            let oldest =
+                oldest.min_by_key(|(_, blocked_peer)| blocked_peer.logged).map(|(peer, _)| *peer);
             let Some(oldest) = oldest else { return false };
             self.peers.remove(&oldest);
         }
-        self.peers.insert(peer, Stranger { out_until, logged: now, is_out: true });
+        self.peers.insert(peer, BlockedPeer { blocked_until, logged: now, is_blocked: true });
         true
     }
 
     /// Tells whether a node is out.
-    pub fn is_out(&self, peer: &PeerId) -> bool {
-        self.peers.get(peer).is_some_and(|stranger| stranger.is_out)
+    pub fn is_blocked(&self, peer: &PeerId) -> bool {
+        self.peers.get(peer).is_some_and(|blocked_peer| blocked_peer.is_blocked)
     }
 
     /// Returns those whose time is over; they may try again.
-    pub fn let_back(&mut self, now: MonotonicUs) -> Vec<PeerId> {
-        let over = |stranger: &Stranger| stranger.is_out && stranger.out_until <= now;
-        let back = self.peers.iter_mut().filter(|(_, stranger)| over(stranger));
-        back.map(|(peer, stranger)| {
-            stranger.is_out = false;
+    pub fn unblock_expired(&mut self, now: MonotonicUs) -> Vec<PeerId> {
+        let over = |blocked_peer: &BlockedPeer| {
+            blocked_peer.is_blocked && blocked_peer.blocked_until <= now
+        };
+        let back = self.peers.iter_mut().filter(|(_, blocked_peer)| over(blocked_peer));
+        back.map(|(peer, blocked_peer)| {
+            blocked_peer.is_blocked = false;
             *peer
         })
         .collect()
@@ -70,13 +73,13 @@ impl Strangers {
 ///
 /// # Errors
 /// Says what does not fit, with both sides of it.
-pub fn check(network: &str, said: &str) -> Result<(), String> {
+pub fn check(network: &str, identity: &str) -> Result<(), String> {
     let shown = |text: &str| text.chars().take(80).collect::<String>();
-    let parts = said.strip_prefix("nomad/").and_then(|rest| rest.rsplit_once('/'));
+    let parts = identity.strip_prefix("nomad/").and_then(|rest| rest.rsplit_once('/'));
     let Some((theirs, version)) = parts else {
         return Err(format!(
             "it says that it is {:?}, which is no nomad node; this one is of the network {network:?}",
-            shown(said)
+            shown(identity)
         ));
     };
     if theirs != network {
@@ -99,34 +102,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_network_and_version_fit_and_the_text_names_both() {
+    fn network_or_version_mismatch_names_both_values() {
         let version = PROTOCOL_VERSION.to_string();
         assert_eq!(check("a", &format!("nomad/a/{version}")), Ok(()));
         let error = check("a", &format!("nomad/b/{version}")).unwrap_err();
         assert!(error.contains("\"a\"") && error.contains("\"b\""), "{error}");
         let error = check("a", "nomad/a/1").unwrap_err();
         assert!(error.contains("\"1\"") && error.contains(&version), "{error}");
-        for said in ["", "ipfs/0.1.0", "nomad/a", &"x".repeat(10_000)] {
-            assert!(check("a", said).unwrap_err().len() < 300);
+        for identity in ["", "ipfs/0.1.0", "nomad/a", &"x".repeat(10_000)] {
+            assert!(check("a", identity).unwrap_err().len() < 300);
         }
     }
 
     #[test]
-    fn a_stranger_stays_out_for_a_while_and_is_logged_once_in_a_longer_one() {
-        let mut strangers = Strangers::default();
+    fn block_expires_and_logging_is_rate_limited() {
+        let mut blocklist = Blocklist::default();
         let peer = PeerId::random();
         let at = |s: u64| MonotonicUs(s * 1_000_000);
-        assert!(strangers.refuse(at(1), peer));
-        assert!(!strangers.refuse(at(2), peer));
-        assert!(strangers.let_back(at(21)).is_empty() && strangers.is_out(&peer));
-        assert_eq!(strangers.let_back(at(22)), [peer]);
-        assert!(!strangers.is_out(&peer));
-        assert!(!strangers.refuse(at(23), peer));
-        strangers.let_back(at(100));
-        assert!(strangers.refuse(at(700), peer));
-        for _ in 0..2 * STRANGERS_MAX {
-            strangers.refuse(at(701), PeerId::random());
+        assert!(blocklist.block(at(1), peer));
+        assert!(!blocklist.block(at(2), peer));
+        assert!(blocklist.unblock_expired(at(21)).is_empty() && blocklist.is_blocked(&peer));
+        assert_eq!(blocklist.unblock_expired(at(22)), [peer]);
+        assert!(!blocklist.is_blocked(&peer));
+        assert!(!blocklist.block(at(23), peer));
+        blocklist.unblock_expired(at(100));
+        assert!(blocklist.block(at(700), peer));
+        for _ in 0..2 * BLOCKED_MAX {
+            blocklist.block(at(701), PeerId::random());
         }
-        assert_eq!(strangers.peers.len(), STRANGERS_MAX);
+        assert_eq!(blocklist.peers.len(), BLOCKED_MAX);
     }
 }

@@ -15,16 +15,16 @@ use tracing::{
     span,
 };
 
-use super::{shared::SealedAnnouncement, *};
+use super::{shared::SignedAnnouncement, *};
 use nomad_core::{
-    group::{founded_name, offer::Announcement, seal::SealedOffer},
+    group::{founded_name, offer::Announcement, seal::SignedAdvert},
     model::time::UnixSecs,
 };
 use nomad_ports::SystemClock;
 
 const HERE: Position = Position { x: 0.0, y: 0.0 };
 /// Far longer than anything here takes; what is awaited comes much earlier.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn options(network: &str) -> OverlayOptions {
     OverlayOptions {
@@ -78,24 +78,25 @@ impl Running {
     /// Waits until this holds, looking again whenever something has changed.
     async fn until(&self, what: &str, holds: impl Fn(&Libp2pOverlay) -> bool) {
         let shared = &self.overlay.shared;
-        let (mut state, mut heard) = (shared.state.subscribe(), shared.heard.subscribe());
+        let (mut state, mut changes) =
+            (shared.state.subscribe(), shared.directory_changes.subscribe());
         let holds = async {
             while !holds(&self.overlay) {
                 tokio::select! {
                     changed = state.changed() => changed.unwrap(),
-                    changed = heard.changed() => changed.unwrap(),
+                    changed = changes.changed() => changed.unwrap(),
                 }
             }
         };
-        if timeout(LIMIT, holds).await.is_err() {
+        if timeout(TIMEOUT, holds).await.is_err() {
             panic!("never: {what}; {:?}", self.overlay.state());
         }
     }
 
-    async fn until_remembered(&self) {
+    async fn until_cached(&self) {
         let mut saved = self.overlay.shared.saved.subscribe();
         let written = saved.wait_for(|count| *count > 0);
-        timeout(LIMIT, written).await.expect("the nodes that were met are written down").unwrap();
+        timeout(TIMEOUT, written).await.expect("the nodes that were met are written down").unwrap();
     }
 
     async fn until_connected(&self, to: &Running) {
@@ -104,13 +105,13 @@ impl Running {
     }
 
     /// The offer of the group that it founds.
-    fn offer(&self) -> Offer {
-        offer_of(self.node())
+    fn advert(&self) -> GroupAdvert {
+        founder_advert(self.node())
     }
 }
 
-fn offer_of(founder: NodeId) -> Offer {
-    Offer {
+fn founder_advert(founder: NodeId) -> GroupAdvert {
+    GroupAdvert {
         group: founded_name(&founder),
         super_peer: founder,
         peer: "127.0.0.1:5001".into(),
@@ -128,7 +129,7 @@ fn offer_of(founder: NodeId) -> Offer {
 }
 
 fn any() -> Box<dyn Fn(&FoundGroups) -> bool + Send> {
-    Box::new(|found| !found.offers.is_empty())
+    Box::new(|found| !found.adverts.is_empty())
 }
 
 fn never() -> Box<dyn Fn(&FoundGroups) -> bool + Send> {
@@ -136,19 +137,19 @@ fn never() -> Box<dyn Fn(&FoundGroups) -> bool + Send> {
 }
 
 #[tokio::test]
-async fn what_is_announced_is_known_at_a_node_two_steps_away() {
+async fn announcement_reaches_node_two_hops_away() {
     let a = Running::start(options("n")).await;
     let b = Running::start(OverlayOptions { peers: vec![a.address()], ..options("n") }).await;
     let c = Running::start(OverlayOptions { peers: vec![b.socket()], ..options("n") }).await;
     a.until_connected(&b).await;
     c.until_connected(&b).await;
-    a.overlay.announce(Some(a.offer()), None);
+    a.overlay.announce(Some(a.advert()), None);
     c.until("known", |overlay| !overlay.known(HERE).is_empty()).await;
     let known = c.overlay.known(HERE);
     assert_eq!((&known[0].group, known[0].super_peer), (&founded_name(&a.node()), a.node()));
     // A change arrives at once, not with the next repetition; a withdrawal too.
     let start = Instant::now();
-    a.overlay.announce(Some(Offer { members: 3, ..a.offer() }), None);
+    a.overlay.announce(Some(GroupAdvert { members: 3, ..a.advert() }), None);
     let members = |overlay: &Libp2pOverlay| overlay.known(HERE).first().map(|o| o.members);
     c.until("changed", |overlay| members(overlay) == Some(3)).await;
     a.overlay.announce(None, None);
@@ -158,25 +159,25 @@ async fn what_is_announced_is_known_at_a_node_two_steps_away() {
 }
 
 #[tokio::test]
-async fn any_one_way_to_find_others_is_enough() {
+async fn each_bootstrap_source_suffices() {
     let dir = tempfile::tempdir().unwrap();
     let a = Running::start(options("n")).await;
     let port = a.overlay.port();
     let data_dir = Some(dir.path().to_owned());
-    let ways = [
+    let configs = [
         OverlayOptions { peers: vec![a.address()], data_dir: data_dir.clone(), ..options("n") },
         OverlayOptions { peers: vec![a.socket()], ..options("n") },
         OverlayOptions { peers: vec![format!("localhost:{port}")], ..options("n") },
         OverlayOptions { peers: vec![format!("/dns4/localhost/tcp/{port}")], ..options("n") },
         OverlayOptions { dns: vec![format!("localhost:{port}")], ..options("n") },
     ];
-    for (index, way) in ways.into_iter().enumerate() {
-        let b = Running::start(way).await;
+    for (index, config) in configs.into_iter().enumerate() {
+        let b = Running::start(config).await;
         assert_eq!(b.overlay.sources(), OverlaySources::Addresses);
         b.until_connected(&a).await;
         a.until_connected(&b).await;
         if index == 0 {
-            b.until_remembered().await;
+            b.until_cached().await;
         }
     }
     // Nothing but what the first of them remembered; its key is another, as after a lost disk.
@@ -188,23 +189,23 @@ async fn any_one_way_to_find_others_is_enough() {
 }
 
 #[tokio::test]
-async fn a_search_asks_nodes_that_come_later_and_ends_as_soon_as_it_has_enough() {
+async fn search_queries_late_peers_and_ends_early() {
     let a = Running::start(options("n")).await;
-    a.overlay.announce(Some(a.offer()), None);
+    a.overlay.announce(Some(a.advert()), None);
     let start = Instant::now();
     let b = Running::start(OverlayOptions { peers: vec![a.socket()], ..options("n") }).await;
-    let found = b.overlay.find(HERE, LIMIT, any()).await;
-    assert_eq!(found.offers[0].super_peer, a.node());
+    let found = b.overlay.find(HERE, TIMEOUT, any()).await;
+    assert_eq!(found.adverts[0].super_peer, a.node());
     assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
     // What the super-peer says itself is kept; what others say is not.
     b.until("known", |overlay| !overlay.known(HERE).is_empty()).await;
     // Without enough, it takes its window and brings all it has found.
     let found = b.overlay.find(HERE, Duration::from_millis(500), never()).await;
-    assert_eq!((found.offers.len(), found.answered), (1, 1));
+    assert_eq!((found.adverts.len(), found.responders), (1, 1));
 }
 
 #[tokio::test]
-async fn two_that_seek_hear_of_each_other_whoever_began() {
+async fn concurrent_seekers_discover_each_other() {
     let a = Running::start(options("n")).await;
     let b = Running::start(OverlayOptions { peers: vec![a.socket()], ..options("n") }).await;
     a.until_connected(&b).await;
@@ -213,12 +214,12 @@ async fn two_that_seek_hear_of_each_other_whoever_began() {
         Box::new(|found| !found.seekers.is_empty())
     };
     a.overlay.seek(Some(Seeker { node: a.node(), permanent: false }));
-    let of_a = tokio::spawn(a.overlay.find(HERE, LIMIT, seen()));
+    let of_a = tokio::spawn(a.overlay.find(HERE, TIMEOUT, seen()));
     // On this one thread the search begins before this goes on.
     tokio::task::yield_now().await;
-    assert_eq!(a.overlay.shared.finders().len(), 1);
+    assert_eq!(a.overlay.shared.searches().len(), 1);
     b.overlay.seek(Some(Seeker { node: b.node(), permanent: true }));
-    let of_b = b.overlay.find(HERE, LIMIT, seen()).await;
+    let of_b = b.overlay.find(HERE, TIMEOUT, seen()).await;
     assert_eq!(of_b.seekers, [Seeker { node: a.node(), permanent: false }]);
     assert_eq!(of_a.await.unwrap().seekers, [Seeker { node: b.node(), permanent: true }]);
 }
@@ -235,106 +236,115 @@ impl Signer {
         NodeId::from_key(self.0.public().try_into_ed25519().unwrap().to_bytes())
     }
 
-    fn offers(&self, offer: Offer, start: u64) -> SealedOffer {
-        SealedOffer::new(offer, start, None, |text| self.0.sign(text).ok())
+    fn sign(&self, advert: GroupAdvert, boot: u64) -> SignedAdvert {
+        SignedAdvert::new(advert, boot, None, |text| self.0.sign(text).ok())
     }
 
-    fn shared(&self) -> OverlayShared {
-        OverlayShared::new(self.id(), self.0.clone(), Arc::new(SystemClock::new()))
+    fn shared(&self) -> SharedOverlayState {
+        SharedOverlayState::new(self.id(), self.0.clone(), Arc::new(SystemClock::new()))
     }
 }
 
-fn answer(offers: impl IntoIterator<Item = SealedOffer>) -> OverlayAnswer {
-    let (offers, seals) = offers.into_iter().map(|sealed| (sealed.offer, sealed.seal)).unzip();
-    OverlayAnswer { offers, seals, ..OverlayAnswer::default() }
+fn response(adverts: impl IntoIterator<Item = SignedAdvert>) -> OverlayResponse {
+    let (adverts, signatures) =
+        adverts.into_iter().map(|signed| (signed.advert, signed.signature)).unzip();
+    OverlayResponse { adverts, signatures, ..OverlayResponse::default() }
 }
 
 #[test]
-fn hearsay_counts_in_its_search_alone_and_forged_offers_not_at_all() {
+fn relayed_adverts_are_not_stored_and_forgeries_rejected() {
     let (this, liar, third) = (Signer::new(), Signer::new(), Signer::new());
     let shared = this.shared();
     let (by_liar, by_third) =
-        (liar.offers(offer_of(liar.id()), 1), third.offers(offer_of(third.id()), 1));
-    let changed = |change: fn(&mut Offer)| {
+        (liar.sign(founder_advert(liar.id()), 1), third.sign(founder_advert(third.id()), 1));
+    let changed = |change: fn(&mut GroupAdvert)| {
         let mut forged = by_third.clone();
-        change(&mut forged.offer);
+        change(&mut forged.advert);
         forged
     };
     let forged = [
-        changed(|offer| offer.epoch = u64::MAX),
-        changed(|offer| offer.peer = "liar:1".into()),
-        changed(|offer| offer.site.x = f64::NAN),
-        liar.offers(offer_of(third.id()), 1),
-        liar.offers(Offer { super_peer: liar.id(), ..offer_of(third.id()) }, 1),
-        SealedOffer { seal: None, ..by_third.clone() },
+        changed(|advert| advert.epoch = u64::MAX),
+        changed(|advert| advert.peer = "liar:1".into()),
+        changed(|advert| advert.site.x = f64::NAN),
+        liar.sign(founder_advert(third.id()), 1),
+        liar.sign(GroupAdvert { super_peer: liar.id(), ..founder_advert(third.id()) }, 1),
+        SignedAdvert { signature: None, ..by_third.clone() },
     ];
     let forgeries = forged.len() as u64;
-    let said = OverlayAnswer {
+    let received = OverlayResponse {
         seeker: Some(Seeker { node: third.id(), permanent: true }),
         whereabouts: Some(Whereabouts {
             node: third.id(),
             peer: "a:1".into(),
             group: "group-x".into(),
         }),
-        ..answer(forged.into_iter().chain([by_liar, by_third]))
+        ..response(forged.into_iter().chain([by_liar, by_third]))
     };
-    let cleaned = shared.cleaned(liar.id(), said);
-    assert_eq!(cleaned.offers, [offer_of(liar.id()), offer_of(third.id())]);
+    let cleaned = shared.sanitize_response(liar.id(), received);
+    assert_eq!(cleaned.adverts, [founder_advert(liar.id()), founder_advert(third.id())]);
     assert_eq!((cleaned.seeker, cleaned.whereabouts), (None, None));
-    assert_eq!(shared.known(HERE), [offer_of(liar.id())]);
-    assert_eq!(shared.checks.lock().refused(), forgeries);
+    assert_eq!(shared.known(HERE), [founder_advert(liar.id())]);
+    assert_eq!(shared.verifier.lock().refused(), forgeries);
 }
 
 /// Issue 14: 180 offers of as many keys left no place for the group that was there.
 #[test]
-fn what_a_link_has_shown_keeps_its_place_in_every_answer() {
+fn verified_groups_survive_advert_flood() {
     let (this, met, asker) = (Signer::new(), Signer::new(), Signer::new());
     let (shared, met_id) = (this.shared(), met.id());
-    let has_met = Box::new(move |node| node == met_id);
-    let _ = shared.surroundings.set(Surroundings { start: 1, has_met, meet: Box::new(|_| {}) });
-    shared.announce(Some(Offer { site: Position { x: 8.0, y: 8.0 }, ..offer_of(this.id()) }), None);
-    let far = Offer { site: Position { x: 9.0, y: 9.0 }, ..offer_of(met_id) };
-    for sealed in [met.offers(far, 1)].into_iter().chain((0..180).map(|_| {
+    let has_verified_link = Box::new(move |node| node == met_id);
+    let _ =
+        shared.hooks.set(OverlayHooks { boot: 1, has_verified_link, identify: Box::new(|_| {}) });
+    shared.announce(
+        Some(GroupAdvert { site: Position { x: 8.0, y: 8.0 }, ..founder_advert(this.id()) }),
+        None,
+    );
+    let distant = GroupAdvert { site: Position { x: 9.0, y: 9.0 }, ..founder_advert(met_id) };
+    for signed in [met.sign(distant, 1)].into_iter().chain((0..180).map(|_| {
         let fresh = Signer::new();
-        fresh.offers(offer_of(fresh.id()), 1)
+        fresh.sign(founder_advert(fresh.id()), 1)
     })) {
-        shared.hear(SealedAnnouncement {
-            announcement: Announcement::Offer(sealed.offer),
-            seal: sealed.seal,
+        shared.on_announcement(SignedAnnouncement {
+            announcement: Announcement::Advert(signed.advert),
+            signature: signed.signature,
         });
     }
-    let said = shared.answer(HERE, Some(asker.id()));
-    let first: Vec<_> = said.offers.iter().take(2).map(|offer| offer.super_peer).collect();
-    assert_eq!((first, said.offers.len()), (vec![this.id(), met_id], OFFERS_MAX));
+    let received = shared.build_response(HERE, Some(asker.id()));
+    let first: Vec<_> = received.adverts.iter().take(2).map(|advert| advert.super_peer).collect();
+    assert_eq!((first, received.adverts.len()), (vec![this.id(), met_id], ADVERTS_MAX));
     // Whoever hears that can check it.
-    let heard = asker.shared().cleaned(this.id(), said);
-    assert_eq!(heard.offers.len(), OFFERS_MAX);
+    let changes = asker.shared().sanitize_response(this.id(), received);
+    assert_eq!(changes.adverts.len(), ADVERTS_MAX);
 }
 
 #[test]
-fn a_node_hears_of_its_copy_from_those_who_know_both() {
+fn node_detects_clone_through_third_party() {
     let (this, third) = (Signer::new(), Signer::new());
     let (shared, other) = (this.shared(), third.shared());
     let (met, meets) = std::sync::mpsc::channel();
-    let meet = Box::new(move |address| met.send(address).unwrap());
-    let _ = shared.surroundings.set(Surroundings { start: 1, has_met: Box::new(|_| false), meet });
-    shared.announce(Some(offer_of(this.id())), None);
-    let said = |peer: &str, start, seq| {
-        let offer = Offer { peer: peer.into(), seq, ..offer_of(this.id()) };
-        let SealedOffer { offer, seal } = this.offers(offer, start);
-        SealedAnnouncement { announcement: Announcement::Offer(offer), seal }
+    let identify = Box::new(move |address| met.send(address).unwrap());
+    let _ = shared.hooks.set(OverlayHooks {
+        boot: 1,
+        has_verified_link: Box::new(|_| false),
+        identify,
+    });
+    shared.announce(Some(founder_advert(this.id())), None);
+    let received = |peer: &str, boot, seq| {
+        let advert = GroupAdvert { peer: peer.into(), seq, ..founder_advert(this.id()) };
+        let SignedAdvert { advert, signature } = this.sign(advert, boot);
+        SignedAnnouncement { announcement: Announcement::Advert(advert), signature }
     };
     // An earlier start of this node itself, at the same address, and another address of this start.
-    for (peer, start) in [("127.0.0.1:5001", 7), ("old:1", 1)] {
-        other.hear(said(peer, start, start));
-        shared.cleaned(third.id(), other.answer(HERE, Some(this.id())));
+    for (peer, boot) in [("127.0.0.1:5001", 7), ("old:1", 1)] {
+        other.on_announcement(received(peer, boot, boot));
+        shared.sanitize_response(third.id(), other.build_response(HERE, Some(this.id())));
     }
     assert!(meets.try_recv().is_err());
-    for (start, seq) in [(2, 20), (1, 21)] {
-        other.hear(said("copy:1", start, seq));
+    for (boot, seq) in [(2, 20), (1, 21)] {
+        other.on_announcement(received("copy:1", boot, seq));
     }
     for _ in 0..3 {
-        shared.cleaned(third.id(), other.answer(HERE, Some(this.id())));
+        shared.sanitize_response(third.id(), other.build_response(HERE, Some(this.id())));
     }
     assert_eq!(meets.try_iter().collect::<Vec<_>>(), ["copy:1"]);
 }
@@ -367,7 +377,7 @@ impl Subscriber for Warnings {
 }
 
 #[tokio::test]
-async fn a_node_of_another_network_is_refused_on_both_sides_and_not_remembered() {
+async fn foreign_network_peer_is_refused_and_not_cached() {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
     let dir = tempfile::tempdir().unwrap();
@@ -384,7 +394,7 @@ async fn a_node_of_another_network_is_refused_on_both_sides_and_not_remembered()
     // It has something to remember only when it meets one of its own network.
     let c = Running::start(OverlayOptions { peers: vec![b.address()], ..options("two") }).await;
     b.until_connected(&c).await;
-    b.until_remembered().await;
+    b.until_cached().await;
     let text = std::fs::read_to_string(dir.path().join("peers.json")).unwrap();
     assert!(text.contains(&c.node().to_string()), "{text}");
     assert!(!text.contains(&a.node().to_string()), "{text}");
@@ -397,11 +407,11 @@ async fn a_node_of_another_network_is_refused_on_both_sides_and_not_remembered()
 }
 
 #[tokio::test]
-async fn a_second_run_listens_where_the_first_did_and_finds_the_others_again() {
+async fn restart_reuses_port_and_reconnects() {
     let a = Running::start(options("n")).await;
     let b = Running::start(OverlayOptions { peers: vec![a.socket()], ..options("n") }).await;
     a.until_connected(&b).await;
-    a.overlay.announce(Some(a.offer()), None);
+    a.overlay.announce(Some(a.advert()), None);
     b.until("known", |overlay| !overlay.known(HERE).is_empty()).await;
     let before = a.overlay.state().listens;
     a.run.abort();
@@ -410,13 +420,13 @@ async fn a_second_run_listens_where_the_first_did_and_finds_the_others_again() {
     b.until_connected(&a).await;
     a.until_connected(&b).await;
     assert_eq!(a.overlay.state().listens, before);
-    a.overlay.announce(Some(Offer { members: 2, ..a.offer() }), None);
+    a.overlay.announce(Some(GroupAdvert { members: 2, ..a.advert() }), None);
     b.until("announced", |overlay| overlay.known(HERE)[0].members == 2).await;
     again.abort();
 }
 
 #[tokio::test]
-async fn a_taken_port_is_an_error_that_names_the_way_out() {
+async fn port_in_use_error_names_config_key() {
     let a = Running::start(options("n")).await;
     let taken = OverlayOptions { port: a.overlay.port(), ..options("n") };
     let error = Libp2pOverlay::bind(taken).await.unwrap_err().to_string();
@@ -424,7 +434,7 @@ async fn a_taken_port_is_an_error_that_names_the_way_out() {
 }
 
 #[tokio::test]
-async fn an_advertised_name_stands_first_among_the_addresses() {
+async fn advertised_hostname_is_listed_first() {
     let named = OverlayOptions { hostname: Some("node-0.example.org".into()), ..options("n") };
     let a = Running::start(named).await;
     let port = a.overlay.port();
@@ -441,7 +451,7 @@ async fn an_advertised_name_stands_first_among_the_addresses() {
 
 /// By mDNS alone, on loopback as `nomad start` listens, with real multicast.
 #[tokio::test]
-async fn nodes_of_one_machine_find_each_other_by_mdns_alone() {
+async fn local_nodes_connect_by_mdns_only() {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
     // Others on this machine may be at it too: a network of its own keeps them apart.

@@ -5,26 +5,26 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use thiserror::Error;
 
-use super::Beyond;
+use super::RemoteGroups;
 use crate::{ServiceCall, ServiceError};
-use nomad_actors::{Context, losses::answers};
+use nomad_actors::{RequestContext, losses::is_group_reachable};
 use nomad_core::{
     home::{
         GroupName,
-        message::{HolderAnswer, HolderRequest, SURVEYED_MAX},
-        survey::HomeSurvey,
+        message::{HolderRequest, HolderResponse, INVENTORY_NODES_MAX},
+        survey::HomeInventory,
     },
     model::time::UnixMs,
 };
 
 /// How long the group has to answer before it is taken for silent.
-const ANSWER_US: u64 = 4_000_000;
+const PROBE_TIMEOUT_US: u64 = 4_000_000;
 /// How long a node may take to say that it is there.
-const PING_LIMIT: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node may take to count what it holds.
-const SURVEY_LIMIT: Duration = Duration::from_secs(5);
+const INVENTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long other nodes have to hear that a group is lost, before whoever has declared it is answered.
-const TELL_LIMIT: Duration = Duration::from_secs(3);
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is left of a group that is lost, or would be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,11 +32,11 @@ pub struct GroupLoss {
     /// When it was declared lost; `None` = it is not.
     pub since: Option<UnixMs>,
     /// What other nodes have of its objects.
-    pub left: HomeSurvey,
+    pub inventory: HomeInventory,
     /// How many nodes have counted, and how many were asked.
     pub counted: (usize, usize),
     /// How many nodes have not heard yet that the group is lost. They are told as soon as they answer.
-    pub untold: usize,
+    pub not_notified: usize,
 }
 
 /// Why a group is not declared lost.
@@ -46,7 +46,7 @@ pub enum LossRefusal {
     #[error(
         "{group} is the group of this node, so it is not lost; ask a node of another group, or take members out with `nomad leave`"
     )]
-    Own {
+    OwnGroup {
         /// The group.
         group: GroupName,
     },
@@ -55,7 +55,7 @@ pub enum LossRefusal {
         "{group} answers, so it is not lost: its objects can be read and changed through any node. To give it up, take its members out \
          with `nomad leave` first"
     )]
-    Answers {
+    Reachable {
         /// The group.
         group: GroupName,
     },
@@ -70,7 +70,7 @@ pub enum LossRefusal {
     },
     /// There is no other group.
     #[error("this node knows of no group but its own, and of no object that lives elsewhere")]
-    Alone,
+    Standalone,
     /// It could not be written down.
     #[error("the group is not declared lost: {reason}")]
     NotDeclared {
@@ -88,56 +88,61 @@ impl ServiceCall {
     pub async fn adopt_group(
         &mut self,
         group: &GroupName,
-        only_counts: bool,
+        dry_run: bool,
     ) -> Result<GroupLoss, ServiceError> {
         let homes = self.service.writes.homes.clone();
         let own = homes.view.load().group().map(|table| table.name.clone());
         if own.as_deref() == Some(&**group) {
-            return Err(LossRefusal::Own { group: Arc::clone(group) }.into());
+            return Err(LossRefusal::OwnGroup { group: Arc::clone(group) }.into());
         }
-        let Some(beyond) = homes.beyond.get() else { return Err(LossRefusal::Alone.into()) };
-        let since = beyond.losses.book.watch().borrow().since(group);
-        let deadline = self.service.kit.clock.monotonic().plus_us(ANSWER_US);
+        let Some(remote) = homes.remote.get() else { return Err(LossRefusal::Standalone.into()) };
+        let since = remote.lost_groups.store.watch().borrow().lost_at(group);
+        let deadline = self.service.system.clock.monotonic().plus_us(PROBE_TIMEOUT_US);
         let deadline = self.cx.deadline.map_or(deadline, |own| own.min(deadline));
-        let cx = Context { deadline: Some(deadline), ..self.cx };
-        let (answers, (left, counted)) =
-            tokio::join!(answers(&beyond.groups, cx, group), survey(beyond, group));
-        if since.is_none() && answers {
-            return Err(LossRefusal::Answers { group: Arc::clone(group) }.into());
+        let cx = RequestContext { deadline: Some(deadline), ..self.cx };
+        let (is_reachable, (inventory, counted)) = tokio::join!(
+            is_group_reachable(&remote.groups, cx, group),
+            collect_inventory(remote, group)
+        );
+        if since.is_none() && is_reachable {
+            return Err(LossRefusal::Reachable { group: Arc::clone(group) }.into());
         }
-        if since.is_none() && left.is_empty() && !beyond.groups.knows(group) {
+        if since.is_none() && inventory.is_empty() && !remote.groups.has_contacts(group) {
             return Err(LossRefusal::Unknown { group: Arc::clone(group) }.into());
         }
-        if only_counts {
-            return Ok(GroupLoss { since, left, counted, untold: 0 });
+        if dry_run {
+            return Ok(GroupLoss { since, inventory, counted, not_notified: 0 });
         }
-        let declared = beyond.losses.declare(group, TELL_LIMIT).await;
-        let untold = declared.map_err(|reason| LossRefusal::NotDeclared { reason })?;
-        let since = beyond.losses.book.watch().borrow().since(group);
-        Ok(GroupLoss { since, left, counted, untold })
+        let declared = remote.lost_groups.declare(group, NOTIFY_TIMEOUT).await;
+        let not_notified = declared.map_err(|reason| LossRefusal::NotDeclared { reason })?;
+        let since = remote.lost_groups.store.watch().borrow().lost_at(group);
+        Ok(GroupLoss { since, inventory, counted, not_notified })
     }
 }
 
 /// Asks all nodes that answer what they have of a group's objects. Returns how many of how many have counted.
-async fn survey(beyond: &Beyond, group: &GroupName) -> (HomeSurvey, (usize, usize)) {
-    let roster = Arc::clone(&beyond.holders.roster().borrow());
-    let nodes: Vec<_> = roster.all().take(SURVEYED_MAX).collect();
+async fn collect_inventory(
+    remote: &RemoteGroups,
+    group: &GroupName,
+) -> (HomeInventory, (usize, usize)) {
+    let known_peers = Arc::clone(&remote.holders.known_peers().borrow());
+    let nodes: Vec<_> = known_peers.all().take(INVENTORY_NODES_MAX).collect();
     // To tell nothing is the shortest question.
-    let there = nodes.iter().map(async |node| {
+    let pings = nodes.iter().map(async |node| {
         let request = HolderRequest::Losses(Vec::new());
-        beyond.holders.ask(*node, request, PING_LIMIT).await.is_ok().then_some(*node)
+        remote.holders.ask(*node, request, PING_TIMEOUT).await.is_ok().then_some(*node)
     });
-    let among: Vec<_> = join_all(there).await.into_iter().flatten().collect();
+    let among: Vec<_> = join_all(pings).await.into_iter().flatten().collect();
     let asked = among.iter().map(|node| {
-        let request = HolderRequest::Survey { group: Arc::clone(group), among: among.clone() };
-        beyond.holders.ask(*node, request, SURVEY_LIMIT)
+        let request = HolderRequest::Inventory { group: Arc::clone(group), among: among.clone() };
+        remote.holders.ask(*node, request, INVENTORY_TIMEOUT)
     });
-    let (mut left, mut counted) = (HomeSurvey::default(), 0);
-    for answer in join_all(asked).await {
-        if let Ok(HolderAnswer::Survey(part)) = answer {
-            left.add(&part);
+    let (mut inventory, mut counted) = (HomeInventory::default(), 0);
+    for response in join_all(asked).await {
+        if let Ok(HolderResponse::Inventory(part)) = response {
+            inventory.add(&part);
             counted += 1;
         }
     }
-    (left, (counted, nodes.len()))
+    (inventory, (counted, nodes.len()))
 }

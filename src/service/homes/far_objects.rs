@@ -20,53 +20,53 @@ use nomad_ports::Clock;
 use parking_lot::Mutex;
 
 /// The most objects that are remembered.
-const REMEMBERED_MAX: usize = 16_384;
+const CAPACITY: usize = 16_384;
 /// For how long an object that was there counts as there. A move of one that was deleted meanwhile is accepted, and comes to nothing.
-const THERE_US: u64 = 5_000_000;
+const PRESENCE_TTL_US: u64 = 5_000_000;
 
 /// What is remembered: the objects that were asked for last. Cheap to clone.
 #[derive(Clone)]
-pub struct FarObjects {
-    known: Arc<Mutex<LruCache<ObjectId, FarObject>>>,
+pub struct LocationCache {
+    known: Arc<Mutex<LruCache<ObjectId, CachedLocation>>>,
     clock: Arc<dyn Clock>,
 }
 
-struct FarObject {
+struct CachedLocation {
     home: GroupName,
     /// It without its value, and when it was there.
     seen: Option<(Object, MonotonicUs)>,
 }
 
-impl FarObjects {
+impl LocationCache {
     /// Knows nothing yet.
     pub fn new(clock: &Arc<dyn Clock>) -> Self {
-        let known = Arc::new(Mutex::new(LruCache::new(REMEMBERED_MAX)));
+        let known = Arc::new(Mutex::new(LruCache::new(CAPACITY)));
         Self { known, clock: Arc::clone(clock) }
     }
 
     /// Tells whether an object lived in another group than this one when this node had to do with it last.
-    pub fn is_beyond(&self, id: &ObjectId, group: &GroupName) -> bool {
+    pub fn is_remote(&self, id: &ObjectId, group: &GroupName) -> bool {
         self.known.lock().peek(id).is_some_and(|known| known.home != *group)
     }
 
     /// Takes note where an object lives.
-    pub fn lives_in(&self, id: &ObjectId, home: GroupName) {
+    pub fn set_home(&self, id: &ObjectId, home: GroupName) {
         let mut known = self.known.lock();
         match known.get_mut(id) {
             Some(known) => known.home = home,
-            None => drop(known.insert(id.clone(), FarObject { home, seen: None })),
+            None => drop(known.insert(id.clone(), CachedLocation { home, seen: None })),
         }
     }
 
     /// Takes note that an object is there.
-    pub fn see(&self, object: &Object, home: GroupName) {
+    pub fn insert(&self, object: &Object, home: GroupName) {
         let bare = Object { value: Bytes::new(), checksum: None, ..object.clone() };
-        let known = FarObject { home, seen: Some((bare, self.clock.monotonic())) };
+        let known = CachedLocation { home, seen: Some((bare, self.clock.monotonic())) };
         self.known.lock().insert(object.id.clone(), known);
     }
 
     /// Takes note that the home of an object has taken a move of this node.
-    pub fn moved(&self, id: &ObjectId, position: ObjectPosition) {
+    pub fn update_position(&self, id: &ObjectId, position: ObjectPosition) {
         let mut known = self.known.lock();
         let seen = known.get_mut(id).and_then(|known| known.seen.as_mut());
         if let Some((object, at)) = seen {
@@ -82,11 +82,11 @@ impl FarObjects {
     }
 
     /// Returns an object without its value, if it was there a moment ago.
-    pub fn there(&self, id: &ObjectId) -> Option<Object> {
+    pub fn recent(&self, id: &ObjectId) -> Option<Object> {
         let mut known = self.known.lock();
         let (object, at) = known.get(id)?.seen.as_ref()?;
-        let is_there = self.clock.monotonic().since(*at) < THERE_US;
-        is_there.then(|| object.clone())
+        let is_fresh = self.clock.monotonic().since(*at) < PRESENCE_TTL_US;
+        is_fresh.then(|| object.clone())
     }
 
     /// Returns where an object went last, as far as this node knows.
@@ -115,13 +115,13 @@ mod tests {
     }
 
     #[test]
-    fn an_object_that_is_moved_stays_known_and_its_newest_position_counts() {
+    fn moved_object_stays_cached_with_newest_position() {
         let manual = Arc::new(ManualClock::at(UnixMs(1_000)));
         let clock: Arc<dyn Clock> = Arc::clone(&manual) as _;
-        let (far, id, home) =
-            (FarObjects::new(&clock), ObjectId::parse("a").unwrap(), GroupName::from("x"));
-        far.moved(&id, position(&id, 1));
-        assert_eq!((far.there(&id), far.position(&id)), (None, None));
+        let (cache, id, home) =
+            (LocationCache::new(&clock), ObjectId::parse("a").unwrap(), GroupName::from("x"));
+        cache.update_position(&id, position(&id, 1));
+        assert_eq!((cache.recent(&id), cache.position(&id)), (None, None));
         let object = Object {
             id: id.clone(),
             value: "large".into(),
@@ -133,19 +133,19 @@ mod tests {
             checksum: None,
             position: Some(Box::new(position(&id, 5))),
         };
-        far.see(&object.sealed(), Arc::clone(&home));
-        assert!(far.is_beyond(&id, &"y".into()) && !far.is_beyond(&id, &home));
+        cache.insert(&object.with_checksum(), Arc::clone(&home));
+        assert!(cache.is_remote(&id, &"y".into()) && !cache.is_remote(&id, &home));
         for time in [7, 6] {
-            manual.advance_ms(THERE_US / 1_000 - 1);
-            far.moved(&id, position(&id, time));
+            manual.advance_ms(PRESENCE_TTL_US / 1_000 - 1);
+            cache.update_position(&id, position(&id, time));
         }
-        let there = far.there(&id).unwrap();
-        assert!(there.value.is_empty() && there.is_intact());
-        assert_eq!(there.position, Some(Box::new(position(&id, 7))));
-        manual.advance_ms(THERE_US / 1_000);
-        assert_eq!(far.there(&id), None);
-        assert_eq!(far.position(&id), Some(Box::new(position(&id, 7))), "a client has moved it");
-        far.forget(&id);
-        assert!(far.position(&id).is_none() && !far.is_beyond(&id, &"y".into()));
+        let recent = cache.recent(&id).unwrap();
+        assert!(recent.value.is_empty() && recent.is_intact());
+        assert_eq!(recent.position, Some(Box::new(position(&id, 7))));
+        manual.advance_ms(PRESENCE_TTL_US / 1_000);
+        assert_eq!(cache.recent(&id), None);
+        assert_eq!(cache.position(&id), Some(Box::new(position(&id, 7))), "a client has moved it");
+        cache.forget(&id);
+        assert!(cache.position(&id).is_none() && !cache.is_remote(&id, &"y".into()));
     }
 }

@@ -7,19 +7,19 @@ use futures::{
     future::{BoxFuture, join_all},
 };
 
-use super::{Beyond, HomePath};
+use super::{HomePath, RemoteGroups};
 use crate::{ReadPath, ServiceCall, ServiceError};
-use nomad_actors::{Context, neighbours::NeighbourService};
+use nomad_actors::{RequestContext, neighbours::GroupService};
 use nomad_core::{
     group::{
         Settings,
-        replication::{self, NotDone},
+        replication::{self, ReplicationError},
     },
     home::{
-        GroupName, HomeEpoch, HomeStep, Stance, Tenure,
-        message::{Entry, HolderAnswer, HolderRequest, Record},
-        neighbour::ReplicaPlace,
-        request::{GroupAnswer, GroupRequest, HomeOrder, HomeRefusal},
+        GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase,
+        message::{HolderRequest, HolderResponse, HomeClaim, PublishedObject},
+        neighbour::ReplicaLocation,
+        request::{GroupRequest, GroupResponse, HomeError, ObjectOp},
     },
     model::{
         node_id::NodeId,
@@ -27,11 +27,11 @@ use nomad_core::{
         time::{Expiry, UnixMs},
         trace::TraceContext,
     },
-    register::{RegisterOrder, RegisterOutcome, Value},
+    register::{RegisterOp, RegisterOutcome, Value},
 };
 
 /// How long a holder has to answer.
-const HOLDER_LIMIT: Duration = Duration::from_secs(1);
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most groups that are asked whether they are the home.
 const GROUPS_MAX: usize = 8;
 
@@ -39,35 +39,35 @@ const GROUPS_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub struct Location {
     /// The group that is its home, and under which number; `None` = there is no such object, or it is on its way.
-    pub home: Option<Entry>,
+    pub home: Option<HomeClaim>,
     /// From which group to which it is on its way.
-    pub on_its_way: Option<(GroupName, GroupName)>,
+    pub in_transfer: Option<(GroupName, GroupName)>,
     /// The version of its last change, as far as is known.
     pub version: Option<Version>,
     /// When it expires.
     pub expires_at: Option<Expiry>,
     /// The members of its home that keep it, as that group tells it.
-    pub replicas: Vec<ReplicaPlace>,
+    pub replicas: Vec<ReplicaLocation>,
     /// The nodes that know where it lives; none where there is one group alone.
-    pub holders: Vec<HolderPlace>,
+    pub holders: Vec<HolderStatus>,
 }
 
 /// A node that knows where an object lives.
 #[derive(Debug)]
-pub struct HolderPlace {
+pub struct HolderStatus {
     /// The node.
     pub node: NodeId,
     /// What it knows; `None` = it does not answer.
-    pub known: Option<HolderWord>,
+    pub known: Option<HolderReport>,
 }
 
 /// What such a node knows.
 #[derive(Debug)]
-pub struct HolderWord {
+pub struct HolderReport {
     /// Which groups may be the home, highest number first.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<HomeClaim>,
     /// What the home has published last. Without the value.
-    pub record: Option<Record>,
+    pub record: Option<PublishedObject>,
 }
 
 impl ServiceCall {
@@ -76,11 +76,11 @@ impl ServiceCall {
     /// # Errors
     /// When the group does not answer.
     pub async fn locate(&mut self, id: &ObjectId) -> Result<Location, ServiceError> {
-        self.about(id);
+        self.set_object(id);
         let view = self.service.view.load_full();
-        replication::serves(&view)?;
+        replication::ensure_serving(&view)?;
         let (from, cx) = (Arc::clone(self.from), self.cx);
-        let now = self.service.kit.clock.wall();
+        let now = self.service.system.clock.wall();
         let mut location = self.service.writes.homes.locate(&from, cx, id, now).await?;
         let Some(home) = location.home.as_ref().map(|home| &home.group) else {
             return Ok(location);
@@ -97,13 +97,13 @@ impl ServiceCall {
     /// # Errors
     /// When there is no such object, or it is not known whether it is there.
     pub async fn move_home(&mut self, id: &ObjectId, to: GroupName) -> Result<(), ServiceError> {
-        self.about(id);
-        replication::serves(&self.service.view.load())?;
+        self.set_object(id);
+        replication::ensure_serving(&self.service.view.load())?;
         let homes = &self.service.writes.homes;
         homes.check_target(self.cx, id, &to).await?;
-        let order = HomeOrder::Move { to };
-        let (ended, whence) = homes.run(self.from, self.cx, id, order).await?;
-        self.whence = whence;
+        let operation = ObjectOp::Transfer { to };
+        let (ended, provenance) = homes.run(self.from, self.cx, id, operation).await?;
+        self.provenance = provenance;
         match ended {
             RegisterOutcome::Refused(refusal) => Err(refusal.into()),
             ended => Ok(ended.done()?),
@@ -112,33 +112,33 @@ impl ServiceCall {
 }
 
 /// Where other groups ask which members keep an object.
-pub struct LocationDoor {
+pub struct LocationRpcHandler {
     reads: ReadPath,
 }
 
-impl LocationDoor {
+impl LocationRpcHandler {
     /// Opens the door to what this group has.
     pub fn new(reads: ReadPath) -> Self {
         Self { reads }
     }
 }
 
-impl NeighbourService for LocationDoor {
-    type Question = ObjectId;
-    type Answer = Vec<ReplicaPlace>;
+impl GroupService for LocationRpcHandler {
+    type Request = ObjectId;
+    type Response = Vec<ReplicaLocation>;
 
     fn serve(
         &self,
         _: GroupName,
         trace: TraceContext,
         id: ObjectId,
-    ) -> BoxFuture<'static, Result<Vec<ReplicaPlace>, String>> {
+    ) -> BoxFuture<'static, Result<Vec<ReplicaLocation>, String>> {
         let reads = self.reads.clone();
         async move {
             if id.is_hidden() {
                 return Err("the object belongs to one group alone".to_owned());
             }
-            Ok(reads.replicas(Context { trace, deadline: None }, &id).await)
+            Ok(reads.replicas(RequestContext { trace, deadline: None }, &id).await)
         }
         .boxed()
     }
@@ -146,10 +146,15 @@ impl NeighbourService for LocationDoor {
 
 impl HomePath {
     /// Asks an object's home which of its members keep it. None: it does not answer.
-    async fn replicas(&self, cx: Context, home: &GroupName, id: &ObjectId) -> Vec<ReplicaPlace> {
-        let Some(beyond) = self.beyond.get() else { return Vec::new() };
-        let told = beyond.locations.ask::<_, Vec<ReplicaPlace>>(cx, home, id).await;
-        let mut replicas = told.unwrap_or_default();
+    async fn replicas(
+        &self,
+        cx: RequestContext,
+        home: &GroupName,
+        id: &ObjectId,
+    ) -> Vec<ReplicaLocation> {
+        let Some(remote) = self.remote.get() else { return Vec::new() };
+        let response = remote.locations.ask::<_, Vec<ReplicaLocation>>(cx, home, id).await;
+        let mut replicas = response.unwrap_or_default();
         // A group that lies can say anything, but not more than there can be.
         replicas.truncate(Settings::REPLICATION_FACTOR_MAX as usize);
         replicas
@@ -158,129 +163,129 @@ impl HomePath {
     /// Looks whether a group is there, so that nothing is sent to one that is not.
     async fn check_target(
         &self,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         to: &GroupName,
-    ) -> Result<(), HomeRefusal> {
-        let (Some(own), Some(beyond)) = (self.open_group(id), self.beyond.get()) else {
-            return Err(HomeRefusal::NoSuchGroup { group: Arc::clone(to) });
+    ) -> Result<(), HomeError> {
+        let (Some(own), Some(remote)) = (self.federated_group(id), self.remote.get()) else {
+            return Err(HomeError::NoSuchGroup { group: Arc::clone(to) });
         };
         if own == *to {
             return Ok(());
         }
-        let question = GroupRequest::Stand { id: id.clone(), refuse: HomeEpoch::NONE };
-        let answer = beyond.groups.ask::<_, GroupAnswer>(cx, to, &question).await;
-        answer.map(|_| ()).map_err(|_| match beyond.groups.knows(to) {
-            true => HomeRefusal::Silent { group: Arc::clone(to) },
-            false => HomeRefusal::NoSuchGroup { group: Arc::clone(to) },
+        let request = GroupRequest::QueryOwnership { id: id.clone(), refuse: HomeEpoch::NONE };
+        let response = remote.groups.ask::<_, GroupResponse>(cx, to, &request).await;
+        response.map(|_| ()).map_err(|_| match remote.groups.has_contacts(to) {
+            true => HomeError::GroupUnreachable { group: Arc::clone(to) },
+            false => HomeError::NoSuchGroup { group: Arc::clone(to) },
         })
     }
 
     async fn locate(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         now: UnixMs,
     ) -> Result<Location, ServiceError> {
         // A step that is never taken, and tells how the register stands.
-        let look = RegisterOrder::Home(HomeStep::Refuse { epoch: HomeEpoch::NONE });
-        let standing = match self.writers.run(from, cx, id, look).await? {
-            RegisterOutcome::Stands(standing) => standing,
-            other => return Err(other.done().err().unwrap_or(NotDone::Unknown).into()),
+        let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
+        let state = match self.router.run(from, cx, id, query).await? {
+            RegisterOutcome::Ownership(state) => state,
+            other => return Err(other.done().err().unwrap_or(ReplicationError::Unknown).into()),
         };
         let mut location = Location {
-            version: standing.value.version(),
-            expires_at: standing.value.object().and_then(|object| object.expires_at),
+            version: state.value.version(),
+            expires_at: state.value.object().and_then(|object| object.expires_at),
             ..Location::default()
         };
         let own: GroupName =
             self.view.load().group().map_or("", |table| table.name.as_str()).into();
-        if let (Some(_), Some(beyond)) = (self.open_group(id), self.beyond.get()) {
-            location.holders = holders(beyond, id, now).await;
+        if let (Some(_), Some(remote)) = (self.federated_group(id), self.remote.get()) {
+            location.holders = holders(remote, id, now).await;
         }
-        if standing.tenure.is_home(&standing.value) {
-            if matches!(standing.value, Value::Live(_)) {
-                location.home = Some(Entry { epoch: standing.tenure.epoch, group: own });
+        if state.ownership.is_home(&state.value) {
+            if matches!(state.value, Value::Live(_)) {
+                location.home = Some(HomeClaim { epoch: state.ownership.epoch, group: own });
             }
             return Ok(location);
         }
-        self.follow(cx, id, (&own, &standing.tenure), &mut location).await;
+        self.probe_candidates(cx, id, (&own, &state.ownership), &mut location).await;
         Ok(location)
     }
 
     /// Asks the groups that may be the home, the likeliest first.
-    async fn follow(
+    async fn probe_candidates(
         &self,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-        (own, tenure): (&GroupName, &Tenure),
+        (own, ownership): (&GroupName, &Ownership),
         location: &mut Location,
     ) {
-        let Some(beyond) = self.beyond.get() else { return };
-        let words = location.holders.iter().filter_map(|holder| holder.known.as_ref());
-        let entries = words.flat_map(|word| {
-            word.entries.iter().chain(word.record.as_ref().map(|record| &record.entry))
+        let Some(remote) = self.remote.get() else { return };
+        let reports = location.holders.iter().filter_map(|holder| holder.known.as_ref());
+        let entries = reports.flat_map(|report| {
+            report.entries.iter().chain(report.record.as_ref().map(|record| &record.claim))
         });
-        let mut may_be: Vec<Entry> = entries.cloned().collect();
-        may_be.extend(next_home(tenure));
-        note_way(own, tenure, location);
-        may_be.sort_unstable_by(|a, b| b.cmp(a));
-        may_be.dedup_by(|a, b| a.group == b.group);
-        let others = may_be.into_iter().filter(|entry| entry.group != *own);
-        for Entry { group, .. } in others.take(GROUPS_MAX) {
-            let question = GroupRequest::Stand { id: id.clone(), refuse: HomeEpoch::NONE };
-            let answer = beyond.groups.ask::<_, GroupAnswer>(cx, &group, &question).await;
-            let Ok(GroupAnswer::Stands(standing)) = answer else { continue };
-            note_way(&group, &standing.tenure, location);
-            if standing.is_home {
-                location.home = Some(Entry { epoch: standing.tenure.epoch, group });
+        let mut candidates: Vec<HomeClaim> = entries.cloned().collect();
+        candidates.extend(next_home(ownership));
+        record_transfer(own, ownership, location);
+        candidates.sort_unstable_by(|a, b| b.cmp(a));
+        candidates.dedup_by(|a, b| a.group == b.group);
+        let others = candidates.into_iter().filter(|entry| entry.group != *own);
+        for HomeClaim { group, .. } in others.take(GROUPS_MAX) {
+            let request = GroupRequest::QueryOwnership { id: id.clone(), refuse: HomeEpoch::NONE };
+            let response = remote.groups.ask::<_, GroupResponse>(cx, &group, &request).await;
+            let Ok(GroupResponse::Ownership(state)) = response else { continue };
+            record_transfer(&group, &state.ownership, location);
+            if state.is_home {
+                location.home = Some(HomeClaim { epoch: state.ownership.epoch, group });
                 break;
             }
         }
-        let words = location.holders.iter().filter_map(|holder| holder.known.as_ref());
-        let records = words.filter_map(|word| word.record.as_ref());
+        let reports = location.holders.iter().filter_map(|holder| holder.known.as_ref());
+        let records = reports.filter_map(|report| report.record.as_ref());
         location.version = records.map(|record| record.version).max().or(location.version);
     }
 }
 
 /// Returns where an object has gone, or is on its way to.
-fn next_home(tenure: &Tenure) -> Option<Entry> {
-    match &tenure.stance {
-        Stance::Open => None,
-        Stance::Sealed { to, next, .. } | Stance::Moved { to, next } => {
-            Some(Entry { epoch: *next, group: Arc::clone(to) })
+fn next_home(ownership: &Ownership) -> Option<HomeClaim> {
+    match &ownership.phase {
+        OwnershipPhase::Open => None,
+        OwnershipPhase::Sealed { to, next, .. } | OwnershipPhase::Transferred { to, next } => {
+            Some(HomeClaim { epoch: *next, group: Arc::clone(to) })
         }
     }
 }
 
-fn note_way(group: &GroupName, tenure: &Tenure, location: &mut Location) {
-    if let Stance::Sealed { to, .. } = &tenure.stance {
-        location.on_its_way = Some((Arc::clone(group), Arc::clone(to)));
+fn record_transfer(group: &GroupName, ownership: &Ownership, location: &mut Location) {
+    if let OwnershipPhase::Sealed { to, .. } = &ownership.phase {
+        location.in_transfer = Some((Arc::clone(group), Arc::clone(to)));
     }
 }
 
 /// Asks all holders of an object what they know.
-async fn holders(beyond: &Beyond, id: &ObjectId, now: UnixMs) -> Vec<HolderPlace> {
-    let nodes = beyond.holders.closest(id).await;
+async fn holders(remote: &RemoteGroups, id: &ObjectId, now: UnixMs) -> Vec<HolderStatus> {
+    let nodes = remote.holders.closest(id).await;
     let asked = nodes.into_iter().map(async |node| {
         // Without the values, records would be missing that say no more than the entries.
-        let request = HolderRequest::Look { id: id.clone(), with_value: true };
-        let answer = beyond.holders.ask(node, request, HOLDER_LIMIT).await;
-        let checked = answer.ok().filter(|answer| {
-            let fault = answer.check(id, now).err();
-            fault.iter().for_each(|fault| beyond.holders.doubt(node, *fault));
+        let request = HolderRequest::Lookup { id: id.clone(), with_value: true };
+        let response = remote.holders.ask(node, request, HOLDER_TIMEOUT).await;
+        let checked = response.ok().filter(|response| {
+            let fault = response.check(id, now).err();
+            fault.iter().for_each(|fault| remote.holders.report_invalid(node, *fault));
             fault.is_none()
         });
         let known = match checked {
-            Some(HolderAnswer::Known { entries, record, implied }) => {
-                let entries = entries.into_iter().map(|signed| signed.word.entry).chain(implied);
-                let record = record.map(|record| record.word);
-                Some(HolderWord { entries: entries.collect(), record })
+            Some(HolderResponse::Known { claims, record, implied }) => {
+                let claims = claims.into_iter().map(|signed| signed.payload.claim).chain(implied);
+                let record = record.map(|record| record.payload);
+                Some(HolderReport { entries: claims.collect(), record })
             }
             _ => None,
         };
-        HolderPlace { node, known }
+        HolderStatus { node, known }
     });
     join_all(asked).await
 }

@@ -6,74 +6,79 @@ use std::sync::Arc;
 use tokio::{pin, select, time::sleep};
 
 use super::{ReadPath, group_read::AbsenceQuorum};
-use crate::{ServiceError, Source, Whence};
-use nomad_actors::{Context, local_read::Fetched};
+use crate::{Provenance, ServiceError, Source};
+use nomad_actors::{RequestContext, local_read::Fetched};
 use nomad_core::{group::RetrievalMode, model::object::ObjectId};
 
 /// What was found, and where.
-type FarFound = Result<(Fetched, Option<Whence>), ServiceError>;
+type RemoteReadResult = Result<(Fetched, Option<Provenance>), ServiceError>;
 
 impl ReadPath {
     /// Looks for an object of which this node has nothing, or knows only that it has gone: it may be back, and this node behind.
-    pub(super) async fn find_beyond(
+    pub(super) async fn read_remote(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         mode: RetrievalMode,
-    ) -> FarFound {
-        let near = self.find_in_group(cx, id, mode);
-        let far = self.find_far(from, cx, id);
-        pin!(near, far);
-        let hedge = self.hedge.pause();
+    ) -> RemoteReadResult {
+        let in_group = self.read_in_group(cx, id, mode);
+        let remote = self.read_from_overlay(from, cx, id);
+        pin!(in_group, remote);
+        let hedge = self.hedge.delay();
         let in_time = select! {
             biased;
-            found = &mut near => Some(found),
+            found = &mut in_group => Some(found),
             () = sleep(hedge) => None,
         };
         match in_time {
             Some(Some(found)) => Ok(found),
-            Some(None) => far.await,
+            Some(None) => remote.await,
             None => select! {
-                near = &mut near => match near {
+                local = &mut in_group => match local {
                     Some(found) => Ok(found),
-                    None => far.await,
+                    None => remote.await,
                 },
-                far = &mut far => match far {
-                    Ok((found @ Fetched::Live(_), whence)) => Ok((found, whence)),
+                published = &mut remote => match published {
+                    Ok((found @ Fetched::Live(_), provenance)) => Ok((found, provenance)),
                     // That there is nothing is for the group to say too.
-                    far => near.await.map_or(far, Ok),
+                    published => in_group.await.map_or(published, Ok),
                 },
             },
         }
     }
 
     /// Asks the other replicas. `None` = they know nothing of it, or do not answer.
-    async fn find_in_group(
+    async fn read_in_group(
         &self,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         mode: RetrievalMode,
-    ) -> Option<(Fetched, Option<Whence>)> {
+    ) -> Option<(Fetched, Option<Provenance>)> {
         let view = self.view.load_full();
-        if view.is_alone() {
+        if view.is_single_member() {
             return None;
         }
         let found = if mode == RetrievalMode::Parallel {
             self.read_parallel(cx, id, &view).await
         } else {
-            self.read_near(cx, id, &view, AbsenceQuorum::All).await
+            self.read_hedged(cx, id, &view, AbsenceQuorum::All).await
         };
         let found = found.ok().filter(|found| found.version().is_some())?;
         let home = view.group().map(|table| table.name.as_str().into());
-        Some((found, Some(Whence::of(home, Source::Group))))
+        Some((found, Some(Provenance::new(home, Source::Group))))
     }
 
     /// Asks those who keep copies for its home, and the home itself where they cannot tell.
-    async fn find_far(&self, from: &Arc<str>, cx: Context, id: &ObjectId) -> FarFound {
-        let least = self.bounds.bound(id);
-        let is_new_enough = |found: &Fetched| least.is_none_or(|least| least.is_met_by(found));
-        let now = self.kit.clock.wall();
-        self.homes.look(from, cx, id, now, is_new_enough).await
+    async fn read_from_overlay(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+    ) -> RemoteReadResult {
+        let bound = self.session.bound(id);
+        let is_new_enough = |found: &Fetched| bound.is_none_or(|bound| bound.is_met_by(found));
+        let now = self.system.clock.wall();
+        self.homes.read_published(from, cx, id, now, is_new_enough).await
     }
 }

@@ -7,17 +7,18 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use super::ReadPath;
 use crate::ServiceError;
 use nomad_actors::{
-    Context, codec,
+    RequestContext, codec,
     replica_reader::{LISTING_VERSION, ReplicaReaderMsg},
-    replica_writer::SHORTAGE_LIMIT,
+    replica_writer::QUORUM_TIMEOUT,
 };
 use nomad_core::{
     group::{
-        replication::NotDone,
+        replication::ReplicationError,
         view::{Liveness, View},
     },
     listing::{
-        Known, LISTED_MAX, ListingAnswer, ListingPage, ListingQuery, ListingRequest, Merge, covers,
+        LISTED_MAX, ListingEntry, ListingMerge, ListingPage, ListingQuery, ListingRequest,
+        ListingResponse, covers,
     },
     model::{
         node_id::NodeId,
@@ -27,9 +28,9 @@ use nomad_core::{
 use nomad_ports::peer_transport::Service;
 
 /// How long a member that looks gone may take to answer.
-const GONE_LIMIT: Duration = Duration::from_millis(250);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How many more questions than its length needs a page may take: what it names may turn out to be deleted.
-const PARTS_SPARE: usize = 3;
+const EXTRA_PARTS: usize = 3;
 
 impl ReadPath {
     /// Reads a page of a listing: of the group's objects all, wherever they are kept.
@@ -39,18 +40,23 @@ impl ReadPath {
     pub async fn list(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         tier: Tier,
-        wanted: ListingQuery,
+        query: ListingQuery,
     ) -> Result<ListingPage, ServiceError> {
         if tier == Tier::Overlay {
-            let make = |reply| ReplicaReaderMsg::List { tier, wanted, with_queued: false, reply };
+            let make = |reply| ReplicaReaderMsg::List {
+                tier,
+                listing_query: query,
+                with_queued: false,
+                reply,
+            };
             return Ok(self.actor.ask(from, cx, make).await??.1);
         }
         let mut whole = ListingPage::default();
-        let mut part = wanted.clone();
-        for _ in 0..wanted.limit.div_ceil(LISTED_MAX) + PARTS_SPARE {
-            part.limit = wanted.limit.saturating_sub(whole.items.len()).min(LISTED_MAX);
+        let mut part = query.clone();
+        for _ in 0..query.limit.div_ceil(LISTED_MAX) + EXTRA_PARTS {
+            part.limit = query.limit.saturating_sub(whole.items.len()).min(LISTED_MAX);
             let page = match self.list_part(from, cx, part.clone()).await {
                 // The caller comes back for the rest, and is told then if it is still not to be had.
                 Err(_) if !whole.items.is_empty() => break,
@@ -59,7 +65,7 @@ impl ReadPath {
             whole.items.extend(page.items);
             whole.next = page.next;
             let Some(next) = &whole.next else { break };
-            if whole.items.len() >= wanted.limit {
+            if whole.items.len() >= query.limit {
                 break;
             }
             part.after = Some(next.to_string());
@@ -71,68 +77,68 @@ impl ReadPath {
     async fn list_part(
         &self,
         from: &Arc<str>,
-        cx: Context,
-        wanted: ListingQuery,
+        cx: RequestContext,
+        query: ListingQuery,
     ) -> Result<ListingPage, ServiceError> {
         let view = self.view.load_full();
-        let Some(table) = view.group() else { return Err(NotDone::NotReady.into()) };
+        let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
         let make = |reply| ReplicaReaderMsg::List {
             tier: Tier::Group,
-            wanted: wanted.clone(),
+            listing_query: query.clone(),
             with_queued: true,
             reply,
         };
         let (queued, own) = self.actor.ask(from, cx, make).await??;
-        let mut merge = Merge::new(wanted.clone(), queued);
-        merge.take(view.this.node, own);
-        let question = ListingRequest::Page { group: table.name.clone(), wanted };
-        let others = table.seats.keys().filter(|node| **node != view.this.node);
+        let mut merge = ListingMerge::new(query.clone(), queued);
+        merge.add_page(view.this.node, own);
+        let request = ListingRequest::Page { group: table.name.clone(), wanted: query };
+        let others = table.entries.keys().filter(|node| **node != view.this.node);
         let mut asks: FuturesUnordered<_> =
-            others.map(|node| self.ask_member(cx, &view, *node, &question)).collect();
-        while let Some((node, answer)) = asks.next().await {
-            let is_taken = match answer {
-                Some(ListingAnswer::Page(page)) => merge.take(node, page),
+            others.map(|node| self.ask_member(cx, &view, *node, &request)).collect();
+        while let Some((node, response)) = asks.next().await {
+            let is_taken = match response {
+                Some(ListingResponse::Page(page)) => merge.add_page(node, page),
                 _ => false,
             };
             if !is_taken {
                 tracing::debug!(%node, "a member does not say what it keeps");
             }
         }
-        if !covers(table.configuration(), merge.answered()) {
-            let (answered, members) = (merge.answered().len(), table.seats.len());
-            return Err(NotDone::TooFewMembers { answered, members }.into());
+        if !covers(table.configuration(), merge.responded()) {
+            let (responded, members) = (merge.responded().len(), table.entries.len());
+            return Err(ReplicationError::TooFewMembers { responded, members }.into());
         }
-        let disputed = merge.settle(table.configuration());
-        let mut looks: FuturesUnordered<_> = disputed
+        let disputed = merge.find_disputed(table.configuration());
+        let mut lookups: FuturesUnordered<_> = disputed
             .into_iter()
-            .map(|(node, ids)| self.look(from, cx, (&view, &table.name), node, ids))
+            .map(|(node, ids)| self.lookup(from, cx, (&view, &table.name), node, ids))
             .collect();
-        while let Some((ids, known)) = looks.next().await {
+        while let Some((ids, known)) = lookups.next().await {
             // Of a member that does not say more, what it has listed counts.
             if let Some(known) = known {
-                merge.learn(&ids, known);
+                merge.resolve(&ids, known);
             }
         }
-        Ok(merge.page(self.kit.clock.wall()))
+        Ok(merge.page(self.system.clock.wall()))
     }
 
     /// Finds out what a member, or this node, knows of objects.
-    async fn look(
+    async fn lookup(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         (view, group): (&View, &str),
         node: NodeId,
         ids: Vec<ObjectId>,
-    ) -> (Vec<ObjectId>, Option<Vec<Known>>) {
+    ) -> (Vec<ObjectId>, Option<Vec<ListingEntry>>) {
         if node == view.this.node {
-            let make = |reply| ReplicaReaderMsg::Look { ids: ids.clone(), reply };
+            let make = |reply| ReplicaReaderMsg::Lookup { ids: ids.clone(), reply };
             let known = self.actor.ask(from, cx, make).await;
             return (ids, known.ok().and_then(Result::ok));
         }
-        let question = ListingRequest::Look { group: group.to_owned(), ids: ids.clone() };
-        match self.ask_member(cx, view, node, &question).await.1 {
-            Some(ListingAnswer::Known(known)) => (ids, Some(known)),
+        let request = ListingRequest::Lookup { group: group.to_owned(), ids: ids.clone() };
+        match self.ask_member(cx, view, node, &request).await.1 {
+            Some(ListingResponse::Entries(known)) => (ids, Some(known)),
             _ => (ids, None),
         }
     }
@@ -140,20 +146,20 @@ impl ReadPath {
     /// Asks a member, for as long as the client waits at most.
     pub(super) async fn ask_member(
         &self,
-        cx: Context,
+        cx: RequestContext,
         view: &View,
         node: NodeId,
-        question: &ListingRequest,
-    ) -> (NodeId, Option<ListingAnswer>) {
-        let limit = match view.sighting(&node).liveness {
-            Liveness::Alive => SHORTAGE_LIMIT,
-            Liveness::Suspect | Liveness::Dead => GONE_LIMIT,
+        request: &ListingRequest,
+    ) -> (NodeId, Option<ListingResponse>) {
+        let limit = match view.observation(&node).liveness {
+            Liveness::Alive => QUORUM_TIMEOUT,
+            Liveness::Suspect | Liveness::Dead => UNREACHABLE_TIMEOUT,
         };
-        let now = self.kit.clock.monotonic();
+        let now = self.system.clock.monotonic();
         let left = cx.deadline.map_or(limit, |at| Duration::from_micros(at.since(now)).min(limit));
-        let Ok(body) = codec::encode(LISTING_VERSION, question) else { return (node, None) };
+        let Ok(body) = codec::encode(LISTING_VERSION, request) else { return (node, None) };
         let asked = self.transport.ask(node, Service::Listing, cx.trace, body, left).await;
-        let answer = asked.map_err(|error| error.to_string());
-        (node, answer.and_then(|bytes| codec::decode(LISTING_VERSION, &bytes)).ok())
+        let response = asked.map_err(|error| error.to_string());
+        (node, response.and_then(|bytes| codec::decode(LISTING_VERSION, &bytes)).ok())
     }
 }

@@ -10,18 +10,18 @@ use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use tokio::time::sleep;
 
 use super::{ReadPath, quantile::Quantile};
-use crate::{ServiceError, Whence};
+use crate::{Provenance, ServiceError};
 use nomad_actors::{
-    Context,
+    RequestContext,
     local_read::{self, Fetched},
-    replica_writer::SHORTAGE_LIMIT,
+    replica_writer::QUORUM_TIMEOUT,
 };
 use nomad_core::{
     group::{
-        replication::NotDone,
+        replication::ReplicationError,
         view::{Liveness, View},
     },
-    home::{neighbour::ReplicaPlace, request::HomeOrder},
+    home::{neighbour::ReplicaLocation, request::ObjectOp},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId},
@@ -33,7 +33,7 @@ use nomad_core::{
 use nomad_ports::peer_transport::{LinkError, Service};
 
 /// The first guess of how long 95 of 100 members take, and the bounds of what it leads to.
-const GUESS_US: u64 = 10_000;
+const INITIAL_LATENCY_US: u64 = 10_000;
 const HEDGE_US_MIN: u64 = 1_000;
 const HEDGE_US_MAX: u64 = 500_000;
 
@@ -45,12 +45,12 @@ pub(super) struct Hedge {
 
 impl Default for Hedge {
     fn default() -> Self {
-        Self { latency: Mutex::new(Quantile::new(0.95, GUESS_US)) }
+        Self { latency: Mutex::new(Quantile::new(0.95, INITIAL_LATENCY_US)) }
     }
 }
 
 impl Hedge {
-    pub(super) fn pause(&self) -> Duration {
+    pub(super) fn delay(&self) -> Duration {
         let latency = self.latency.lock().unwrap_or_else(PoisonError::into_inner);
         Duration::from_micros(latency.estimate_us().clamp(HEDGE_US_MIN, HEDGE_US_MAX))
     }
@@ -74,38 +74,38 @@ impl ReadPath {
     pub(super) async fn read_safe(
         &self,
         from: &std::sync::Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-    ) -> Result<(Option<Object>, Option<Whence>), ServiceError> {
-        let (ended, whence) = self.homes.run(from, cx, id, HomeOrder::Read).await?;
-        Ok((ended.read()?, whence))
+    ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
+        let (ended, provenance) = self.homes.run(from, cx, id, ObjectOp::Read).await?;
+        Ok((ended.read()?, provenance))
     }
 
     /// Reads an object of which this node's own copy does not read back: from any other replica that has it. That it is not there only
     /// a quorum can say.
-    pub(super) async fn read_elsewhere(
+    pub(super) async fn read_around_corruption(
         &self,
         from: &std::sync::Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
-    ) -> Result<(Option<Object>, Option<Whence>), ServiceError> {
+    ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
         let view = self.view.load_full();
-        match self.read_near(cx, id, &view, AbsenceQuorum::All).await {
+        match self.read_hedged(cx, id, &view, AbsenceQuorum::All).await {
             Ok(Fetched::Live(object)) => Ok((Some(object), None)),
             _ => self.read_safe(from, cx, id).await,
         }
     }
 
     /// Asks the other replicas, nearest first: the next one when one has nothing, does not answer, or is slower than most.
-    pub(super) async fn read_near(
+    pub(super) async fn read_hedged(
         &self,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         view: &View,
         enough: AbsenceQuorum,
     ) -> Result<Fetched, ServiceError> {
-        let (others, is_replica) = self.others(id, view);
-        let until = self.until();
+        let (others, is_replica) = self.other_replicas(id, view);
+        let deadline = self.read_deadline();
         let asked = others.len();
         let replicas = asked + usize::from(is_replica);
         let enough = match enough {
@@ -114,34 +114,34 @@ impl ReadPath {
         };
         let mut waiting = others.into_iter();
         let mut asks = FuturesUnordered::new();
-        let mut answered = usize::from(is_replica);
-        let least = self.bounds.bound(id);
+        let mut responded = usize::from(is_replica);
+        let bound = self.session.bound(id);
         let mut newest = Fetched::Nothing;
         loop {
-            if answered > 0 && answered >= enough {
+            if responded > 0 && responded >= enough {
                 return Ok(newest);
             }
             if asks.is_empty() {
                 match waiting.next() {
-                    Some(node) => asks.push(self.fetch(cx.trace, node, id, until)),
-                    None if answered > 0 => return Ok(newest),
-                    None => return Err(NotDone::NoReplica { asked }.into()),
+                    Some(node) => asks.push(self.fetch(cx.trace, node, id, deadline)),
+                    None if responded > 0 => return Ok(newest),
+                    None => return Err(ReplicationError::NoReplica { asked }.into()),
                 }
             }
             tokio::select! {
-                Some(answer) = asks.next() => match answer {
-                    Ok(Fetched::Nothing) => answered += 1,
-                    Ok(found) if least.is_none_or(|least| least.is_met_by(&found)) => return Ok(found),
+                Some(response) = asks.next() => match response {
+                    Ok(Fetched::Nothing) => responded += 1,
+                    Ok(found) if bound.is_none_or(|bound| bound.is_met_by(&found)) => return Ok(found),
                     Ok(older) => {
-                        answered += 1;
+                        responded += 1;
                         newest = newest.newer(older);
                     }
                     Err(_) => {}
                 },
-                () = sleep(self.hedge.pause()), if waiting.len() > 0 => {
+                () = sleep(self.hedge.delay()), if waiting.len() > 0 => {
                     if let Some(node) = waiting.next() {
                         self.hedges.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                        asks.push(self.fetch(cx.trace, node, id, until));
+                        asks.push(self.fetch(cx.trace, node, id, deadline));
                     }
                 }
             }
@@ -151,77 +151,77 @@ impl ReadPath {
     /// Asks all other replicas at once: the first that knows wins.
     pub(super) async fn read_parallel(
         &self,
-        cx: Context,
+        cx: RequestContext,
         id: &ObjectId,
         view: &View,
     ) -> Result<Fetched, ServiceError> {
-        let (others, is_replica) = self.others(id, view);
-        let until = self.until();
+        let (others, is_replica) = self.other_replicas(id, view);
+        let deadline = self.read_deadline();
         let asked = others.len();
         let mut asks: FuturesUnordered<_> =
-            others.into_iter().map(|node| self.fetch(cx.trace, node, id, until)).collect();
-        let mut answered = usize::from(is_replica);
-        let least = self.bounds.bound(id);
+            others.into_iter().map(|node| self.fetch(cx.trace, node, id, deadline)).collect();
+        let mut responded = usize::from(is_replica);
+        let bound = self.session.bound(id);
         let mut newest = Fetched::Nothing;
-        while let Some(answer) = asks.next().await {
-            match answer {
-                Ok(Fetched::Nothing) => answered += 1,
-                Ok(found) if least.is_none_or(|least| least.is_met_by(&found)) => return Ok(found),
+        while let Some(response) = asks.next().await {
+            match response {
+                Ok(Fetched::Nothing) => responded += 1,
+                Ok(found) if bound.is_none_or(|bound| bound.is_met_by(&found)) => return Ok(found),
                 Ok(older) => {
-                    answered += 1;
+                    responded += 1;
                     newest = newest.newer(older);
                 }
                 Err(_) => {}
             }
         }
-        if answered > 0 { Ok(newest) } else { Err(NotDone::NoReplica { asked }.into()) }
+        if responded > 0 { Ok(newest) } else { Err(ReplicationError::NoReplica { asked }.into()) }
     }
 
     /// Asks each replica of an object what it has.
-    pub(crate) async fn replicas(&self, cx: Context, id: &ObjectId) -> Vec<ReplicaPlace> {
+    pub(crate) async fn replicas(&self, cx: RequestContext, id: &ObjectId) -> Vec<ReplicaLocation> {
         let view = self.view.load_full();
-        let until = self.until();
-        let (others, is_replica) = self.others(id, &view);
-        let place = |node, version| {
-            let liveness = view.sighting(&node).liveness;
-            ReplicaPlace { node, liveness, version }
+        let deadline = self.read_deadline();
+        let (others, is_replica) = self.other_replicas(id, &view);
+        let status = |node, version| {
+            let liveness = view.observation(&node).liveness;
+            ReplicaLocation { node, liveness, version }
         };
         let own = is_replica.then(|| {
-            let found = local_read::find(&*self.store, id, self.kit.clock.wall()).ok();
-            place(view.this.node, found.and_then(|found| found.version()))
+            let found = local_read::find(&*self.store, id, self.system.clock.wall()).ok();
+            status(view.this.node, found.and_then(|found| found.version()))
         });
         let asked = others.into_iter().map(async |node| {
-            let found = self.fetch(cx.trace, node, id, until).await.ok();
-            place(node, found.and_then(|found| found.version()))
+            let found = self.fetch(cx.trace, node, id, deadline).await.ok();
+            status(node, found.and_then(|found| found.version()))
         });
         own.into_iter().chain(join_all(asked).await).collect()
     }
 
     /// Returns when a read that begins now is over, however many members it asks one after the other.
-    fn until(&self) -> MonotonicUs {
-        self.kit.clock.monotonic().plus_us(SHORTAGE_LIMIT.as_micros() as u64)
+    fn read_deadline(&self) -> MonotonicUs {
+        self.system.clock.monotonic().plus_us(QUORUM_TIMEOUT.as_micros() as u64)
     }
 
     /// Tells whether this node keeps an object.
-    pub(super) fn keeps(&self, id: &ObjectId, view: &View) -> bool {
+    pub(super) fn is_replica(&self, id: &ObjectId, view: &View) -> bool {
         view.group().is_some_and(|table| {
-            ReplicaSet::of(id, table.configuration()).place_of(view.this.node).is_some()
+            ReplicaSet::of(id, table.configuration()).index_of(view.this.node).is_some()
         })
     }
 
     /// Returns the replicas but this node, the nearest that live first, and whether this node is one.
-    fn others(&self, id: &ObjectId, view: &View) -> (Vec<NodeId>, bool) {
+    fn other_replicas(&self, id: &ObjectId, view: &View) -> (Vec<NodeId>, bool) {
         let Some(table) = view.group() else { return (Vec::new(), false) };
         let set = ReplicaSet::of(id, table.configuration());
         let mut nodes: Vec<_> = set.nodes().map(|(_, node)| node).collect();
         let before = nodes.len();
         nodes.retain(|node| *node != view.this.node);
         let is_replica = nodes.len() < before;
-        let readings = self.transport.readings();
+        let readings = self.transport.link_stats();
         let distance = |node: &NodeId| {
             let link = readings.iter().find(|link| link.node == *node);
             let is_up = link.is_some_and(|link| link.up_since.is_some());
-            let is_alive = view.sighting(node).liveness == Liveness::Alive;
+            let is_alive = view.observation(node).liveness == Liveness::Alive;
             let round_trip_us = link.and_then(|link| link.round_trip_us).unwrap_or(u64::MAX);
             (!is_up, !is_alive, round_trip_us)
         };
@@ -234,14 +234,14 @@ impl ReadPath {
         trace: TraceContext,
         node: NodeId,
         id: &ObjectId,
-        until: MonotonicUs,
+        deadline: MonotonicUs,
     ) -> Result<Fetched, LinkError> {
-        let start = self.kit.clock.monotonic();
-        let limit = Duration::from_micros(until.since(start));
+        let start = self.system.clock.monotonic();
+        let limit = Duration::from_micros(deadline.since(start));
         let body = bytes::Bytes::copy_from_slice(id.as_str().as_bytes());
-        let answer = self.transport.ask(node, Service::Replica, trace, body, limit).await?;
-        self.hedge.observe(self.kit.clock.monotonic().since(start));
-        Fetched::decode(id, &answer)
+        let response = self.transport.ask(node, Service::Replica, trace, body, limit).await?;
+        self.hedge.observe(self.system.clock.monotonic().since(start));
+        Fetched::decode(id, &response)
             .map_err(|reason| LinkError::Refused { to: node.to_string(), reason })
     }
 }

@@ -7,14 +7,14 @@ use futures::{StreamExt as _, future::join_all, stream};
 
 use super::ReadPath;
 use crate::ServiceError;
-use nomad_actors::{Context, replica_reader::ReplicaReaderMsg};
+use nomad_actors::{RequestContext, replica_reader::ReplicaReaderMsg};
 use nomad_core::{
-    group::{RetrievalMode, replication::NotDone},
-    listing::{ListingAnswer, ListingRequest, covers},
+    group::{RetrievalMode, replication::ReplicationError},
+    listing::{ListingRequest, ListingResponse, covers},
     model::time::MonotonicUs,
     spatial::{
-        Density, PLACED_MAX, PlacedObject, SpatialMerge, SpatialPage, SpatialQuery,
-        shows_all_writes,
+        Density, PlacedObject, SPATIAL_PAGE_MAX, SpatialMerge, SpatialPage, SpatialQuery,
+        covers_all_writes,
     },
 };
 
@@ -23,11 +23,11 @@ const READS_MAX: usize = 32;
 /// How many questions one page may take: what members name may turn out to stand elsewhere.
 const PARTS_MAX: usize = 8;
 /// How long to wait before asking again a node that has just started.
-const STARTING_PAUSE: Duration = Duration::from_millis(50);
+const INDEX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// What was found, and why there may be more.
 #[derive(Debug, Default)]
-pub struct PlacesFound {
+pub struct GroupSpatialResult {
     /// The objects.
     pub page: SpatialPage,
     /// Who has not answered; `None` = enough members have, for every object.
@@ -39,18 +39,19 @@ impl ReadPath {
     ///
     /// # Errors
     /// When not even this node can answer.
-    pub async fn places(
+    pub async fn query_spatial(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         query: SpatialQuery,
         mode: RetrievalMode,
-    ) -> Result<PlacesFound, ServiceError> {
-        let mut whole = PlacesFound::default();
+    ) -> Result<GroupSpatialResult, ServiceError> {
+        let mut whole = GroupSpatialResult::default();
         let mut part = query.clone();
-        for _ in 0..query.limit.div_ceil(PLACED_MAX) + PARTS_MAX {
-            part.limit = query.limit.saturating_sub(whole.page.items.len()).min(PLACED_MAX);
-            let found = self.places_part(from, cx, &part, mode == RetrievalMode::Safe).await?;
+        for _ in 0..query.limit.div_ceil(SPATIAL_PAGE_MAX) + PARTS_MAX {
+            part.limit = query.limit.saturating_sub(whole.page.items.len()).min(SPATIAL_PAGE_MAX);
+            let found =
+                self.query_spatial_part(from, cx, &part, mode == RetrievalMode::Safe).await?;
             whole.missing = whole.missing.or(found.missing);
             whole.page.items.extend(found.page.items);
             whole.page.next = found.page.next;
@@ -63,31 +64,31 @@ impl ReadPath {
     }
 
     /// Reads a part that each member can answer at once.
-    async fn places_part(
+    async fn query_spatial_part(
         &self,
         from: &Arc<str>,
-        cx: Context,
+        cx: RequestContext,
         query: &SpatialQuery,
         is_safe: bool,
-    ) -> Result<PlacesFound, ServiceError> {
+    ) -> Result<GroupSpatialResult, ServiceError> {
         let view = self.view.load_full();
-        let Some(table) = view.group() else { return Err(NotDone::NotReady.into()) };
-        let (now, this) = (self.kit.clock.wall(), view.this.node);
-        let own = self.own_places(cx, query).await?;
+        let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
+        let (now, this) = (self.system.clock.wall(), view.this.node);
+        let own = self.query_local_index(cx, query).await?;
         let configuration = table.configuration();
-        let is_alone = table.seats.len() == 1;
-        if is_alone || (!is_safe && covers(configuration, &[this].into())) {
-            return Ok(PlacesFound { page: own, missing: None });
+        let is_single_member = table.entries.len() == 1;
+        if is_single_member || (!is_safe && covers(configuration, &[this].into())) {
+            return Ok(GroupSpatialResult { page: own, missing: None });
         }
         let mut merge = SpatialMerge::new(query.clone(), now);
-        merge.take(this, own);
-        let question = ListingRequest::Places { group: table.name.clone(), query: query.clone() };
-        let others = table.seats.keys().filter(|node| **node != this);
+        merge.add_page(this, own);
+        let request = ListingRequest::Spatial { group: table.name.clone(), query: query.clone() };
+        let others = table.entries.keys().filter(|node| **node != this);
         let mut asks: stream::FuturesUnordered<_> =
-            others.map(|node| self.ask_member(cx, &view, *node, &question)).collect();
-        while let Some((node, answer)) = asks.next().await {
-            let is_taken = match answer {
-                Some(ListingAnswer::Places(Some(page))) => merge.take(node, page),
+            others.map(|node| self.ask_member(cx, &view, *node, &request)).collect();
+        while let Some((node, response)) = asks.next().await {
+            let is_taken = match response {
+                Some(ListingResponse::Spatial(Some(page))) => merge.add_page(node, page),
                 _ => false,
             };
             if !is_taken {
@@ -96,14 +97,14 @@ impl ReadPath {
         }
         drop(asks);
         let is_complete = if is_safe {
-            shows_all_writes(configuration, merge.answered())
+            covers_all_writes(configuration, merge.responded())
         } else {
-            covers(configuration, merge.answered())
+            covers(configuration, merge.responded())
         };
-        let (answered, members) = (merge.answered().len(), table.seats.len());
+        let (responded, members) = (merge.responded().len(), table.entries.len());
         let mut missing =
-            (!is_complete).then(|| NotDone::TooFewMembers { answered, members }.into());
-        let disputed = merge.settle(configuration);
+            (!is_complete).then(|| ReplicationError::TooFewMembers { responded, members }.into());
+        let disputed = merge.find_disputed(configuration);
         let mut reads = stream::iter(disputed)
             .map(async |newest| {
                 match self.read_safe(from, cx, &newest.id).await {
@@ -113,21 +114,25 @@ impl ReadPath {
                 }
             })
             .buffer_unordered(READS_MAX);
-        while let Some((placed, error)) = reads.next().await {
-            merge.learn(placed);
+        while let Some((hit, error)) = reads.next().await {
+            merge.resolve(hit);
             missing = missing.or(error);
         }
         drop(reads);
-        Ok(PlacesFound { page: merge.page(), missing })
+        Ok(GroupSpatialResult { page: merge.page(), missing })
     }
 
     /// Counts the objects of the group by where they stand: about, as long as they move.
     ///
     /// # Errors
     /// When not even this node can answer.
-    pub async fn density(&self, from: &Arc<str>, cx: Context) -> Result<Density, ServiceError> {
+    pub async fn density(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+    ) -> Result<Density, ServiceError> {
         let view = self.view.load_full();
-        let Some(table) = view.group() else { return Err(NotDone::NotReady.into()) };
+        let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
         let (world, this) = (view.world, view.this.node);
         let make = |reply| ReplicaReaderMsg::Density { world, reply };
         let mut all = self.actor.ask(from, cx, make).await??;
@@ -135,44 +140,44 @@ impl ReadPath {
         if covers(configuration, &[this].into()) {
             return Ok(all);
         }
-        let question = ListingRequest::Density { group: table.name.clone() };
-        let others = table.seats.keys().filter(|node| **node != this);
-        let asked = others.map(|node| self.ask_member(cx, &view, *node, &question));
-        let mut answered = 1;
-        for (_, answer) in join_all(asked).await {
-            if let Some(ListingAnswer::Density(density)) = answer {
-                answered += 1;
+        let request = ListingRequest::Density { group: table.name.clone() };
+        let others = table.entries.keys().filter(|node| **node != this);
+        let asked = others.map(|node| self.ask_member(cx, &view, *node, &request));
+        let mut responded = 1;
+        for (_, response) in join_all(asked).await {
+            if let Some(ListingResponse::Density(density)) = response {
+                responded += 1;
                 all.add(&density);
             }
         }
         // Each object was counted at each of its replicas that has answered.
         let members = configuration.members.len().max(1);
         let replicas = members.min(configuration.replication_factor as usize).max(1);
-        all.scale(members as f64 / (answered * replicas) as f64);
+        all.scale(members as f64 / (responded * replicas) as f64);
         Ok(all)
     }
 
     /// Returns the time that is so much later than now.
-    pub(crate) fn until_us(&self, us: u64) -> MonotonicUs {
-        self.kit.clock.monotonic().plus_us(us)
+    pub(crate) fn deadline_after_us(&self, us: u64) -> MonotonicUs {
+        self.system.clock.monotonic().plus_us(us)
     }
 
     /// Asks the own store, which may have been opened a moment ago.
-    async fn own_places(
+    async fn query_local_index(
         &self,
-        cx: Context,
+        cx: RequestContext,
         query: &SpatialQuery,
     ) -> Result<SpatialPage, ServiceError> {
         loop {
-            if let Some(page) = self.store.places(query, self.kit.clock.wall()) {
+            if let Some(page) = self.store.spatial_query(query, self.system.clock.wall()) {
                 return Ok(page);
             }
-            let now = self.kit.clock.monotonic();
+            let now = self.system.clock.monotonic();
             let left = cx.deadline.map_or(0, |deadline| deadline.since(now));
-            if Duration::from_micros(left) <= STARTING_PAUSE {
+            if Duration::from_micros(left) <= INDEX_RETRY_DELAY {
                 return Err(nomad_ports::object_store::StoreError::Reopening.into());
             }
-            tokio::time::sleep(STARTING_PAUSE).await;
+            tokio::time::sleep(INDEX_RETRY_DELAY).await;
         }
     }
 }

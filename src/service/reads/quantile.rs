@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_finds_the_95th_percentile_from_a_bad_guess_either_way() {
+    fn estimate_converges_to_p95_from_bad_guess() {
         for guess_us in [1, 1_000_000] {
             let mut quantile = Quantile::new(0.95, guess_us);
             let mut state = 1_u64;

@@ -15,14 +15,14 @@ use bytes::Bytes;
 use tracing::warn;
 
 use super::{
-    format::{self, KEY_LOOSE, TAG_EXPIRY, TAG_FACT, encode_object, expiry_key, object_key},
-    places::PlaceChanges,
-    reading::Facts,
+    format::{self, KEY_LOOSE, TAG_EXPIRY, TAG_METADATA, encode_object, expiry_key, object_key},
+    places::PositionChanges,
+    reading::StoreMetadata,
     records::register_key,
     table::RecordTable,
 };
 use nomad_core::{
-    home::message::HolderAnswer,
+    home::message::HolderResponse,
     model::{
         change::{Change, WriteDecision, Written},
         hlc::HybridClock,
@@ -31,9 +31,10 @@ use nomad_core::{
     },
 };
 use nomad_ports::{
-    holders::{HolderDone, HolderJob, TidyJob},
+    holders::{CleanupJob, HolderDone, HolderJob},
     object_store::{
-        Completion, JobDone, OutboxJob, Receipt, StoreError, StoreJob, Swept, WriteJob, WriteResult,
+        Completion, JobDone, OutboxJob, Receipt, StoreError, StoreJob, SweepResult, WriteJob,
+        WriteResult,
     },
 };
 
@@ -44,48 +45,48 @@ pub struct QueuedJob {
 }
 
 /// An answer that waits for its batch to be durable.
-pub enum PendingAnswer {
+pub enum PendingResponse {
     Write { done: Box<dyn Completion>, result: WriteResult, queued_us: u64 },
-    Sweep(Box<dyn FnOnce(Result<Swept, StoreError>) + Send>, Result<Swept, StoreError>),
-    Kept(JobDone, Result<(), StoreError>),
-    Held(HolderDone, Result<HolderAnswer, StoreError>),
+    Sweep(Box<dyn FnOnce(Result<SweepResult, StoreError>) + Send>, Result<SweepResult, StoreError>),
+    Persisted(JobDone, Result<(), StoreError>),
+    Holder(HolderDone, Result<HolderResponse, StoreError>),
 }
 
 /// What the writes of a batch add up to.
 #[derive(Default)]
-pub struct Staged {
+pub struct StagedBatch {
     /// What each key is to hold in the end. All items of a batch share one sequence number, so that a key must be in it
     /// only once.
     pub ops: BTreeMap<Vec<u8>, Option<Bytes>>,
     /// Whether the clock is to be kept even when nothing else is.
-    pub keeps_clock: bool,
+    pub persists_clock: bool,
     /// Whether the batch is to be durable before it is answered, whatever the store's durability: others build on it.
-    pub is_promise: bool,
-    pub answers: Vec<PendingAnswer>,
+    pub needs_fsync: bool,
+    pub responses: Vec<PendingResponse>,
     pub writes: u64,
     pub register_writes: u64,
     pub swept: u64,
     /// Where objects stand once it is.
-    pub places: PlaceChanges,
+    pub position_changes: PositionChanges,
     /// What is known once the batch is written.
-    pub facts: Facts,
+    pub metadata: StoreMetadata,
 }
 
-impl Staged {
+impl StagedBatch {
     /// Tells whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.ops.is_empty() && !self.keeps_clock
+        self.ops.is_empty() && !self.persists_clock
     }
 
     /// Tells whether a sweep has come to its end.
-    pub fn is_swept(&self) -> bool {
-        let is_end = |answer: &PendingAnswer| matches!(answer, PendingAnswer::Sweep(_, Ok(swept)) if !swept.more);
-        self.answers.iter().any(is_end)
+    pub fn is_sweep_finished(&self) -> bool {
+        let is_end = |response: &PendingResponse| matches!(response, PendingResponse::Sweep(_, Ok(swept)) if !swept.more);
+        self.responses.iter().any(is_end)
     }
 }
 
 /// What a batch is decided with.
-pub struct BatchStage<'a, T> {
+pub struct BatchBuilder<'a, T> {
     /// What is kept.
     pub table: &'a T,
     /// The store's versions.
@@ -94,45 +95,45 @@ pub struct BatchStage<'a, T> {
     /// Where a sweep goes on; empty = at the start.
     pub sweep_from: &'a mut Vec<u8>,
     /// Why nothing is taken that needs more room, if so.
-    pub short: Option<&'a str>,
+    pub no_space_reason: Option<&'a str>,
     /// The most bytes that are kept for others.
     pub held_max: u64,
-    pub staged: Staged,
+    pub staged: StagedBatch,
 }
 
-impl<T: RecordTable> BatchStage<'_, T> {
+impl<T: RecordTable> BatchBuilder<'_, T> {
     /// Decides all jobs, in their order.
-    pub fn run(mut self, batch: Vec<QueuedJob>, start: MonotonicUs) -> Staged {
+    pub fn run(mut self, batch: Vec<QueuedJob>, start: MonotonicUs) -> StagedBatch {
         for QueuedJob { job, at } in batch {
-            let answer = match job {
+            let response = match job {
                 StoreJob::Write(WriteJob { tier, id, change, done }) => {
                     let result = if done.is_abandoned() {
                         Err(StoreError::Abandoned)
                     } else {
                         self.write(tier, &id, change)
                     };
-                    PendingAnswer::Write { done, result, queued_us: start.since(at) }
+                    PendingResponse::Write { done, result, queued_us: start.since(at) }
                 }
-                StoreJob::Sweep { limit, done } => PendingAnswer::Sweep(done, self.sweep(limit)),
+                StoreJob::Sweep { limit, done } => PendingResponse::Sweep(done, self.sweep(limit)),
                 StoreJob::Registers(job) => {
-                    let (done, wanted) = registers::ShardWrites::of(job);
-                    PendingAnswer::Kept(done, self.registers(wanted))
+                    let (done, writes) = registers::ShardWrites::of(job);
+                    PendingResponse::Persisted(done, self.registers(writes))
                 }
                 StoreJob::Outbox(OutboxJob { change, done }) => {
-                    PendingAnswer::Kept(done, self.outbox(change))
+                    PendingResponse::Persisted(done, self.outbox(change))
                 }
-                StoreJob::Hold(HolderJob { request, implied, done }) => {
-                    PendingAnswer::Held(done, self.hold(&request, &implied))
+                StoreJob::Holder(HolderJob { request, implied, done }) => {
+                    PendingResponse::Holder(done, self.apply_holder_request(&request, &implied))
                 }
-                StoreJob::Tidy(TidyJob { tidy, done }) => {
-                    PendingAnswer::Kept(done, self.tidy(&tidy))
+                StoreJob::Cleanup(CleanupJob { cleanup, done }) => {
+                    PendingResponse::Persisted(done, self.tidy(&cleanup))
                 }
                 StoreJob::Flush(done) => {
-                    self.staged.keeps_clock = true;
-                    PendingAnswer::Kept(done, Ok(()))
+                    self.staged.persists_clock = true;
+                    PendingResponse::Persisted(done, Ok(()))
                 }
             };
-            self.staged.answers.push(answer);
+            self.staged.responses.push(response);
         }
         self.staged
     }
@@ -151,7 +152,7 @@ impl<T: RecordTable> BatchStage<'_, T> {
     }
 
     fn put(&mut self, key: Vec<u8>, record: impl Into<Bytes>) {
-        let before = self.len_of(&key);
+        let before = self.record_len(&key);
         self.replace(key, before, Some(record.into()));
     }
 
@@ -161,35 +162,36 @@ impl<T: RecordTable> BatchStage<'_, T> {
     }
 
     fn remove(&mut self, key: Vec<u8>) {
-        let before = self.len_of(&key);
+        let before = self.record_len(&key);
         self.replace(key, before, None);
     }
 
     /// How long the record of a key is. One that cannot be read counts as none: what it is counted for is an estimate then.
-    fn len_of(&self, key: &[u8]) -> Option<usize> {
+    fn record_len(&self, key: &[u8]) -> Option<usize> {
         self.record(key).ok().flatten().map(|record| record.len())
     }
 
     /// Sets what a key is to hold, and counts what is live. `before`: the length of the record that it holds.
     fn replace(&mut self, key: Vec<u8>, before: Option<usize>, after: Option<Bytes>) {
-        if key.first() != Some(&TAG_FACT) {
+        if key.first() != Some(&TAG_METADATA) {
             let bytes = |len: Option<usize>| len.map_or(0, |len| (key.len() + len) as u64);
-            let live = self.staged.facts.live_bytes + bytes(after.as_ref().map(Bytes::len));
-            self.staged.facts.live_bytes = live.saturating_sub(bytes(before));
+            let live = self.staged.metadata.live_bytes + bytes(after.as_ref().map(Bytes::len));
+            self.staged.metadata.live_bytes = live.saturating_sub(bytes(before));
         }
         self.staged.ops.insert(key, after);
     }
 
     /// Says why there is no room, if there is none.
-    fn room(&self) -> Result<(), StoreError> {
-        self.short.map_or(Ok(()), |reason| Err(StoreError::ReadOnly { reason: reason.into() }))
+    fn ensure_space(&self) -> Result<(), StoreError> {
+        self.no_space_reason
+            .map_or(Ok(()), |reason| Err(StoreError::ReadOnly { reason: reason.into() }))
     }
 
     fn write(&mut self, tier: Tier, id: &ObjectId, change: Change) -> WriteResult {
         if matches!(change, Change::Write { .. }) {
-            self.room()?;
+            self.ensure_space()?;
         }
-        let has_registers = tier == Tier::Group && self.staged.facts.has_registers;
+        let has_registers = tier == Tier::Group && self.staged.metadata.has_registers;
         if has_registers && self.record(&register_key(id))?.is_some() {
             return Err(StoreError::Replicated { id: id.to_string() });
         }
@@ -205,11 +207,11 @@ impl<T: RecordTable> BatchStage<'_, T> {
         }
         self.staged.writes += 1;
         Ok(Ok(match decision {
-            WriteDecision::Keep { object, created } => {
-                self.keep(tier, &object);
+            WriteDecision::Store { object, created } => {
+                self.put_object(tier, &object);
                 let moved = object.position.as_ref().map(|position| position.version);
                 let version = moved.filter(|_| is_move).unwrap_or(object.version);
-                Written::Kept { version, created }
+                Written::Stored { version, created }
             }
             WriteDecision::Remove => {
                 self.remove(object_key(tier, id.as_str()));
@@ -218,27 +220,27 @@ impl<T: RecordTable> BatchStage<'_, T> {
         }))
     }
 
-    fn keep(&mut self, tier: Tier, object: &Object) {
+    fn put_object(&mut self, tier: Tier, object: &Object) {
         if let Some(at) = object.expires_at {
             self.put(expiry_key(at.whole(), tier, object.id.as_str()), Bytes::new());
         }
         self.put(object_key(tier, object.id.as_str()), encode_object(object));
-        if tier == Tier::Group && !self.staged.facts.is_loose {
-            self.staged.facts.is_loose = true;
+        if tier == Tier::Group && !self.staged.metadata.is_loose {
+            self.staged.metadata.is_loose = true;
             self.put(KEY_LOOSE.to_vec(), Bytes::new());
         }
     }
 
     /// Removes up to `limit` expired objects, from where the last sweep ended: to walk again and again over what is left of
     /// the entries before that would take longer with each batch.
-    fn sweep(&mut self, limit: usize) -> Result<Swept, StoreError> {
+    fn sweep(&mut self, limit: usize) -> Result<SweepResult, StoreError> {
         let mut start = std::mem::take(self.sweep_from);
         if start.is_empty() {
             start.push(TAG_EXPIRY);
         }
         let mut end = vec![TAG_EXPIRY];
         end.extend_from_slice(&self.now.secs().0.saturating_add(1).to_be_bytes());
-        let mut swept = Swept::default();
+        let mut swept = SweepResult::default();
         let mut next = start.clone();
         for entry in self.table.range(start, end) {
             if swept.removed == limit {
@@ -285,7 +287,7 @@ impl<T: RecordTable> BatchStage<'_, T> {
     }
 }
 
-impl PendingAnswer {
+impl PendingResponse {
     /// Answers, with `failure` in place of the result when the batch did not become durable.
     pub fn send(self, failure: Option<&StoreError>, commit_us: u64, batch_len: usize) {
         match self {
@@ -294,8 +296,8 @@ impl PendingAnswer {
                 done.complete(Receipt { result, queued_us, commit_us, batch_len });
             }
             Self::Sweep(done, swept) => done(after(swept, failure)),
-            Self::Kept(done, kept) => done(after(kept, failure)),
-            Self::Held(done, answer) => done(after(answer, failure)),
+            Self::Persisted(done, persisted) => done(after(persisted, failure)),
+            Self::Holder(done, response) => done(after(response, failure)),
         }
     }
 }

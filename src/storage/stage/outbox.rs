@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use bytes::Bytes;
 
-use super::BatchStage;
+use super::BatchBuilder;
 use crate::{
-    records::{decode_ancestry, decode_outbox, encode_outbox, outbox_bytes, outbox_key},
+    records::{decode_outbox, decode_version_vector, encode_outbox, outbox_bytes, outbox_key},
     table::RecordTable,
 };
 use nomad_core::{
     model::object::{ObjectId, Version},
-    register::{Ancestry, Value},
+    register::{GroupVersionVector, Value},
 };
 use nomad_ports::object_store::{OutboxChange, StoreError};
 
@@ -21,37 +21,38 @@ struct Slot {
     after: Option<Bytes>,
 }
 
-impl<T: RecordTable> BatchStage<'_, T> {
+impl<T: RecordTable> BatchBuilder<'_, T> {
     pub(super) fn outbox(&mut self, change: OutboxChange) -> Result<(), StoreError> {
-        let OutboxChange { put, carried, remove, watermark } = change;
+        let OutboxChange { put, version_vectors: salvaged, remove, watermark } = change;
         if put.iter().any(|(_, value)| matches!(value, Value::Live(_))) {
-            self.room()?;
+            self.ensure_space()?;
         }
         let versions: Vec<_> = put.iter().filter_map(|(_, value)| value.version()).collect();
         let mut slots = BTreeMap::new();
         // An entry can take the place of one with a higher version, if that one is to go.
-        let goes = |id: &ObjectId, held: Option<Version>| {
+        let is_removed = |id: &ObjectId, held: Option<Version>| {
             remove.iter().any(|(removed, version)| removed == id && Some(*version) == held)
         };
         for (id, value) in put {
             let slot = self.slot(&mut slots, &id)?;
-            let held = version_of(&id, slot.after.as_ref());
-            if value.version() > held || goes(&id, held) {
-                let ancestry = ancestry_of(&id, slot.after.as_ref());
-                slot.after = encode_outbox(&value, &ancestry)?.map(Bytes::from);
+            let held = entry_version(&id, slot.after.as_ref());
+            if value.version() > held || is_removed(&id, held) {
+                let version_vector = entry_version_vector(&id, slot.after.as_ref());
+                slot.after = encode_outbox(&value, &version_vector)?.map(Bytes::from);
             }
         }
-        let is_carrying = !carried.is_empty();
-        for (id, more) in carried {
+        let has_salvaged = !salvaged.is_empty();
+        for (id, more) in salvaged {
             let slot = self.slot(&mut slots, &id)?;
             let Some(record) = &slot.after else { continue };
-            let mut ancestry = ancestry_of(&id, Some(record));
-            ancestry.join(&more);
-            slot.after = encode_outbox(&decode_outbox(&id, record)?, &ancestry)?.map(Bytes::from);
+            let mut version_vector = entry_version_vector(&id, Some(record));
+            version_vector.merge(&more);
+            slot.after =
+                encode_outbox(&decode_outbox(&id, record)?, &version_vector)?.map(Bytes::from);
         }
         for (id, version) in remove {
             let slot = self.slot(&mut slots, &id)?;
-            if version_of(&id, slot.after.as_ref()) == Some(version) {
+            if entry_version(&id, slot.after.as_ref()) == Some(version) {
                 slot.after = None;
             }
         }
@@ -59,9 +60,9 @@ impl<T: RecordTable> BatchStage<'_, T> {
         for (id, slot) in slots {
             self.set_entry(&id, slot);
         }
-        self.staged.facts.is_carrying |= is_carrying;
+        self.staged.metadata.has_salvaged |= has_salvaged;
         versions.into_iter().chain(watermark).for_each(|version| self.clock.observe(version));
-        self.staged.keeps_clock |= watermark.is_some();
+        self.staged.persists_clock |= watermark.is_some();
         Ok(())
     }
 
@@ -73,7 +74,7 @@ impl<T: RecordTable> BatchStage<'_, T> {
         match slots.entry(id.clone()) {
             Entry::Occupied(slot) => Ok(slot.into_mut()),
             Entry::Vacant(vacant) => {
-                let is_empty = self.staged.facts.outbox_entries == 0;
+                let is_empty = self.staged.metadata.outbox_entries == 0;
                 let before = if is_empty { None } else { self.record(&outbox_key(id))? };
                 Ok(vacant.insert(Slot { after: before.clone(), before }))
             }
@@ -86,26 +87,26 @@ impl<T: RecordTable> BatchStage<'_, T> {
         }
         let len = before.as_ref().map(Bytes::len);
         let bytes = |record: Bytes| outbox_bytes(id.as_str().len(), record.len());
-        let facts = &mut self.staged.facts;
+        let metadata = &mut self.staged.metadata;
         if let Some(before) = before {
-            facts.outbox_entries = facts.outbox_entries.saturating_sub(1);
-            facts.outbox_bytes = facts.outbox_bytes.saturating_sub(bytes(before));
+            metadata.outbox_entries = metadata.outbox_entries.saturating_sub(1);
+            metadata.outbox_bytes = metadata.outbox_bytes.saturating_sub(bytes(before));
         }
         if let Some(after) = &after {
-            facts.outbox_entries += 1;
-            facts.outbox_bytes += bytes(after.clone());
+            metadata.outbox_entries += 1;
+            metadata.outbox_bytes += bytes(after.clone());
         }
-        facts.is_carrying &= facts.outbox_entries > 0;
+        metadata.has_salvaged &= metadata.outbox_entries > 0;
         self.replace(outbox_key(id), len, after);
     }
 }
 
 /// What the line of an entry has in it of earlier groups; of one that does not read back, nothing is known.
-fn ancestry_of(id: &ObjectId, record: Option<&Bytes>) -> Ancestry {
-    record.and_then(|record| decode_ancestry(id, record).ok()).unwrap_or_default()
+fn entry_version_vector(id: &ObjectId, record: Option<&Bytes>) -> GroupVersionVector {
+    record.and_then(|record| decode_version_vector(id, record).ok()).unwrap_or_default()
 }
 
 /// The version of an entry; one that does not read back has none, and gives way to any.
-fn version_of(id: &ObjectId, record: Option<&Bytes>) -> Option<Version> {
+fn entry_version(id: &ObjectId, record: Option<&Bytes>) -> Option<Version> {
     decode_outbox(id, record?).ok()?.version()
 }

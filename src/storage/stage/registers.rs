@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::BatchStage;
+use super::BatchBuilder;
 use crate::{
     format::{encode_object, encode_version, expiry_key, object_key, tier_tag},
     records::{self, RecordedValue, RegisterRecord, expiring_key, register_key, register_keys},
@@ -47,7 +47,7 @@ struct Footprint {
 
 impl Footprint {
     /// Tells whether the object may have had a position.
-    fn was_placed(&self) -> bool {
+    fn had_position(&self) -> bool {
         match &self.record {
             Some(record) => record.position().is_some(),
             None => self.has_record,
@@ -56,7 +56,7 @@ impl Footprint {
 }
 
 /// A write that has been looked at.
-struct Planned {
+struct PlannedWrite {
     id: ObjectId,
     register: Option<Register>,
     before: Footprint,
@@ -64,11 +64,11 @@ struct Planned {
     is_new: bool,
 }
 
-impl<T: RecordTable> BatchStage<'_, T> {
-    pub(super) fn registers(&mut self, wanted: ShardWrites) -> Result<(), StoreError> {
-        let ShardWrites { shard, wipe, state, writes } = wanted;
+impl<T: RecordTable> BatchBuilder<'_, T> {
+    pub(super) fn registers(&mut self, shard_writes: ShardWrites) -> Result<(), StoreError> {
+        let ShardWrites { shard, wipe, state, writes } = shard_writes;
         let state = state.map(|state| records::encode_shard(&state)).transpose()?;
-        let wiped = if wipe { self.of_shard(shard)? } else { BTreeMap::new() };
+        let wiped = if wipe { self.shard_footprints(shard)? } else { BTreeMap::new() };
         // Of several writes of one object the last one counts.
         let writes: BTreeMap<ObjectId, Option<Register>> = writes.into_iter().collect();
         let mut planned = Vec::with_capacity(writes.len());
@@ -77,13 +77,13 @@ impl<T: RecordTable> BatchStage<'_, T> {
             planned.push(self.plan(id, register, wipe)?);
         }
         if planned.iter().any(|planned| planned.is_new) {
-            self.room()?;
+            self.ensure_space()?;
         }
         // From here on nothing fails.
         for (id, before) in wiped {
             self.remove_register(&id, before);
         }
-        for Planned { id, register, before, is_new } in planned {
+        for PlannedWrite { id, register, before, is_new } in planned {
             match register {
                 Some(register) => self.put_register(&id, &register, before, is_new)?,
                 None => self.remove_register(&id, before),
@@ -102,13 +102,13 @@ impl<T: RecordTable> BatchStage<'_, T> {
         id: ObjectId,
         register: Option<Register>,
         wiped: bool,
-    ) -> Result<Planned, StoreError> {
+    ) -> Result<PlannedWrite, StoreError> {
         let before = if wiped { Footprint::default() } else { self.footprint(&id)? };
         let is_new = match &register {
             Some(register) => self.has_new_object(&id, register, &before)?,
             None => false,
         };
-        Ok(Planned { id, register, before, is_new })
+        Ok(PlannedWrite { id, register, before, is_new })
     }
 
     /// Tells whether a register brings an object that is not kept yet. One ballot stands for one value. Under another ballot the
@@ -120,41 +120,46 @@ impl<T: RecordTable> BatchStage<'_, T> {
         before: &Footprint,
     ) -> Result<bool, StoreError> {
         let Value::Live(object) = &register.value else { return Ok(false) };
-        let kept = before
+        let stored = before
             .record
             .as_ref()
             .filter(|record| record.is_live() && record.version() == Some(object.version));
         let moved = object.position.as_ref().map(|position| position.version);
-        match kept {
+        match stored {
             None => Ok(true),
             // The object's own record has to say that there is a position to look for.
-            Some(kept) if kept.position().is_none() && moved.is_some() => Ok(true),
-            Some(kept) if kept.accepted == register.accepted || kept.moved() < moved => Ok(false),
+            Some(stored) if stored.position().is_none() && moved.is_some() => Ok(true),
+            Some(stored)
+                if stored.accepted == register.accepted || stored.position_version() < moved =>
+            {
+                Ok(false)
+            }
             Some(_) => {
-                let kept = self.readable(id)?;
-                let kept = kept.map(|kept| Object { position: object.position.clone(), ..kept });
-                Ok(kept.as_ref() != Some(object))
+                let stored = self.intact_object(id)?;
+                let stored =
+                    stored.map(|stored| Object { position: object.position.clone(), ..stored });
+                Ok(stored.as_ref() != Some(object))
             }
         }
     }
 
     fn footprint(&self, id: &ObjectId) -> Result<Footprint, StoreError> {
         match self.record(&register_key(id))? {
-            Some(record) => self.footprint_of(id, &record),
-            None if self.staged.facts.is_loose => self.loose_footprint(id),
+            Some(record) => self.record_footprint(id, &record),
+            None if self.staged.metadata.is_loose => self.loose_footprint(id),
             None => Ok(Footprint::default()),
         }
     }
 
-    fn footprint_of(&self, id: &ObjectId, record: &[u8]) -> Result<Footprint, StoreError> {
+    fn record_footprint(&self, id: &ObjectId, record: &[u8]) -> Result<Footprint, StoreError> {
         let expiring = |at: Option<UnixSecs>| at.map(|at| expiring_key(at, id));
         let Ok(record) = RegisterRecord::decode(id, record) else {
             // Nothing of it is to be left behind.
-            let object = self.readable(id)?;
+            let object = self.intact_object(id)?;
             let index = expiring(object.and_then(|object| object.expires_at).map(Expiry::whole));
             return Ok(Footprint { record: None, has_record: true, has_object: true, index });
         };
-        let index = match &record.held {
+        let index = match &record.value {
             RecordedValue::Live { expires_at, .. } => expiring(*expires_at),
             _ => None,
         };
@@ -166,7 +171,7 @@ impl<T: RecordTable> BatchStage<'_, T> {
         if self.record(&object_key(Tier::Group, id.as_str()))?.is_none() {
             return Ok(Footprint::default());
         }
-        let object = self.readable(id)?;
+        let object = self.intact_object(id)?;
         let at = object.as_ref().and_then(|object| object.expires_at);
         Ok(Footprint {
             record: object.as_ref().map(RegisterRecord::loose),
@@ -177,7 +182,7 @@ impl<T: RecordTable> BatchStage<'_, T> {
     }
 
     /// Reads an object of the group tier; one that does not read back counts as none.
-    fn readable(&self, id: &ObjectId) -> Result<Option<Object>, StoreError> {
+    fn intact_object(&self, id: &ObjectId) -> Result<Option<Object>, StoreError> {
         match self.object(Tier::Group, id) {
             Err(StoreError::Damaged { .. }) => Ok(None),
             object => object,
@@ -185,19 +190,19 @@ impl<T: RecordTable> BatchStage<'_, T> {
     }
 
     /// Finds all that is kept of a shard.
-    fn of_shard(&self, shard: u8) -> Result<BTreeMap<ObjectId, Footprint>, StoreError> {
+    fn shard_footprints(&self, shard: u8) -> Result<BTreeMap<ObjectId, Footprint>, StoreError> {
         let mut found = BTreeMap::new();
         let (start, end) = register_keys(shard);
-        self.each(start, end, |key, record| {
+        self.for_each_record(start, end, |key, record| {
             if let Ok(id) = ObjectId::read(key.get(2..).unwrap_or_default()) {
-                let footprint = self.footprint_of(&id, record)?;
+                let footprint = self.record_footprint(&id, record)?;
                 found.insert(id, footprint);
             }
             Ok(())
         })?;
-        if self.staged.facts.is_loose {
+        if self.staged.metadata.is_loose {
             let tag = tier_tag(Tier::Group);
-            self.each(vec![tag], vec![tag + 1], |key, _| {
+            self.for_each_record(vec![tag], vec![tag + 1], |key, _| {
                 if let Ok(id) = ObjectId::read(key.get(1..).unwrap_or_default())
                     && shard_of(&id) == shard
                     && !found.contains_key(&id)
@@ -212,7 +217,7 @@ impl<T: RecordTable> BatchStage<'_, T> {
     }
 
     /// Visits the records of a range, as far as the batch has been decided, in no particular order.
-    fn each(
+    fn for_each_record(
         &self,
         start: Vec<u8>,
         end: Vec<u8>,
@@ -241,21 +246,22 @@ impl<T: RecordTable> BatchStage<'_, T> {
         is_new: bool,
     ) -> Result<(), StoreError> {
         let mut record = RegisterRecord::of(register);
-        if let Some(kept) = before.record.as_ref().filter(|kept| kept.accepted == record.accepted)
+        if let Some(stored) =
+            before.record.as_ref().filter(|stored| stored.accepted == record.accepted)
             && register.value.is_damaged()
         {
             // A promise leaves what does not read back as it is.
-            record.held = kept.held.clone();
+            record.value = stored.value.clone();
         }
-        if record.position().is_some() || before.was_placed() {
-            self.staged.places.insert(id.clone(), record.placed(id));
+        if record.position().is_some() || before.had_position() {
+            self.staged.position_changes.insert(id.clone(), record.positioned(id));
         }
-        let latest = |record: &RegisterRecord| record.version().max(record.moved());
+        let latest = |record: &RegisterRecord| record.version().max(record.position_version());
         self.observe(latest(&record));
         // What members repeat to each other is no change of the object.
         let was = before.record.as_ref().and_then(latest);
         self.staged.writes += u64::from(latest(&record).is_some_and(|latest| Some(latest) != was));
-        let index = match &record.held {
+        let index = match &record.value {
             RecordedValue::Live { version, expires_at: Some(at), .. } => {
                 Some((expiring_key(*at, id), *version))
             }
@@ -289,14 +295,14 @@ impl<T: RecordTable> BatchStage<'_, T> {
             true => self.put(register_key(id), record),
             false => self.add(register_key(id), record),
         }
-        self.staged.facts.has_registers = true;
+        self.staged.metadata.has_registers = true;
         self.staged.register_writes += 1;
         Ok(())
     }
 
     fn remove_register(&mut self, id: &ObjectId, before: Footprint) {
-        if before.was_placed() {
-            self.staged.places.insert(id.clone(), None);
+        if before.had_position() {
+            self.staged.position_changes.insert(id.clone(), None);
         }
         if before.has_record {
             self.remove(register_key(id));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn all_problems_of_all_sources_are_reported_at_once() {
+fn errors_from_all_sources_are_reported_together() {
     let yaml = "\
 node:
   maxPeers: 0
@@ -33,14 +33,14 @@ schedule:
 }
 
 #[test]
-fn a_bad_value_is_reported_even_when_a_later_source_overrides_it() {
+fn overridden_bad_value_is_still_reported() {
     let env = [("NODE_MAXPEERS", "5")];
     let errors = load_all("node: { maxPeers: many }", &env, &[]).unwrap_err();
     assert_eq!(errors.problems().len(), 1, "{errors}");
 }
 
 #[test]
-fn a_bad_item_of_a_flag_given_often_is_one_problem() {
+fn bad_item_of_repeated_flag_is_one_error() {
     let flag = |value| ("bootstrap.peers", value, "--bootstrap");
     let errors = load_all("", &[], &[flag("a:1"), flag("nowhere"), flag("b:2")]).unwrap_err();
     assert_eq!(errors.problems().len(), 1, "{errors}");
@@ -48,7 +48,7 @@ fn a_bad_item_of_a_flag_given_often_is_one_problem() {
 }
 
 #[test]
-fn unknown_keys_name_the_nearest() {
+fn unknown_key_suggests_nearest() {
     for (yaml, problem) in [
         (
             "storage: { replicationFactor: 5 }",
@@ -88,7 +88,7 @@ fn unknown_keys_name_the_nearest() {
             "network.name = 5 (my.yaml:1): put a text that looks like a number or like true/false in quotes; write 1 to 64 of a-z A-Z 0-9 . _ -",
         ),
     ] {
-        assert_eq!(problems_of(yaml), [problem], "{yaml}");
+        assert_eq!(file_problems(yaml), [problem], "{yaml}");
     }
     let errors = load_all("", &[], &[("node.maxPeer", "5", "--set")]).unwrap_err();
     let problem = "node.maxPeer = 5 (flag --set): unknown key; the nearest is node.maxPeers";
@@ -96,7 +96,7 @@ fn unknown_keys_name_the_nearest() {
 }
 
 #[test]
-fn a_file_of_comments_and_open_sections_is_the_defaults() {
+fn comments_and_empty_sections_yield_defaults() {
     for yaml in [
         "",
         "# nothing\n",
@@ -115,7 +115,7 @@ fn a_file_of_comments_and_open_sections_is_the_defaults() {
 }
 
 #[test]
-fn numbers_and_switches_may_be_quoted_and_templated() {
+fn quoted_and_templated_scalars_are_accepted() {
     let yaml = "node: { maxPeers: \"6\", world: { width: '20' } }\nlimits: { requests: 1e+06, requestBytes: 8388608 }\ndebug: { allowKill: \"true\" }";
     let config = load_all(yaml, &[], &[]).unwrap().config;
     assert_eq!(config.node.max_peers, 6);
@@ -126,7 +126,7 @@ fn numbers_and_switches_may_be_quoted_and_templated() {
 }
 
 #[test]
-fn a_file_that_is_no_mapping_is_one_clear_problem() {
+fn non_mapping_file_is_one_syntax_error() {
     for yaml in [
         "- a\n",
         "just text",
@@ -147,7 +147,7 @@ fn a_file_that_is_no_mapping_is_one_clear_problem() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named() {
+fn unreadable_file_is_reported() {
     let dir = TempDir::new().unwrap();
     let absent = dir.path().join("absent.yaml");
     let errors = load_file(&absent, &Vars::new(), &[]).unwrap_err();
@@ -168,7 +168,7 @@ fn a_file_that_cannot_be_read_is_named() {
 }
 
 #[test]
-fn the_default_file_may_be_absent_but_not_broken() {
+fn default_file_may_be_absent_but_not_invalid() {
     let dir = TempDir::new().unwrap();
     let env = Vars::new();
     let default_file = dir.path().join("config.yaml");
@@ -185,7 +185,7 @@ fn the_default_file_may_be_absent_but_not_broken() {
 }
 
 #[test]
-fn a_variable_that_is_no_utf8_is_refused_only_when_it_is_ours() {
+fn non_utf8_variable_fails_only_for_known_keys() {
     struct Raw;
     impl Env for Raw {
         fn vars(&self) -> Vec<(String, OsString)> {
@@ -199,7 +199,7 @@ fn a_variable_that_is_no_utf8_is_refused_only_when_it_is_ours() {
 }
 
 #[test]
-fn the_types_refuse_unknown_fields_by_themselves() {
+fn serde_types_deny_unknown_fields() {
     let error = |yaml: &str| serde_yaml_ng::from_str::<Config>(yaml).unwrap_err().to_string();
     assert!(error("nodes: {}").contains("unknown field"));
     for section in [
@@ -226,10 +226,10 @@ fn the_types_refuse_unknown_fields_by_themselves() {
 }
 
 #[test]
-fn one_object_must_fit_in_the_requests() {
+fn request_bytes_must_fit_one_object() {
     let yaml = "limits:\n  requestBytes: 1MiB\n";
     let problem = "limits.requestBytes = 1MiB (my.yaml:2): less than the 5657944 bytes of a request with one object of node.storage.maxObjectBytes = 4MiB (default) in base64; raise the first or lower the second";
-    assert_eq!(problems_of(yaml), [problem]);
+    assert_eq!(file_problems(yaml), [problem]);
     // 1 MiB in base64 is 1398104 bytes.
     let least = 1_398_104 + (64 << 10);
     for (bytes, fits) in [(least, true), (least - 1, false), (1 << 20, false)] {
@@ -240,17 +240,17 @@ fn one_object_must_fit_in_the_requests() {
 }
 
 #[test]
-fn one_object_must_fit_in_the_outbox() {
+fn outbox_bytes_must_fit_one_object() {
     let yaml = "limits:\n  outboxBytes: 4MiB\n";
     let problem = "limits.outboxBytes = 4MiB (my.yaml:2): less than the 4198400 bytes of one object of node.storage.maxObjectBytes = 4MiB (default); raise the first or lower the second";
-    assert_eq!(problems_of(yaml), [problem]);
+    assert_eq!(file_problems(yaml), [problem]);
     for (bytes, fits) in [("4198400", true), ("4198399", false)] {
         assert_eq!(load_env(&[("LIMITS_OUTBOXBYTES", bytes)]).is_ok(), fits, "{bytes}");
     }
 }
 
 #[test]
-fn listeners_need_ports_of_their_own() {
+fn listener_ports_must_be_distinct() {
     let yaml = "node:\n  ports:\n    rest: 8080\n    storage: 8080\n    overlay: 8080\n";
     let errors = load_all(yaml, &[], &[]).unwrap_err();
     let pairs: Vec<_> = errors
@@ -272,7 +272,7 @@ fn listeners_need_ports_of_their_own() {
 }
 
 #[test]
-fn the_node_stands_in_its_world() {
+fn position_must_be_inside_world() {
     let env = [("NODE_POSITION_X", "10.5"), ("NODE_WORLD_HEIGHT", "2"), ("NODE_POSITION_Y", "2")];
     let errors = load_env(&env).unwrap_err();
     let problem = "node.position.x = 10.5 (environment variable NODE_POSITION_X): outside the world, node.world.width = 10.0 (default); write a number from 0 to that side";
@@ -280,7 +280,7 @@ fn the_node_stands_in_its_world() {
 }
 
 #[test]
-fn a_rule_is_silent_about_a_key_that_has_its_own_problem() {
+fn cross_key_rule_skips_invalid_keys() {
     let env = [("NODE_WORLD_WIDTH", "0"), ("NODE_POSITION_X", "11")];
     assert_eq!(load_env(&env).unwrap_err().problems().len(), 1);
     let env = [("LIMITS_REQUESTBYTES", "1KiB"), ("NODE_STORAGE_MAXOBJECTBYTES", "big")];
@@ -288,7 +288,7 @@ fn a_rule_is_silent_about_a_key_that_has_its_own_problem() {
 }
 
 #[test]
-fn what_works_but_is_hardly_meant_is_a_warning() {
+fn suspicious_settings_produce_warnings() {
     let env = [
         ("NODE_STORAGE_REPLICATIONFACTOR", "6"),
         ("GROUP_VOTERS", "4"),

@@ -5,32 +5,35 @@ use proptest::prelude::*;
 use super::*;
 
 /// Values at and just beyond both ends of the range.
-fn edges(kind: Kind) -> Option<([String; 2], Vec<String>)> {
+fn boundary_values(kind: ValueType) -> Option<([String; 2], Vec<String>)> {
     let ns = |duration: Duration| format!("{}ns", duration.as_nanos());
     let tick = Duration::from_nanos(1);
     Some(match kind {
-        Kind::Count { min, max } | Kind::Size { min, max } => {
+        ValueType::Count { min, max } | ValueType::Size { min, max } => {
             let below = min.checked_sub(1).map(|below| below.to_string());
-            let beyond = below.into_iter().chain([(max + 1).to_string(), "-1".to_owned()]);
-            ([min.to_string(), max.to_string()], beyond.collect())
+            let outside = below.into_iter().chain([(max + 1).to_string(), "-1".to_owned()]);
+            ([min.to_string(), max.to_string()], outside.collect())
         }
-        Kind::Duration { min, max } => {
+        ValueType::Duration { min, max } => {
             let nothing = (!min.is_zero()).then_some(Duration::ZERO);
-            let beyond = [min.checked_sub(tick), max.checked_add(tick), nothing];
-            ([ns(min), ns(max)], beyond.into_iter().flatten().map(ns).collect())
+            let outside = [min.checked_sub(tick), max.checked_add(tick), nothing];
+            ([ns(min), ns(max)], outside.into_iter().flatten().map(ns).collect())
         }
-        Kind::Real { min, above, max } => {
-            let least = if above { f64::MIN_POSITIVE } else { min };
-            let below = if above { min } else { -1e-9 };
-            let beyond = [below.to_string(), (max * 1.001).to_string(), "NaN".into(), "inf".into()];
-            ([least.to_string(), max.to_string()], beyond.into())
+        ValueType::Real { min, min_exclusive, max } => {
+            let least = if min_exclusive { f64::MIN_POSITIVE } else { min };
+            let below = if min_exclusive { min } else { -1e-9 };
+            let outside =
+                [below.to_string(), (max * 1.001).to_string(), "NaN".into(), "inf".into()];
+            ([least.to_string(), max.to_string()], outside.into())
         }
-        Kind::Switch | Kind::Choice(_) | Kind::Text(_) | Kind::List(_) => return None,
+        ValueType::Bool | ValueType::Choice(_) | ValueType::Text(_) | ValueType::List(_) => {
+            return None;
+        }
     })
 }
 
 #[test]
-fn ranges_include_their_ends_and_nothing_beyond() {
+fn ranges_are_inclusive_and_strict() {
     let refuses = |key: &ConfigKey, value: &str| {
         match load_env(&[(&key.env_name(), value)]) {
         Ok(_) => false,
@@ -40,18 +43,18 @@ fn ranges_include_their_ends_and_nothing_beyond() {
     }
     };
     for key in Config::keys() {
-        let Some((inside, beyond)) = edges(key.kind) else { continue };
+        let Some((inside, outside)) = boundary_values(key.kind) else { continue };
         for value in inside {
             assert!(!refuses(key, &value), "{} refuses {value}", key.path);
         }
-        for value in beyond {
+        for value in outside {
             assert!(refuses(key, &value), "{} takes {value}", key.path);
         }
     }
 }
 
 #[test]
-fn a_config_built_by_hand_is_held_to_the_same_ranges() {
+fn validate_checks_ranges_of_manual_config() {
     let mut config = Config::default();
     config.node.max_peers = 0;
     config.node.world.width = f64::NAN;
@@ -72,7 +75,7 @@ fn a_config_built_by_hand_is_held_to_the_same_ranges() {
 }
 
 #[test]
-fn values_arrive_typed() {
+fn values_parse_into_typed_fields() {
     let yaml = "\
 node:
   dataDir: /data
@@ -97,7 +100,7 @@ otlp: { endpoint: 'http://collector:4317', sampleRatio: 0.5 }
 }
 
 #[test]
-fn the_effective_configuration_says_where_each_value_came_from() {
+fn effective_yaml_annotates_origins() {
     let yaml = "node:\n  maxPeers: 6\nschedule: { repair: 1h }\n";
     let flags = [("bootstrap.peers", "a:1", "--bootstrap")];
     let loaded = load_all(yaml, &[("NODE_DATADIR", "/data # 1")], &flags).unwrap();
@@ -118,34 +121,42 @@ fn the_effective_configuration_says_where_each_value_came_from() {
 }
 
 /// Any allowed value of a key, as a variable would hold it.
-fn any_value(kind: Kind) -> BoxedStrategy<String> {
+fn any_value(kind: ValueType) -> BoxedStrategy<String> {
     match kind {
-        Kind::Switch => any::<bool>().prop_map(|on| on.to_string()).boxed(),
-        Kind::Count { min, max } | Kind::Size { min, max } => {
+        ValueType::Bool => any::<bool>().prop_map(|on| on.to_string()).boxed(),
+        ValueType::Count { min, max } | ValueType::Size { min, max } => {
             (min..=max).prop_map(|number| number.to_string()).boxed()
         }
         // Sides of 10 and more, so that every place up to 10 is inside.
-        Kind::Real { above: true, max, .. } => {
+        ValueType::Real { min_exclusive: true, max, .. } => {
             (10.0..=max).prop_map(|side| side.to_string()).boxed()
         }
-        Kind::Real { max, .. } => (0.0..=max.min(10.0)).prop_map(|real| real.to_string()).boxed(),
-        Kind::Duration { min, max } => {
+        ValueType::Real { max, .. } => {
+            (0.0..=max.min(10.0)).prop_map(|real| real.to_string()).boxed()
+        }
+        ValueType::Duration { min, max } => {
             let range = min.as_nanos() as u64..=max.as_nanos() as u64;
             range.prop_map(|nanos| format!("{nanos}ns")).boxed()
         }
-        Kind::Choice(words) => proptest::sample::select(words).prop_map(str::to_owned).boxed(),
-        Kind::Text(Form::Directory) => "[^\\p{C}]{0,20}".boxed(),
-        Kind::Text(Form::Name | Form::OptionalName) => "[a-zA-Z0-9._-]{1,64}".boxed(),
-        Kind::Text(Form::OptionalHost) => {
+        ValueType::Choice(choices) => {
+            proptest::sample::select(choices).prop_map(str::to_owned).boxed()
+        }
+        ValueType::Text(Syntax::Directory) => "[^\\p{C}]{0,20}".boxed(),
+        ValueType::Text(Syntax::Name | Syntax::OptionalName) => "[a-zA-Z0-9._-]{1,64}".boxed(),
+        ValueType::Text(Syntax::OptionalHost) => {
             "([a-z0-9]{1,9}\\.[a-z]{2,5}(:[1-9][0-9]{0,3})?)?".boxed()
         }
-        Kind::Text(Form::Ip) => any::<std::net::IpAddr>().prop_map(|ip| ip.to_string()).boxed(),
-        Kind::Text(Form::Durability) => {
+        ValueType::Text(Syntax::Ip) => {
+            any::<std::net::IpAddr>().prop_map(|ip| ip.to_string()).boxed()
+        }
+        ValueType::Text(Syntax::Durability) => {
             (1..=60_000u32).prop_map(|ms| format!("interval:{ms}ms")).boxed()
         }
-        Kind::List(Form::Origin) => "(https://[a-z]{1,9}(:[1-9][0-9]{3})?)?".boxed(),
-        Kind::List(_) => "([a-z]{1,9}:[1-9][0-9]{0,3}(,[a-z]{1,9}:[1-9][0-9]{0,3}){0,5})?".boxed(),
-        Kind::Text(_) => Just(String::new()).boxed(),
+        ValueType::List(Syntax::Origin) => "(https://[a-z]{1,9}(:[1-9][0-9]{3})?)?".boxed(),
+        ValueType::List(_) => {
+            "([a-z]{1,9}:[1-9][0-9]{0,3}(,[a-z]{1,9}:[1-9][0-9]{0,3}){0,5})?".boxed()
+        }
+        ValueType::Text(_) => Just(String::new()).boxed(),
     }
 }
 
@@ -153,7 +164,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn any_valid_configuration_is_written_so_that_it_loads_back(
+    fn any_valid_config_round_trips(
         values in Config::keys().iter().map(|key| any_value(key.kind)).collect::<Vec<_>>(),
         chosen in proptest::collection::vec(any::<bool>(), Config::keys().len()),
     ) {
@@ -181,7 +192,7 @@ proptest! {
     }
 
     #[test]
-    fn no_file_makes_loading_panic(yaml in "(node|limits|log|peers|x|: |\\n|  |- |\\{|\\}|\\[|\\]|\"|'|#|&a|\\*a|!!|5|20s|~|,|\\t|é|[ -~]){0,40}") {
+    fn loading_arbitrary_yaml_never_panics(yaml in "(node|limits|log|peers|x|: |\\n|  |- |\\{|\\}|\\[|\\]|\"|'|#|&a|\\*a|!!|5|20s|~|,|\\t|é|[ -~]){0,40}") {
         let _ = load_all(&yaml, &[], &[]);
     }
 }

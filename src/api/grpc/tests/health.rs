@@ -17,13 +17,13 @@ use nomad_config::Config;
 const CHECK: &str = "/grpc.health.v1.Health/Check";
 const WATCH: &str = "/grpc.health.v1.Health/Watch";
 
-fn about(service: &str) -> HealthCheckRequest {
+fn health_request(service: &str) -> HealthCheckRequest {
     HealthCheckRequest { service: service.into() }
 }
 
 async fn open(edge: &GrpcEdge, path: &str, message: Bytes) -> (Option<tonic::Status>, Body) {
     let request = Request::post(path).header("content-type", "application/grpc");
-    let response = edge.answer(request.body(Full::new(message)).unwrap()).await;
+    let response = edge.handle_request(request.body(Full::new(message)).unwrap()).await;
     (tonic::Status::from_header_map(response.headers()), response.into_body())
 }
 
@@ -41,13 +41,13 @@ async fn next(watch: &mut Body) -> Option<ServingStatus> {
 }
 
 #[tokio::test]
-async fn a_node_serves_from_when_it_is_ready_until_it_drains() {
+async fn health_is_serving_from_ready_until_drain() {
     let node = TestNode::start().await;
     let (storage, peer) = edges(&node);
     let own = format!("{GROUP}/healthCheck");
     for (phase, expected) in [
         (NodePhase::Serving, ServingStatus::Serving),
-        (NodePhase::Retiring, ServingStatus::NotServing),
+        (NodePhase::LameDuck, ServingStatus::NotServing),
         (NodePhase::Draining, ServingStatus::NotServing),
     ] {
         node.phase.send_replace(phase);
@@ -56,14 +56,15 @@ async fn a_node_serves_from_when_it_is_ready_until_it_drains() {
             [(&storage, names), (&peer, ["", "grpc.superpeerservice.SuperPeerService"])]
         {
             for name in names {
-                let answer: HealthCheckResponse = call(edge, CHECK, &about(name)).await.unwrap();
-                assert_eq!(answer.status(), expected, "{name} {phase:?}");
+                let response: HealthCheckResponse =
+                    call(edge, CHECK, &health_request(name)).await.unwrap();
+                assert_eq!(response.status(), expected, "{name} {phase:?}");
             }
         }
-        let answer: HealthCheckResponse = call(&storage, &own, &()).await.unwrap();
-        assert_eq!(answer.status(), expected);
+        let response: HealthCheckResponse = call(&storage, &own, &()).await.unwrap();
+        assert_eq!(response.status(), expected);
     }
-    let elsewhere = about("grpc.peerservice.PeerService");
+    let elsewhere = health_request("grpc.peerservice.PeerService");
     let status = call::<HealthCheckResponse>(&storage, CHECK, &elsewhere).await.unwrap_err();
     assert_eq!(status.code(), Code::NotFound);
     assert!(status.message().contains("grpc.peerservice.PeerService"), "{status}");
@@ -71,22 +72,22 @@ async fn a_node_serves_from_when_it_is_ready_until_it_drains() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_each_change_once_and_ends_with_the_drain() {
+async fn watch_emits_each_change_once_and_ends_on_drain() {
     let node = TestNode::start().await;
     let table = node.backend.service.view.load().table.clone();
-    node.change(|view| view.table = None);
+    node.update_view(|view| view.table = None);
     let (edge, _) = edges(&node);
     let own = format!("{GROUP}/healthCheckWatch");
-    let (_, mut named) = open(&edge, WATCH, framed(&about(""))).await;
+    let (_, mut named) = open(&edge, WATCH, framed(&health_request(""))).await;
     let (_, mut unnamed) = open(&edge, &own, framed(&())).await;
     for watch in [&mut named, &mut unnamed] {
         assert_eq!(next(watch).await, Some(ServingStatus::NotServing));
     }
-    node.change(|view| view.table = table);
+    node.update_view(|view| view.table = table);
     for watch in [&mut named, &mut unnamed] {
         assert_eq!(next(watch).await, Some(ServingStatus::Serving));
     }
-    let (_, mut unknown) = open(&edge, WATCH, framed(&about("nope"))).await;
+    let (_, mut unknown) = open(&edge, WATCH, framed(&health_request("nope"))).await;
     assert_eq!(next(&mut unknown).await, Some(ServingStatus::ServiceUnknown));
     node.phase.send_replace(NodePhase::Draining);
     for watch in [&mut named, &mut unnamed] {
@@ -98,15 +99,15 @@ async fn a_watch_tells_each_change_once_and_ends_with_the_drain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_ends_at_its_own_deadline_and_says_so() {
+async fn watch_ends_with_deadline_exceeded_at_timeout() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let request = Request::post(WATCH)
         .header("content-type", "application/grpc")
         .header("grpc-timeout", "20M")
-        .body(Full::new(framed(&about(""))))
+        .body(Full::new(framed(&health_request(""))))
         .unwrap();
-    let response = edge.answer(request).await;
+    let response = edge.handle_request(request).await;
     let id = response.headers()["nomad-request-id"].clone();
     let mut watch = response.into_body();
     assert_eq!(next(&mut watch).await, Some(ServingStatus::Serving));
@@ -120,12 +121,12 @@ async fn a_watch_ends_at_its_own_deadline_and_says_so() {
 }
 
 #[tokio::test]
-async fn watches_are_limited_and_an_ended_one_makes_room() {
+async fn watch_limit_frees_slot_when_watch_ends() {
     let mut config = Config::default();
     config.limits.requests = 2;
     let node = TestNode::start_with(config).await;
     let (edge, _) = edges(&node);
-    let message = framed(&about(""));
+    let message = framed(&health_request(""));
     let first = open(&edge, WATCH, message.clone()).await;
     let second = open(&edge, WATCH, message.clone()).await;
     let (refused, _) = open(&edge, WATCH, message.clone()).await;

@@ -21,12 +21,12 @@ use nomad_proto::{
     models::GameObjectGrpc,
 };
 
-fn reflects(route: &Route) -> bool {
+fn is_reflection(route: &Route) -> bool {
     route.path.ends_with("/ServerReflectionInfo")
 }
 
 /// Whoever takes links reads what comes on one, and there is none here.
-fn links(route: &Route) -> bool {
+fn is_link(route: &Route) -> bool {
     route.path.ends_with("Link/Open")
 }
 
@@ -35,7 +35,7 @@ async fn refused(edge: &GrpcEdge, path: &str, headers: &[(&str, &str)], body: &[
 }
 
 #[tokio::test]
-async fn a_path_that_is_not_served_is_unimplemented_and_the_text_says_where_it_is() {
+async fn unserved_path_is_unimplemented_and_names_right_listener() {
     let node = TestNode::start().await;
     let (storage, peer) = edges(&node);
     for (edge, path, text) in [
@@ -53,13 +53,13 @@ async fn a_path_that_is_not_served_is_unimplemented_and_the_text_says_where_it_i
 }
 
 #[tokio::test]
-async fn an_encoding_that_is_not_taken_is_unimplemented_and_names_the_one_that_is() {
+async fn unsupported_encoding_is_unimplemented_and_names_identity() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let headers = [("grpc-encoding", "gzip")];
     let body = Bytes::from_static(b"\x01\0\0\0\0");
-    let (head, answer) = send(&edge, STORAGE[0].path, &headers, body).await;
-    let status = answer.unwrap_err();
+    let (head, result) = send(&edge, STORAGE[0].path, &headers, body).await;
+    let status = result.unwrap_err();
     assert_eq!(status.code(), Code::Unimplemented);
     assert!(status.message().contains("gzip") && status.message().contains("identity"));
     assert_eq!(head["grpc-accept-encoding"], "identity");
@@ -67,7 +67,7 @@ async fn an_encoding_that_is_not_taken_is_unimplemented_and_names_the_one_that_i
 }
 
 #[tokio::test]
-async fn every_unary_call_refuses_every_kind_of_broken_body() {
+async fn unary_calls_reject_malformed_bodies() {
     let node = TestNode::start().await;
     let (storage, peer) = edges(&node);
     let bodies: [&[u8]; 7] = [
@@ -81,7 +81,7 @@ async fn every_unary_call_refuses_every_kind_of_broken_body() {
         b"\0\0\0\0\x02\x0a\x09",
     ];
     for (edge, routes) in [(&storage, &STORAGE[..]), (&peer, &PEER[..])] {
-        for route in routes.iter().filter(|route| !reflects(route) && !links(route)) {
+        for route in routes.iter().filter(|route| !is_reflection(route) && !is_link(route)) {
             for body in bodies {
                 let status = refused(edge, route.path, &[], body).await;
                 assert_eq!(status.code(), Code::InvalidArgument, "{} {body:?}", route.path);
@@ -93,11 +93,11 @@ async fn every_unary_call_refuses_every_kind_of_broken_body() {
 }
 
 #[tokio::test]
-async fn reflection_refuses_a_broken_question_in_its_trailers() {
+async fn reflection_rejects_malformed_request_in_trailers() {
     let node = TestNode::start().await;
     let (storage, peer) = edges(&node);
     for edge in [&storage, &peer] {
-        for route in PEER.iter().filter(|route| reflects(route)) {
+        for route in PEER.iter().filter(|route| is_reflection(route)) {
             for body in [&b"\0\0\0"[..], b"\x01\0\0\0\0", b"\0\xff\0\0\0", b"\0\0\0\0\x02\x3a\x09"]
             {
                 let status = refused(edge, route.path, &[], body).await;
@@ -109,15 +109,15 @@ async fn reflection_refuses_a_broken_question_in_its_trailers() {
 }
 
 #[tokio::test]
-async fn a_limit_that_the_body_breaks_keeps_its_code_and_its_text() {
+async fn body_limit_error_preserves_code_and_detail() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let limit = ApiError::new(ErrorCode::RequestTimeout, "the body took 7 s");
-    for route in STORAGE.iter().filter(|route| !reflects(route)) {
+    for route in STORAGE.iter().filter(|route| !is_reflection(route)) {
         let frames = [Ok(Frame::data(Bytes::from_static(b"\0\0\0\0\x09ab"))), Err(limit.clone())];
         let body = StreamBody::new(futures::stream::iter(frames));
         let request = Request::post(route.path).header("content-type", "application/grpc");
-        let response = edge.answer(request.body(body).unwrap()).await;
+        let response = edge.handle_request(request.body(body).unwrap()).await;
         let status = Status::from_header_map(response.headers()).unwrap();
         assert_eq!((status.code(), status.message()), (Code::Cancelled, &*limit.detail));
     }
@@ -125,7 +125,7 @@ async fn a_limit_that_the_body_breaks_keeps_its_code_and_its_text() {
 }
 
 #[tokio::test]
-async fn what_follows_the_message_of_a_unary_call_is_not_obeyed() {
+async fn data_after_unary_message_is_not_executed() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let put = |id: &str| {
@@ -140,10 +140,10 @@ async fn what_follows_the_message_of_a_unary_call_is_not_obeyed() {
     }
     let two = [put("d"), put("e")].concat();
     send(&edge, &path, &[], two.into()).await.1.unwrap();
-    for (id, kept) in [("a", false), ("b", false), ("c", false), ("d", true), ("e", false)] {
+    for (id, is_stored) in [("a", false), ("b", false), ("c", false), ("d", true), ("e", false)] {
         let get = GetObjectRequest { id: id.into() };
         let got: GetObjectResponse = call(&edge, &format!("{GROUP}/get"), &get).await.unwrap();
-        assert_eq!(got.result, kept, "{id}");
+        assert_eq!(got.result, is_stored, "{id}");
     }
     node.stop().await;
 }
@@ -152,7 +152,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn no_message_at_all_looks_like_a_defect_of_the_node(
+    fn arbitrary_message_never_yields_internal_or_unknown(
         message in proptest::collection::vec(any::<u8>(), 0..40),
         framed in any::<bool>(),
     ) {
@@ -163,10 +163,10 @@ proptest! {
             let mut body = if framed { vec![0, 0, 0, 0, message.len() as u8] } else { vec![] };
             body.extend(&message);
             for (edge, routes) in [(&storage, &STORAGE[..]), (&peer, &PEER[..])] {
-                let unary = |route: &&Route| !reflects(route) && !links(route) && !route.path.ends_with("Watch");
+                let unary = |route: &&Route| !is_reflection(route) && !is_link(route) && !route.path.ends_with("Watch");
                 for route in routes.iter().filter(unary) {
-                    let answer = send(edge, route.path, &[], body.clone().into()).await.1;
-                    let code = answer.map_or_else(|status| status.code(), |_| Code::Ok);
+                    let result = send(edge, route.path, &[], body.clone().into()).await.1;
+                    let code = result.map_or_else(|status| status.code(), |_| Code::Ok);
                     assert!(
                         !matches!(code, Code::Unknown | Code::Internal),
                         "{} {body:?}: {code:?}",

@@ -27,12 +27,12 @@ async fn put(edge: &GrpcEdge, id: &str, position: Option<Position>) {
     let value = id.as_bytes().to_vec().into();
     let object = GameObjectGrpc { id: id.into(), value, position, ..GameObjectGrpc::default() };
     let request = PutObjectRequest { object: Some(object) };
-    let answer: PutObjectResponse = call(edge, &format!("{GROUP}/put"), &request).await.unwrap();
-    assert!(answer.result);
+    let response: PutObjectResponse = call(edge, &format!("{GROUP}/put"), &request).await.unwrap();
+    assert!(response.result);
 }
 
-fn ids(answer: &QueryResponse) -> Vec<&str> {
-    answer.items.iter().map(|item| item.id.as_str()).collect()
+fn ids(response: &QueryResponse) -> Vec<&str> {
+    response.items.iter().map(|item| item.id.as_str()).collect()
 }
 
 fn near(limit: u32) -> NearbyRequest {
@@ -44,7 +44,7 @@ fn within(shape: Shape) -> WithinRequest {
 }
 
 #[tokio::test]
-async fn objects_are_found_by_their_places_and_moved() {
+async fn spatial_queries_find_objects_before_and_after_move() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     for (id, x) in [("a", 1.0), ("b", 2.0), ("c", 5.0)] {
@@ -70,11 +70,11 @@ async fn objects_are_found_by_their_places_and_moved() {
     let moved =
         SetPositionRequest { id: "c".into(), position: at(1.0, 2.0), detail: vec![7].into() };
     let safe = [("nomad-mode", "safe")];
-    let answer = call_with::<SetPositionResponse>(&edge, MOVE, &safe, &moved).await.1.unwrap();
-    assert!(answer.result && !answer.position_version.is_empty());
+    let response = call_with::<SetPositionResponse>(&edge, MOVE, &safe, &moved).await.1.unwrap();
+    assert!(response.result && !response.position_version.is_empty());
     let nobody = SetPositionRequest { id: "nobody".into(), ..moved };
-    let answer: SetPositionResponse = call(&edge, MOVE, &nobody).await.unwrap();
-    assert!(!answer.result);
+    let response: SetPositionResponse = call(&edge, MOVE, &nobody).await.unwrap();
+    assert!(!response.result);
 
     let shapes = [
         (Shape::Box(Rectangle { min_x: 0.0, min_y: 0.0, max_x: 1.0, max_y: 9.0 }), vec!["a", "c"]),
@@ -95,7 +95,7 @@ async fn objects_are_found_by_their_places_and_moved() {
 }
 
 #[tokio::test]
-async fn the_world_shows_the_cells_and_who_stands_in_them() {
+async fn get_world_lists_cells_and_their_nodes() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let world: World = call(&edge, WORLD, &GetWorldRequest {}).await.unwrap();
@@ -107,26 +107,26 @@ async fn the_world_shows_the_cells_and_who_stands_in_them() {
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_by_name() {
+async fn invalid_spatial_query_is_rejected_with_field() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
-    let refused = |answer: Result<QueryResponse, Status>| {
-        let status = answer.unwrap_err();
+    let refused = |response: Result<QueryResponse, Status>| {
+        let status = response.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
         let fields = status.get_details_bad_request().unwrap().field_violations;
         (fields[0].field.clone(), status.message().to_owned())
     };
-    let stranger = Some(Filter { cursor: "abc".into(), ..Filter::default() });
+    let foreign_cursor = Some(Filter { cursor: "abc".into(), ..Filter::default() });
     for (request, field, named) in [
         (NearbyRequest { x: f64::NAN, ..near(1) }, "position", "NaN"),
         (NearbyRequest { y: f64::INFINITY, ..near(1) }, "position", "inf"),
         (NearbyRequest { x: 11.0, ..near(1) }, "position", "(11, 1)"),
         (NearbyRequest { radius: Some(-1.0), ..near(1) }, "area", "-1"),
         (near(1_001), "limit", "1000"),
-        (NearbyRequest { filter: stranger, ..near(1) }, "cursor", "abc"),
+        (NearbyRequest { filter: foreign_cursor, ..near(1) }, "cursor", "abc"),
     ] {
-        let (said, text) = refused(call(&edge, NEARBY, &request).await);
-        assert!(said == field && text.contains(named), "{said}: {text}");
+        let (actual_field, text) = refused(call(&edge, NEARBY, &request).await);
+        assert!(actual_field == field && text.contains(named), "{actual_field}: {text}");
     }
     let corners = |count: u32| {
         let corner = |n: u32| Corner { x: n.into(), y: (n * n).into() };
@@ -138,8 +138,8 @@ async fn what_makes_no_sense_is_refused_by_name() {
         (Shape::Polygon(Polygon { corners: crossed.into() }), "crosses"),
         (Shape::Box(Rectangle { min_x: 2.0, ..Rectangle::default() }), "no inside"),
     ] {
-        let (said, text) = refused(call(&edge, WITHIN, &within(shape)).await);
-        assert!(said == "area" && text.contains(named), "{said}: {text}");
+        let (actual_field, text) = refused(call(&edge, WITHIN, &within(shape)).await);
+        assert!(actual_field == "area" && text.contains(named), "{actual_field}: {text}");
     }
     let nothing = WithinRequest { area: None, limit: 0, filter: None };
     assert_eq!(refused(call(&edge, WITHIN, &nothing).await).0, "area");

@@ -34,35 +34,35 @@ impl Client {
     async fn get(&self, id: &str) -> Option<GameObjectGrpc> {
         let path = format!("{}/get", self.service);
         let message = GetObjectRequest { id: id.into() };
-        let answer: GetObjectResponse = call(&self.edge, &path, &message).await.unwrap();
-        assert_eq!(answer.result, answer.object.is_some());
-        answer.object
+        let response: GetObjectResponse = call(&self.edge, &path, &message).await.unwrap();
+        assert_eq!(response.result, response.object.is_some());
+        response.object
     }
 
     async fn put(&self, object: GameObjectGrpc) -> Result<bool, tonic::Status> {
         let path = format!("{}/put", self.service);
         let message = PutObjectRequest { object: Some(object) };
-        let answer: PutObjectResponse = call(&self.edge, &path, &message).await?;
-        Ok(answer.result)
+        let response: PutObjectResponse = call(&self.edge, &path, &message).await?;
+        Ok(response.result)
     }
 
     async fn update(&self, object: GameObjectGrpc) -> Result<bool, tonic::Status> {
         let path = format!("{}/update", self.service);
         let message = UpdateObjectRequest { object: Some(object) };
-        let answer: UpdateObjectResponse = call(&self.edge, &path, &message).await?;
-        Ok(answer.result)
+        let response: UpdateObjectResponse = call(&self.edge, &path, &message).await?;
+        Ok(response.result)
     }
 
     async fn delete(&self, id: &str, version: &str) -> Result<bool, tonic::Status> {
         let path = format!("{}/delete", self.service);
         let message = DeleteObjectRequest { id: id.into(), version: version.into() };
-        let answer: DeleteObjectResponse = call(&self.edge, &path, &message).await?;
-        Ok(answer.result)
+        let response: DeleteObjectResponse = call(&self.edge, &path, &message).await?;
+        Ok(response.result)
     }
 }
 
 #[tokio::test]
-async fn an_object_is_created_read_replaced_and_removed_through_each_tier() {
+async fn crud_works_through_both_tiers() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let group = Client { edge: edge.clone(), service: GROUP };
@@ -71,15 +71,15 @@ async fn an_object_is_created_read_replaced_and_removed_through_each_tier() {
         assert!(!client.update(object("a", b"x")).await.unwrap());
         assert!(client.put(object("a", b"one")).await.unwrap());
         assert!(!client.put(object("a", b"two")).await.unwrap());
-        let kept = client.get("a").await.unwrap();
-        assert_eq!((&kept.value[..], kept.creation_time, kept.ttl), (&b"one"[..], 5, 0));
-        assert_eq!(kept.last_modified, NOW as i64);
-        assert_eq!(other.get("a").await, Some(kept.clone()));
+        let stored = client.get("a").await.unwrap();
+        assert_eq!((&stored.value[..], stored.creation_time, stored.ttl), (&b"one"[..], 5, 0));
+        assert_eq!(stored.last_modified, NOW as i64);
+        assert_eq!(other.get("a").await, Some(stored.clone()));
         let replaced = GameObjectGrpc { creation_time: 77, ..object("a", b"two") };
         assert!(client.update(replaced).await.unwrap());
         let now = client.get("a").await.unwrap();
         assert_eq!((&now.value[..], now.creation_time), (&b"two"[..], 5));
-        assert!(now.version > kept.version);
+        assert!(now.version > stored.version);
         assert!(client.delete("a", "").await.unwrap());
         assert!(!client.delete("a", "").await.unwrap());
         assert_eq!(client.get("a").await, None);
@@ -88,14 +88,14 @@ async fn an_object_is_created_read_replaced_and_removed_through_each_tier() {
 }
 
 #[tokio::test]
-async fn a_write_answers_the_version_that_it_has_written_and_how_durable_that_is() {
+async fn write_returns_version_and_durability() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let safe = [("nomad-mode", "safe")];
     let put = PutObjectRequest { object: Some(object("a", b"one")) };
     let path = format!("{GROUP}/put");
-    let (_, answer) = call_with::<PutObjectResponse>(&edge, &path, &safe, &put).await;
-    let created = answer.unwrap();
+    let (_, response) = call_with::<PutObjectResponse>(&edge, &path, &safe, &put).await;
+    let created = response.unwrap();
     assert_eq!((created.result, &*created.durability), (true, "quorum"));
     let refused = call::<PutObjectResponse>(&edge, &path, &put).await.unwrap();
     assert_eq!((refused.result, &*refused.version), (false, ""));
@@ -125,7 +125,7 @@ async fn a_write_answers_the_version_that_it_has_written_and_how_durable_that_is
 }
 
 #[tokio::test]
-async fn a_batch_has_a_result_for_each_operation() {
+async fn batch_returns_one_result_per_operation() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let put = |object, create| Operation::Put(BatchPut { object: Some(object), create });
@@ -148,12 +148,12 @@ async fn a_batch_has_a_result_for_each_operation() {
     let operations: Vec<_> = table.iter().map(|(one, ..)| operation(one)).collect();
     let path = format!("{GROUP}/batch");
     let request = BatchRequest { operations: operations.clone() };
-    let answer: BatchResponse = call(&edge, &path, &request).await.unwrap();
-    assert_eq!(answer.results.len(), table.len());
-    for ((operation, status, code), result) in table.iter().zip(&answer.results) {
+    let response: BatchResponse = call(&edge, &path, &request).await.unwrap();
+    assert_eq!(response.results.len(), table.len());
+    for ((operation, status, code), result) in table.iter().zip(&response.results) {
         assert_eq!((result.status, &*result.code), (*status, *code), "{operation:?}: {result:?}");
     }
-    assert_eq!(&answer.results[5].object.as_ref().unwrap().value[..], b"three");
+    assert_eq!(&response.results[5].object.as_ref().unwrap().value[..], b"three");
 
     let none = BatchOperation { operation: None };
     for operations in [vec![], vec![none], vec![operations[0].clone(); 1_001]] {
@@ -169,7 +169,7 @@ async fn a_batch_has_a_result_for_each_operation() {
 }
 
 #[tokio::test]
-async fn a_named_version_guards_an_update_and_a_delete() {
+async fn expected_version_guards_update_and_delete() {
     let node = TestNode::start().await;
     let client = Client { edge: edges(&node).0, service: GROUP };
     client.put(object("a", b"one")).await.unwrap();
@@ -192,7 +192,7 @@ async fn a_named_version_guards_an_update_and_a_delete() {
 }
 
 #[tokio::test]
-async fn a_refused_object_is_not_kept_and_the_status_names_field_and_value() {
+async fn invalid_object_is_not_stored_and_error_names_field() {
     let node = TestNode::start().await;
     let client = Client { edge: edges(&node).0, service: GROUP };
     let max = node.backend.config.node.storage.max_object_bytes as usize;
@@ -223,7 +223,7 @@ async fn a_refused_object_is_not_kept_and_the_status_names_field_and_value() {
 }
 
 #[tokio::test]
-async fn answers_and_errors_carry_the_request_and_how_durable_they_are() {
+async fn responses_include_request_id_and_durability() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let put = |id: &str| PutObjectRequest { object: Some(object(id, b"v")) };
@@ -231,8 +231,8 @@ async fn answers_and_errors_carry_the_request_and_how_durable_they_are() {
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
     let parent = format!("00-{trace}-00f067aa0ba902b7-01");
     let safe = [("nomad-mode", "safe"), ("traceparent", parent.as_str())];
-    let (head, answer) = call_with::<PutObjectResponse>(&edge, &path, &safe, &put("a")).await;
-    assert!(answer.unwrap().result);
+    let (head, response) = call_with::<PutObjectResponse>(&edge, &path, &safe, &put("a")).await;
+    assert!(response.unwrap().result);
     assert_eq!(head["nomad-durability"], "quorum");
     assert_eq!(head["nomad-request-id"], trace);
     let (head, _) = call_with::<PutObjectResponse>(&edge, &path, &[], &put("b")).await;
@@ -241,46 +241,46 @@ async fn answers_and_errors_carry_the_request_and_how_durable_they_are() {
     assert_ne!(id, TraceId(0));
 
     let parallel = [("nomad-mode", "parallel")];
-    let (head, answer) = call_with::<PutObjectResponse>(&edge, &path, &parallel, &put("c")).await;
-    let status = answer.unwrap_err();
+    let (head, response) = call_with::<PutObjectResponse>(&edge, &path, &parallel, &put("c")).await;
+    let status = response.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
     let request = status.get_details_request_info().unwrap().request_id;
     assert_eq!(head["nomad-request-id"], request.as_str());
     assert_eq!(head["nomad-durability"], "local");
-    let (head, answer) = send(&edge, "/no/such", &[], Bytes::new()).await;
-    assert_eq!(answer.unwrap_err().code(), Code::Unimplemented);
+    let (head, response) = send(&edge, "/no/such", &[], Bytes::new()).await;
+    assert_eq!(response.unwrap_err().code(), Code::Unimplemented);
     assert_eq!(head["nomad-durability"], "local");
     // A refusal on which a quorum agrees, and a value that it has.
     let mut stale = object("a", b"w");
     stale.version = "0000000000000001-0000000000000001".into();
     let update = UpdateObjectRequest { object: Some(stale) };
     let path = format!("{GROUP}/update");
-    let (head, answer) = call_with::<UpdateObjectResponse>(&edge, &path, &safe, &update).await;
-    assert_eq!(answer.unwrap_err().code(), Code::FailedPrecondition);
+    let (head, response) = call_with::<UpdateObjectResponse>(&edge, &path, &safe, &update).await;
+    assert_eq!(response.unwrap_err().code(), Code::FailedPrecondition);
     assert_eq!(head["nomad-durability"], "quorum");
     let get = GetObjectRequest { id: "a".into() };
     let path = format!("{GROUP}/get");
-    let (head, answer) = call_with::<GetObjectResponse>(&edge, &path, &safe, &get).await;
-    assert!(answer.unwrap().result);
+    let (head, response) = call_with::<GetObjectResponse>(&edge, &path, &safe, &get).await;
+    assert!(response.unwrap().result);
     assert_eq!(head["nomad-durability"], "quorum");
     let get = GetObjectRequest { id: "c".into() };
     let path = format!("{GROUP}/get");
-    let (head, answer) = call_with::<GetObjectResponse>(&edge, &path, &parallel, &get).await;
-    assert!(!answer.unwrap().result);
+    let (head, response) = call_with::<GetObjectResponse>(&edge, &path, &parallel, &get).await;
+    assert!(!response.unwrap().result);
     assert_eq!(head["nomad-durability"], "local");
     node.stop().await;
 }
 
 #[tokio::test]
-async fn another_write_under_a_request_id_is_refused() {
+async fn reused_request_id_with_different_write_is_rejected() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let name = [("nomad-request-id", "000000000000000000000000000000a1")];
     let path = format!("{GROUP}/put");
     let put = |value| PutObjectRequest { object: Some(object("a", value)) };
     for _ in 0..2 {
-        let (_, answer) = call_with::<PutObjectResponse>(&edge, &path, &name, &put(b"one")).await;
-        assert!(answer.unwrap().result, "the same again");
+        let (_, response) = call_with::<PutObjectResponse>(&edge, &path, &name, &put(b"one")).await;
+        assert!(response.unwrap().result, "the same again");
     }
     let (_, other) = call_with::<PutObjectResponse>(&edge, &path, &name, &put(b"two")).await;
     let delete = DeleteObjectRequest { id: "a".into(), version: String::new() };
@@ -296,15 +296,15 @@ async fn another_write_under_a_request_id_is_refused() {
 }
 
 #[tokio::test]
-async fn a_deadline_that_has_passed_is_deadline_exceeded_and_a_broken_one_is_refused() {
+async fn expired_or_malformed_timeout_fails_the_call() {
     let node = TestNode::start().await;
     let (edge, _) = edges(&node);
     let path = format!("{GROUP}/put");
     let put = PutObjectRequest { object: Some(object("a", b"v")) };
     for (timeout, code) in [("0n", Code::DeadlineExceeded), ("soon", Code::InvalidArgument)] {
         let headers = [("grpc-timeout", timeout)];
-        let (_, answer) = call_with::<PutObjectResponse>(&edge, &path, &headers, &put).await;
-        assert_eq!(answer.unwrap_err().code(), code, "{timeout}");
+        let (_, response) = call_with::<PutObjectResponse>(&edge, &path, &headers, &put).await;
+        assert_eq!(response.unwrap_err().code(), code, "{timeout}");
     }
     let client = Client { edge, service: GROUP };
     assert_eq!(client.get("a").await, None);
@@ -312,15 +312,15 @@ async fn a_deadline_that_has_passed_is_deadline_exceeded_and_a_broken_one_is_ref
 }
 
 #[tokio::test]
-async fn each_call_is_recorded_once_with_its_code() {
+async fn each_call_is_counted_once_with_its_code() {
     let node = TestNode::start().await;
     let client = Client { edge: edges(&node).0, service: OVERLAY };
     client.put(object("a", b"v")).await.unwrap();
     client.put(object("", b"v")).await.unwrap_err();
-    let figures = node.backend.metrics.encode();
+    let metrics = node.backend.metrics.encode();
     for code in [0, 3] {
         let labels = format!(r#"operation="PeerStorageService/put",code="{code}"}} 1"#);
-        assert!(figures.contains(&labels), "{figures}");
+        assert!(metrics.contains(&labels), "{metrics}");
     }
     node.stop().await;
 }

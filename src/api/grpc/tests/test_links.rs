@@ -12,25 +12,25 @@ use tonic::{Code, transport::Endpoint};
 use crate::{
     admission::Admission,
     grpc::peer_edge,
-    listener::{Gate, Listener, ListenerArgs, ListenerMsg},
+    listener::{Listener, ListenerArgs, ListenerLimits, ListenerMsg},
     test_backend::TestNode,
 };
-use nomad_actors::{Context, shell::worker, supervisor::Root};
+use nomad_actors::{RequestContext, shell::worker, supervisor::RootSupervisor};
 use nomad_config::Config;
 use nomad_core::model::{hlc::Skew, node_id::NodeId, trace::TraceContext};
 use nomad_network::link::{LinkOptions, LinkSink, Links};
 use nomad_ports::{
-    GroupClock, LinkMaker as _, OsEntropy, PeerHandler, PeerTransport as _, SystemClock,
+    GroupClock, LinkConnector as _, OsEntropy, PeerHandler, PeerTransport as _, SystemClock,
     peer_transport::{LinkEvent, Service},
 };
 use nomad_proto::link::{Frames, Hello, link_client::LinkClient};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Echo;
 
 impl PeerHandler for Echo {
-    fn answer(
+    fn handle_request(
         &self,
         _: NodeId,
         _: TraceContext,
@@ -39,7 +39,7 @@ impl PeerHandler for Echo {
         futures::future::ready(Ok(body)).boxed()
     }
 
-    fn heard(&self, _: NodeId, _: TraceContext, _: Bytes) {}
+    fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
 }
 
 fn links() -> (Arc<Links>, NodeId, mpsc::Receiver<LinkEvent>) {
@@ -55,32 +55,32 @@ fn links() -> (Arc<Links>, NodeId, mpsc::Receiver<LinkEvent>) {
 }
 
 /// A node whose peer listener is open.
-struct Open {
+struct ListenerFixture {
     test: TestNode,
-    root: Root,
+    root: RootSupervisor,
     listener: nomad_actors::Address<ListenerMsg>,
     links: Arc<Links>,
     node: NodeId,
     address: SocketAddr,
 }
 
-impl Open {
+impl ListenerFixture {
     async fn start(config: Config) -> Self {
         let test = TestNode::start_with(config).await;
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
-        let gate = Gate {
+        let limits = ListenerLimits {
             admission: test.backend.admission.clone(),
             exempt: Arc::new(Admission::new(8, 1 << 20)),
-            places: test.backend.places.clone(),
+            connection_slots: test.backend.connection_slots.clone(),
             limits: test.backend.config.limits.clone(),
         };
         let (links, node, _) = links();
-        let kit = &test.backend.service.kit;
+        let system = &test.backend.service.system;
         let edge = peer_edge(test.backend.clone(), Some(links.clone()));
-        let args = ListenerArgs::default().with(Arc::new(socket), gate, edge);
-        let (listener, spec) = worker::<Listener>(kit, "grpc", "edge", args);
-        let root = Root::start(kit, "edge", vec![spec]).await.unwrap();
+        let args = ListenerArgs::default().with(Arc::new(socket), limits, edge);
+        let (listener, spec) = worker::<Listener>(system, "grpc", "edge", args);
+        let root = RootSupervisor::start(system, "edge", vec![spec]).await.unwrap();
         Self { test, root, listener, links, node, address }
     }
 
@@ -88,16 +88,17 @@ impl Open {
         // What ends the links before the drain is the node's to do.
         self.links.close().await;
         let from: Arc<str> = "test".into();
-        let ask =
-            self.listener.ask(&from, Context::default(), |reply| ListenerMsg::Drain { reply });
-        tokio::time::timeout(PATIENCE, ask).await.expect("no link holds the drain up").unwrap();
+        let ask = self
+            .listener
+            .ask(&from, RequestContext::default(), |reply| ListenerMsg::Drain { reply });
+        tokio::time::timeout(TEST_TIMEOUT, ask).await.expect("no link holds the drain up").unwrap();
         self.root.stop().await;
         self.test.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_link_outlives_every_limit_of_a_request_and_holds_no_permit() {
+async fn link_is_exempt_from_request_limits_and_permits() {
     let mut config = Config::default();
     let short = Duration::from_millis(40);
     config.limits.request_timeout = short;
@@ -105,55 +106,56 @@ async fn a_link_outlives_every_limit_of_a_request_and_holds_no_permit() {
     config.limits.idle_timeout = 2 * short;
     config.limits.header_timeout = short;
     config.limits.requests = 3;
-    let open = Open::start(config).await;
-    let client = open.test.backend.admission.client(open.address.ip());
+    let fixture = ListenerFixture::start(config).await;
+    let client = fixture.test.backend.admission.client(fixture.address.ip());
     let permits: Vec<_> = (0..3).map(|_| client.admit().unwrap()).collect();
     assert!(client.admit().is_err(), "the node is busy");
     let (links, _, mut events) = links();
-    links.keep(BTreeMap::from([(open.node, open.address.to_string())]));
-    let held = tokio::spawn(links.hold(open.node));
-    assert_eq!(events.recv().await, Some(LinkEvent::Up(open.node)));
-    let ask =
-        |body: Bytes| links.ask(open.node, Service::Log, TraceContext::default(), body, PATIENCE);
+    links.maintain(BTreeMap::from([(fixture.node, fixture.address.to_string())]));
+    let hold_task = tokio::spawn(links.hold(fixture.node));
+    assert_eq!(events.recv().await, Some(LinkEvent::Up(fixture.node)));
+    let ask = |body: Bytes| {
+        links.ask(fixture.node, Service::Log, TraceContext::default(), body, TEST_TIMEOUT)
+    };
     let large = Bytes::from(vec![1; 4 << 20]);
     assert_eq!(ask(large.clone()).await.unwrap(), large);
     for _ in 0..3 {
         // A connection that says nothing is closed after its time, which a link then has outlived.
-        let mut silent = TcpStream::connect(open.address).await.unwrap();
+        let mut silent = TcpStream::connect(fixture.address).await.unwrap();
         let mut rest = Vec::new();
         // The server's settings, then the end.
-        let closed = tokio::time::timeout(PATIENCE, silent.read_to_end(&mut rest));
+        let closed = tokio::time::timeout(TEST_TIMEOUT, silent.read_to_end(&mut rest));
         assert!(closed.await.is_ok());
     }
     assert_eq!(ask(Bytes::from_static(b"still")).await.unwrap(), "still");
-    assert_eq!(open.test.backend.admission.in_hand(), 3);
+    assert_eq!(fixture.test.backend.admission.in_flight(), 3);
     assert!(events.try_recv().is_err());
     drop(permits);
-    held.abort();
+    hold_task.abort();
     links.close().await;
-    open.stop().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn who_has_proved_nothing_can_send_little() {
-    let open = Open::start(Config::default()).await;
-    let channel = Endpoint::from_shared(format!("http://{}", open.address)).unwrap();
+async fn unauthenticated_link_is_limited_in_size() {
+    let fixture = ListenerFixture::start(Config::default()).await;
+    let channel = Endpoint::from_shared(format!("http://{}", fixture.address)).unwrap();
     let mut client = LinkClient::new(channel.connect().await.unwrap());
     let hello = Hello { network: "n".repeat(20 << 10), ..Hello::default() };
     let hello = Frames { hello: Some(hello), ..Frames::default() };
-    let mut answers = client.open(futures::stream::iter([hello])).await.unwrap().into_inner();
-    let refusal = answers.next().await.unwrap().unwrap().refusal.expect("a refusal");
+    let mut responses = client.open(futures::stream::iter([hello])).await.unwrap().into_inner();
+    let refusal = responses.next().await.unwrap().unwrap().refusal.expect("a refusal");
     assert!(refusal.detail.contains("16384"), "{refusal:?}");
-    assert!(open.links.readings().is_empty());
-    open.stop().await;
+    assert!(fixture.links.link_stats().is_empty());
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_node_without_links_says_so() {
+async fn link_open_without_acceptor_is_unavailable() {
     let test = TestNode::start().await;
     let edge = peer_edge(test.backend.clone(), None);
-    let answer =
+    let response =
         super::send(&edge, "/nomad.link.v1.Link/Open", &[], Bytes::new()).await.1.unwrap_err();
-    assert_eq!(answer.code(), Code::Unavailable, "{answer}");
+    assert_eq!(response.code(), Code::Unavailable, "{response}");
     test.stop().await;
 }

@@ -18,10 +18,10 @@ use super::edges;
 use crate::{
     admission::{Admission, Permit},
     backend::NodePhase,
-    listener::{Gate, Listener, ListenerArgs, ListenerMsg},
+    listener::{Listener, ListenerArgs, ListenerLimits, ListenerMsg},
     test_backend::TestNode,
 };
-use nomad_actors::{Context, shell::worker, supervisor::Root};
+use nomad_actors::{RequestContext, shell::worker, supervisor::RootSupervisor};
 use nomad_config::Config;
 use nomad_proto::{
     groupstorage::{
@@ -33,28 +33,28 @@ use nomad_proto::{
 };
 
 /// A node whose storage listener is open.
-struct Open {
+struct ListenerFixture {
     node: TestNode,
-    root: Root,
+    root: RootSupervisor,
     listener: nomad_actors::Address<ListenerMsg>,
     channel: Channel,
 }
 
-impl Open {
+impl ListenerFixture {
     async fn start(config: Config) -> Self {
         let node = TestNode::start_with(config).await;
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
-        let gate = Gate {
+        let limits = ListenerLimits {
             admission: node.backend.admission.clone(),
             exempt: Arc::new(Admission::new(8, 1 << 20)),
-            places: node.backend.places.clone(),
+            connection_slots: node.backend.connection_slots.clone(),
             limits: node.backend.config.limits.clone(),
         };
-        let kit = &node.backend.service.kit;
-        let args = ListenerArgs::default().with(Arc::new(socket), gate, edges(&node).0);
-        let (listener, spec) = worker::<Listener>(kit, "grpc", "edge", args);
-        let root = Root::start(kit, "edge", vec![spec]).await.unwrap();
+        let system = &node.backend.service.system;
+        let args = ListenerArgs::default().with(Arc::new(socket), limits, edges(&node).0);
+        let (listener, spec) = worker::<Listener>(system, "grpc", "edge", args);
+        let root = RootSupervisor::start(system, "edge", vec![spec]).await.unwrap();
         let channel = Endpoint::from_shared(format!("http://{address}")).unwrap();
         let channel = channel.connect().await.unwrap();
         Self { node, root, listener, channel }
@@ -68,8 +68,9 @@ impl Open {
     async fn stop(self) {
         self.node.phase.send_replace(NodePhase::Draining);
         let from: Arc<str> = "test".into();
-        let drained =
-            self.listener.ask(&from, Context::default(), |reply| ListenerMsg::Drain { reply });
+        let drained = self
+            .listener
+            .ask(&from, RequestContext::default(), |reply| ListenerMsg::Drain { reply });
         drained.await.unwrap();
         self.root.stop().await;
         self.node.stop().await;
@@ -77,18 +78,18 @@ impl Open {
 }
 
 #[tokio::test]
-async fn a_generated_client_puts_and_gets_small_and_large_objects() {
-    let open = Open::start(Config::default()).await;
-    let mut client =
-        GroupStorageServiceClient::new(open.channel.clone()).max_decoding_message_size(usize::MAX);
+async fn generated_client_round_trips_small_and_large_objects() {
+    let fixture = ListenerFixture::start(Config::default()).await;
+    let mut client = GroupStorageServiceClient::new(fixture.channel.clone())
+        .max_decoding_message_size(usize::MAX);
     for (id, len) in [("empty", 0), ("small", 100), ("large", 4 << 20)] {
         let value = Bytes::from(vec![7; len]);
         let object =
             GameObjectGrpc { id: id.into(), value: value.clone(), ..GameObjectGrpc::default() };
         let put = PutObjectRequest { object: Some(object) };
-        let answer = client.put(put).await.unwrap();
-        assert_eq!(answer.metadata().get("nomad-durability").unwrap(), "local");
-        assert!(answer.into_inner().result);
+        let response = client.put(put).await.unwrap();
+        assert_eq!(response.metadata().get("nomad-durability").unwrap(), "local");
+        assert!(response.into_inner().result);
         let got = client.get(GetObjectRequest { id: id.into() }).await.unwrap().into_inner();
         assert_eq!(got.object.unwrap().value, value);
     }
@@ -104,13 +105,13 @@ async fn a_generated_client_puts_and_gets_small_and_large_objects() {
     };
     let status = client.put(PutObjectRequest { object: Some(huge) }).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument, "{status}");
-    open.stop().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_listing_is_a_stream_of_pages_that_ends_when_the_node_does() {
-    let open = Open::start(Config::default()).await;
-    let mut client = GroupStorageServiceClient::new(open.channel.clone());
+async fn list_streams_all_pages() {
+    let fixture = ListenerFixture::start(Config::default()).await;
+    let mut client = GroupStorageServiceClient::new(fixture.channel.clone());
     for id in ["a", "p/1", "p/2", "p/3", "p/4", "p/5", "q"] {
         let object = GameObjectGrpc { id: id.into(), value: "xy".into(), ..Default::default() };
         client.put(PutObjectRequest { object: Some(object) }).await.unwrap();
@@ -134,16 +135,16 @@ async fn a_listing_is_a_stream_of_pages_that_ends_when_the_node_does() {
         }
         assert_eq!(found, expected, "after {after:?}");
     }
-    open.stop().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn a_busy_node_refuses_with_a_pause_and_still_says_that_it_serves() {
+async fn overloaded_node_returns_retry_delay_and_stays_healthy() {
     let mut config = Config::default();
     config.limits.requests = 2;
-    let open = Open::start(config).await;
-    let mut client = GroupStorageServiceClient::new(open.channel.clone());
-    let busy = open.permits(2);
+    let fixture = ListenerFixture::start(config).await;
+    let mut client = GroupStorageServiceClient::new(fixture.channel.clone());
+    let busy = fixture.permits(2);
     let status = client.get(GetObjectRequest { id: "a".into() }).await.unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted);
     assert_eq!(status.get_details_retry_info().unwrap().retry_delay, Some(Duration::from_secs(1)));
@@ -152,26 +153,26 @@ async fn a_busy_node_refuses_with_a_pause_and_still_says_that_it_serves() {
     assert_eq!(health.status(), ServingStatus::Serving);
     drop(busy);
     assert!(client.get(GetObjectRequest { id: "a".into() }).await.is_ok());
-    open.stop().await;
+    fixture.stop().await;
 }
 
 #[tokio::test]
-async fn reflection_tells_the_services_and_open_streams_do_not_hold_up_the_end() {
-    let open = Open::start(Config::default()).await;
-    let mut client = ServerReflectionClient::new(open.channel.clone());
+async fn reflection_lists_services_and_streams_end_on_drain() {
+    let fixture = ListenerFixture::start(Config::default()).await;
+    let mut client = ServerReflectionClient::new(fixture.channel.clone());
     let ask =
-        |question| ServerReflectionRequest { host: String::new(), message_request: Some(question) };
-    let questions = [
+        |request| ServerReflectionRequest { host: String::new(), message_request: Some(request) };
+    let requests = [
         ask(MessageRequest::ListServices(String::new())),
         ask(MessageRequest::FileContainingSymbol("grpc.models.GameObjectGrpc".into())),
         ask(MessageRequest::FileContainingSymbol("nowhere.Nothing".into())),
     ];
     // The client never ends its side.
-    let questions = futures::stream::iter(questions).chain(futures::stream::pending());
-    let answer = client.server_reflection_info(questions).await.unwrap();
-    assert!(answer.metadata().get("nomad-request-id").is_some());
-    let mut answers = answer.into_inner();
-    let first = answers.next().await.unwrap().unwrap().message_response.unwrap();
+    let requests = futures::stream::iter(requests).chain(futures::stream::pending());
+    let response = client.server_reflection_info(requests).await.unwrap();
+    assert!(response.metadata().get("nomad-request-id").is_some());
+    let mut responses = response.into_inner();
+    let first = responses.next().await.unwrap().unwrap().message_response.unwrap();
     let MessageResponse::ListServicesResponse(list) = first else { panic!("{first:?}") };
     let names: Vec<_> = list.service.iter().map(|service| service.name.as_str()).collect();
     assert_eq!(
@@ -185,18 +186,18 @@ async fn reflection_tells_the_services_and_open_streams_do_not_hold_up_the_end()
             "nomad.spatial.v1.SpatialService",
         ]
     );
-    let second = answers.next().await.unwrap().unwrap().message_response.unwrap();
+    let second = responses.next().await.unwrap().unwrap().message_response.unwrap();
     let MessageResponse::FileDescriptorResponse(file) = second else { panic!("{second:?}") };
     assert_eq!(file.file_descriptor_proto.len(), 1);
-    let third = answers.next().await.unwrap().unwrap().message_response.unwrap();
+    let third = responses.next().await.unwrap().unwrap().message_response.unwrap();
     let MessageResponse::ErrorResponse(error) = third else { panic!("{third:?}") };
     assert_eq!(error.error_code, Code::NotFound as i32);
 
-    let mut storage = GroupStorageServiceClient::new(open.channel.clone());
+    let mut storage = GroupStorageServiceClient::new(fixture.channel.clone());
     let mut watch = storage.health_check_watch(()).await.unwrap().into_inner();
     assert_eq!(watch.next().await.unwrap().unwrap().status(), ServingStatus::Serving);
-    open.stop().await;
+    fixture.stop().await;
     assert_eq!(watch.next().await.unwrap().unwrap().status(), ServingStatus::NotServing);
     assert!(watch.next().await.is_none());
-    assert!(answers.next().await.is_none());
+    assert!(responses.next().await.is_none());
 }

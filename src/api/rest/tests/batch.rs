@@ -8,8 +8,8 @@ use super::Client;
 use nomad_config::Config;
 
 const BATCH: &str = "/nomad/v1/batch";
-const LINES: (&str, &str) = ("content-type", "application/x-ndjson");
-const OLD: &str = "0000000000000001-0000000000000001";
+const NDJSON: (&str, &str) = ("content-type", "application/x-ndjson");
+const STALE_VERSION: &str = "0000000000000001-0000000000000001";
 
 fn lines(operations: &[Value]) -> String {
     operations.iter().map(|operation| format!("{operation}\n")).collect()
@@ -18,38 +18,42 @@ fn lines(operations: &[Value]) -> String {
 impl Client {
     /// The results of a batch, sent as a document.
     async fn batch(&self, operations: &[Value]) -> Vec<Value> {
-        let said = self.post(BATCH, &json!({ "operations": operations })).await;
-        assert_eq!(said.status, 200, "{:?}", said.body);
-        said.json()["results"].as_array().unwrap().clone()
+        let response = self.post(BATCH, &json!({ "operations": operations })).await;
+        assert_eq!(response.status, 200, "{:?}", response.body);
+        response.json()["results"].as_array().unwrap().clone()
     }
 }
 
 #[tokio::test]
-async fn an_operation_has_the_result_that_it_would_have_by_itself() {
+async fn batch_results_match_single_operation_results() {
     let client = Client::start().await;
     let table = [
         (json!({ "put": { "id": "a", "value": "eA==", "contentType": "text/plain" } }), 201, ""),
         (json!({ "put": { "id": "a", "value": "eQ==" } }), 204, ""),
         (json!({ "put": { "id": "a", "create": true } }), 412, "FAILED_PRECONDITION"),
-        (json!({ "put": { "id": "a", "version": OLD } }), 412, "FAILED_PRECONDITION"),
-        (json!({ "put": { "id": "none", "version": OLD } }), 412, "FAILED_PRECONDITION"),
+        (json!({ "put": { "id": "a", "version": STALE_VERSION } }), 412, "FAILED_PRECONDITION"),
+        (json!({ "put": { "id": "none", "version": STALE_VERSION } }), 412, "FAILED_PRECONDITION"),
         (json!({ "get": { "id": "a" } }), 200, ""),
         (json!({ "get": { "id": "none" } }), 404, "NOT_FOUND"),
-        (json!({ "delete": { "id": "a", "version": OLD } }), 412, "FAILED_PRECONDITION"),
+        (json!({ "delete": { "id": "a", "version": STALE_VERSION } }), 412, "FAILED_PRECONDITION"),
         (json!({ "delete": { "id": "a" } }), 204, ""),
         (json!({ "delete": { "id": "a" } }), 404, "NOT_FOUND"),
         (json!({ "get": { "id": "a" } }), 404, "NOT_FOUND"),
         (json!({ "put": { "id": "" } }), 400, "INVALID_ARGUMENT"),
         (json!({ "put": { "id": "b", "ttl": 5 } }), 400, "INVALID_ARGUMENT"),
         (json!({ "put": { "id": "b", "value": "?" } }), 400, "INVALID_ARGUMENT"),
-        (json!({ "put": { "id": "b", "create": true, "version": OLD } }), 400, "INVALID_ARGUMENT"),
+        (
+            json!({ "put": { "id": "b", "create": true, "version": STALE_VERSION } }),
+            400,
+            "INVALID_ARGUMENT",
+        ),
         (json!({ "delete": { "id": "b", "version": "7" } }), 400, "INVALID_ARGUMENT"),
         (json!({ "get": {} }), 400, "INVALID_ARGUMENT"),
     ];
     let operations: Vec<_> = table.iter().map(|(operation, ..)| operation.clone()).collect();
-    let said = client.send(&format!("POST {BATCH}"), &[LINES], lines(&operations)).await;
-    assert_eq!((said.status, said.header("content-type")), (200, LINES.1));
-    let shown = said.body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+    let response = client.send(&format!("POST {BATCH}"), &[NDJSON], lines(&operations)).await;
+    assert_eq!((response.status, response.header("content-type")), (200, NDJSON.1));
+    let shown = response.body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let shown: Vec<Value> = shown.map(|line| serde_json::from_slice(line).unwrap()).collect();
     for results in [client.batch(&operations).await, shown] {
         assert_eq!(results.len(), table.len());
@@ -66,7 +70,7 @@ async fn an_operation_has_the_result_that_it_would_have_by_itself() {
 }
 
 #[tokio::test]
-async fn what_is_no_batch_is_refused_as_a_whole_and_changes_nothing() {
+async fn malformed_batch_is_rejected_without_changes() {
     let client = Client::start().await;
     let put = json!({ "put": { "id": "a" } });
     let many = vec![put.clone(); 1_001];
@@ -82,8 +86,8 @@ async fn what_is_no_batch_is_refused_as_a_whole_and_changes_nothing() {
         (true, lines(&many), "1001 operations"),
         (true, format!("{put}\n\n{{\"get\":7}}\n"), "line 3"),
     ];
-    for (is_lines, body, text) in bodies {
-        let headers = if is_lines { &[LINES][..] } else { &[] };
+    for (is_ndjson, body, text) in bodies {
+        let headers = if is_ndjson { &[NDJSON][..] } else { &[] };
         let (status, _, detail) =
             client.send(&format!("POST {BATCH}"), headers, body.clone()).await.problem();
         assert!(status == 400 && detail.contains(text), "{text}: {status} {detail}");
@@ -95,7 +99,7 @@ async fn what_is_no_batch_is_refused_as_a_whole_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_batch_answers_no_more_bytes_than_one_object_may_have() {
+async fn batch_response_is_capped_at_max_object_size() {
     let mut config = Config::default();
     config.node.storage.max_object_bytes = 100;
     let client = Client::with(config).await;
@@ -113,7 +117,7 @@ async fn a_batch_answers_no_more_bytes_than_one_object_may_have() {
 }
 
 #[tokio::test]
-async fn a_batch_that_is_tried_again_under_its_name_is_carried_out_once() {
+async fn batch_retried_with_same_request_id_executes_once() {
     let client = Client::start().await;
     let name = ("nomad-request-id", "000000000000000000000000000000b7");
     let put = |id: &str| json!({ "put": { "id": id, "create": true } });

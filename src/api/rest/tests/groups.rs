@@ -7,16 +7,16 @@ use crate::test_backend::{NODE, NOW, TestNode};
 use nomad_core::{
     group::{
         control::{ControlError, ControlRequest},
-        membership::{GroupWait, JoinWait},
-        offer::Offer,
-        view::{Liveness, RoleState, Sighting},
+        membership::{JoinStatus, JoinWait},
+        offer::GroupAdvert,
+        view::{Liveness, LivenessObservation, RoleState},
     },
     model::{node_id::NodeId, time::UnixSecs},
     world::Position,
 };
 
 #[tokio::test]
-async fn the_status_shows_every_member_as_it_looks_from_here() {
+async fn status_shows_members_with_local_liveness() {
     let client = Client::start().await;
     let other = NodeId::from_key([8; 32]);
     client.node.add_member(8);
@@ -35,9 +35,9 @@ async fn the_status_shows_every_member_as_it_looks_from_here() {
     assert_eq!((&me["role"], &me["state"]), (&json!("super-peer"), &json!("alive")));
     assert_eq!(me["lastSeen"], json!(null));
 
-    let dead = Sighting { liveness: Liveness::Dead, last_seen: None };
-    client.node.change(|view| {
-        view.sightings.insert(other, dead);
+    let dead = LivenessObservation { liveness: Liveness::Dead, last_seen: None };
+    client.node.update_view(|view| {
+        view.observations.insert(other, dead);
         view.super_peer = None;
         view.state = RoleState::Electing;
         view.has_majority = false;
@@ -64,10 +64,10 @@ async fn the_status_shows_every_member_as_it_looks_from_here() {
 }
 
 #[tokio::test]
-async fn without_a_group_the_node_is_not_ready_and_serves_no_objects_of_one() {
+async fn node_without_group_is_unready_and_refuses_objects() {
     let client = Client::start().await;
     assert_eq!(client.post("/nomad/storage/put", &json!({ "id": "a" })).await.status, 200);
-    client.node.change(|view| {
+    client.node.update_view(|view| {
         view.state = RoleState::Discovering;
         view.table = None;
         view.super_peer = None;
@@ -78,10 +78,10 @@ async fn without_a_group_the_node_is_not_ready_and_serves_no_objects_of_one() {
     assert_eq!((&document["group"], &document["members"]), (&json!(null), &json!([])));
     assert_eq!(document["reason"], "looking for a group");
     assert_eq!(document["awaitedGroup"], json!(null));
-    client.node.change(|view| {
+    client.node.update_view(|view| {
         view.state = RoleState::Joining;
         let (group, address) = ("group-x".into(), "b:1".into());
-        view.waits_for = Some(GroupWait { group, address, wait: JoinWait::Election });
+        view.waits_for = Some(JoinStatus { group, address, wait: JoinWait::Election });
     });
     let (status, _, detail) = client.get("/readyz").await.problem();
     assert!(status == 503 && detail.contains("group-x"), "{status} {detail}");
@@ -108,7 +108,7 @@ async fn without_a_group_the_node_is_not_ready_and_serves_no_objects_of_one() {
 }
 
 #[tokio::test]
-async fn a_fast_write_needs_no_other_member_and_is_read_here_at_once() {
+async fn fast_write_needs_no_peer_and_reads_back_locally() {
     let client = Client::start().await;
     client.node.add_member(8);
     let put = client.send("PUT /nomad/v1/objects/a", &[], "x").await;
@@ -124,9 +124,9 @@ async fn a_fast_write_needs_no_other_member_and_is_read_here_at_once() {
 }
 
 #[tokio::test]
-async fn groups_are_the_own_one_and_those_that_were_heard_of() {
+async fn groups_lists_own_and_advertised_groups() {
     let client = Client::start().await;
-    let offer = |group: &str| Offer {
+    let advert = |group: &str| GroupAdvert {
         group: group.into(),
         super_peer: NodeId::from_key([9; 32]),
         peer: "b:1".into(),
@@ -142,7 +142,7 @@ async fn groups_are_the_own_one_and_those_that_were_heard_of() {
         extent: None,
     };
     // What was heard of the own group is older than what the node knows of it.
-    *client.node.known.lock().unwrap() = vec![offer("group-b"), offer("group-TestNode")];
+    *client.node.known_groups.lock().unwrap() = vec![advert("group-b"), advert("group-TestNode")];
     let groups = client.get("/nomad/v1/groups").await.json();
     let other = json!({
         "name": "group-b", "superPeer": NodeId::from_key([9; 32]).to_string(), "members": 4,
@@ -160,22 +160,22 @@ async fn groups_are_the_own_one_and_those_that_were_heard_of() {
 }
 
 #[tokio::test]
-async fn leaving_is_asked_of_membership() {
+async fn leave_is_forwarded_to_membership() {
     let client = Client::of(TestNode::scripted().await);
     let leave =
         async |headers: &[(&str, &str)]| client.send("POST /nomad/v1/leave", headers, "").await;
-    let said = leave(&[]).await;
-    assert_eq!((said.status, said.json()), (202, json!({ "group": "group-TestNode" })));
-    assert_eq!(*client.node.membership.asked.lock().unwrap(), [ControlRequest::Leave]);
+    let response = leave(&[]).await;
+    assert_eq!((response.status, response.json()), (202, json!({ "group": "group-TestNode" })));
+    assert_eq!(*client.node.membership.requests.lock().unwrap(), [ControlRequest::Leave]);
     let only = ControlError::OnlyMember { node: NODE.into(), group: "group-TestNode".into() };
-    client.node.membership.answers.lock().unwrap().push_back(Err(only));
+    client.node.membership.responses.lock().unwrap().push_back(Err(only));
     let (status, _, detail) = leave(&[]).await.problem();
     assert!(status == 412 && detail.contains("only member"), "{status} {detail}");
     let foreign = [("host", "127.0.0.1:8080"), ("origin", "http://evil.example")];
     assert_eq!(leave(&foreign).await.problem().0, 403, "another page may not");
-    assert_eq!(client.node.membership.asked.lock().unwrap().len(), 2);
+    assert_eq!(client.node.membership.requests.lock().unwrap().len(), 2);
 
-    client.node.change(|view| view.state = RoleState::Leaving);
+    client.node.update_view(|view| view.state = RoleState::Leaving);
     let status = client.get("/nomad/v1/status").await.json();
     assert_eq!((&status["ready"], &status["state"]), (&json!(false), &json!("leaving")));
     assert_eq!(status["members"][0]["state"], "leaving");

@@ -13,13 +13,14 @@ use http_body_util::{BodyExt as _, Full};
 use serde_json::Value;
 
 use super::{
-    RestEdge, about, actors, edge, leave, listing, openapi, row::RouteRow, settings, storage, trace,
+    RestEdge, about, actors, edge, leave, listing, openapi, row::RestRoute, settings, storage,
+    trace,
 };
 use crate::{listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
 /// The rows that the OpenAPI document describes.
-pub(in crate::rest) static DOCUMENTED: [&RouteRow; 49] = [
+pub(in crate::rest) static DOCUMENTED: [&RestRoute; 49] = [
     &storage::GET,
     &super::objects::OBJECT,
     &storage::PUT,
@@ -72,13 +73,13 @@ pub(in crate::rest) static DOCUMENTED: [&RouteRow; 49] = [
 ];
 
 /// A whole answer.
-struct Said {
+struct TestResponse {
     status: u16,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Said {
+impl TestResponse {
     fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
@@ -117,48 +118,53 @@ impl Client {
         Self { edge: edge(node.backend.clone()), node }
     }
 
-    async fn send(&self, call: &str, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Said {
+    async fn send(
+        &self,
+        call: &str,
+        headers: &[(&str, &str)],
+        body: impl Into<Bytes>,
+    ) -> TestResponse {
         let (method, path) = call.split_once(' ').unwrap();
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let request = request.body(Full::new(body.into())).unwrap();
-        let response = self.edge.answer(request).await;
+        let response = self.edge.handle_request(request).await;
         let (head, body) = response.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
         assert_eq!(head.headers["nomad-request-id"].len(), 32, "{call}");
-        Said { status: head.status.as_u16(), headers: head.headers, body }
+        TestResponse { status: head.status.as_u16(), headers: head.headers, body }
     }
 
-    async fn get(&self, path: &str) -> Said {
+    async fn get(&self, path: &str) -> TestResponse {
         self.send(&format!("GET {path}"), &[], "").await
     }
 
-    async fn post(&self, path: &str, body: &Value) -> Said {
+    async fn post(&self, path: &str, body: &Value) -> TestResponse {
         self.send(&format!("POST {path}"), &[], body.to_string()).await
     }
 }
 
 #[tokio::test]
-async fn every_documented_call_has_a_route_and_every_other_method_is_405() {
+async fn documented_calls_are_routed_and_other_methods_405() {
     let client = Client::start().await;
-    for row in DOCUMENTED {
-        let path = row.path().replace("{id}", "some%2Fid").replace("{name}", "some");
-        for call in row.calls {
+    for route in DOCUMENTED {
+        let path = route.path().replace("{id}", "some%2Fid").replace("{name}", "some");
+        for call in route.calls {
             let method = call.split_once(' ').unwrap().0;
-            let said = client.send(&format!("{method} {path}"), &[], "").await;
-            let detail = said.json()["detail"].to_string();
-            let routed = said.status != 405 && !detail.contains("there is no path");
-            assert!(routed, "{call}: {} {detail}", said.status);
-            assert!(row.allow.split(", ").any(|allowed| allowed == method), "{call}");
+            let response = client.send(&format!("{method} {path}"), &[], "").await;
+            let detail = response.json()["detail"].to_string();
+            let routed = response.status != 405 && !detail.contains("there is no path");
+            assert!(routed, "{call}: {} {detail}", response.status);
+            assert!(route.allow.split(", ").any(|allowed| allowed == method), "{call}");
         }
         let refused = client.send(&format!("PATCH {path}"), &[], "").await;
         let (status, _, detail) = refused.problem();
         assert!(status == 405 && detail.contains("PATCH"), "{path}: {status} {detail}");
-        assert_eq!(refused.header("allow"), row.allow);
-        let allows = |method: &str| row.call(&Method::from_bytes(method.as_bytes()).unwrap());
-        for method in row.allow.split(", ") {
+        assert_eq!(refused.header("allow"), route.allow);
+        let allows = |method: &str| route.call(&Method::from_bytes(method.as_bytes()).unwrap());
+        for method in route.allow.split(", ") {
             assert!(allows(method).is_some(), "{method} {path}");
         }
     }
@@ -166,20 +172,20 @@ async fn every_documented_call_has_a_route_and_every_other_method_is_405() {
 }
 
 #[tokio::test]
-async fn what_nobody_takes_is_404_and_names_the_path() {
+async fn unknown_path_is_404_and_names_path() {
     let client = Client::start().await;
     let traced = [("traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")];
     for path in ["/nomad", "/nomad/storage", "/nomad/storage/get", "/nomad/v1/x/y", "/x", "//"] {
-        let said = client.send(&format!("GET {path}"), &traced, "").await;
-        let (status, _, detail) = said.problem();
+        let response = client.send(&format!("GET {path}"), &traced, "").await;
+        let (status, _, detail) = response.problem();
         assert!(status == 404 && detail.contains(path), "{path}: {status} {detail}");
-        assert_eq!(said.header("nomad-request-id"), "4bf92f3577b34da6a3ce929d0e0e4736");
+        assert_eq!(response.header("nomad-request-id"), "4bf92f3577b34da6a3ce929d0e0e4736");
     }
     client.node.stop().await;
 }
 
 #[tokio::test]
-async fn a_busy_node_can_still_be_looked_at() {
+async fn health_and_debug_paths_are_exempt_from_admission() {
     let client = Client::start().await;
     for path in [
         "/healthz",
@@ -199,15 +205,15 @@ async fn a_busy_node_can_still_be_looked_at() {
 }
 
 #[test]
-fn a_head_is_a_get_where_it_has_no_call_of_its_own() {
-    let row = RouteRow::get(&["GET /a/{id}"]);
-    assert_eq!(row.call(&Method::HEAD), Some("GET /a/{id}"));
-    assert_eq!(row.call(&Method::from_bytes(b"GE").unwrap()), None);
-    assert_eq!(row.path(), "/a/{id}");
+fn head_falls_back_to_get_route() {
+    let route = RestRoute::get(&["GET /a/{id}"]);
+    assert_eq!(route.call(&Method::HEAD), Some("GET /a/{id}"));
+    assert_eq!(route.call(&Method::from_bytes(b"GE").unwrap()), None);
+    assert_eq!(route.path(), "/a/{id}");
 }
 
 #[tokio::test]
-async fn a_foreign_page_writes_nothing_and_a_foreign_name_reads_nothing() {
+async fn foreign_origin_or_host_is_forbidden() {
     let client = Client::start().await;
     let (foreign, host) = (("origin", "http://evil.example"), ("host", "127.0.0.1:8080"));
     let object = r#"{"id":"a"}"#;
@@ -227,7 +233,7 @@ async fn a_foreign_page_writes_nothing_and_a_foreign_name_reads_nothing() {
 
 /// warp cannot take such a request, so the edge answers it itself.
 #[tokio::test]
-async fn a_request_for_a_host_and_no_path_is_405() {
+async fn connect_request_without_path_is_405() {
     let client = Client::start().await;
     let request = Request::connect("a:80").body(()).unwrap();
     assert!(request.uri().path_and_query().is_none());

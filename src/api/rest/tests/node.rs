@@ -30,8 +30,8 @@ async fn settings_are_set_by_body_or_query() {
         ("groups/replication-factor?rf=2", "", json!({ "replicationFactor": 2 })),
     ];
     for (path, body, expected) in table {
-        let said = post(path, body).await;
-        assert_eq!((said.status, said.json()), (200, expected), "{path}");
+        let response = post(path, body).await;
+        assert_eq!((response.status, response.json()), (200, expected), "{path}");
     }
     let before = client.node.backend.status().settings;
     for (path, body, named) in [
@@ -57,7 +57,7 @@ async fn settings_are_set_by_body_or_query() {
 }
 
 #[tokio::test]
-async fn the_node_tells_of_itself() {
+async fn node_reports_health_status_groups_and_metrics() {
     let client = Client::start().await;
     assert_eq!(client.get("/healthz").await.json(), json!({ "status": "UP", "nodeId": NODE }));
     assert_eq!(client.get("/readyz").await.json(), json!({ "ready": true }));
@@ -84,7 +84,7 @@ async fn the_node_tells_of_itself() {
 }
 
 #[tokio::test]
-async fn the_log_of_another_program_has_its_level_there() {
+async fn log_level_is_unavailable_with_foreign_subscriber() {
     let client = Client::start().await;
     let (status, _, detail) = client.get("/nomad/v1/log-level").await.problem();
     assert!(status == 412 && detail.contains("set the level there"), "{status}: {detail}");
@@ -92,7 +92,7 @@ async fn the_log_of_another_program_has_its_level_there() {
 }
 
 #[tokio::test]
-async fn steps_can_be_asked_for_captured_and_followed() {
+async fn trace_steps_can_be_queried_captured_and_followed() {
     let mut config = Config::default();
     config.debug.allow_capture = true;
     let client = Client::with(config).await;
@@ -154,7 +154,7 @@ async fn steps_can_be_asked_for_captured_and_followed() {
 }
 
 #[tokio::test]
-async fn what_messages_say_is_shown_only_where_that_is_allowed() {
+async fn capture_is_forbidden_unless_enabled() {
     let client = Client::start().await;
     let (status, _, detail) =
         client.post("/nomad/debug/trace", &json!({ "limit": 1 })).await.problem();
@@ -163,16 +163,16 @@ async fn what_messages_say_is_shown_only_where_that_is_allowed() {
 }
 
 #[tokio::test]
-async fn followers_are_few_and_go_when_the_node_stops() {
+async fn trace_followers_are_limited_and_end_on_drain() {
     let client = Client::start().await;
     let follow = "/nomad/debug/trace?wait=30&object=none";
     let draining = async { client.node.phase.send(NodePhase::Draining).unwrap() };
     let followers = futures::future::join_all((0..40).map(|_| client.get(follow)));
     let both = async { tokio::join!(followers, draining).0 };
     let followers = tokio::time::timeout(Duration::from_secs(20), both).await.expect("they go");
-    let (answered, refused): (Vec<_>, Vec<_>) =
-        followers.iter().partition(|said| said.status == 200);
-    assert_eq!((answered.len(), refused.len()), (32, 8));
+    let (accepted, refused): (Vec<_>, Vec<_>) =
+        followers.iter().partition(|response| response.status == 200);
+    assert_eq!((accepted.len(), refused.len()), (32, 8));
     let (status, _, detail) = refused[0].problem();
     assert!(status == 429 && detail.contains("32"), "{status} {detail}");
     assert!(refused[0].headers.contains_key("retry-after"));
@@ -180,7 +180,7 @@ async fn followers_are_few_and_go_when_the_node_stops() {
 }
 
 #[tokio::test]
-async fn actors_are_shown_and_killed_only_where_that_is_allowed() {
+async fn actors_are_listed_and_kill_requires_opt_in() {
     let client = Client::start().await;
     let tree = client.get("/nomad/debug/actors").await.json();
     let store =
@@ -204,11 +204,15 @@ async fn actors_are_shown_and_killed_only_where_that_is_allowed() {
 }
 
 #[tokio::test]
-async fn the_swagger_ui_is_served_with_our_document() {
+async fn swagger_ui_is_served_with_openapi_document() {
     let client = Client::start().await;
     for page in ["/swagger/index.html", "/nomad/swagger-ui/", "/swagger/"] {
-        let said = client.get(page).await;
-        assert_eq!((said.status, said.header("content-type")), (200, "text/html"), "{page}");
+        let response = client.get(page).await;
+        assert_eq!(
+            (response.status, response.header("content-type")),
+            (200, "text/html"),
+            "{page}"
+        );
     }
     let script = client.get("/swagger/swagger-initializer.js").await;
     assert!(String::from_utf8_lossy(&script.body).contains("/nomad/openapi.json"));
@@ -219,8 +223,12 @@ async fn the_swagger_ui_is_served_with_our_document() {
     assert!(plain.body.starts_with(b".swagger-ui") && plain.body.len() > 5 * packed.body.len());
     assert_eq!(client.get("/swagger/no-such-file").await.problem().0, 404);
     for page in ["/", "/swagger", "/nomad/swagger-ui"] {
-        let said = client.get(page).await;
-        assert_eq!((said.status, said.header("location")), (307, "/swagger/index.html"), "{page}");
+        let response = client.get(page).await;
+        assert_eq!(
+            (response.status, response.header("location")),
+            (307, "/swagger/index.html"),
+            "{page}"
+        );
     }
     assert_eq!(client.get("/nomad/openapi.json").await.json()["openapi"], "3.1.0");
     client.node.stop().await;

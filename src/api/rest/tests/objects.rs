@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{super::listing, Client};
 use crate::test_backend::{NODE, NOW};
-use nomad_actors::{Context, local_store::LocalStoreMsg};
+use nomad_actors::{RequestContext, local_store::LocalStoreMsg};
 use nomad_config::Config;
 use nomad_core::{
     group::StorageMode,
@@ -64,7 +64,7 @@ async fn ids_in_paths_are_decoded_once_and_checked() {
 }
 
 #[tokio::test]
-async fn an_object_of_a_group_that_is_alone_lives_there_and_nowhere_else() {
+async fn standalone_group_is_home_of_its_objects() {
     let client = Client::start().await;
     client.send("PUT /nomad/v1/objects/a", &[], "x").await;
     let location = client.get("/nomad/v1/objects/a/location").await.json();
@@ -85,7 +85,7 @@ async fn an_object_of_a_group_that_is_alone_lives_there_and_nowhere_else() {
 }
 
 #[tokio::test]
-async fn an_object_lives_and_dies_over_the_older_paths() {
+async fn crud_works_over_compat_paths() {
     let client = Client::start().await;
     let object = json!({ "id": "a", "value": "eyJ4IjoxfQ==", "ttl": NOW + 10 });
     let put = client.post("/nomad/storage/put", &object).await;
@@ -120,7 +120,7 @@ async fn an_object_lives_and_dies_over_the_older_paths() {
 
 /// What a quorum has agreed on is as durable as that, also a value that was read and a refusal.
 #[tokio::test]
-async fn an_answer_says_how_durable_what_it_tells_is() {
+async fn responses_report_durability() {
     let client = Client::start().await;
     let (safe, fast) = ([("nomad-mode", "safe")], [("nomad-mode", "fast")]);
     let create = [("nomad-mode", "safe"), ("if-none-match", "*")];
@@ -135,23 +135,23 @@ async fn an_answer_says_how_durable_what_it_tells_is() {
         (format!("PUT {OBJECT}"), &[("nomad-mode", "none")][..], 400, "local"),
         ("GET /nomad/v1/status".to_owned(), &[][..], 200, "local"),
     ] {
-        let answer = client.send(&call, headers, "").await;
-        let said = (answer.status, answer.header("nomad-durability"));
-        assert_eq!(said, (status, durability), "{call} {headers:?}");
+        let response = client.send(&call, headers, "").await;
+        let actual = (response.status, response.header("nomad-durability"));
+        assert_eq!(actual, (status, durability), "{call} {headers:?}");
     }
     client.node.stop().await;
 }
 
 /// Seconds are counted from the moment of the request, not from the start of its second.
 #[tokio::test]
-async fn a_time_to_live_is_kept_to_the_millisecond() {
+async fn ttl_expires_with_millisecond_precision() {
     let client = Client::start().await;
     let (path, ttl) = ("/nomad/v1/objects/a", [("nomad-ttl", "1")]);
     client.node.clock.advance_ms(900);
     assert_eq!(client.send(&format!("PUT {path}"), &ttl, "x").await.status, 201);
     client.node.clock.advance_ms(999);
-    let kept = client.get(path).await;
-    assert_eq!((kept.status, kept.header("nomad-expires")), (200, &*(NOW + 1).to_string()));
+    let stored = client.get(path).await;
+    assert_eq!((stored.status, stored.header("nomad-expires")), (200, &*(NOW + 1).to_string()));
     client.node.clock.advance_ms(1);
     assert_eq!(client.get(path).await.status, 404);
     client.node.stop().await;
@@ -159,7 +159,7 @@ async fn a_time_to_live_is_kept_to_the_millisecond() {
 
 /// One name, one write: another one under it is not passed over in silence, and a read may have any name.
 #[tokio::test]
-async fn another_write_under_a_request_id_is_refused_with_the_time_of_the_first() {
+async fn reused_request_id_is_rejected_with_first_use_time() {
     let client = Client::start().await;
     let name = ("nomad-request-id", "000000000000000000000000000000a1");
     let put = "PUT /nomad/v1/objects/a";
@@ -177,9 +177,9 @@ async fn another_write_under_a_request_id_is_refused_with_the_time_of_the_first(
         ("DELETE /nomad/storage/delete/a", &[name][..], ""),
         ("POST /nomad/storage/put", &[name][..], r#"{"id":"c"}"#),
     ] {
-        let said = client.send(call, headers, body).await;
-        assert_eq!(said.json()["code"], "REQUEST_ID_REUSED", "{call}");
-        let (status, field, detail) = said.problem();
+        let response = client.send(call, headers, body).await;
+        assert_eq!(response.json()["code"], "REQUEST_ID_REUSED", "{call}");
+        let (status, field, detail) = response.problem();
         assert_eq!((status, &*field), (422, "nomad-request-id"), "{call}");
         assert!(detail.contains("2025-06-15T15:06:40Z"), "{call}: {detail}");
     }
@@ -189,7 +189,7 @@ async fn another_write_under_a_request_id_is_refused_with_the_time_of_the_first(
 }
 
 #[tokio::test]
-async fn what_clients_would_not_find_again_is_not_created() {
+async fn dot_ids_and_unknown_parameters_are_rejected() {
     let client = Client::start().await;
     for id in [".", ".."] {
         let value = json!({ "id": id, "value": "" });
@@ -205,11 +205,11 @@ async fn what_clients_would_not_find_again_is_not_created() {
 }
 
 #[tokio::test]
-async fn the_overlay_tier_has_the_same_objects_always_in_mode_fast() {
+async fn overlay_tier_shares_objects_and_uses_fast_mode() {
     let client = Client::start().await;
     client.node.add_member(8);
     // The other member does not answer: what is safe would wait for it.
-    client.node.change(|view| view.settings.storage_mode = StorageMode::Safe);
+    client.node.update_view(|view| view.settings.storage_mode = StorageMode::Safe);
     let put = client.post("/nomad/overlay-storage/put", &json!({ "id": "a" })).await;
     assert_eq!((put.status, put.header("nomad-durability")), (200, "local"));
     assert_eq!(client.get("/nomad/overlay-storage/get/a").await.status, 200);
@@ -220,7 +220,7 @@ async fn the_overlay_tier_has_the_same_objects_always_in_mode_fast() {
 }
 
 /// Puts an object where earlier versions kept those of the overlay tier.
-async fn keep_as_earlier(client: &Client, id: &str, value: &'static str) {
+async fn put_in_legacy_tier(client: &Client, id: &str, value: &'static str) {
     let service = &client.node.backend.service;
     let content = Content {
         value: Bytes::from_static(value.as_bytes()),
@@ -232,19 +232,19 @@ async fn keep_as_earlier(client: &Client, id: &str, value: &'static str) {
     let change = Change::Write { content, condition: Condition::Any };
     let (tier, id) = (Tier::Overlay, ObjectId::parse(id).unwrap());
     let make = |reply| LocalStoreMsg::Write { tier, id, change, reply };
-    let kept = service.store.ask(&"test".into(), Context::default(), make).await;
-    kept.unwrap().unwrap().unwrap();
+    let stored = service.store.ask(&"test".into(), RequestContext::default(), make).await;
+    stored.unwrap().unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn what_an_earlier_version_kept_in_the_overlay_tier_is_brought_over() {
+async fn legacy_overlay_objects_are_migrated() {
     let client = Client::start().await;
     for id in ["a", "b", "c"] {
-        keep_as_earlier(&client, id, "old").await;
+        put_in_legacy_tier(&client, id, "old").await;
     }
     assert_eq!(client.send("PUT /nomad/v1/objects/b", &[], "new").await.status, 201);
     assert_eq!(client.send("PUT /nomad/v1/objects/c", &[], "old").await.status, 201);
-    Arc::clone(&client.node.backend.service).bring_earlier_objects().await;
+    Arc::clone(&client.node.backend.service).migrate_legacy_tier().await;
     for (id, value) in [("a", "old"), ("b", "new"), ("c", "old")] {
         assert_eq!(client.get(&format!("/nomad/v1/objects/{id}")).await.body, value);
     }
@@ -259,7 +259,7 @@ async fn what_an_earlier_version_kept_in_the_overlay_tier_is_brought_over() {
 const OBJECT: &str = "/nomad/v1/objects/a";
 
 #[tokio::test]
-async fn conditions_of_the_resource_api() {
+async fn writes_honour_conditional_headers() {
     let client = Client::start().await;
     let put =
         async |headers: &[(&str, &str)]| client.send(&format!("PUT {OBJECT}"), headers, "x").await;
@@ -280,8 +280,9 @@ async fn conditions_of_the_resource_api() {
     let gzip = replaced.header("etag").replace("\"", "") + "-gzip";
     for tag in ["\"abc\"", "\"0\"", &format!("\"{gzip}\"")] {
         for call in ["PUT", "DELETE"] {
-            let said = client.send(&format!("{call} {OBJECT}"), &[("if-match", tag)], "x").await;
-            assert_eq!(said.problem().0, 412, "{call} {tag}");
+            let response =
+                client.send(&format!("{call} {OBJECT}"), &[("if-match", tag)], "x").await;
+            assert_eq!(response.problem().0, 412, "{call} {tag}");
         }
     }
     let mixed = format!("\"abc\", {}", replaced.header("etag"));
@@ -319,7 +320,7 @@ async fn conditions_of_the_resource_api() {
 type Case<'a> = (&'a [(&'a str, &'a str)], u16, &'a str);
 
 #[tokio::test]
-async fn a_read_answers_conditions_and_ranges() {
+async fn reads_honour_conditions_and_ranges() {
     let client = Client::start().await;
     let headers = [("content-type", "text/plain"), ("nomad-ttl", "100")];
     let tag = client.send(&format!("PUT {OBJECT}"), &headers, "0123456789").await;
@@ -347,17 +348,17 @@ async fn a_read_answers_conditions_and_ranges() {
         (&[("range", "bytes=2-3"), ("if-range", modified)], 200, "0123456789"),
     ];
     for (headers, status, body) in fresh {
-        let said = get(headers).await;
-        assert_eq!((said.status, &said.body[..]), (status, body.as_bytes()), "{headers:?}");
+        let response = get(headers).await;
+        assert_eq!((response.status, &response.body[..]), (status, body.as_bytes()), "{headers:?}");
     }
     assert_eq!(get(&[("if-unmodified-since", modified)]).await.problem().0, 412);
     client.node.clock.advance_ms(1_000);
     let weak = format!("W/{tag}");
-    let (past, part) = ("Sat, 01 Jan 2000 00:00:00 GMT", ("range", "bytes=2-3"));
+    let (old_date, part) = ("Sat, 01 Jan 2000 00:00:00 GMT", ("range", "bytes=2-3"));
     let table: [Case<'_>; 18] = [
         (&[("if-unmodified-since", modified)], 200, "0123456789"),
         (&[("if-unmodified-since", modified), part], 206, "23"),
-        (&[("if-unmodified-since", past), ("if-match", tag)], 200, "0123456789"),
+        (&[("if-unmodified-since", old_date), ("if-match", tag)], 200, "0123456789"),
         (&[("if-unmodified-since", "yesterday")], 200, "0123456789"),
         (&[("if-none-match", tag)], 304, ""),
         (&[("if-none-match", &weak)], 304, ""),
@@ -376,13 +377,13 @@ async fn a_read_answers_conditions_and_ranges() {
         (&[("range", "bytes=2-3"), ("if-none-match", tag)], 304, ""),
     ];
     for (headers, status, body) in table {
-        let said = get(headers).await;
-        assert_eq!((said.status, &said.body[..]), (status, body.as_bytes()), "{headers:?}");
-        assert_eq!(said.header("etag"), tag);
+        let response = get(headers).await;
+        assert_eq!((response.status, &response.body[..]), (status, body.as_bytes()), "{headers:?}");
+        assert_eq!(response.header("etag"), tag);
     }
     assert_eq!(get(&[("if-match", "\"other\"")]).await.problem().0, 412);
-    assert_eq!(get(&[("if-unmodified-since", past)]).await.problem().0, 412);
-    assert_eq!(get(&[("if-unmodified-since", past), part]).await.problem().0, 412);
+    assert_eq!(get(&[("if-unmodified-since", old_date)]).await.problem().0, 412);
+    assert_eq!(get(&[("if-unmodified-since", old_date), part]).await.problem().0, 412);
     assert_eq!(get(&[("if-match", "other")]).await.problem().0, 400);
     assert_eq!(get(&[("nomad-mode", "quick")]).await.problem().0, 400);
     let outside = get(&[("range", "bytes=10-")]).await;
@@ -401,7 +402,7 @@ async fn a_read_answers_conditions_and_ranges() {
 }
 
 #[tokio::test]
-async fn listings_go_page_by_page() {
+async fn listings_are_paginated() {
     let client = Client::start().await;
     for n in 0..5 {
         client.send(&format!("PUT /nomad/v1/objects/p%2F{n}"), &[], "12").await;
@@ -449,12 +450,12 @@ async fn listings_go_page_by_page() {
     client.node.stop().await;
 }
 
-fn upload_of<S>(parts: S) -> Request<StreamBody<S>> {
+fn upload_request<S>(parts: S) -> Request<StreamBody<S>> {
     Request::put(OBJECT).body(StreamBody::new(parts)).unwrap()
 }
 
 #[tokio::test]
-async fn a_request_begins_before_its_body_and_its_deadline_behind_it() {
+async fn request_deadline_starts_after_body_is_read() {
     let client = Client::start().await;
     let frame = || Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"x")));
     let (clock, limits) = (&client.node.clock, &client.node.backend.config.limits);
@@ -465,10 +466,10 @@ async fn a_request_begins_before_its_body_and_its_deadline_behind_it() {
         later.advance_ms(slow_ms);
         frame()
     });
-    assert_eq!(client.edge.answer(upload_of(upload)).await.status(), 201);
+    assert_eq!(client.edge.handle_request(upload_request(upload)).await.status(), 201);
 
     let half = stream::once(async move { frame() }).chain(stream::pending());
-    let mut gone = Box::pin(client.edge.answer(upload_of(half)));
+    let mut gone = Box::pin(client.edge.handle_request(upload_request(half)));
     assert!(futures::poll!(&mut gone).is_pending());
     drop(gone);
     let steps = client.get("/nomad/debug/trace?actor=rest").await.json();
@@ -481,7 +482,7 @@ async fn a_request_begins_before_its_body_and_its_deadline_behind_it() {
 }
 
 #[tokio::test]
-async fn bodies_have_their_limits() {
+async fn bodies_are_checked_for_size_and_media_type() {
     let mut config = Config::default();
     config.node.storage.max_object_bytes = 1_000;
     let client = Client::with(config).await;

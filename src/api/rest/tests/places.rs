@@ -5,7 +5,7 @@ use serde_json::json;
 use super::Client;
 
 #[tokio::test]
-async fn a_move_leaves_the_value_and_its_version() {
+async fn move_preserves_value_and_version() {
     let client = Client::start().await;
     let at = [("nomad-position", "0.25,0.5"), ("nomad-position-detail", "bm9ydGg=")];
     let put = client.send("PUT /nomad/v1/objects/ada", &at, "x").await;
@@ -38,7 +38,7 @@ async fn a_move_leaves_the_value_and_its_version() {
 }
 
 #[tokio::test]
-async fn what_is_no_place_is_refused_by_name_and_changes_nothing() {
+async fn invalid_position_is_rejected_without_changes() {
     let client = Client::start().await;
     client.send("PUT /nomad/v1/objects/ada", &[("nomad-position", "0.5,0.5")], "x").await;
     for (position, named) in [
@@ -62,8 +62,8 @@ async fn what_is_no_place_is_refused_by_name_and_changes_nothing() {
         (&format!(r#"{{"x":0,"y":0,"detail":"{}"}}"#, "AAAA".repeat(30)), "position", "64"),
     ] {
         let put = client.send("PUT /nomad/v1/objects/ada/position", &[], body.to_owned()).await;
-        let (status, said, detail) = put.problem();
-        assert_eq!((status, &*said), (400, field), "{body}: {detail}");
+        let (status, actual_field, detail) = put.problem();
+        assert_eq!((status, &*actual_field), (400, field), "{body}: {detail}");
         assert!(detail.contains(named), "{body}: {detail}");
     }
     assert_eq!(client.get("/nomad/v1/objects/ada").await.header("nomad-position"), "0.5,0.5");
@@ -74,7 +74,7 @@ async fn what_is_no_place_is_refused_by_name_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn many_moves_have_a_result_each() {
+async fn bulk_move_returns_one_result_each() {
     let client = Client::start().await;
     client.send("PUT /nomad/v1/objects/ada", &[], "x").await;
     let moves =
@@ -99,7 +99,7 @@ async fn many_moves_have_a_result_each() {
 }
 
 #[tokio::test]
-async fn the_nearest_objects_come_first_and_pages_go_on_behind_them() {
+async fn nearby_sorts_by_distance_and_paginates() {
     let client = Client::start().await;
     for (id, at) in [("a", "1,1"), ("b", "2,1"), ("c", "0,1"), ("far", "9,9"), ("bird", "1,1,30")] {
         client.send(&format!("PUT /nomad/v1/objects/{id}"), &[("nomad-position", at)], id).await;
@@ -143,7 +143,7 @@ async fn the_nearest_objects_come_first_and_pages_go_on_behind_them() {
 }
 
 #[tokio::test]
-async fn a_question_without_a_sense_is_refused_by_the_name_of_what_is_wrong() {
+async fn invalid_spatial_query_is_rejected_with_field() {
     let client = Client::start().await;
     client.send("PUT /nomad/v1/objects/a", &[("nomad-position", "1,1")], "x").await;
     client.send("PUT /nomad/v1/objects/b", &[("nomad-position", "1,2")], "x").await;

@@ -5,15 +5,15 @@ use serde_json::json;
 use super::Client;
 use crate::test_backend::TestNode;
 use nomad_core::{
-    group::{control::ControlRequest, offer::Offer},
+    group::{control::ControlRequest, offer::GroupAdvert},
     model::{node_id::NodeId, time::UnixSecs},
     world::Position,
 };
 
 #[tokio::test]
-async fn the_world_shows_the_cells_and_who_stands_in_which() {
+async fn world_lists_cells_and_their_nodes() {
     let client = Client::start().await;
-    client.node.known.lock().unwrap().push(Offer {
+    client.node.known_groups.lock().unwrap().push(GroupAdvert {
         group: "group-far".into(),
         super_peer: NodeId::from_key([9; 32]),
         peer: "b:1".into(),
@@ -34,11 +34,11 @@ async fn the_world_shows_the_cells_and_who_stands_in_which() {
     assert_eq!(world["world"], json!({ "width": 10.0, "height": 10.0 }));
     let cells = world["cells"].as_array().unwrap();
     let of = |name: &serde_json::Value| cells.iter().find(|cell| cell["group"] == *name).unwrap();
-    let (own, far) = (of(&world["group"]), of(&json!("group-far")));
-    assert_eq!((&far["members"], &far["capacity"]), (&json!(4), &json!(6)));
-    assert_eq!(far["nodes"], json!(null), "nobody has been asked");
+    let (own, remote) = (of(&world["group"]), of(&json!("group-far")));
+    assert_eq!((&remote["members"], &remote["capacity"]), (&json!(4), &json!(6)));
+    assert_eq!(remote["nodes"], json!(null), "nobody has been asked");
     assert_eq!(
-        (own["neighbours"].clone(), far["corners"].as_array().unwrap().len()),
+        (own["neighbours"].clone(), remote["corners"].as_array().unwrap().len()),
         (json!(["group-far"]), 4)
     );
     let nodes = own["nodes"].as_array().unwrap();
@@ -48,19 +48,19 @@ async fn the_world_shows_the_cells_and_who_stands_in_which() {
 }
 
 #[tokio::test]
-async fn a_node_stands_where_it_is_told_inside_the_world() {
+async fn node_position_can_be_set_within_world() {
     let client = Client::of(TestNode::scripted().await);
     let here = client.get("/nomad/v1/position").await.json();
     assert!(here["x"].is_f64() && here["y"].is_f64(), "{here}");
     let put = async |body: serde_json::Value| {
         client.send("PUT /nomad/v1/position", &[], body.to_string()).await
     };
-    let stands = put(json!({ "x": 1, "y": 2.5 })).await;
-    assert_eq!((stands.status, stands.json()), (200, json!({ "x": 1.0, "y": 2.5 })));
+    let response = put(json!({ "x": 1, "y": 2.5 })).await;
+    assert_eq!((response.status, response.json()), (200, json!({ "x": 1.0, "y": 2.5 })));
     let peer = client.node.backend.service.view.load().this.node.to_string();
     let position = Position { x: 1.0, y: 2.5 };
-    let asked = client.node.membership.asked.lock().unwrap().clone();
-    assert_eq!(asked, [ControlRequest::PositionOf { peer, position }]);
+    let received = client.node.membership.requests.lock().unwrap().clone();
+    assert_eq!(received, [ControlRequest::PositionOf { peer, position }]);
     for (body, text) in [
         (json!({ "x": 11, "y": 2 }), "reaches from (0, 0) to (10, 10)"),
         (json!({ "x": -1, "y": 2 }), "(-1, 2) is not in the world"),
@@ -70,12 +70,12 @@ async fn a_node_stands_where_it_is_told_inside_the_world() {
         let (status, _, detail) = put(body).await.problem();
         assert!(status == 400 && detail.contains(text), "{status} {detail}");
     }
-    assert_eq!(client.node.membership.asked.lock().unwrap().len(), 1);
+    assert_eq!(client.node.membership.requests.lock().unwrap().len(), 1);
     client.node.stop().await;
 }
 
 #[tokio::test]
-async fn the_map_is_small_and_may_ask_its_own_node_alone() {
+async fn map_page_is_small_and_restricted_by_csp() {
     let client = Client::start().await;
     let page = client.get("/nomad/world").await;
     assert_eq!((page.status, page.header("content-type")), (200, "text/html; charset=utf-8"));

@@ -76,13 +76,13 @@ async fn measured(
     stop: impl Future<Output = ()>,
 ) -> BenchReport {
     let clients = vec![server.clone(); plan.concurrency];
-    let crew = Crew::new(plan, clients);
+    let crew = WorkerPool::new(plan, clients);
     let window = Arc::new(Window::new(clock::now(), &crew.plan));
     measure(crew, window, pin!(stop), |_| {}, release_all).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_closed_loop_counts_the_window_and_nothing_else() {
+async fn closed_loop_counts_only_measured_window() {
     let server = TimerServer::new(10 * MILLI);
     let report = measured(plan(4, None), &server, pending()).await;
     // Four workers, 100 requests per second each, ten of twelve seconds.
@@ -94,7 +94,7 @@ async fn a_closed_loop_counts_the_window_and_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_open_loop_charges_a_stall_to_every_request_that_it_held_up() {
+async fn open_loop_charges_stall_to_delayed_requests() {
     let mut server = TimerServer::new(MILLI);
     server.stall = Some((5 * SECOND, 6 * SECOND));
     let closed = measured(plan(2, None), &server, pending()).await;
@@ -114,7 +114,7 @@ async fn an_open_loop_charges_a_stall_to_every_request_that_it_held_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_open_loop_over_capacity_says_what_it_could_not_send() {
+async fn open_loop_over_capacity_reports_unsent_requests() {
     let server = TimerServer::new(20 * MILLI);
     // One worker can send 50 of the 100 requests per second. What the warm-up left behind is not sent any more.
     let report = measured(plan(1, Some(100.0)), &server, pending()).await;
@@ -128,7 +128,7 @@ async fn an_open_loop_over_capacity_says_what_it_could_not_send() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_is_gone_is_asked_ten_times_a_second_per_worker() {
+async fn worker_backs_off_when_server_is_down() {
     let mut server = TimerServer::new(MILLI);
     server.is_gone = true;
     let report = measured(plan(3, None), &server, pending()).await;
@@ -139,7 +139,7 @@ async fn a_server_that_is_gone_is_asked_ten_times_a_second_per_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_without_an_answer_is_an_error_and_does_not_hold_the_run() {
+async fn request_timeout_is_counted_and_run_ends() {
     let mut server = TimerServer::new(MILLI);
     server.stall = Some((11 * SECOND, 1000 * SECOND));
     let begin = clock::now();
@@ -150,7 +150,7 @@ async fn a_request_without_an_answer_is_an_error_and_does_not_hold_the_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_run_reports_the_time_that_it_measured() {
+async fn stopped_run_reports_measured_time() {
     for rate in [None, Some(100.0)] {
         let server = TimerServer::new(10 * MILLI);
         let stop = tokio::time::sleep(5 * SECOND);
@@ -162,17 +162,17 @@ async fn a_stopped_run_reports_the_time_that_it_measured() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn filling_writes_every_key_once() {
+async fn fill_writes_every_key_once() {
     let server = TimerServer::new(MILLI);
     let plan = BenchPlan { key_count: 1000, ..plan(7, None) };
-    let mut looks = Vec::new();
-    fill(plan, vec![server.clone(); 7], |progress| looks.push(progress)).await.unwrap();
+    let mut samples = Vec::new();
+    fill(plan, vec![server.clone(); 7], |progress| samples.push(progress)).await.unwrap();
     assert_eq!(server.call_count(), 1000);
-    assert!(looks.iter().all(|look| look.phase == BenchPhase::Fill));
+    assert!(samples.iter().all(|sample| sample.phase == BenchPhase::Fill));
 }
 
 #[tokio::test(start_paused = true)]
-async fn filling_a_server_that_is_gone_names_the_key() {
+async fn fill_error_names_failed_key() {
     let mut server = TimerServer::new(MILLI);
     server.is_gone = true;
     let error = fill(plan(1, None), vec![server], |_| {}).await.unwrap_err();
@@ -181,14 +181,17 @@ async fn filling_a_server_that_is_gone_names_the_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn progress_comes_once_a_second_and_names_the_phase() {
+async fn progress_is_reported_each_second_with_phase() {
     let server = TimerServer::new(10 * MILLI);
-    let crew = Crew::new(plan(1, None), vec![server]);
+    let crew = WorkerPool::new(plan(1, None), vec![server]);
     let window = Arc::new(Window::new(clock::now(), &crew.plan));
-    let mut looks = Vec::new();
-    let note = |progress: Progress| looks.push((progress.phase, progress.per_second.round()));
-    measure(crew, window, pin!(pending()), note, release_all).await.unwrap();
-    let warm = looks.iter().filter(|(phase, _)| *phase == BenchPhase::Warmup).count();
-    assert!((1..=2).contains(&warm) && (10..=12).contains(&looks.len()), "{looks:?}");
-    assert!(looks.iter().all(|(_, per_second)| (98.0..=101.0).contains(per_second)), "{looks:?}");
+    let mut samples = Vec::new();
+    let record = |progress: Progress| samples.push((progress.phase, progress.per_second.round()));
+    measure(crew, window, pin!(pending()), record, release_all).await.unwrap();
+    let warm = samples.iter().filter(|(phase, _)| *phase == BenchPhase::Warmup).count();
+    assert!((1..=2).contains(&warm) && (10..=12).contains(&samples.len()), "{samples:?}");
+    assert!(
+        samples.iter().all(|(_, per_second)| (98.0..=101.0).contains(per_second)),
+        "{samples:?}"
+    );
 }

@@ -31,25 +31,25 @@ struct MapService {
 }
 
 impl MapService {
-    fn note<T>(&self, request: Request<T>) -> T {
+    fn record_mode<T>(&self, request: Request<T>) -> T {
         let mode = request.metadata().get("nomad-mode").map(|it| it.to_str().unwrap().to_owned());
         self.modes.lock().unwrap().push(mode);
         request.into_inner()
     }
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type GrpcResult<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl GroupStorageService for MapService {
-    async fn get(&self, request: Request<GetObjectRequest>) -> Answer<GetObjectResponse> {
-        let id = self.note(request).id;
+    async fn get(&self, request: Request<GetObjectRequest>) -> GrpcResult<GetObjectResponse> {
+        let id = self.record_mode(request).id;
         let object = self.objects.lock().unwrap().get(&id).cloned();
         Ok(Response::new(GetObjectResponse { result: object.is_some(), object }))
     }
 
-    async fn put(&self, request: Request<PutObjectRequest>) -> Answer<PutObjectResponse> {
-        let object = self.note(request).object.unwrap();
+    async fn put(&self, request: Request<PutObjectRequest>) -> GrpcResult<PutObjectResponse> {
+        let object = self.record_mode(request).object.unwrap();
         if object.value.is_empty() {
             return Err(Status::resource_exhausted("full"));
         }
@@ -59,74 +59,80 @@ impl GroupStorageService for MapService {
         Ok(Response::new(PutObjectResponse { result, ..PutObjectResponse::default() }))
     }
 
-    async fn update(&self, request: Request<UpdateObjectRequest>) -> Answer<UpdateObjectResponse> {
-        let object = self.note(request).object.unwrap();
+    async fn update(
+        &self,
+        request: Request<UpdateObjectRequest>,
+    ) -> GrpcResult<UpdateObjectResponse> {
+        let object = self.record_mode(request).object.unwrap();
         let mut objects = self.objects.lock().unwrap();
         let known = objects.get_mut(&object.id);
         let result = known.map(|known| *known = object).is_some();
         Ok(Response::new(UpdateObjectResponse { result, ..UpdateObjectResponse::default() }))
     }
 
-    async fn delete(&self, request: Request<DeleteObjectRequest>) -> Answer<DeleteObjectResponse> {
-        let id = self.note(request).id;
+    async fn delete(
+        &self,
+        request: Request<DeleteObjectRequest>,
+    ) -> GrpcResult<DeleteObjectResponse> {
+        let id = self.record_mode(request).id;
         let result = self.objects.lock().unwrap().remove(&id).is_some();
         Ok(Response::new(DeleteObjectResponse { result }))
     }
 
-    async fn upsert(&self, _: Request<UpsertObjectRequest>) -> Answer<UpsertObjectResponse> {
+    async fn upsert(&self, _: Request<UpsertObjectRequest>) -> GrpcResult<UpsertObjectResponse> {
         Err(Status::unimplemented("not under test"))
     }
 
     type listStream = ReceiverStream<Result<ListObjectsResponse, Status>>;
 
-    async fn list(&self, _: Request<ListObjectsRequest>) -> Answer<Self::listStream> {
+    async fn list(&self, _: Request<ListObjectsRequest>) -> GrpcResult<Self::listStream> {
         Err(Status::unimplemented("not under test"))
     }
 
-    async fn batch(&self, _: Request<BatchRequest>) -> Answer<BatchResponse> {
+    async fn batch(&self, _: Request<BatchRequest>) -> GrpcResult<BatchResponse> {
         Err(Status::unimplemented("not under test"))
     }
 
     async fn add_to_group_ledger(
         &self,
         _: Request<AddToGroupLedgerRequest>,
-    ) -> Answer<AddToGroupLedgerResponse> {
+    ) -> GrpcResult<AddToGroupLedgerResponse> {
         Err(Status::unimplemented("not under test"))
     }
 
     async fn remove_peer_group_ledger(
         &self,
         _: Request<RemovePeerGroupLedgerRequest>,
-    ) -> Answer<RemovePeerGroupLedgerResponse> {
+    ) -> GrpcResult<RemovePeerGroupLedgerResponse> {
         Err(Status::unimplemented("not under test"))
     }
 
-    async fn health_check(&self, _: Request<()>) -> Answer<HealthCheckResponse> {
+    async fn health_check(&self, _: Request<()>) -> GrpcResult<HealthCheckResponse> {
         Err(Status::unimplemented("not under test"))
     }
 
     type healthCheckWatchStream = ReceiverStream<Result<HealthCheckResponse, Status>>;
 
-    async fn health_check_watch(&self, _: Request<()>) -> Answer<Self::healthCheckWatchStream> {
+    async fn health_check_watch(&self, _: Request<()>) -> GrpcResult<Self::healthCheckWatchStream> {
         Err(Status::unimplemented("not under test"))
     }
 }
 
 /// A service that serves.
-pub(in crate::bench) struct Serving {
+pub(in crate::bench) struct TestServer {
     service: MapService,
     stop: oneshot::Sender<()>,
     served: JoinHandle<()>,
 }
 
-impl Serving {
+impl TestServer {
     async fn stop(self) {
         self.stop.send(()).unwrap();
         self.served.await.unwrap();
     }
 }
 
-async fn serve_at(address: &str) -> (StorageAddress, Serving) {
+async fn serve_at(address: &str) -> (StorageAddress, TestServer) {
     let listener = TcpListener::bind(address).await.unwrap();
     let storage = listener.local_addr().unwrap().to_string().parse().unwrap();
     let service = MapService::default();
@@ -137,11 +143,11 @@ async fn serve_at(address: &str) -> (StorageAddress, Serving) {
             let _ = stopped.await;
         });
     let served = tokio::spawn(async move { server.await.unwrap() });
-    (storage, Serving { service, stop, served })
+    (storage, TestServer { service, stop, served })
 }
 
 /// Serves an empty map, and gives the plan of one worker for it.
-pub(in crate::bench) async fn serve() -> (BenchPlan, Serving) {
+pub(in crate::bench) async fn serve() -> (BenchPlan, TestServer) {
     let (storage, serving) = serve_at("127.0.0.1:0").await;
     (BenchPlan { concurrency: 1, ..BenchPlan::new(BenchTarget::Grpc { storage }) }, serving)
 }
@@ -153,7 +159,7 @@ async fn client(plan: &BenchPlan) -> (GrpcClient, Workload) {
 }
 
 #[tokio::test]
-async fn every_operation_reaches_its_object_with_its_mode() {
+async fn every_operation_is_sent_with_its_mode() {
     let (plan, serving) = serve().await;
     let plan = BenchPlan { mode: Some(Mode::Parallel), ..plan };
     let (mut client, mut workload) = client(&plan).await;
@@ -175,15 +181,15 @@ async fn every_operation_reaches_its_object_with_its_mode() {
 }
 
 #[tokio::test]
-async fn a_refusal_keeps_its_code_and_text_and_the_connection() {
+async fn server_error_preserves_code_detail_and_connection() {
     let (plan, _serving) = serve().await;
     let (mut client, mut workload) = client(&BenchPlan { value_size_bytes: 0, ..plan }).await;
     let failure = client.call(&workload.fill(OpKind::Put, 1)).await.unwrap_err();
-    assert_eq!(failure, OpFailure::answered("RESOURCE_EXHAUSTED", "full"));
+    assert_eq!(failure, OpFailure::from_response("RESOURCE_EXHAUSTED", "full"));
 }
 
 #[tokio::test]
-async fn a_server_that_is_gone_is_a_lost_connection_until_it_is_back() {
+async fn client_reconnects_after_server_restart() {
     let (plan, serving) = serve().await;
     let (mut client, mut workload) = client(&plan).await;
     assert!(client.call(&workload.fill(OpKind::Put, 1)).await.is_ok());
@@ -198,7 +204,7 @@ async fn a_server_that_is_gone_is_a_lost_connection_until_it_is_back() {
 }
 
 #[tokio::test]
-async fn connecting_to_nobody_names_the_address() {
+async fn connect_error_names_address() {
     let (plan, serving) = serve().await;
     serving.stop().await;
     let BenchTarget::Grpc { storage } = &plan.target else { panic!("a gRPC plan") };

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::{
-    HealthReport, Membership, MembershipAnswer, MembershipRefusal, MembershipReport,
-    MembershipRequest, RequestId, admitting::Why, seated::Seated,
+    HealthReport, Membership, MembershipRefusal, MembershipReport, MembershipRequest,
+    MembershipResponse, RequestId, admitting::RemovalReason, seated::MemberState,
 };
 use crate::{
-    group::{Member, offer::Offer, table::Seat},
+    group::{Member, offer::GroupAdvert, table::MemberEntry},
     model::node_id::NodeId,
     world::World,
 };
@@ -16,199 +16,212 @@ use crate::{
 const LEAVE_MS: u64 = 300;
 
 impl Membership {
-    pub(super) fn on_asked(
+    pub(super) fn on_request(
         &mut self,
         from: NodeId,
-        request: RequestId,
-        question: MembershipRequest,
+        request_id: RequestId,
+        request: MembershipRequest,
     ) {
-        if from == self.node() || !question.is_well_formed(from) {
-            self.reply(request, MembershipAnswer::Refused(MembershipRefusal::Malformed));
+        if from == self.node() || !request.is_well_formed(from) {
+            self.reply(request_id, MembershipResponse::Refused(MembershipRefusal::Malformed));
             return;
         }
-        let answer = match question {
-            MembershipRequest::Join { group, seat, world } => {
-                return self.answer_join(from, request, &group, (seat, world));
+        let response = match request {
+            MembershipRequest::Join { group, entry, world } => {
+                return self.handle_join(from, request_id, &group, (entry, world));
             }
-            MembershipRequest::Confirm { group, claim } => self.answer_confirm(&group, claim),
-            MembershipRequest::Leave { group, claim } => self.answer_leave(from, &group, claim),
+            MembershipRequest::Confirm { group, incarnation } => {
+                self.handle_confirm(&group, incarnation)
+            }
+            MembershipRequest::Leave { group, incarnation } => {
+                self.handle_leave(from, &group, incarnation)
+            }
             MembershipRequest::Invite { super_peer, group, address } => {
-                self.answer_invite(from, super_peer, group, address)
+                self.handle_invite(from, super_peer, group, address)
             }
-            MembershipRequest::Health(health) => self.answer_health(from, health),
-            MembershipRequest::Rescanned { group, claim, epoch } => {
-                self.as_leader_for(from, &group, claim).unwrap_or_else(|| {
-                    self.hear(from);
-                    self.note_rescanned(from, epoch);
-                    MembershipAnswer::Done
+            MembershipRequest::Health(health) => self.handle_health(from, health),
+            MembershipRequest::Rescanned { group, incarnation, epoch } => {
+                self.check_leader_and_member(from, &group, incarnation).unwrap_or_else(|| {
+                    self.record_contact(from);
+                    self.record_rescan(from, epoch);
+                    MembershipResponse::Done
                 })
             }
-            MembershipRequest::Describe { group, claim, member } => {
-                self.as_leader_for(from, &group, claim).unwrap_or_else(|| {
-                    self.note_described(member, claim);
-                    MembershipAnswer::Done
+            MembershipRequest::UpdateMember { group, incarnation, member } => {
+                self.check_leader_and_member(from, &group, incarnation).unwrap_or_else(|| {
+                    self.record_member_update(member, incarnation);
+                    MembershipResponse::Done
                 })
             }
-            MembershipRequest::Room { group, members } => self.on_room(&group, members),
-            MembershipRequest::HandOver { group, term } => {
-                if self.on_handed_over(from, &group, term) {
-                    MembershipAnswer::Done
+            MembershipRequest::ReserveCapacity { group, members } => {
+                self.handle_reserve_capacity(&group, members)
+            }
+            MembershipRequest::TransferLeader { group, term } => {
+                if self.on_transfer_leader(from, &group, term) {
+                    MembershipResponse::Done
                 } else {
-                    MembershipAnswer::Refused(MembershipRefusal::OtherGroup)
+                    MembershipResponse::Refused(MembershipRefusal::OtherGroup)
                 }
             }
-            MembershipRequest::Gone { group, into } => self.on_gone(from, &group, into),
-            MembershipRequest::Dismiss { group, claim, rests } => {
-                self.answer_dismissal(from, group, claim, rests)
+            MembershipRequest::Dissolved { group, into } => {
+                self.handle_dissolved(from, &group, into)
             }
-            MembershipRequest::Place { group, node } => self.answer_place(&group, node),
-            MembershipRequest::Order { group, claim, order } => {
-                return self.answer_order(from, request, (&group, claim), order);
+            MembershipRequest::Remove { group, incarnation, stays_idle } => {
+                self.handle_remove(from, group, incarnation, stays_idle)
+            }
+            MembershipRequest::ReserveSlot { group, node } => {
+                self.handle_reserve_slot(&group, node)
+            }
+            MembershipRequest::Admin { group, incarnation, command } => {
+                return self.handle_forwarded(from, request_id, (&group, incarnation), command);
             }
         };
-        self.reply(request, answer);
+        self.reply(request_id, response);
     }
 
     /// Says whether this node's place in a group is the one that this claim asked for. That it is not is said once it is
     /// durable: others may go on without the node from then on, and it never comes back under that claim.
-    fn answer_confirm(&self, group: &str, claim: u64) -> MembershipAnswer {
-        let is_on_disk = self.durable.claim == claim && self.durable.home.as_deref() == Some(group);
-        if self.holds_claim(group, claim) {
-            MembershipAnswer::Bound
+    fn handle_confirm(&self, group: &str, incarnation: u64) -> MembershipResponse {
+        let is_on_disk = self.hard_state.incarnation == incarnation
+            && self.hard_state.group.as_deref() == Some(group);
+        if self.is_bound_to(group, incarnation) {
+            MembershipResponse::Bound
         } else if is_on_disk && !self.config.faults().void_at_once {
-            MembershipAnswer::Later { after_ms: LEAVE_MS }
+            MembershipResponse::Later { after_ms: LEAVE_MS }
         } else {
-            MembershipAnswer::Void
+            MembershipResponse::Void
         }
     }
 
     /// Answers for a group that this node is not a member of.
-    fn answer_for_other(&self, group: &str) -> MembershipAnswer {
+    fn other_group_response(&self, group: &str) -> MembershipResponse {
         let ended = self.ended.iter().find(|(ended, _)| ended == group);
         match ended {
-            Some((_, into)) => MembershipAnswer::Dissolved { into: into.clone() },
-            None => MembershipAnswer::Refused(MembershipRefusal::OtherGroup),
+            Some((_, into)) => MembershipResponse::Dissolved { into: into.clone() },
+            None => MembershipResponse::Refused(MembershipRefusal::OtherGroup),
         }
     }
 
     /// Returns what to answer to `from` instead, when this node does not lead that group or `from` is no member of it.
-    pub(super) fn as_leader_for(
+    pub(super) fn check_leader_and_member(
         &self,
         from: NodeId,
         group: &str,
-        claim: u64,
-    ) -> Option<MembershipAnswer> {
-        let table = self.table().filter(|table| table.name == group && self.is_seated());
-        let Some(table) = table else { return Some(self.answer_for_other(group)) };
+        incarnation: u64,
+    ) -> Option<MembershipResponse> {
+        let table = self.table().filter(|table| table.name == group && self.is_member());
+        let Some(table) = table else { return Some(self.other_group_response(group)) };
         if let Some(end) = &table.dissolved {
-            return Some(MembershipAnswer::Dissolved { into: end.into.clone() });
+            return Some(MembershipResponse::Dissolved { into: end.into.clone() });
         }
         if !self.leads() {
             let leader = self.log.leader;
             let leader = leader.and_then(|leader| Some((leader, self.address_of(leader)?)));
-            return Some(MembershipAnswer::NotLeader { leader });
+            return Some(MembershipResponse::NotLeader { leader });
         }
-        let is_seated = table.seats.get(&from).is_some_and(|seat| seat.claim == claim);
-        (!is_seated).then(|| MembershipAnswer::NoMember { epoch: table.epoch() })
+        let is_member =
+            table.entries.get(&from).is_some_and(|entry| entry.incarnation == incarnation);
+        (!is_member).then(|| MembershipResponse::NoMember { epoch: table.epoch() })
     }
 
-    fn answer_join(
+    fn handle_join(
         &mut self,
         from: NodeId,
-        request: RequestId,
+        request_id: RequestId,
         group: &str,
-        (seat, node): (Seat, World),
+        (entry, node): (MemberEntry, World),
     ) {
-        match self.as_leader_for(from, group, seat.claim) {
-            None | Some(MembershipAnswer::NoMember { .. }) => {
+        match self.check_leader_and_member(from, group, entry.incarnation) {
+            None | Some(MembershipResponse::NoMember { .. }) => {
                 let world = self.table().and_then(|table| table.world);
                 match world.filter(|world| *world != node) {
                     Some(group) => {
                         let refusal = MembershipRefusal::OtherWorld { group, node };
-                        self.reply(request, MembershipAnswer::Refused(refusal));
+                        self.reply(request_id, MembershipResponse::Refused(refusal));
                     }
-                    None => self.on_join(from, request, seat),
+                    None => self.on_join(from, request_id, entry),
                 }
             }
-            Some(MembershipAnswer::NotLeader { leader }) => {
-                let answer = self.answer_as_follower(from, leader);
-                self.reply(request, answer);
+            Some(MembershipResponse::NotLeader { leader }) => {
+                let response = self.follower_join_response(from, leader);
+                self.reply(request_id, response);
             }
-            Some(answer) => self.reply(request, answer),
+            Some(response) => self.reply(request_id, response),
         }
     }
 
     /// Tells a newcomer who leads the group. A super-peer that this member does not reach may be lost: then the group elects. One that
     /// was away may have an old table: whether the group is full, it does not know.
-    fn answer_as_follower(
+    fn follower_join_response(
         &self,
         from: NodeId,
         leader: Option<(NodeId, String)>,
-    ) -> MembershipAnswer {
-        let leader = leader.filter(|(leader, _)| self.watch.is_linked(*leader));
+    ) -> MembershipResponse {
+        let leader = leader.filter(|(leader, _)| self.detector.is_linked(*leader));
         let is_full = self.table().is_some_and(|table| {
-            table.count() >= table.capacity && !table.seats.contains_key(&from)
+            table.count() >= table.capacity && !table.entries.contains_key(&from)
         });
-        let knows_table = self.seated_ref().is_some_and(Seated::knows_table);
+        let knows_table = self.member_state().is_some_and(MemberState::knows_table);
         if leader.is_none() && is_full && knows_table {
-            return MembershipAnswer::Full { next: None };
+            return MembershipResponse::Full { next: None };
         }
-        MembershipAnswer::NotLeader { leader }
+        MembershipResponse::NotLeader { leader }
     }
 
-    fn answer_leave(&mut self, from: NodeId, group: &str, claim: u64) -> MembershipAnswer {
-        if let Some(answer) = self.as_leader_for(from, group, claim) {
-            return answer;
+    fn handle_leave(&mut self, from: NodeId, group: &str, incarnation: u64) -> MembershipResponse {
+        if let Some(response) = self.check_leader_and_member(from, group, incarnation) {
+            return response;
         }
-        self.remove(from, claim, Why::Leaves);
-        MembershipAnswer::Later { after_ms: LEAVE_MS }
+        self.queue_removal(from, incarnation, RemovalReason::Leaving);
+        MembershipResponse::Later { after_ms: LEAVE_MS }
     }
 
-    fn answer_health(&mut self, from: NodeId, health: HealthReport) -> MembershipAnswer {
-        let HealthReport { group, claim, epoch, reached, published, extent } = health;
-        let answer = self.as_leader_for(from, &group, claim);
-        let Some(table) = self.table().cloned() else { return self.answer_for_other(&group) };
+    fn handle_health(&mut self, from: NodeId, health: HealthReport) -> MembershipResponse {
+        let HealthReport { group, incarnation, epoch, reached, published, extent } = health;
+        let response = self.check_leader_and_member(from, &group, incarnation);
+        let Some(table) = self.table().cloned() else { return self.other_group_response(&group) };
         let theirs = table.epoch();
-        match answer {
+        match response {
             None => {}
-            Some(MembershipAnswer::NoMember { .. }) if theirs < epoch => {
+            Some(MembershipResponse::NoMember { .. }) if theirs < epoch => {
                 // The sender knows more than this node does.
-                return MembershipAnswer::follower(theirs);
+                return MembershipResponse::follower(theirs);
             }
-            Some(MembershipAnswer::NotLeader { leader }) => {
-                let is_seated = table.seats.get(&from).is_some_and(|seat| seat.claim == claim);
+            Some(MembershipResponse::NotLeader { leader }) => {
+                let is_member =
+                    table.entries.get(&from).is_some_and(|entry| entry.incarnation == incarnation);
                 return match leader {
-                    _ if !is_seated && theirs >= epoch => {
-                        MembershipAnswer::NoMember { epoch: theirs }
+                    _ if !is_member && theirs >= epoch => {
+                        MembershipResponse::NoMember { epoch: theirs }
                     }
                     // The sender may not know where the super-peer is now.
-                    Some(leader) => MembershipAnswer::NotLeader { leader: Some(leader) },
-                    None => MembershipAnswer::follower(theirs),
+                    Some(leader) => MembershipResponse::NotLeader { leader: Some(leader) },
+                    None => MembershipResponse::follower(theirs),
                 };
             }
-            Some(answer) => return answer,
+            Some(response) => return response,
         }
-        self.hear(from);
+        self.record_contact(from);
         self.expect_report(from);
-        self.note_published(from, published);
-        self.note_extent(from, extent);
+        self.record_published(from, published);
+        self.record_extent(from, extent);
         let this = self.node();
-        let others = table.seats.keys().filter(|node| **node != this && **node != from);
+        let others = table.entries.keys().filter(|node| **node != this && **node != from);
         let others = others.copied().collect();
-        let now = self.pace.now();
-        for (to, present) in self.watch.report(from, reached, &others, now) {
-            self.report(MembershipReport::PairFault { from, to, present });
+        let now = self.clock.now();
+        for (to, live_only) in self.detector.report(from, reached, &others, now) {
+            self.report(MembershipReport::PairFault { from, to, live_only });
         }
-        let others = table.seats.keys().filter(|node| **node != this && **node != from);
-        let doubts = others.filter(|node| !self.watch.is_linked(**node)).copied().collect();
-        let (majority, leases) = (self.is_backed(), self.leases_to(from));
-        MembershipAnswer::Member { epoch: theirs, majority, leases, doubts }
+        let others = table.entries.keys().filter(|node| **node != this && **node != from);
+        let suspects = others.filter(|node| !self.detector.is_linked(**node)).copied().collect();
+        let (majority, grants_lease) = (self.has_quorum_now(), self.grants_lease_to(from));
+        MembershipResponse::Member { epoch: theirs, majority, grants_lease, suspects }
     }
 }
 
-impl MembershipAnswer {
+impl MembershipResponse {
     fn follower(epoch: u64) -> Self {
-        Self::Member { epoch, majority: false, leases: false, doubts: BTreeSet::new() }
+        Self::Member { epoch, majority: false, grants_lease: false, suspects: BTreeSet::new() }
     }
 }
 
@@ -216,7 +229,7 @@ fn is_short(text: &str) -> bool {
     text.len() <= MembershipRequest::TEXT_BYTES_MAX
 }
 
-fn is_sound(member: &Member) -> bool {
+fn is_valid_member(member: &Member) -> bool {
     let Member { rest, peer, storage, position, .. } = member;
     is_short(rest)
         && is_short(peer)
@@ -225,8 +238,8 @@ fn is_sound(member: &Member) -> bool {
         && position.y.is_finite()
 }
 
-pub(super) fn is_sound_offer(offer: &Offer) -> bool {
-    is_short(&offer.group) && is_short(&offer.peer)
+pub(super) fn is_valid_advert(advert: &GroupAdvert) -> bool {
+    is_short(&advert.group) && is_short(&advert.peer)
 }
 
 impl MembershipRequest {
@@ -236,27 +249,27 @@ impl MembershipRequest {
     /// Tells whether a request from `from` is one that it may ask, within the limits of size.
     fn is_well_formed(&self, from: NodeId) -> bool {
         match self {
-            Self::Join { group, seat, .. } => {
-                is_short(group) && is_sound(&seat.member) && seat.member.node == from
+            Self::Join { group, entry, .. } => {
+                is_short(group) && is_valid_member(&entry.member) && entry.member.node == from
             }
-            Self::Describe { group, member, .. } => {
-                is_short(group) && is_sound(member) && member.node == from
+            Self::UpdateMember { group, member, .. } => {
+                is_short(group) && is_valid_member(member) && member.node == from
             }
             Self::Invite { group, address, .. } => is_short(group) && is_short(address),
-            Self::Order { group, order, .. } => is_short(group) && order.may_be_passed_on(),
+            Self::Admin { group, command, .. } => is_short(group) && command.is_forwardable(),
             Self::Health(HealthReport { group, reached, .. }) => {
                 is_short(group) && reached.len() <= Self::REACHED_MAX
             }
-            Self::Gone { group, into } => {
-                is_short(group) && into.as_ref().is_none_or(is_sound_offer)
+            Self::Dissolved { group, into } => {
+                is_short(group) && into.as_ref().is_none_or(is_valid_advert)
             }
             Self::Confirm { group, .. }
             | Self::Leave { group, .. }
             | Self::Rescanned { group, .. }
-            | Self::Room { group, .. }
-            | Self::Dismiss { group, .. }
-            | Self::Place { group, .. }
-            | Self::HandOver { group, .. } => is_short(group),
+            | Self::ReserveCapacity { group, .. }
+            | Self::Remove { group, .. }
+            | Self::ReserveSlot { group, .. }
+            | Self::TransferLeader { group, .. } => is_short(group),
         }
     }
 }

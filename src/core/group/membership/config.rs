@@ -6,20 +6,22 @@ use crate::{group::Settings, model::time::UnixSecs, world::World};
 
 /// What a membership has kept durably. It is written before it is used: see [`MembershipEffect::Persist`](super::MembershipEffect).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Durable {
+pub struct MembershipHardState {
     /// The node's present claim. All lower ones are void for ever.
-    pub claim: u64,
+    #[serde(rename = "claim")]
+    pub incarnation: u64,
     /// The group that the present claim is bound to. It is used for no other.
-    pub home: Option<String>,
+    #[serde(rename = "home")]
+    pub group: Option<String>,
     /// Since when, by the wall clock; 0 in what an earlier version has kept.
     #[serde(default)]
     pub since: UnixSecs,
 }
 
-impl Default for Durable {
+impl Default for MembershipHardState {
     /// The state of a node that has never run.
     fn default() -> Self {
-        Self { claim: 1, home: None, since: UnixSecs(0) }
+        Self { incarnation: 1, group: None, since: UnixSecs(0) }
     }
 }
 
@@ -58,7 +60,7 @@ pub struct MembershipConfig {
     pub suspect_after_us: u64,
     /// How long a member that was taken out by order stays away from that group, unless it is asked back or started
     /// again.
-    pub rest_us: u64,
+    pub rejoin_ban_us: u64,
     /// The world that this node stands in.
     pub world: World,
     /// `schedule.updatePosition`.
@@ -78,23 +80,23 @@ pub struct MembershipConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MembershipFaults {
     /// A node goes to another group under the claim that the first one has.
-    pub claim_is_kept: bool,
+    pub incarnation_is_reused: bool,
     /// A node uses a claim before it is durable.
-    pub claim_is_not_durable: bool,
+    pub incarnation_is_not_durable: bool,
     /// A super-peer adds a node without asking it back.
     pub no_confirm: bool,
     /// Two groups may each dissolve into the other.
-    pub unite_without_order: bool,
+    pub merge_without_ranking: bool,
     /// Members' rescans are acknowledged on their behalf.
     pub acknowledge_for_others: bool,
     /// The leader removes members that it cannot reach itself, even if other members reach them.
-    pub remove_on_own_word: bool,
+    pub remove_without_reports: bool,
     /// A node says that its claim is void before that is durable.
     pub void_at_once: bool,
     /// Who was silent for long is taken for lost, whether it takes part or not.
-    pub lost_take_part: bool,
+    pub force_out_lease_holders: bool,
     /// A member that is marked as silent gets a lease.
-    pub lease_in_spite_of_mark: bool,
+    pub lease_despite_mark: bool,
     /// Any number of members votes.
     pub even_voters: bool,
 }
@@ -102,15 +104,15 @@ pub struct MembershipFaults {
 impl MembershipFaults {
     /// No mistake.
     pub const NONE: Self = Self {
-        claim_is_kept: false,
-        claim_is_not_durable: false,
+        incarnation_is_reused: false,
+        incarnation_is_not_durable: false,
         no_confirm: false,
-        unite_without_order: false,
+        merge_without_ranking: false,
         acknowledge_for_others: false,
-        remove_on_own_word: false,
+        remove_without_reports: false,
         void_at_once: false,
-        lost_take_part: false,
-        lease_in_spite_of_mark: false,
+        force_out_lease_holders: false,
+        lease_despite_mark: false,
         even_voters: false,
     };
 }
@@ -125,7 +127,7 @@ impl MembershipConfig {
     }
 
     /// The times of the shipped configuration.
-    pub fn with(capacity: u32, settings: Settings) -> Self {
+    pub fn new(capacity: u32, settings: Settings) -> Self {
         const S: u64 = 1_000_000;
         Self {
             capacity,
@@ -143,7 +145,7 @@ impl MembershipConfig {
             quorum_loss_grace_us: 300 * S,
             quorum_silent_us: 3 * S,
             suspect_after_us: 5 * S,
-            rest_us: 600 * S,
+            rejoin_ban_us: 600 * S,
             world: World { width: 10.0, height: 10.0 },
             update_position_us: 10 * S,
             migration_cooldown_us: 60 * S,

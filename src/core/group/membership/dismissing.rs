@@ -3,108 +3,112 @@
 //! stopped, and may join again like any other node.
 
 use super::{
-    Answered, Denied, Lived, Membership, MembershipAnswer, MembershipRefusal, MembershipRequest,
-    OrderEnd, Purpose, RequestId, admitting::Why, moving::Goal,
+    ActiveTime, AdminError, AdminResult, AskResult, Membership, MembershipRefusal,
+    MembershipRequest, MembershipResponse, PendingRequest, RequestId, admitting::RemovalReason,
+    moving::SwitchGoal,
 };
 use crate::{group::offer::FoundGroups, model::node_id::NodeId};
 
 /// The most groups that a node stays away from. The one whose time ends first makes room.
-const RESTS_MAX: usize = 8;
+const BANS_MAX: usize = 8;
 
 impl Membership {
-    pub(super) fn order_dismissal(
+    pub(super) fn admin_remove_peer(
         &mut self,
-        request: RequestId,
+        request_id: RequestId,
         node: NodeId,
-        rests: bool,
-    ) -> OrderEnd {
-        let (table, claim) = self.ordered_seat(node)?;
+        stays_idle: bool,
+    ) -> AdminResult {
+        let (table, incarnation) = self.admin_target(node)?;
         let group = table.name.clone();
         if node != self.node() {
-            let question = MembershipRequest::Dismiss { group, claim, rests };
-            self.ask(node, Purpose::Dismiss { request, node, claim }, question);
+            let request = MembershipRequest::Remove { group, incarnation, stays_idle };
+            self.ask(node, PendingRequest::Remove { request_id, node, incarnation }, request);
             return Ok(None);
         }
-        if !rests && table.seats.len() == 1 {
-            return Err(Denied::SuperPeer);
+        if !stays_idle && table.entries.len() == 1 {
+            return Err(AdminError::SuperPeer);
         }
-        if self.order.is_some() {
-            return Err(Denied::Busy);
+        if self.leave_request.is_some() {
+            return Err(AdminError::Busy);
         }
-        let goal = self.goal_by_order(group, rests);
-        self.leave_for(request, goal)
+        let goal = self.goal_after_removal(group, stays_idle);
+        self.leave_for(request_id, goal)
     }
 
-    pub(super) fn on_dismissed(
+    pub(super) fn on_remove_response(
         &mut self,
         member: (NodeId, u64),
-        request: RequestId,
-        answer: Answered,
+        request_id: RequestId,
+        response: AskResult,
     ) {
-        let (node, claim) = member;
-        if answer == Ok(MembershipAnswer::Done) {
-            self.let_go(member, request);
+        let (node, incarnation) = member;
+        if response == Ok(MembershipResponse::Done) {
+            self.remove_departing(member, request_id);
         } else if self.leads() && self.lead.is_some() {
-            self.remove(node, claim, Why::Ordered(request));
+            self.queue_removal(node, incarnation, RemovalReason::Admin(request_id));
         } else {
             let leader = self.log.leader;
-            self.done(request, Err(Denied::NotLeader { leader }));
+            self.complete_command(request_id, Err(AdminError::NotLeader { leader }));
         }
     }
 
     /// The super-peer says that a client wants this node out of the group.
-    pub(super) fn answer_dismissal(
+    pub(super) fn handle_remove(
         &mut self,
         from: NodeId,
         group: String,
-        claim: u64,
-        rests: bool,
-    ) -> MembershipAnswer {
-        let is_member = self.is_seated() && self.holds_claim(&group, claim);
+        incarnation: u64,
+        stays_idle: bool,
+    ) -> MembershipResponse {
+        let is_member = self.is_member() && self.is_bound_to(&group, incarnation);
         if !is_member || self.log.leader != Some(from) {
-            return MembershipAnswer::Refused(MembershipRefusal::OtherGroup);
+            return MembershipResponse::Refused(MembershipRefusal::OtherGroup);
         }
         // An order to leave that it was given itself goes on.
-        if self.order.is_none() {
-            let goal = self.goal_by_order(group, rests);
+        if self.leave_request.is_none() {
+            let goal = self.goal_after_removal(group, stays_idle);
             self.leave(goal);
         }
-        MembershipAnswer::Done
+        MembershipResponse::Done
     }
 
-    fn goal_by_order(&mut self, group: String, rests: bool) -> Goal {
-        if rests {
-            return Goal::Rest;
+    fn goal_after_removal(&mut self, group: String, stays_idle: bool) -> SwitchGoal {
+        if stays_idle {
+            return SwitchGoal::Idle;
         }
-        self.stay_away_from(group);
-        Goal::Look(None)
+        self.ban_rejoin(group);
+        SwitchGoal::Discover(None)
     }
 
-    fn stay_away_from(&mut self, group: String) {
-        let until = self.pace.now().plus(self.config.rest_us);
-        let rests = &mut self.orders.rests;
-        if rests.len() >= RESTS_MAX {
-            let first = rests.iter().min_by_key(|(_, until)| **until).map(|(name, _)| name.clone());
-            first.and_then(|first| rests.remove(&first));
+    fn ban_rejoin(&mut self, group: String) {
+        let until = self.clock.now().plus(self.config.rejoin_ban_us);
+        let bans = &mut self.admin.rejoin_bans;
+        if bans.len() >= BANS_MAX {
+            let first = bans.iter().min_by_key(|(_, until)| **until).map(|(name, _)| name.clone());
+            first.and_then(|first| bans.remove(&first));
         }
-        rests.insert(group, until);
+        bans.insert(group, until);
     }
 
     /// Tells whether this node was taken out of a group by order and stays away from it.
-    pub(super) fn rests_from(&self, group: &str) -> bool {
-        self.orders.rests.get(group).is_some_and(|until: &Lived| self.pace.now() < *until)
+    pub(super) fn is_banned_from(&self, group: &str) -> bool {
+        self.admin
+            .rejoin_bans
+            .get(group)
+            .is_some_and(|until: &ActiveTime| self.clock.now() < *until)
     }
 
     /// Returns all such groups.
-    pub(super) fn rests(&self) -> impl Iterator<Item = &String> {
-        let now = self.pace.now();
-        let rests = self.orders.rests.iter().filter(move |(_, until)| now < **until);
-        rests.map(|(group, _)| group)
+    pub(super) fn banned_groups(&self) -> impl Iterator<Item = &String> {
+        let now = self.clock.now();
+        let bans = self.admin.rejoin_bans.iter().filter(move |(_, until)| now < **until);
+        bans.map(|(group, _)| group)
     }
 
     /// Takes such groups out of what a search has found.
-    pub(super) fn without_rests(&self, mut found: FoundGroups) -> FoundGroups {
-        found.offers.retain(|offer| !self.rests_from(&offer.group));
+    pub(super) fn without_banned(&self, mut found: FoundGroups) -> FoundGroups {
+        found.adverts.retain(|advert| !self.is_banned_from(&advert.group));
         found
     }
 }

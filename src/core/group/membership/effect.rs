@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    config::Durable,
-    event::{Denied, RequestId},
-    message::{MembershipAnswer, MembershipRequest},
+    config::MembershipHardState,
+    event::{AdminError, RequestId},
+    message::{MembershipRequest, MembershipResponse},
     search,
-    waiting::GroupWait,
+    waiting::JoinStatus,
 };
 use crate::{
     group::{
-        deed::GroupDeed,
-        offer::{FoundGroups, Offer, Seeker, Whereabouts},
+        deed::GroupCredentials,
+        offer::{FoundGroups, GroupAdvert, Seeker, Whereabouts},
         table::{GroupTable, TableCommand},
         view::Liveness,
     },
@@ -29,7 +29,7 @@ pub enum MembershipEffect {
         /// Named by `Persisted`.
         ticket: Ticket,
         /// What is kept.
-        durable: Durable,
+        hard_state: MembershipHardState,
     },
     /// Look for groups, then send `Found`.
     Find {
@@ -40,7 +40,7 @@ pub enum MembershipEffect {
         /// For how long at most.
         window_us: u64,
         /// What ends the search early.
-        enough: SearchGoal,
+        goal: SearchGoal,
     },
     /// Ask the node at an address, then send `Answered`.
     AskAddress {
@@ -49,7 +49,7 @@ pub enum MembershipEffect {
         /// `host:port` of a peer listener.
         address: String,
         /// The question.
-        question: MembershipRequest,
+        request: MembershipRequest,
     },
     /// Ask a node that links are kept to, then send `Answered`.
     AskNode {
@@ -58,21 +58,21 @@ pub enum MembershipEffect {
         /// The node.
         node: NodeId,
         /// The question.
-        question: MembershipRequest,
+        request: MembershipRequest,
     },
     /// Reply to another node.
     Reply {
         /// Its question.
-        request: RequestId,
+        request_id: RequestId,
         /// The answer.
-        answer: MembershipAnswer,
+        response: MembershipResponse,
     },
     /// Answer a client's order.
     Done {
         /// The order.
-        request: RequestId,
+        request_id: RequestId,
         /// What became of it.
-        result: Result<(), Denied>,
+        result: Result<(), AdminError>,
     },
     /// Write an entry, then send `Proposed`.
     Propose {
@@ -81,9 +81,9 @@ pub enum MembershipEffect {
         /// The entry.
         command: TableCommand,
     },
-    /// Set who votes and who follows, then send `Arranged`.
-    Arrange {
-        /// Named by `Arranged`.
+    /// Set who votes and who follows, then send `MembershipChanged`.
+    ChangeMembership {
+        /// Named by `MembershipChanged`.
         ticket: Ticket,
         /// Who votes.
         voters: BTreeSet<NodeId>,
@@ -106,9 +106,9 @@ pub enum MembershipEffect {
         /// The group.
         group: String,
         /// The claim under which the node was taken in.
-        claim: u64,
+        incarnation: u64,
         /// The group's deed, by which this node knows its members.
-        deed: Option<Box<GroupDeed>>,
+        credentials: Option<Box<GroupCredentials>>,
     },
     /// Stop and delete the log, then send `LogReady`. No log at all is fine.
     LeaveLog {
@@ -120,13 +120,13 @@ pub enum MembershipEffect {
     /// Stop the leader's heartbeats in favour of this member, or start them again.
     PauseHeartbeats(Option<NodeId>),
     /// Announce this group, or nothing. Replaces what was said before.
-    Announce(Option<Offer>),
+    Announce(Option<GroupAdvert>),
     /// Say that this node looks for a group, or that it does not. Replaces what was said before.
     Seek(Option<Seeker>),
     /// Say where this node is and to which group it belongs. Replaces what was said before.
-    TellWhereabouts(Option<Whereabouts>),
+    AnnounceWhereabouts(Option<Whereabouts>),
     /// Keep links to these nodes at these addresses, and to no others.
-    KeepLinks(BTreeMap<NodeId, String>),
+    MaintainLinks(BTreeMap<NodeId, String>),
     /// Do this node's part of the rescan of a joint epoch, then send `Rescanned`.
     Rescan {
         /// The joint epoch.
@@ -142,27 +142,27 @@ pub enum SearchGoal {
     /// Nothing: the whole window counts.
     Never,
     /// A group that has a free place.
-    Room {
+    FreeSlot {
         /// The groups that do not count.
-        beside: BTreeSet<String>,
+        excluded: BTreeSet<String>,
         /// Whether those do not count either that have a dedicated super-peer.
-        undedicated: bool,
+        provisional_only: bool,
         /// Whether those do not count either of which no member has answered.
-        present: bool,
+        live_only: bool,
     },
     /// Another address at which this group can be asked: its super-peer's, or that of any member.
     Contact {
         /// The group.
         group: String,
         /// The addresses that are known.
-        beside: BTreeSet<String>,
+        excluded: BTreeSet<String>,
     },
     /// A group that all members of another one should go to.
     Better {
         /// The other one.
-        than: Box<Offer>,
+        than: Box<GroupAdvert>,
         /// The groups that do not count.
-        beside: BTreeSet<String>,
+        excluded: BTreeSet<String>,
     },
     /// This super-peer's group.
     SuperPeer(NodeId),
@@ -173,27 +173,27 @@ pub enum SearchGoal {
 impl SearchGoal {
     /// Tells whether the search is over.
     pub fn is_met(&self, found: &FoundGroups) -> bool {
-        let mut offers = found.offers.iter();
+        let mut adverts = found.adverts.iter();
         match self {
             Self::Never => false,
-            Self::Room { beside, undedicated, present } => offers.any(|offer| {
-                let is_out = beside.contains(&offer.group)
-                    || *undedicated && offer.permanent
-                    || *present && !found.is_there(&offer.group);
-                !is_out && offer.free() > 0
+            Self::FreeSlot { excluded, provisional_only, live_only } => adverts.any(|advert| {
+                let is_out = excluded.contains(&advert.group)
+                    || *provisional_only && advert.permanent
+                    || *live_only && !found.has_live_member(&advert.group);
+                !is_out && advert.free_slots() > 0
             }),
-            Self::Contact { group, beside } => {
-                let places = found.whereabouts.iter().map(|place| (&place.group, &place.peer));
-                let mut all = offers.map(|offer| (&offer.group, &offer.peer)).chain(places);
-                all.any(|(of, address)| of == group && !beside.contains(address))
+            Self::Contact { group, excluded } => {
+                let members = found.whereabouts.iter().map(|member| (&member.group, &member.peer));
+                let mut all = adverts.map(|advert| (&advert.group, &advert.peer)).chain(members);
+                all.any(|(of, address)| of == group && !excluded.contains(address))
             }
-            Self::Better { than, beside } => {
-                let counts = |offer: &&Offer| !beside.contains(&offer.group);
-                let offers: Vec<_> = offers.filter(counts).cloned().collect();
-                search::better(&offers, than, true, false).is_some()
+            Self::Better { than, excluded } => {
+                let counts = |advert: &&GroupAdvert| !excluded.contains(&advert.group);
+                let adverts: Vec<_> = adverts.filter(counts).cloned().collect();
+                search::merge_target(&adverts, than, true, false).is_some()
             }
-            Self::SuperPeer(node) => offers.any(|offer| offer.super_peer == *node),
-            Self::Group(name) => offers.any(|offer| offer.group == *name),
+            Self::SuperPeer(node) => adverts.any(|advert| advert.super_peer == *node),
+            Self::Group(name) => adverts.any(|advert| advert.group == *name),
         }
     }
 }
@@ -216,7 +216,7 @@ pub enum MembershipReport {
         /// Whom it cannot reach.
         to: NodeId,
         /// `false` once it can again.
-        present: bool,
+        live_only: bool,
     },
     /// The group is no more.
     Dissolved {
@@ -230,7 +230,7 @@ pub enum MembershipReport {
         /// The group.
         group: String,
         /// The claim that was void from then on.
-        claim: u64,
+        incarnation: u64,
     },
     /// This node gave up its place, since no majority came back within the grace.
     GaveUp {
@@ -243,7 +243,7 @@ pub enum MembershipReport {
         group: String,
     },
     /// A change of the members waits. Told soon, when it takes long, and then now and again.
-    ChangeWaits {
+    ChangeBlocked {
         /// Its joint epoch.
         epoch: u64,
         /// Whose rescan it still wants.
@@ -261,21 +261,21 @@ pub enum MembershipReport {
         loses_majorities: bool,
     },
     /// This group has heard of a better one that has places for all its members, and asks it for them.
-    Beside {
+    MergeCandidate {
         /// This group.
         group: String,
         /// The other one.
         other: String,
     },
     /// The group that this node is in stands in a world of another size than this node was started with. The group's counts.
-    OtherWorld {
+    WorldMismatch {
         /// The group's.
         group: World,
         /// This node's.
         node: World,
     },
     /// Another group of this network stands in a world of another size.
-    WorldBeside {
+    NeighborWorldMismatch {
         /// The group.
         group: String,
         /// Its world.
@@ -289,9 +289,9 @@ pub enum MembershipReport {
         group: String,
     },
     /// This node still looks for a group.
-    Looks,
+    Discovering,
     /// This node still waits for a place in a group.
-    Waits(GroupWait),
+    WaitingToJoin(JoinStatus),
     /// A group refused this node.
     JoinRefused {
         /// The group.

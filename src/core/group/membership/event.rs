@@ -5,12 +5,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use super::message::{Answered, MembershipRequest};
+use super::message::{AskResult, MembershipRequest};
 use crate::{
     group::{
         SettingChange,
         log_state::LogState,
-        offer::{FoundGroups, Offer},
+        offer::{FoundGroups, GroupAdvert},
         table::{Applied, TableCommand},
     },
     home::losses::LostGroups,
@@ -47,22 +47,22 @@ pub enum MembershipEvent {
     /// An open link is down, or a link that is to be kept could not be opened.
     LinkDown(NodeId),
     /// Another node asks. Each is replied to exactly once.
-    Asked {
+    Request {
         /// Who; it has proved that.
         from: NodeId,
         /// What the reply names.
-        request: RequestId,
+        request_id: RequestId,
         /// The question.
-        question: MembershipRequest,
+        request: MembershipRequest,
     },
     /// Another node has answered, or has not.
-    Answered {
+    Response {
         /// The ask.
         ticket: Ticket,
         /// Who answered; it has proved that.
         by: Option<NodeId>,
         /// The answer.
-        answer: Answered,
+        response: AskResult,
     },
     /// What was to be kept is durable. A failure to keep it is fatal to the node and is no event.
     Persisted(Ticket),
@@ -74,7 +74,7 @@ pub enum MembershipEvent {
         outcome: Result<Applied, ProposeFailure>,
     },
     /// Voters and learners were set (`true`), or perhaps not.
-    Arranged {
+    MembershipChanged {
         /// The arrangement.
         ticket: Ticket,
         /// Whether it is done.
@@ -93,7 +93,7 @@ pub enum MembershipEvent {
         epoch: u64,
     },
     /// These groups are known now, perhaps this node's own among them.
-    Heard(Vec<Offer>),
+    AdvertsReceived(Vec<GroupAdvert>),
     /// An operator has declared these groups lost, perhaps this node's own among them.
     Lost(Arc<LostGroups>),
     /// The holders of objects know of all that this node has to tell them of a group, since this epoch began.
@@ -104,18 +104,18 @@ pub enum MembershipEvent {
         epoch: u64,
     },
     /// Objects that this node keeps of a group stand in these parts of the world, or did lately.
-    Stood {
+    ExtentReported {
         /// The group.
         group: String,
         /// The parts.
         extent: Extent,
     },
     /// A client wants something. Answered by [`MembershipEffect::Done`](super::MembershipEffect::Done).
-    Ordered {
+    Admin {
         /// What the answer names.
-        request: RequestId,
+        request_id: RequestId,
         /// What is wanted.
-        order: MembershipOrder,
+        command: AdminCommand,
     },
     /// Nodes go to the group of the cell that they stand in (`true`), or stay where they are.
     MigrationSet(bool),
@@ -127,7 +127,7 @@ pub enum MembershipEvent {
 
 /// What a client can want of a membership. What only the super-peer can do is passed on to it by the other members.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum MembershipOrder {
+pub enum AdminCommand {
     /// Leave the group, and do not look for another one.
     Leave,
     /// Move a member (or this node) to the group of another super-peer.
@@ -144,12 +144,12 @@ pub enum MembershipOrder {
     },
     /// Take a member out of this group. It looks for another one, and does not come back by itself for a long time.
     RemovePeer(NodeId),
-    /// Have a member leave this group and stay without one, as [`MembershipOrder::Leave`] does for this node.
+    /// Have a member leave this group and stay without one, as [`AdminCommand::Leave`] does for this node.
     PeerLeaves(NodeId),
     /// Ask a member whether it still holds its place.
-    Look(NodeId),
+    Probe(NodeId),
     /// Write a member's position into the table.
-    Stand {
+    SetPosition {
         /// The member.
         node: NodeId,
         /// Its position.
@@ -161,26 +161,28 @@ pub enum MembershipOrder {
     Write(TableCommand),
 }
 
-impl MembershipOrder {
+impl AdminCommand {
     /// Tells whether only the super-peer can carry it out.
-    pub(super) fn is_for_super_peer(&self) -> bool {
+    pub(super) fn needs_leader(&self) -> bool {
         !matches!(self, Self::Leave | Self::SuperPeerLeave)
     }
 
     /// Tells whether it wants members to come or go.
-    pub(super) fn is_about_members(&self) -> bool {
+    pub(super) fn changes_members(&self) -> bool {
         match self {
             Self::Leave
             | Self::Migrate { .. }
             | Self::AddPeer { .. }
             | Self::RemovePeer(_)
             | Self::PeerLeaves(_) => true,
-            Self::Look(_) | Self::Stand { .. } | Self::SuperPeerLeave | Self::Write(_) => false,
+            Self::Probe(_) | Self::SetPosition { .. } | Self::SuperPeerLeave | Self::Write(_) => {
+                false
+            }
         }
     }
 
     /// Returns the member that is out of the group once it is carried out.
-    pub(super) fn removes(&self) -> Option<NodeId> {
+    pub(super) fn removed_member(&self) -> Option<NodeId> {
         match self {
             Self::Migrate { node, .. } | Self::RemovePeer(node) | Self::PeerLeaves(node) => {
                 Some(*node)
@@ -190,7 +192,7 @@ impl MembershipOrder {
     }
 
     /// Tells whether another member may pass it on to this node. Of the log entries, only a change of the group's one setting may be.
-    pub(super) fn may_be_passed_on(&self) -> bool {
+    pub(super) fn is_forwardable(&self) -> bool {
         match self {
             Self::Leave | Self::SuperPeerLeave => false,
             Self::Write(command) => {
@@ -199,8 +201,8 @@ impl MembershipOrder {
             Self::AddPeer { address } => {
                 (1..=MembershipRequest::TEXT_BYTES_MAX).contains(&address.len())
             }
-            Self::Stand { position, .. } => position.x.is_finite() && position.y.is_finite(),
-            Self::Migrate { .. } | Self::RemovePeer(_) | Self::PeerLeaves(_) | Self::Look(_) => {
+            Self::SetPosition { position, .. } => position.x.is_finite() && position.y.is_finite(),
+            Self::Migrate { .. } | Self::RemovePeer(_) | Self::PeerLeaves(_) | Self::Probe(_) => {
                 true
             }
         }
@@ -219,11 +221,11 @@ pub enum ProposeFailure {
 }
 
 /// How an order has ended; `None` = it has only begun.
-pub(super) type OrderEnd = Result<Option<()>, Denied>;
+pub(super) type AdminResult = Result<Option<()>, AdminError>;
 
 /// Why an order was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Denied {
+pub enum AdminError {
     /// This node has no group.
     #[error("this node has no group now")]
     NoGroup,
@@ -241,7 +243,7 @@ pub enum Denied {
     NoSuchGroup(NodeId),
     /// The other group has no room.
     #[error("the group of the super-peer {0} has no free place")]
-    NoPlace(NodeId),
+    NoFreeSlot(NodeId),
     /// Nobody else can lead.
     #[error("no other member can lead the group now")]
     NoSuccessor,
@@ -261,7 +263,7 @@ pub enum Denied {
     Unreachable,
     /// This node has to take part and cannot be reached.
     #[error("{0} cannot be reached")]
-    NoAnswer(NodeId),
+    NoResponse(NodeId),
     /// The table refused the entry.
     #[error(transparent)]
     Table(#[from] crate::group::table::TableRefusal),

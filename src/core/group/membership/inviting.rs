@@ -2,9 +2,9 @@
 //! the table shows the node.
 
 use super::{
-    Answered, AskFailure, Denied, Lived, Membership, MembershipAnswer, MembershipRefusal,
-    MembershipRequest, MembershipStage, OrderEnd, Purpose, RequestId, joining::JoinTarget,
-    moving::Goal,
+    ActiveTime, AdminError, AdminResult, AskFailure, AskResult, Membership, MembershipRefusal,
+    MembershipRequest, MembershipResponse, MembershipStage, PendingRequest, RequestId,
+    joining::JoinTarget, moving::SwitchGoal,
 };
 use crate::{
     group::table::{GroupTable, TableRefusal},
@@ -12,135 +12,143 @@ use crate::{
 };
 
 /// How long a node that was asked in may take until it is a member. It may have a group of its own to end first.
-const GUEST_US: u64 = 8_000_000;
+const INVITATION_TIMEOUT_US: u64 = 8_000_000;
 /// How soon a node that is on its way somewhere is asked again.
 const LATER_MS: u64 = 1_000;
 
 /// A node that was asked in and has said yes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Guest {
+pub(super) struct Invitee {
     node: NodeId,
-    until: Lived,
+    until: ActiveTime,
 }
 
 impl Membership {
-    pub(super) fn order_invitation(&mut self, request: RequestId, address: String) -> OrderEnd {
-        let (table, _) = self.ordered_seat(self.node()).map_err(|denied| match denied {
-            Denied::NotAMember(_) => Denied::NoGroup,
-            denied => denied,
+    pub(super) fn admin_add_peer(&mut self, request_id: RequestId, address: String) -> AdminResult {
+        let (table, _) = self.admin_target(self.node()).map_err(|error| match error {
+            AdminError::NotAMember(_) => AdminError::NoGroup,
+            error => error,
         })?;
         let is_this = [&self.this.peer, &self.this.storage].contains(&&address);
-        let own_seat = table.seats.get(&self.node()).filter(|_| is_this);
-        if let Some(seat) = own_seat.or_else(|| table.named(&address)) {
-            return self.has_member(table, (seat.member.node, seat.claim));
+        let own_entry = table.entries.get(&self.node()).filter(|_| is_this);
+        if let Some(entry) = own_entry.or_else(|| table.find_member(&address)) {
+            return self.existing_member_result(table, (entry.member.node, entry.incarnation));
         }
         let (group, members, capacity) = (table.name.clone(), table.count(), table.capacity);
         if self.is_full_for(table, None) {
-            return Err(Denied::Table(TableRefusal::Full { members, capacity }));
+            return Err(AdminError::Table(TableRefusal::Full { members, capacity }));
         }
         let (super_peer, own) = (self.node(), self.this.peer.clone());
-        let question = MembershipRequest::Invite { super_peer, group, address: own };
-        self.ask_address(address, Purpose::Invite { request }, question);
+        let request = MembershipRequest::Invite { super_peer, group, address: own };
+        self.ask_address(address, PendingRequest::Invite { request_id }, request);
         Ok(None)
     }
 
     /// Answers for a node that has a seat: it is a member, unless it is on its way out.
-    fn has_member(&self, table: &GroupTable, (node, claim): (NodeId, u64)) -> OrderEnd {
+    fn existing_member_result(
+        &self,
+        table: &GroupTable,
+        (node, incarnation): (NodeId, u64),
+    ) -> AdminResult {
         if !table.configuration().members.contains(&node) {
-            return Err(table.under_way().map_or(Denied::Busy, Denied::Table));
+            return Err(table.change_in_progress().map_or(AdminError::Busy, AdminError::Table));
         }
         let removal = self.lead.as_ref().and_then(|lead| lead.removals.get(&node));
-        let goes = removal.is_some_and(|removal| removal.claim == claim && !removal.is_guess);
+        let goes = removal
+            .is_some_and(|removal| removal.incarnation == incarnation && !removal.is_tentative);
         if goes || (node == self.node() && self.is_leaving()) {
-            return Err(Denied::Busy);
+            return Err(AdminError::Busy);
         }
         Ok(Some(()))
     }
 
-    pub(super) fn on_invite_answer(
+    pub(super) fn on_invite_response(
         &mut self,
-        request: RequestId,
+        request_id: RequestId,
         by: Option<NodeId>,
-        answer: Answered,
+        response: AskResult,
     ) {
-        let denied = match (answer, by) {
-            (Ok(MembershipAnswer::Done), Some(node)) => {
-                return self.expect_guest(request, node);
+        let error = match (response, by) {
+            (Ok(MembershipResponse::Done), Some(node)) => {
+                return self.expect_invitee(request_id, node);
             }
-            (Ok(MembershipAnswer::Refused(MembershipRefusal::Bound)), _) => Denied::Bound,
-            (Ok(MembershipAnswer::Later { .. }), _) => Denied::Busy,
-            (Ok(_) | Err(AskFailure::Refused), _) => Denied::Refused,
-            (Err(AskFailure::Unreachable), _) => Denied::Unreachable,
-            (Err(AskFailure::Unknown), _) => Denied::Unknown,
+            (Ok(MembershipResponse::Refused(MembershipRefusal::Bound)), _) => AdminError::Bound,
+            (Ok(MembershipResponse::Later { .. }), _) => AdminError::Busy,
+            (Ok(_) | Err(AskFailure::Refused), _) => AdminError::Refused,
+            (Err(AskFailure::Unreachable), _) => AdminError::Unreachable,
+            (Err(AskFailure::Unknown), _) => AdminError::Unknown,
         };
-        self.done(request, Err(denied));
+        self.complete_command(request_id, Err(error));
     }
 
-    fn expect_guest(&mut self, request: RequestId, node: NodeId) {
+    fn expect_invitee(&mut self, request_id: RequestId, node: NodeId) {
         if !self.leads() {
             let leader = self.log.leader;
-            return self.done(request, Err(Denied::NotLeader { leader }));
+            return self.complete_command(request_id, Err(AdminError::NotLeader { leader }));
         }
-        let until = self.pace.now().plus(GUEST_US);
-        self.orders.places.insert(node, until);
-        self.orders.guests.insert(request, Guest { node, until });
+        let until = self.clock.now().plus(INVITATION_TIMEOUT_US);
+        self.admin.reserved_slots.insert(node, until);
+        self.admin.invitees.insert(request_id, Invitee { node, until });
     }
 
     /// Answers for guests that have come, or have not.
-    pub(super) fn run_guests(&mut self, table: &GroupTable) {
-        let guests: Vec<_> = self.orders.guests.iter().map(|(r, guest)| (*r, *guest)).collect();
-        for (request, Guest { node, until }) in guests {
+    pub(super) fn run_invitees(&mut self, table: &GroupTable) {
+        let invitees: Vec<_> =
+            self.admin.invitees.iter().map(|(r, invitee)| (*r, *invitee)).collect();
+        for (request_id, Invitee { node, until }) in invitees {
             let result = if table.configuration().members.contains(&node) {
                 Ok(())
-            } else if self.pace.is_due(until) {
-                Err(Denied::Unknown)
+            } else if self.clock.is_due(until) {
+                Err(AdminError::Unknown)
             } else {
                 continue;
             };
-            self.orders.guests.remove(&request);
-            self.done(request, result);
+            self.admin.invitees.remove(&request_id);
+            self.complete_command(request_id, result);
         }
     }
 
     /// A super-peer asks this node into its group.
-    pub(super) fn answer_invite(
+    pub(super) fn handle_invite(
         &mut self,
         from: NodeId,
         super_peer: NodeId,
         group: String,
         address: String,
-    ) -> MembershipAnswer {
-        let later = MembershipAnswer::Later { after_ms: LATER_MS };
-        let target = JoinTarget::at(group.clone(), address);
-        let is_home = self.durable.home.as_ref() == Some(&group);
+    ) -> MembershipResponse {
+        let later = MembershipResponse::Later { after_ms: LATER_MS };
+        let target = JoinTarget::new(group.clone(), address);
+        let is_own_group = self.hard_state.group.as_ref() == Some(&group);
         let may_go = match &self.stage {
-            _ if super_peer == self.node() => return MembershipAnswer::Done,
-            MembershipStage::Moving(moving) if self.order.is_some() || !moving.is_free() => {
+            _ if super_peer == self.node() => return MembershipResponse::Done,
+            MembershipStage::Switching(switch)
+                if self.leave_request.is_some() || !switch.accepts_invitation() =>
+            {
                 return later;
             }
-            MembershipStage::Seated(seated) if is_home && seated.is_leaving() => {
+            MembershipStage::Member(member_state) if is_own_group && member_state.is_leaving() => {
                 // It has a place until it is out. Only then can it have another one.
-                let is_known = self.table().is_some_and(|table| table.seats.contains_key(&from));
-                if self.order.is_some() || !is_known || !self.returns(target) {
+                let is_known = self.table().is_some_and(|table| table.entries.contains_key(&from));
+                if self.leave_request.is_some() || !is_known || !self.rejoin_after_leave(target) {
                     return later;
                 }
-                self.orders.rests.remove(&group);
-                return MembershipAnswer::Done;
+                self.admin.rejoin_bans.remove(&group);
+                return MembershipResponse::Done;
             }
-            MembershipStage::Moving(_) | MembershipStage::Resting => true,
-            _ if is_home => return MembershipAnswer::Done,
+            MembershipStage::Switching(_) | MembershipStage::Idle => true,
+            _ if is_own_group => return MembershipResponse::Done,
             // From one group to another a member goes at its own super-peer's word.
-            MembershipStage::Seated(_) if self.log.leader == Some(from) && !self.leads() => true,
-            _ => self.is_free(),
+            MembershipStage::Member(_) if self.log.leader == Some(from) && !self.leads() => true,
+            _ => self.accepts_invitation(),
         };
-        if self.order.is_some() || !may_go {
-            return MembershipAnswer::Refused(MembershipRefusal::Bound);
+        if self.leave_request.is_some() || !may_go {
+            return MembershipResponse::Refused(MembershipRefusal::Bound);
         }
-        self.orders.rests.remove(&group);
-        if self.is_seated() && !self.leads() {
-            self.walk.left = self.durable.home.clone();
+        self.admin.rejoin_bans.remove(&group);
+        if self.is_member() && !self.leads() {
+            self.migration.previous_group = self.hard_state.group.clone();
         }
-        self.leave(Goal::Join(target));
-        MembershipAnswer::Done
+        self.leave(SwitchGoal::Join(target));
+        MembershipResponse::Done
     }
 }

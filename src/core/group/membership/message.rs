@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use super::event::{Denied, MembershipOrder};
+use super::event::{AdminCommand, AdminError};
 use crate::{
-    group::{Member, deed::GroupDeed, offer::Offer, table::Seat},
+    group::{Member, deed::GroupCredentials, offer::GroupAdvert, table::MemberEntry},
     model::node_id::NodeId,
     world::{Extent, World},
 };
@@ -22,7 +22,7 @@ pub enum MembershipRequest {
         /// The group that is meant.
         group: String,
         /// Who asks, under which claim.
-        seat: Seat,
+        entry: MemberEntry,
         /// The world that it stands in.
         world: World,
     },
@@ -31,14 +31,14 @@ pub enum MembershipRequest {
         /// The group.
         group: String,
         /// The claim.
-        claim: u64,
+        incarnation: u64,
     },
     /// To the super-peer: take the sender out of the table.
     Leave {
         /// The group.
         group: String,
         /// The sender's claim.
-        claim: u64,
+        incarnation: u64,
     },
     /// To any node: come into the group of this super-peer.
     Invite {
@@ -56,65 +56,65 @@ pub enum MembershipRequest {
         /// The group.
         group: String,
         /// The sender's claim.
-        claim: u64,
+        incarnation: u64,
         /// The joint epoch.
         epoch: u64,
     },
     /// To the super-peer: the sender has other addresses or another position.
-    Describe {
+    UpdateMember {
         /// The group.
         group: String,
         /// The sender's claim.
-        claim: u64,
+        incarnation: u64,
         /// What it is now.
         member: Member,
     },
     /// From one super-peer to another: is there room for the whole of my group? The one that says yes promises not to move itself
     /// in the meantime.
-    Room {
+    ReserveCapacity {
         /// The asked group.
         group: String,
         /// How many would come.
         members: u32,
     },
     /// From the super-peer to a member that is to lead from now on. The sender's heartbeats are paused.
-    HandOver {
+    TransferLeader {
         /// The group.
         group: String,
         /// The sender's term.
         term: u64,
     },
     /// From the super-peer to a member: the group is no more. Sent after the log said so; the member goes once its own log does.
-    Gone {
+    Dissolved {
         /// The group.
         group: String,
         /// Where its members are to go.
-        into: Option<Offer>,
+        into: Option<GroupAdvert>,
     },
     /// From the super-peer to a member: a client wants it out of the group.
-    Dismiss {
+    Remove {
         /// The group.
         group: String,
         /// The member's claim.
-        claim: u64,
+        incarnation: u64,
         /// Whether it stays without a group until it is invited. Otherwise it looks for another group.
-        rests: bool,
+        stays_idle: bool,
     },
     /// From one super-peer to another: is there a place for this member of mine? A yes keeps it for a while.
-    Place {
+    ReserveSlot {
         /// The asked group.
         group: String,
         /// The member.
         node: NodeId,
     },
     /// From a member to its super-peer: a client has given the sender this order. It is not passed on any further.
-    Order {
+    Admin {
         /// The group.
         group: String,
         /// The sender's claim.
-        claim: u64,
+        incarnation: u64,
         /// The order.
-        order: MembershipOrder,
+        command: AdminCommand,
     },
 }
 
@@ -124,7 +124,7 @@ pub struct HealthReport {
     /// The group.
     pub group: String,
     /// The sender's claim.
-    pub claim: u64,
+    pub incarnation: u64,
     /// The epoch that the sender has.
     pub epoch: u64,
     /// The members that the sender has a link to.
@@ -137,14 +137,14 @@ pub struct HealthReport {
 
 /// What is answered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum MembershipAnswer {
-    /// To `Join`: the sender is a member; to `Invite` and `Dismiss`: it goes; to `Describe` and `Rescanned`: taken note
+pub enum MembershipResponse {
+    /// To `Join`: the sender is a member; to `Invite` and `Remove`: it goes; to `UpdateMember` and `Rescanned`: taken note
     /// of.
     Done,
     /// To `Join`: no place. Names another group to ask, if one is known.
     Full {
         /// The group to ask.
-        next: Option<Offer>,
+        next: Option<GroupAdvert>,
     },
     /// The asked node does not lead that group. Also to `Health`, where the sender is a member all the same.
     NotLeader {
@@ -169,10 +169,10 @@ pub enum MembershipAnswer {
         /// Whether the answerer leads the group and a majority of the voters is behind it.
         majority: bool,
         /// Whether the sender takes part for `group.quorumLossGrace` from when it has asked (rule 14).
-        leases: bool,
+        grants_lease: bool,
         /// Members that the answerer cannot reach: the sender, if it can, asks them whether they still hold their claim,
         /// and reports only those that do.
-        doubts: BTreeSet<NodeId>,
+        suspects: BTreeSet<NodeId>,
     },
     /// The answer to any request of a member: it is no member under that claim, by a table that is at least as new as its own.
     NoMember {
@@ -184,17 +184,17 @@ pub enum MembershipAnswer {
         /// Where its members are to go, by name.
         into: Option<String>,
     },
-    /// To `Room` and `Place`: yes, and it is kept for a while.
-    Room(Offer),
-    /// To `Order`: what became of it.
-    Ordered {
+    /// To `Room` and `ReserveSlot`: yes, and it is kept for a while.
+    Reserved(GroupAdvert),
+    /// To `Admin`: what became of it.
+    AdminResult {
         /// The result.
-        result: Result<(), Denied>,
+        result: Result<(), AdminError>,
         /// Up to which entry of the log the answerer's table says so.
         applied: u64,
     },
     /// To `Join`: as `Done`, with the group's deed.
-    Taken(Box<GroupDeed>),
+    Admitted(Box<GroupCredentials>),
 }
 
 /// Why a node is refused.
@@ -208,7 +208,7 @@ pub enum MembershipRefusal {
     Malformed,
     /// The claim is older than one that the asked node has seen.
     #[error("the claim is void")]
-    OldClaim,
+    StaleIncarnation,
     /// Another member has the same tag.
     #[error("another member has the same number; start the node with a new data directory")]
     SameTag,
@@ -217,7 +217,7 @@ pub enum MembershipRefusal {
     Bound,
     /// The asked node is about to go elsewhere itself, or has no room.
     #[error("the group does not take another group in now")]
-    NoRoom,
+    NoCapacity,
     /// The group is in another world.
     #[error(
         "its world is {group}, this node's is {node}: give both the same `node.world`, or another `network.name`"
@@ -242,7 +242,7 @@ pub enum AskFailure {
 }
 
 /// What a question has brought.
-pub type Answered = Result<MembershipAnswer, AskFailure>;
+pub type AskResult = Result<MembershipResponse, AskFailure>;
 
 impl MembershipRequest {
     /// The longest text in a message, in bytes.

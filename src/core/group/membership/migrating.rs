@@ -2,13 +2,14 @@
 //! there, tells the member to go and removes it. Until the member has agreed, nothing has changed.
 
 use super::{
-    Answered, AskFailure, Denied, Membership, MembershipAnswer, MembershipRefusal,
-    MembershipRequest, OrderEnd, Purpose, RequestId, SearchGoal, admitting::Why,
-    answering::is_sound_offer, expecting::Sign, joining::JoinTarget, moving::Goal,
+    AdminError, AdminResult, AskFailure, AskResult, Membership, MembershipRefusal,
+    MembershipRequest, MembershipResponse, PendingRequest, RequestId, SearchGoal,
+    admitting::RemovalReason, answering::is_valid_advert, expecting::CompletionCondition,
+    joining::JoinTarget, moving::SwitchGoal,
 };
 use crate::{
     group::{
-        offer::{FoundGroups, Offer},
+        offer::{FoundGroups, GroupAdvert},
         table::GroupTable,
     },
     model::node_id::NodeId,
@@ -17,35 +18,35 @@ use crate::{
 /// How long the search for the other group takes at most.
 const FIND_US: u64 = 2_000_000;
 /// How long a place is kept for the member of another group.
-const PLACE_US: u64 = 15_000_000;
+const SLOT_RESERVATION_US: u64 = 15_000_000;
 /// How soon a group that is about to end is asked again.
 const LATER_MS: u64 = 1_000;
 
 impl Membership {
-    pub(super) fn order_migration(
+    pub(super) fn admin_migrate(
         &mut self,
-        request: RequestId,
+        request_id: RequestId,
         node: NodeId,
         to: NodeId,
-    ) -> OrderEnd {
-        let (table, _) = self.ordered_seat(node)?;
+    ) -> AdminResult {
+        let (table, _) = self.admin_target(node)?;
         if to == self.node() {
             // It is there already.
             return Ok(Some(()));
         }
-        if table.seats.contains_key(&to) {
-            return Err(Denied::NoSuchGroup(to));
+        if table.entries.contains_key(&to) {
+            return Err(AdminError::NoSuchGroup(to));
         }
-        self.may_go_itself(node, table)?;
-        let purpose = Purpose::FindGroup { request, node, to };
-        self.find(purpose, FIND_US, SearchGoal::SuperPeer(to));
+        self.check_can_migrate(node, table)?;
+        let pending_request = PendingRequest::FindGroup { request_id, node, to };
+        self.find(pending_request, FIND_US, SearchGoal::SuperPeer(to));
         Ok(None)
     }
 
     /// A super-peer moves only when nobody is left behind.
-    fn may_go_itself(&self, node: NodeId, table: &GroupTable) -> Result<(), Denied> {
-        if node == self.node() && table.seats.len() > 1 {
-            return Err(Denied::SuperPeer);
+    fn check_can_migrate(&self, node: NodeId, table: &GroupTable) -> Result<(), AdminError> {
+        if node == self.node() && table.entries.len() > 1 {
+            return Err(AdminError::SuperPeer);
         }
         Ok(())
     }
@@ -54,148 +55,157 @@ impl Membership {
         &mut self,
         node: NodeId,
         to: NodeId,
-        request: RequestId,
+        request_id: RequestId,
         found: FoundGroups,
     ) {
-        let home = self.durable.home.clone();
-        let is_meant =
-            |offer: &&Offer| offer.super_peer == to && Some(&offer.group) != home.as_ref();
-        let Some(offer) = found.offers.iter().find(is_meant) else {
-            return self.done(request, Err(Denied::NoSuchGroup(to)));
+        let own_group = self.hard_state.group.clone();
+        let is_meant = |advert: &&GroupAdvert| {
+            advert.super_peer == to && Some(&advert.group) != own_group.as_ref()
         };
-        let question = MembershipRequest::Place { group: offer.group.clone(), node };
-        self.ask_address(offer.peer.clone(), Purpose::Place { request, node, to }, question);
+        let Some(advert) = found.adverts.iter().find(is_meant) else {
+            return self.complete_command(request_id, Err(AdminError::NoSuchGroup(to)));
+        };
+        let request = MembershipRequest::ReserveSlot { group: advert.group.clone(), node };
+        self.ask_address(
+            advert.peer.clone(),
+            PendingRequest::ReserveSlot { request_id, node, to },
+            request,
+        );
     }
 
-    pub(super) fn on_place_answer(
+    pub(super) fn on_reserve_slot_response(
         &mut self,
         node: NodeId,
         to: NodeId,
-        request: RequestId,
+        request_id: RequestId,
         by: Option<NodeId>,
-        answer: Answered,
+        response: AskResult,
     ) {
-        use MembershipAnswer as A;
-        let denied = match answer {
-            Ok(_) if by != Some(to) => Denied::NoSuchGroup(to),
-            Ok(A::Room(offer)) if is_sound_offer(&offer) => {
-                let target = JoinTarget::at(offer.group, offer.peer);
-                match self.summon(node, to, request, target) {
+        use MembershipResponse as A;
+        let error = match response {
+            Ok(_) if by != Some(to) => AdminError::NoSuchGroup(to),
+            Ok(A::Reserved(advert)) if is_valid_advert(&advert) => {
+                let target = JoinTarget::new(advert.group, advert.peer);
+                match self.redirect_member(node, to, request_id, target) {
                     Ok(()) => return,
-                    Err(denied) => denied,
+                    Err(error) => error,
                 }
             }
-            Ok(A::Full { .. }) => Denied::NoPlace(to),
+            Ok(A::Full { .. }) => AdminError::NoFreeSlot(to),
             Ok(
                 A::NotLeader { .. }
                 | A::Dissolved { .. }
                 | A::Refused(MembershipRefusal::OtherGroup),
-            ) => Denied::NoSuchGroup(to),
-            Ok(A::Later { .. }) => Denied::Busy,
-            Ok(_) | Err(AskFailure::Refused) => Denied::Refused,
-            Err(AskFailure::Unreachable | AskFailure::Unknown) => Denied::NoAnswer(to),
+            ) => AdminError::NoSuchGroup(to),
+            Ok(A::Later { .. }) => AdminError::Busy,
+            Ok(_) | Err(AskFailure::Refused) => AdminError::Refused,
+            Err(AskFailure::Unreachable | AskFailure::Unknown) => AdminError::NoResponse(to),
         };
-        self.done(request, Err(denied));
+        self.complete_command(request_id, Err(error));
     }
 
     /// The place is kept: the member is told to go.
-    fn summon(
+    fn redirect_member(
         &mut self,
         node: NodeId,
         to: NodeId,
-        request: RequestId,
+        request_id: RequestId,
         target: JoinTarget,
-    ) -> Result<(), Denied> {
-        let (table, claim) = self.ordered_seat(node)?;
-        self.may_go_itself(node, table)?;
+    ) -> Result<(), AdminError> {
+        let (table, incarnation) = self.admin_target(node)?;
+        self.check_can_migrate(node, table)?;
         if node == self.node() {
-            if self.order.is_some() {
-                return Err(Denied::Busy);
+            if self.leave_request.is_some() {
+                return Err(AdminError::Busy);
             }
-            self.orders.rests.remove(&target.group);
-            return self.leave_for(request, Goal::Join(target)).map(|_| ());
+            self.admin.rejoin_bans.remove(&target.group);
+            return self.leave_for(request_id, SwitchGoal::Join(target)).map(|_| ());
         }
         let JoinTarget { group, address, .. } = target;
-        let question = MembershipRequest::Invite { super_peer: to, group, address };
-        self.ask(node, Purpose::Summon { request, node, claim }, question);
+        let request = MembershipRequest::Invite { super_peer: to, group, address };
+        self.ask(node, PendingRequest::Redirect { request_id, node, incarnation }, request);
         Ok(())
     }
 
-    pub(super) fn on_summoned(
+    pub(super) fn on_redirect_response(
         &mut self,
         member: (NodeId, u64),
-        request: RequestId,
-        answer: Answered,
+        request_id: RequestId,
+        response: AskResult,
     ) {
-        let denied = match answer {
-            Ok(MembershipAnswer::Done) => return self.let_go(member, request),
+        let error = match response {
+            Ok(MembershipResponse::Done) => return self.remove_departing(member, request_id),
             Ok(
-                MembershipAnswer::Refused(MembershipRefusal::Bound)
-                | MembershipAnswer::Later { .. },
-            ) => Denied::Busy,
-            Ok(_) | Err(AskFailure::Refused) => Denied::Refused,
-            Err(AskFailure::Unreachable) => Denied::NoAnswer(member.0),
-            Err(AskFailure::Unknown) => Denied::Unknown,
+                MembershipResponse::Refused(MembershipRefusal::Bound)
+                | MembershipResponse::Later { .. },
+            ) => AdminError::Busy,
+            Ok(_) | Err(AskFailure::Refused) => AdminError::Refused,
+            Err(AskFailure::Unreachable) => AdminError::NoResponse(member.0),
+            Err(AskFailure::Unknown) => AdminError::Unknown,
         };
-        self.done(request, Err(denied));
+        self.complete_command(request_id, Err(error));
     }
 
     /// Takes out a member that has said that it goes; the client is answered once the table shows it.
-    pub(super) fn let_go(&mut self, (node, claim): (NodeId, u64), request: RequestId) {
+    pub(super) fn remove_departing(
+        &mut self,
+        (node, incarnation): (NodeId, u64),
+        request_id: RequestId,
+    ) {
         if self.leads() && self.lead.is_some() {
-            self.remove(node, claim, Why::Ordered(request));
+            self.queue_removal(node, incarnation, RemovalReason::Admin(request_id));
         } else {
             // It asks the next super-peer itself.
-            self.expect_outcome(request, Sign::Out(node, claim));
+            self.expect_outcome(request_id, CompletionCondition::Removed(node, incarnation));
         }
     }
 
     /// Answers another super-peer that asks for a place for a member of its own.
-    pub(super) fn answer_place(&mut self, group: &str, node: NodeId) -> MembershipAnswer {
-        match self.as_leader_for(node, group, 0) {
-            None | Some(MembershipAnswer::NoMember { .. }) => {}
-            Some(answer) => return answer,
+    pub(super) fn handle_reserve_slot(&mut self, group: &str, node: NodeId) -> MembershipResponse {
+        match self.check_leader_and_member(node, group, 0) {
+            None | Some(MembershipResponse::NoMember { .. }) => {}
+            Some(response) => return response,
         }
         let Some(table) = self.table().cloned() else {
-            return MembershipAnswer::Refused(MembershipRefusal::OtherGroup);
+            return MembershipResponse::Refused(MembershipRefusal::OtherGroup);
         };
-        let offer = self.offer(&table);
-        if table.seats.contains_key(&node) {
-            return MembershipAnswer::Room(offer);
+        let advert = self.advert(&table);
+        if table.entries.contains_key(&node) {
+            return MembershipResponse::Reserved(advert);
         }
-        let is_ending = self.lead.as_ref().is_none_or(|lead| lead.is_ending());
-        if self.is_leaving() || is_ending || !self.has_majority() {
-            return MembershipAnswer::Later { after_ms: LATER_MS };
+        let is_dissolving = self.lead.as_ref().is_none_or(|lead| lead.is_dissolving());
+        if self.is_leaving() || is_dissolving || !self.has_majority() {
+            return MembershipResponse::Later { after_ms: LATER_MS };
         }
         if self.is_full_for(&table, Some(node)) {
-            return self.full(self.this.position);
+            return self.full_response(self.this.position);
         }
-        let until = self.pace.now().plus(PLACE_US);
-        self.orders.places.insert(node, until);
-        MembershipAnswer::Room(offer)
+        let until = self.clock.now().plus(SLOT_RESERVATION_US);
+        self.admin.reserved_slots.insert(node, until);
+        MembershipResponse::Reserved(advert)
     }
 
     /// Returns how many places are kept for others than this node.
-    pub(super) fn places_kept(&self, node: Option<NodeId>, table: &GroupTable) -> u32 {
-        let now = self.pace.now();
-        let is_kept = |(other, until): &(&NodeId, &super::Lived)| {
-            Some(**other) != node && now < **until && !table.seats.contains_key(*other)
+    pub(super) fn reserved_slots(&self, node: Option<NodeId>, table: &GroupTable) -> u32 {
+        let now = self.clock.now();
+        let is_reserved = |(other, until): &(&NodeId, &super::ActiveTime)| {
+            Some(**other) != node && now < **until && !table.entries.contains_key(*other)
         };
-        self.orders.places.iter().filter(is_kept).count() as u32
+        self.admin.reserved_slots.iter().filter(is_reserved).count() as u32
     }
 
     /// Tells whether a place is kept for this node.
-    pub(super) fn has_place(&self, node: &NodeId) -> bool {
-        self.orders.places.get(node).is_some_and(|until| self.pace.now() < *until)
+    pub(super) fn has_reserved_slot(&self, node: &NodeId) -> bool {
+        self.admin.reserved_slots.get(node).is_some_and(|until| self.clock.now() < *until)
     }
 
     /// Tells whether a group has no free place for a node, or for one that is not known yet.
     pub(super) fn is_full_for(&self, table: &GroupTable, node: Option<NodeId>) -> bool {
-        if table.closing.is_some() {
+        if table.draining_into.is_some() {
             return true;
         }
         let leaving = self.lead.as_ref().map_or(0, |lead| lead.removals.len() as u32);
         let staying = table.count().saturating_sub(leaving);
-        staying.saturating_add(self.places_kept(node, table)) >= table.capacity
+        staying.saturating_add(self.reserved_slots(node, table)) >= table.capacity
     }
 }

@@ -56,39 +56,39 @@ use std::{
     sync::Arc,
 };
 
-pub use config::{Durable, MembershipConfig, MembershipFaults};
+pub use config::{MembershipConfig, MembershipFaults, MembershipHardState};
 pub use effect::{MembershipEffect, MembershipReport, SearchGoal};
-use event::OrderEnd;
-pub use event::{Denied, MembershipEvent, MembershipOrder, ProposeFailure, RequestId};
+use event::AdminResult;
+pub use event::{AdminCommand, AdminError, MembershipEvent, ProposeFailure, RequestId};
 pub use message::{
-    Answered, AskFailure, HealthReport, MembershipAnswer, MembershipRefusal, MembershipRequest,
+    AskFailure, AskResult, HealthReport, MembershipRefusal, MembershipRequest, MembershipResponse,
 };
-pub use moving::name_of;
+pub use moving::group_name;
 pub use voters::voter_count;
-pub use waiting::{GroupWait, JoinWait};
-pub use walking::AwayFromGroup;
+pub use waiting::{JoinStatus, JoinWait};
+pub use walking::ForeignCell;
 
-use expecting::Sign;
-use joining::{Joining, Looking, PassedOver};
-use leading::Lead;
-use moving::Moving;
-use ordering::Orders;
-use pace::{Lived, LivedClock};
-use seated::Seated;
-use shown::LastShown;
-use walking::CellWalk;
+use expecting::CompletionCondition;
+use joining::{AvoidedGroup, Discovery, Joining};
+use leading::LeaderState;
+use moving::GroupSwitch;
+use ordering::AdminState;
+use pace::{ActiveClock, ActiveTime};
+use seated::MemberState;
+use shown::Announced;
+use walking::MigrationState;
 use watch::FailureDetector;
 
 use crate::{
     group::{
         Member,
         log_state::LogState,
-        offer::Offer,
+        offer::GroupAdvert,
         table::{GroupTable, TableCommand},
         view::{Liveness, RoleState},
     },
     home::losses::LostGroups,
-    machine::{Core, Now, Ticket},
+    machine::{Now, StateMachine, Ticket},
     model::{
         node_id::NodeId,
         time::{MonotonicUs, UnixSecs},
@@ -102,7 +102,7 @@ pub struct MemberLiveness {
     /// How it looks.
     pub liveness: Liveness,
     /// When this node last heard of it; `None` = not since it started.
-    pub last_heard: Option<MonotonicUs>,
+    pub last_seen: Option<MonotonicUs>,
 }
 
 /// How many groups whose end this node saw it remembers, to tell members that missed it.
@@ -116,83 +116,83 @@ pub struct Membership {
     config: MembershipConfig,
     this: Member,
     /// Whether the table does not say yet how the node describes itself since its start.
-    is_news: bool,
+    is_description_pending: bool,
     permanent: bool,
-    durable: Durable,
-    pace: LivedClock,
+    hard_state: MembershipHardState,
+    clock: ActiveClock,
     /// The wall clock; only for what people and other groups are told.
     wall: UnixSecs,
     is_clock_right: bool,
     last_ticket: Ticket,
-    pending: BTreeMap<Ticket, Purpose>,
+    pending: BTreeMap<Ticket, PendingRequest>,
     stage: MembershipStage,
     log: LogState,
     /// Whether a log may be there, which is deleted before the node goes elsewhere.
     has_log: bool,
-    watch: FailureDetector,
+    detector: FailureDetector,
     /// What a super-peer keeps in mind; `None` on others.
-    lead: Option<Lead>,
-    avoid: BTreeMap<String, PassedOver>,
+    lead: Option<LeaderState>,
+    avoid: BTreeMap<String, AvoidedGroup>,
     /// How much was offered that came to nothing since this node last had a place.
-    doubts: u32,
+    join_penalty: u32,
     /// Since when this node has no place in a group.
-    homeless_since: Lived,
+    groupless_since: ActiveTime,
     /// When it says next what it waits for.
-    tell_wait_at: Lived,
+    report_wait_at: ActiveTime,
     ended: VecDeque<(String, Option<String>)>,
     /// The groups that an operator has declared lost (home rule 14).
     lost: Arc<LostGroups>,
     /// The groups that were known last.
-    heard: Vec<Offer>,
+    known_adverts: Vec<GroupAdvert>,
     /// The last offers of a group that this node has given up for lack of a majority, by their super-peers and numbers.
     given_up: Vec<(NodeId, u64)>,
     /// Of which group, and since which epoch, the holders know all that this node has to tell them.
     published: Option<(String, u64)>,
     /// Where the objects stand that this node keeps of which group.
-    stood: Option<(String, Extent)>,
+    local_extent: Option<(String, Extent)>,
     /// The known groups that stand in another world.
     other_worlds: BTreeMap<String, World>,
     /// What this node knows of its way through the cells.
-    walk: CellWalk,
+    migration: MigrationState,
     /// The last group that did not take this node in, and why.
     refused: Option<String>,
     /// The order to leave that this node carries out.
-    order: Option<RequestId>,
-    orders: Orders,
-    shown: LastShown,
+    leave_request: Option<RequestId>,
+    admin: AdminState,
+    announced: Announced,
     out: Vec<MembershipEffect>,
     /// Whether the stage has changed, so that the next one starts within the same step.
-    again: bool,
+    stage_changed: bool,
 }
 
 /// The state of the node, with the data of that state.
 #[derive(Debug)]
 enum MembershipStage {
     /// Not started, or stopped.
-    Asleep,
+    Stopped,
     /// Without a group after an ordered leave, until it is asked into one.
-    Resting,
+    Idle,
     /// Looks for a group.
-    Looking(Looking),
+    Discovering(Discovery),
     /// Frees itself from its last group, durably and step by step, on the way to a goal.
-    Moving(Moving),
+    Switching(GroupSwitch),
     /// Asks a group for a place.
     Joining(Joining),
     /// Is a member.
-    Seated(Box<Seated>),
+    Member(Box<MemberState>),
 }
 
 /// What a ticket is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum PendingRequest {
     /// To find a group to join.
     Search,
     /// To find where the members are now.
     Locate,
     /// To find a group to unite with.
-    SearchToUnite,
+    SearchToMerge,
     /// To make a step of a move durable, or to found or delete a log.
-    Move,
+    Switch,
     /// To follow the log of the group that has taken this node in.
     Follow,
     /// To ask for a place.
@@ -202,114 +202,114 @@ enum Purpose {
     /// To report.
     Health { to: NodeId, at: MonotonicUs },
     /// To ask a member whether it still holds its claim, for a super-peer that cannot reach it.
-    Vouch { node: NodeId, claim: u64 },
+    Vouch { node: NodeId, incarnation: u64 },
     /// To tell the super-peer something that it will show in the table; asked again until it does.
-    Tell,
+    Notify,
     /// To ask for removal.
     Leave,
     /// To ask a newcomer back.
     Confirm { node: NodeId },
     /// To ask a silent member whether it still holds its claim.
-    Probe { node: NodeId, claim: u64 },
+    Probe { node: NodeId, incarnation: u64 },
     /// To ask another group for room.
-    Room,
+    ReserveCapacity,
     /// To have another member lead.
-    HandOver,
+    TransferLeader,
     /// To tell a member that the group is no more.
-    Gone { node: NodeId },
+    Dissolved { node: NodeId },
     /// To have the super-peer carry out a client's order.
-    PassOn {
-        request: RequestId,
+    Forward {
+        request_id: RequestId,
         /// What the table shows once it is done, where that is known before.
-        sign: Option<Sign>,
+        condition: Option<CompletionCondition>,
     },
     /// To ask another node in, for a client's order.
-    Invite { request: RequestId },
+    Invite { request_id: RequestId },
     /// To have a member go, for a client's order.
-    Dismiss { request: RequestId, node: NodeId, claim: u64 },
+    Remove { request_id: RequestId, node: NodeId, incarnation: u64 },
     /// To find the group that a member is to move to, for a client's order.
-    FindGroup { request: RequestId, node: NodeId, to: NodeId },
+    FindGroup { request_id: RequestId, node: NodeId, to: NodeId },
     /// To ask that group for a place.
-    Place { request: RequestId, node: NodeId, to: NodeId },
+    ReserveSlot { request_id: RequestId, node: NodeId, to: NodeId },
     /// To have the member move there.
-    Summon { request: RequestId, node: NodeId, claim: u64 },
+    Redirect { request_id: RequestId, node: NodeId, incarnation: u64 },
     /// To write the one change at a time.
     Change,
     /// To write something small.
-    Note,
+    ProposeOnce,
     /// To write who is silent.
-    Mark,
+    MarkUnreachable,
     /// To write a client's entry.
-    Write { request: RequestId },
+    Write { request_id: RequestId },
     /// To set voters and learners.
-    Arrange,
+    ChangeMembership,
 }
 
-impl Purpose {
+impl PendingRequest {
     /// Tells whether a client waits for it. Such a request goes on even if this node's state changes.
-    fn is_of_order(&self) -> bool {
+    fn is_admin(&self) -> bool {
         match self {
-            Self::PassOn { .. }
+            Self::Forward { .. }
             | Self::Invite { .. }
-            | Self::Dismiss { .. }
+            | Self::Remove { .. }
             | Self::FindGroup { .. }
-            | Self::Place { .. }
-            | Self::Summon { .. }
+            | Self::ReserveSlot { .. }
+            | Self::Redirect { .. }
             | Self::Write { .. } => true,
             Self::Search
             | Self::Locate
-            | Self::SearchToUnite
-            | Self::Move
+            | Self::SearchToMerge
+            | Self::Switch
             | Self::Follow
             | Self::Join
             | Self::Contact
             | Self::Health { .. }
             | Self::Vouch { .. }
-            | Self::Tell
+            | Self::Notify
             | Self::Leave
             | Self::Confirm { .. }
             | Self::Probe { .. }
-            | Self::Room
-            | Self::HandOver
-            | Self::Gone { .. }
+            | Self::ReserveCapacity
+            | Self::TransferLeader
+            | Self::Dissolved { .. }
             | Self::Change
-            | Self::Note
-            | Self::Mark
-            | Self::Arrange => false,
+            | Self::ProposeOnce
+            | Self::MarkUnreachable
+            | Self::ChangeMembership => false,
         }
     }
 }
 
-impl Core for Membership {
+impl StateMachine for Membership {
     type Event = MembershipEvent;
     type Effect = MembershipEffect;
-    type Shelf<'a> = ();
+    type Env<'a> = ();
 
     /// The clock may stand still or leap: a leap counts as two seconds. Every effect with a ticket is answered by exactly
     /// one event, within a time that the shell limits.
     fn step(&mut self, now: Now, event: MembershipEvent, (): &()) -> Vec<MembershipEffect> {
-        self.pace.advance(now.monotonic);
+        self.clock.advance(now.monotonic);
         self.wall = now.wall.secs();
         self.is_clock_right = now.clock.is_confirmed();
-        self.take(event);
+        self.handle_event(event);
         // A stage leads to the next one at most a few times; a circle ends here and goes on with the next event.
         for _ in 0..8 {
-            self.again = false;
-            self.follow_lead();
+            self.stage_changed = false;
+            self.sync_leadership();
             self.run();
-            if !self.again {
+            if !self.stage_changed {
                 break;
             }
         }
-        self.tell_wait();
+        self.report_wait();
         self.run_expected();
-        self.show();
+        self.announce();
         std::mem::take(&mut self.out)
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        let is_quiet = matches!(self.stage, MembershipStage::Asleep | MembershipStage::Resting);
-        (!is_quiet).then(|| self.pace.wake())
+        let is_quiet = matches!(self.stage, MembershipStage::Stopped | MembershipStage::Idle);
+        (!is_quiet).then(|| self.clock.wake())
     }
 }
 
@@ -321,47 +321,47 @@ impl Membership {
         config: MembershipConfig,
         this: Member,
         permanent: bool,
-        durable: Durable,
+        hard_state: MembershipHardState,
         seed: u64,
     ) -> Self {
         Self {
             config,
             this,
-            is_news: true,
+            is_description_pending: true,
             permanent,
-            durable,
-            pace: LivedClock::new(seed),
+            hard_state,
+            clock: ActiveClock::new(seed),
             wall: UnixSecs(0),
             is_clock_right: false,
             last_ticket: Ticket::default(),
             pending: BTreeMap::new(),
-            stage: MembershipStage::Asleep,
+            stage: MembershipStage::Stopped,
             log: LogState::default(),
             has_log: true,
-            watch: FailureDetector::default(),
+            detector: FailureDetector::default(),
             lead: None,
             avoid: BTreeMap::new(),
-            doubts: 0,
-            homeless_since: Lived::default(),
-            tell_wait_at: Lived::default(),
+            join_penalty: 0,
+            groupless_since: ActiveTime::default(),
+            report_wait_at: ActiveTime::default(),
             ended: VecDeque::new(),
             lost: Arc::default(),
-            heard: Vec::new(),
+            known_adverts: Vec::new(),
             given_up: Vec::new(),
             published: None,
-            stood: None,
+            local_extent: None,
             other_worlds: BTreeMap::new(),
-            walk: CellWalk::default(),
+            migration: MigrationState::default(),
             refused: None,
-            order: None,
-            orders: Orders::default(),
-            shown: LastShown::default(),
+            leave_request: None,
+            admin: AdminState::default(),
+            announced: Announced::default(),
             out: Vec::new(),
-            again: false,
+            stage_changed: false,
         }
     }
 
-    fn take(&mut self, event: MembershipEvent) {
+    fn handle_event(&mut self, event: MembershipEvent) {
         match event {
             MembershipEvent::Started { log } => self.on_started(log),
             MembershipEvent::Tick => {}
@@ -369,62 +369,74 @@ impl Membership {
             MembershipEvent::Found { ticket, found } => self.on_found(ticket, found),
             MembershipEvent::LinkUp(node) => self.on_link(node, true),
             MembershipEvent::LinkDown(node) => self.on_link(node, false),
-            MembershipEvent::Asked { from, request, question } => {
-                self.on_asked(from, request, question)
+            MembershipEvent::Request { from, request_id, request } => {
+                self.on_request(from, request_id, request)
             }
-            MembershipEvent::Answered { ticket, by, answer } => {
-                self.on_answered(ticket, by, answer)
+            MembershipEvent::Response { ticket, by, response } => {
+                self.on_response(ticket, by, response)
             }
-            MembershipEvent::Persisted(ticket) => self.on_moved(ticket, true),
+            MembershipEvent::Persisted(ticket) => self.on_switch_step(ticket, true),
             MembershipEvent::LogReady { ticket, done } => self.on_log_ready(ticket, done),
             MembershipEvent::Proposed { ticket, outcome } => self.on_proposed(ticket, outcome),
-            MembershipEvent::Arranged { ticket, done } => self.on_arranged(ticket, done),
+            MembershipEvent::MembershipChanged { ticket, done } => {
+                self.on_membership_changed(ticket, done)
+            }
             MembershipEvent::Rescanned { epoch } => self.on_rescanned(epoch),
-            MembershipEvent::Heard(offers) => self.on_heard(&offers),
+            MembershipEvent::AdvertsReceived(adverts) => self.on_adverts(&adverts),
             MembershipEvent::Lost(groups) => self.lost = groups,
             MembershipEvent::PublishedSince { group, epoch } => {
                 self.published = Some((group, epoch));
             }
-            MembershipEvent::Stood { group, extent } => self.on_stood(group, extent),
-            MembershipEvent::Ordered { request, order } => self.on_ordered(request, order),
+            MembershipEvent::ExtentReported { group, extent } => {
+                self.on_extent_reported(group, extent)
+            }
+            MembershipEvent::Admin { request_id, command } => self.on_admin(request_id, command),
             MembershipEvent::MigrationSet(is_on) => self.set_migration(is_on),
-            MembershipEvent::LeftBehind if self.is_seated() => self.on_removed(),
+            MembershipEvent::LeftBehind if self.is_member() => self.on_removed(),
             MembershipEvent::LeftBehind => {}
-            MembershipEvent::Stopping => self.enter(MembershipStage::Asleep),
+            MembershipEvent::Stopping => self.enter(MembershipStage::Stopped),
         }
     }
 
     fn run(&mut self) {
         match self.stage {
-            MembershipStage::Asleep | MembershipStage::Resting => {}
-            MembershipStage::Looking(_) => self.run_looking(),
-            MembershipStage::Moving(_) => self.run_moving(),
+            MembershipStage::Stopped | MembershipStage::Idle => {}
+            MembershipStage::Discovering(_) => self.run_discovery(),
+            MembershipStage::Switching(_) => self.run_switch(),
             MembershipStage::Joining(_) => self.run_joining(),
-            MembershipStage::Seated(_) => self.run_seated(),
+            MembershipStage::Member(_) => self.run_member(),
         }
     }
 
-    fn on_answered(&mut self, ticket: Ticket, by: Option<NodeId>, answer: Answered) {
-        let Some(purpose) = self.pending.remove(&ticket) else { return };
-        match purpose {
-            Purpose::Join => self.on_join_answer(answer),
-            Purpose::Health { to, at } => self.on_health_answer(to, at, answer),
-            Purpose::Vouch { node, claim } => self.on_vouched(node, claim, answer),
-            Purpose::Leave => self.on_leave_answer(answer),
-            Purpose::Confirm { node } => self.on_confirmed(node, by, answer),
-            Purpose::Probe { node, claim } => self.on_probed(node, claim, answer),
-            Purpose::Room => self.on_room_answer(answer),
-            Purpose::Gone { node } => self.on_gone_answer(node, answer),
-            Purpose::PassOn { request, sign } => self.on_passed_on(request, sign, answer),
-            Purpose::Invite { request } => self.on_invite_answer(request, by, answer),
-            Purpose::Dismiss { request, node, claim } => {
-                self.on_dismissed((node, claim), request, answer);
+    fn on_response(&mut self, ticket: Ticket, by: Option<NodeId>, response: AskResult) {
+        let Some(pending_request) = self.pending.remove(&ticket) else { return };
+        match pending_request {
+            PendingRequest::Join => self.on_join_response(response),
+            PendingRequest::Health { to, at } => self.on_health_response(to, at, response),
+            PendingRequest::Vouch { node, incarnation } => {
+                self.on_vouched(node, incarnation, response)
             }
-            Purpose::Place { request, node, to } => {
-                self.on_place_answer(node, to, request, by, answer);
+            PendingRequest::Leave => self.on_leave_response(response),
+            PendingRequest::Confirm { node } => self.on_confirmed(node, by, response),
+            PendingRequest::Probe { node, incarnation } => {
+                self.on_probed(node, incarnation, response)
             }
-            Purpose::Summon { request, node, claim } => {
-                self.on_summoned((node, claim), request, answer);
+            PendingRequest::ReserveCapacity => self.on_reserve_capacity_response(response),
+            PendingRequest::Dissolved { node } => self.on_dissolved_response(node, response),
+            PendingRequest::Forward { request_id, condition } => {
+                self.on_forward_response(request_id, condition, response)
+            }
+            PendingRequest::Invite { request_id } => {
+                self.on_invite_response(request_id, by, response)
+            }
+            PendingRequest::Remove { request_id, node, incarnation } => {
+                self.on_remove_response((node, incarnation), request_id, response);
+            }
+            PendingRequest::ReserveSlot { request_id, node, to } => {
+                self.on_reserve_slot_response(node, to, request_id, by, response);
+            }
+            PendingRequest::Redirect { request_id, node, incarnation } => {
+                self.on_redirect_response((node, incarnation), request_id, response);
             }
             // Asked again until the table shows it.
             _ => {}
@@ -433,12 +445,12 @@ impl Membership {
 
     fn on_found(&mut self, ticket: Ticket, found: crate::group::offer::FoundGroups) {
         match self.pending.remove(&ticket) {
-            Some(Purpose::Search) => self.on_groups_found(found),
-            Some(Purpose::Contact) => self.on_contacts_found(&found),
-            Some(Purpose::Locate) => self.on_located(found),
-            Some(Purpose::SearchToUnite) => self.on_rivals_found(found),
-            Some(Purpose::FindGroup { request, node, to }) => {
-                self.on_group_found(node, to, request, found);
+            Some(PendingRequest::Search) => self.on_groups_found(found),
+            Some(PendingRequest::Contact) => self.on_contacts_found(&found),
+            Some(PendingRequest::Locate) => self.on_located(found),
+            Some(PendingRequest::SearchToMerge) => self.on_merge_candidates(found),
+            Some(PendingRequest::FindGroup { request_id, node, to }) => {
+                self.on_group_found(node, to, request_id, found);
             }
             _ => {}
         }
@@ -446,8 +458,8 @@ impl Membership {
 
     fn on_log_ready(&mut self, ticket: Ticket, done: bool) {
         match self.pending.get(&ticket) {
-            Some(Purpose::Move) => self.on_moved(ticket, done),
-            Some(Purpose::Follow) => {
+            Some(PendingRequest::Switch) => self.on_switch_step(ticket, done),
+            Some(PendingRequest::Follow) => {
                 self.pending.remove(&ticket);
                 self.on_followed(done);
             }
@@ -457,67 +469,72 @@ impl Membership {
 
     fn on_link(&mut self, node: NodeId, is_up: bool) {
         if is_up {
-            self.watch.link_up(node);
+            self.detector.link_up(node);
         } else {
-            self.watch.link_down(node);
-            self.hear(node);
+            self.detector.link_down(node);
+            self.record_contact(node);
         }
         self.on_link_of_member(node, is_up);
     }
 
     /// Records that a member is alive, if it used its current claim. A node that has moved to another group does not count, even if
     /// it sends messages. Nothing is kept about other nodes.
-    fn hear(&mut self, node: NodeId) {
-        if self.table().is_some_and(|table| table.seats.contains_key(&node)) {
-            self.watch.hear(node, self.pace.now(), self.pace.clock());
+    fn record_contact(&mut self, node: NodeId) {
+        if self.table().is_some_and(|table| table.entries.contains_key(&node)) {
+            self.detector.record_contact(node, self.clock.now(), self.clock.monotonic());
         }
     }
 
     /// Returns the table of the group that the present claim is bound to.
     fn table(&self) -> Option<&Arc<GroupTable>> {
-        let home = self.durable.home.as_ref()?;
-        self.log.table.as_ref().filter(|table| table.name == *home)
+        let own_group = self.hard_state.group.as_ref()?;
+        self.log.table.as_ref().filter(|table| table.name == *own_group)
     }
 
     fn node(&self) -> NodeId {
         self.this.node
     }
 
-    fn ticket(&mut self, purpose: Purpose) -> Ticket {
-        let ticket = self.last_ticket.draw();
-        self.pending.insert(ticket, purpose);
+    fn ticket(&mut self, pending_request: PendingRequest) -> Ticket {
+        let ticket = self.last_ticket.issue();
+        self.pending.insert(ticket, pending_request);
         ticket
     }
 
-    fn is_pending(&self, purpose: impl Fn(&Purpose) -> bool) -> bool {
-        self.pending.values().any(purpose)
+    fn is_pending(&self, pending_request: impl Fn(&PendingRequest) -> bool) -> bool {
+        self.pending.values().any(pending_request)
     }
 
     /// Looks for groups around this node.
-    fn find(&mut self, purpose: Purpose, window_us: u64, enough: SearchGoal) {
-        let (ticket, near) = (self.ticket(purpose), self.this.position);
-        self.out.push(MembershipEffect::Find { ticket, near, window_us, enough });
+    fn find(&mut self, pending_request: PendingRequest, window_us: u64, goal: SearchGoal) {
+        let (ticket, near) = (self.ticket(pending_request), self.this.position);
+        self.out.push(MembershipEffect::Find { ticket, near, window_us, goal });
     }
 
     /// Writes an entry into the group's log.
-    fn propose(&mut self, purpose: Purpose, command: TableCommand) -> Ticket {
-        let ticket = self.ticket(purpose);
+    fn propose(&mut self, pending_request: PendingRequest, command: TableCommand) -> Ticket {
+        let ticket = self.ticket(pending_request);
         self.out.push(MembershipEffect::Propose { ticket, command });
         ticket
     }
 
-    fn ask(&mut self, node: NodeId, purpose: Purpose, question: MembershipRequest) {
-        let ticket = self.ticket(purpose);
-        self.out.push(MembershipEffect::AskNode { ticket, node, question });
+    fn ask(&mut self, node: NodeId, pending_request: PendingRequest, request: MembershipRequest) {
+        let ticket = self.ticket(pending_request);
+        self.out.push(MembershipEffect::AskNode { ticket, node, request });
     }
 
-    fn ask_address(&mut self, address: String, purpose: Purpose, question: MembershipRequest) {
-        let ticket = self.ticket(purpose);
-        self.out.push(MembershipEffect::AskAddress { ticket, address, question });
+    fn ask_address(
+        &mut self,
+        address: String,
+        pending_request: PendingRequest,
+        request: MembershipRequest,
+    ) {
+        let ticket = self.ticket(pending_request);
+        self.out.push(MembershipEffect::AskAddress { ticket, address, request });
     }
 
-    fn reply(&mut self, request: RequestId, answer: MembershipAnswer) {
-        self.out.push(MembershipEffect::Reply { request, answer });
+    fn reply(&mut self, request_id: RequestId, response: MembershipResponse) {
+        self.out.push(MembershipEffect::Reply { request_id, response });
     }
 
     fn report(&mut self, report: MembershipReport) {
@@ -526,32 +543,32 @@ impl Membership {
 
     /// Enters another stage. What was asked for in the last one is of no interest any more; orders keep their tickets.
     fn enter(&mut self, stage: MembershipStage) {
-        if self.is_seated() {
-            self.homeless_since = self.pace.now();
-            self.tell_wait_at = self.pace.now();
+        if self.is_member() {
+            self.groupless_since = self.clock.now();
+            self.report_wait_at = self.clock.now();
         }
-        self.pending.retain(|_, purpose| purpose.is_of_order());
+        self.pending.retain(|_, pending_request| pending_request.is_admin());
         self.stage = stage;
-        self.again = true;
+        self.stage_changed = true;
     }
 
     /// Returns the state of the node.
     pub fn state(&self) -> RoleState {
         match &self.stage {
-            MembershipStage::Asleep | MembershipStage::Resting => RoleState::Leaving,
-            MembershipStage::Looking(_) => RoleState::Discovering,
-            MembershipStage::Moving(moving) => moving.state(),
+            MembershipStage::Stopped | MembershipStage::Idle => RoleState::Leaving,
+            MembershipStage::Discovering(_) => RoleState::Discovering,
+            MembershipStage::Switching(switch) => switch.state(),
             MembershipStage::Joining(_) => RoleState::Joining,
-            MembershipStage::Seated(_) if self.is_leaving() => RoleState::Leaving,
-            MembershipStage::Seated(_)
+            MembershipStage::Member(_) if self.is_leaving() => RoleState::Leaving,
+            MembershipStage::Member(_)
                 if self.table().is_some_and(|table| table.dissolved.is_some()) =>
             {
                 RoleState::Dissolved
             }
-            MembershipStage::Seated(_) if !self.is_backed() => RoleState::Electing,
-            MembershipStage::Seated(_) if !self.leads() => RoleState::Peer,
-            MembershipStage::Seated(_) if self.permanent => RoleState::PermanentSuperPeer,
-            MembershipStage::Seated(_) => RoleState::ProvisionalSuperPeer,
+            MembershipStage::Member(_) if !self.has_quorum_now() => RoleState::Electing,
+            MembershipStage::Member(_) if !self.leads() => RoleState::Peer,
+            MembershipStage::Member(_) if self.permanent => RoleState::PermanentSuperPeer,
+            MembershipStage::Member(_) => RoleState::ProvisionalSuperPeer,
         }
     }
 
@@ -561,52 +578,52 @@ impl Membership {
     }
 
     /// Returns the claim and what it is bound to, as last made durable.
-    pub fn durable(&self) -> &Durable {
-        &self.durable
+    pub fn hard_state(&self) -> &MembershipHardState {
+        &self.hard_state
     }
 
     /// Returns the last group that did not take this node in, and why, while it has none.
     pub fn refused(&self) -> Option<&String> {
-        self.refused.as_ref().filter(|_| !self.is_seated())
+        self.refused.as_ref().filter(|_| !self.is_member())
     }
 
     /// Returns how the other members look from here.
-    pub fn sightings(&self) -> BTreeMap<NodeId, MemberLiveness> {
+    pub fn observations(&self) -> BTreeMap<NodeId, MemberLiveness> {
         let this = self.node();
-        let others = self.table().into_iter().flat_map(|table| table.seats.keys().copied());
+        let others = self.table().into_iter().flat_map(|table| table.entries.keys().copied());
         let others = others.filter(|node| *node != this);
         let dead_after_us = 2 * self.config.health_check_us;
-        self.watch.sightings(others, self.pace.now(), dead_after_us, self.pace.clock())
+        self.detector.observations(others, self.clock.now(), dead_after_us, self.clock.monotonic())
     }
 
     /// Tells whether a majority of the group's voters was heard of within the time that an election may take.
     pub fn has_majority(&self) -> bool {
-        matches!(&self.stage, MembershipStage::Seated(seated) if !seated.has_lost_majority)
+        matches!(&self.stage, MembershipStage::Member(member_state) if !member_state.has_lost_majority)
     }
 
     /// Tells whether as many members of its group vote as can, or did since this node has its place: see
     /// [`View::has_voters`](crate::group::view::View).
     pub fn has_voters(&self) -> bool {
-        matches!(&self.stage, MembershipStage::Seated(seated) if seated.has_voters)
+        matches!(&self.stage, MembershipStage::Member(member_state) if member_state.has_voters)
     }
 
     /// Tells whether a majority of the group's voters stands behind it now.
-    fn is_backed(&self) -> bool {
-        matches!(&self.stage, MembershipStage::Seated(seated) if seated.has_majority)
+    fn has_quorum_now(&self) -> bool {
+        matches!(&self.stage, MembershipStage::Member(member_state) if member_state.has_majority)
     }
 
     /// Tells whether it has a seat in its group.
-    fn is_seated(&self) -> bool {
-        matches!(self.stage, MembershipStage::Seated(_))
+    fn is_member(&self) -> bool {
+        matches!(self.stage, MembershipStage::Member(_))
     }
 
     /// Tells whether it has a seat and is about to give it up.
     fn is_leaving(&self) -> bool {
-        matches!(&self.stage, MembershipStage::Seated(seated) if seated.is_leaving())
+        matches!(&self.stage, MembershipStage::Member(member_state) if member_state.is_leaving())
     }
 
     /// Tells whether the log says that it leads its group.
     fn leads(&self) -> bool {
-        self.is_seated() && self.log.leader == Some(self.node())
+        self.is_member() && self.log.leader == Some(self.node())
     }
 }

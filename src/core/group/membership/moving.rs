@@ -3,15 +3,15 @@
 //! Each step begins from what is durable. So a node that stops in between goes on after its restart, or has no group.
 
 use super::{
-    Durable, Lived, Membership, MembershipAnswer, MembershipEffect, MembershipStage, Purpose,
-    RequestId,
+    ActiveTime, Membership, MembershipEffect, MembershipHardState, MembershipResponse,
+    MembershipStage, PendingRequest, RequestId,
     joining::{JoinTarget, Joining},
 };
 use crate::{
     group::{
         founded_name,
         log_state::LogState,
-        table::{GroupTable, Seat},
+        table::{GroupTable, MemberEntry},
         view::RoleState,
     },
     machine::Ticket,
@@ -20,24 +20,24 @@ use crate::{
 
 /// Where a node goes.
 #[derive(Debug, Clone)]
-pub(super) enum Goal {
+pub(super) enum SwitchGoal {
     /// To look for a group; this one first, if it is to be found.
-    Look(Option<String>),
+    Discover(Option<String>),
     /// To this group.
     Join(JoinTarget),
     /// To a group of its own.
     Found,
     /// Nowhere, by order.
-    Rest,
+    Idle,
 }
 
 /// A move under way.
 #[derive(Debug)]
-pub(super) struct Moving {
-    goal: Goal,
+pub(super) struct GroupSwitch {
+    goal: SwitchGoal,
     /// What has to be done before the next step.
-    waiting: Option<(Ticket, Step)>,
-    next_at: Lived,
+    waiting: Option<(Ticket, SwitchStep)>,
+    next_at: ActiveTime,
     /// Whether the claim is one that a place was held under, which is not asked for again.
     is_used: bool,
     /// Whether the last group was dissolved.
@@ -45,92 +45,98 @@ pub(super) struct Moving {
 }
 
 #[derive(Debug, Clone)]
-enum Step {
-    Persist(Durable),
+enum SwitchStep {
+    Persist(MembershipHardState),
     LeaveLog,
     FoundLog,
     /// The log was founded; its table comes with the next state of the log.
     AwaitTable,
 }
 
-impl Moving {
+impl GroupSwitch {
     pub(super) fn state(&self) -> RoleState {
         match self.goal {
-            Goal::Rest => RoleState::Leaving,
-            Goal::Join(_) => RoleState::Joining,
+            SwitchGoal::Idle => RoleState::Leaving,
+            SwitchGoal::Join(_) => RoleState::Joining,
             _ if self.dissolved => RoleState::Dissolved,
             _ => RoleState::Discovering,
         }
     }
 
     /// Tells whether the node may as well go where it is asked to: it only looks for a group, or rests without one.
-    pub(super) fn is_free(&self) -> bool {
-        matches!(self.goal, Goal::Look(_) | Goal::Found | Goal::Rest)
+    pub(super) fn accepts_invitation(&self) -> bool {
+        matches!(self.goal, SwitchGoal::Discover(_) | SwitchGoal::Found | SwitchGoal::Idle)
     }
 
     /// Tells whether the claim is bound to the group that is being founded, and the log under way.
-    fn founds(&self) -> bool {
-        matches!(self.waiting, Some((_, Step::FoundLog | Step::AwaitTable)))
+    fn is_founding(&self) -> bool {
+        matches!(self.waiting, Some((_, SwitchStep::FoundLog | SwitchStep::AwaitTable)))
     }
 }
 
 /// Names the group that a node founds under a claim, so that no name is ever used again.
-pub fn name_of(founder: &NodeId, claim: u64) -> String {
+pub fn group_name(founder: &NodeId, incarnation: u64) -> String {
     let name = founded_name(founder);
-    if claim > 1 { format!("{name}-{claim}") } else { name }
+    if incarnation > 1 { format!("{name}-{incarnation}") } else { name }
 }
 
 impl Membership {
     pub(super) fn on_started(&mut self, log: LogState) {
-        let is_seated = log.table.as_ref().is_some_and(|table| self.is_seat_of_this(table));
-        let home = self.durable.home.clone();
-        if is_seated {
+        let is_member = log.table.as_ref().is_some_and(|table| self.is_member_in(table));
+        let own_group = self.hard_state.group.clone();
+        if is_member {
             self.log = log;
-            self.take_seat();
-        } else if home.is_some_and(|home| home != name_of(&self.node(), self.durable.claim))
-            && log.table.is_none()
+            self.become_member();
+        } else if own_group.is_some_and(|own_group| {
+            own_group != group_name(&self.node(), self.hard_state.incarnation)
+        }) && log.table.is_none()
         {
             // It had asked for a place and perhaps has it: the claim stays as it is, until another group is better.
-            self.look(None);
+            self.start_discovery(None);
         } else {
-            self.go(Goal::Look(None));
+            self.switch_group(SwitchGoal::Discover(None));
         }
     }
 
     /// Tells whether a table has this node under its present claim.
-    pub(super) fn is_seat_of_this(&self, table: &GroupTable) -> bool {
-        let seat = table.seats.get(&self.node());
-        self.durable.home.as_deref() == Some(table.name.as_str())
-            && seat.is_some_and(|seat| seat.claim == self.durable.claim)
+    pub(super) fn is_member_in(&self, table: &GroupTable) -> bool {
+        let entry = table.entries.get(&self.node());
+        self.hard_state.group.as_deref() == Some(table.name.as_str())
+            && entry.is_some_and(|entry| entry.incarnation == self.hard_state.incarnation)
             && table.dissolved.is_none()
     }
 
     /// Tells whether a group was founded and only its table is missing.
-    pub(super) fn lacks_its_table(&self) -> bool {
+    pub(super) fn is_awaiting_table(&self) -> bool {
         matches!(
             &self.stage,
-            MembershipStage::Moving(Moving { waiting: Some((_, Step::AwaitTable)), .. })
+            MembershipStage::Switching(GroupSwitch {
+                waiting: Some((_, SwitchStep::AwaitTable)),
+                ..
+            })
         )
     }
 
     /// Leaves the present group or search, and goes on to `goal`.
-    pub(super) fn go(&mut self, goal: Goal) {
+    pub(super) fn switch_group(&mut self, goal: SwitchGoal) {
         let goal = match goal {
-            Goal::Join(target) if self.rests_from(&target.group) => Goal::Look(None),
+            SwitchGoal::Join(target) if self.is_banned_from(&target.group) => {
+                SwitchGoal::Discover(None)
+            }
             goal => goal,
         };
-        if let MembershipStage::Moving(moving) = &mut self.stage {
+        if let MembershipStage::Switching(switch) = &mut self.stage {
             // What is under way is finished first: what was made durable has to be known.
-            moving.goal = goal;
-            moving.waiting.take_if(|(_, step)| matches!(step, Step::AwaitTable));
-            self.again = true;
+            switch.goal = goal;
+            switch.waiting.take_if(|(_, step)| matches!(step, SwitchStep::AwaitTable));
+            self.stage_changed = true;
             return;
         }
         let dissolved = self.table().is_some_and(|table| table.dissolved.is_some());
-        self.drop_lead();
-        let next_at = self.pace.now();
-        let is_used = self.is_seated();
-        self.enter(MembershipStage::Moving(Moving {
+        self.step_down();
+        let next_at = self.clock.now();
+        let is_used = self.is_member();
+        self.enter(MembershipStage::Switching(GroupSwitch {
             goal,
             waiting: None,
             next_at,
@@ -140,137 +146,151 @@ impl Membership {
     }
 
     /// Returns the seat that this node asks for.
-    pub(super) fn seat(&self) -> Seat {
-        let Self { this, durable, permanent, .. } = self;
-        Seat { member: this.clone(), claim: durable.claim, permanent: *permanent }
+    pub(super) fn own_entry(&self) -> MemberEntry {
+        let Self { this, hard_state, permanent, .. } = self;
+        MemberEntry {
+            member: this.clone(),
+            incarnation: hard_state.incarnation,
+            permanent: *permanent,
+        }
     }
 
     /// Tells whether this node's place in a group is the one that this claim asked for: what a super-peer asks back.
-    pub(super) fn holds_claim(&self, group: &str, claim: u64) -> bool {
+    pub(super) fn is_bound_to(&self, group: &str, incarnation: u64) -> bool {
         let stays = match &self.stage {
-            MembershipStage::Moving(moving) => moving.founds(),
+            MembershipStage::Switching(switch) => switch.is_founding(),
             _ => true,
         };
-        stays && self.durable.home.as_deref() == Some(group) && self.durable.claim == claim
+        stays
+            && self.hard_state.group.as_deref() == Some(group)
+            && self.hard_state.incarnation == incarnation
     }
 
-    pub(super) fn run_moving(&mut self) {
-        let MembershipStage::Moving(moving) = &self.stage else { return };
-        if moving.waiting.is_some() {
+    pub(super) fn run_switch(&mut self) {
+        let MembershipStage::Switching(switch) = &self.stage else { return };
+        if switch.waiting.is_some() {
             return;
         }
-        let (goal, next_at, is_used) = (moving.goal.clone(), moving.next_at, moving.is_used);
-        if !self.pace.is_due(next_at) {
+        let (goal, next_at, is_used) = (switch.goal.clone(), switch.next_at, switch.is_used);
+        if !self.clock.is_due(next_at) {
             return;
         }
-        let own = name_of(&self.node(), self.durable.claim);
-        match (&self.durable.home, goal) {
-            (Some(home), Goal::Join(target)) if *home == target.group && !is_used => {
-                let joining = Joining::new(target, self.pace.now());
+        let own = group_name(&self.node(), self.hard_state.incarnation);
+        match (&self.hard_state.group, goal) {
+            (Some(own_group), SwitchGoal::Join(target))
+                if *own_group == target.group && !is_used =>
+            {
+                let joining = Joining::new(target, self.clock.now());
                 self.enter(MembershipStage::Joining(joining));
             }
-            (Some(home), Goal::Found) if *home == own && !self.has_log => self.found(own),
+            (Some(own_group), SwitchGoal::Found) if *own_group == own && !self.has_log => {
+                self.found(own)
+            }
             (Some(_), _) => {
-                let kept = u64::from(!self.config.faults().claim_is_kept);
-                let claim = self.durable.claim.saturating_add(kept);
-                self.persist(Durable { claim, home: None, since: self.wall });
+                let increment = u64::from(!self.config.faults().incarnation_is_reused);
+                let incarnation = self.hard_state.incarnation.saturating_add(increment);
+                self.persist(MembershipHardState { incarnation, group: None, since: self.wall });
             }
             (None, _) if self.has_log => {
-                let ticket = self.wait_for(Step::LeaveLog);
+                let ticket = self.wait_for(SwitchStep::LeaveLog);
                 self.out.push(MembershipEffect::LeaveLog { ticket });
             }
-            (None, Goal::Join(JoinTarget { group, .. })) => self.bind(group),
-            (None, Goal::Found) => self.bind(own),
-            (None, Goal::Look(prefer)) => self.look(prefer),
-            (None, Goal::Rest) => {
-                self.enter(MembershipStage::Resting);
-                self.finish_order(Ok(()));
+            (None, SwitchGoal::Join(JoinTarget { group, .. })) => self.bind(group),
+            (None, SwitchGoal::Found) => self.bind(own),
+            (None, SwitchGoal::Discover(prefer)) => self.start_discovery(prefer),
+            (None, SwitchGoal::Idle) => {
+                self.enter(MembershipStage::Idle);
+                self.finish_leave_request(Ok(()));
             }
         }
     }
 
     fn bind(&mut self, group: String) {
-        let claim = self.durable.claim;
-        self.persist(Durable { claim, home: Some(group), since: self.wall });
+        let incarnation = self.hard_state.incarnation;
+        self.persist(MembershipHardState { incarnation, group: Some(group), since: self.wall });
     }
 
-    fn persist(&mut self, durable: Durable) {
-        let ticket = self.wait_for(Step::Persist(durable.clone()));
-        self.out.push(MembershipEffect::Persist { ticket, durable });
-        if self.config.faults().claim_is_not_durable {
-            self.on_moved(ticket, true);
+    fn persist(&mut self, hard_state: MembershipHardState) {
+        let ticket = self.wait_for(SwitchStep::Persist(hard_state.clone()));
+        self.out.push(MembershipEffect::Persist { ticket, hard_state });
+        if self.config.faults().incarnation_is_not_durable {
+            self.on_switch_step(ticket, true);
         }
     }
 
     fn found(&mut self, name: String) {
         let found =
-            if self.is_beside_others() { GroupTable::found_beside } else { GroupTable::found };
-        let table = found(name, self.seat(), self.config.settings, self.config.capacity);
-        let table = table.within(self.config.world);
+            if self.knows_other_groups() { GroupTable::found_federated } else { GroupTable::found };
+        let table = found(name, self.own_entry(), self.config.settings, self.config.capacity);
+        let table = table.with_world(self.config.world);
         self.has_log = true;
-        let ticket = self.wait_for(Step::FoundLog);
+        let ticket = self.wait_for(SwitchStep::FoundLog);
         self.out.push(MembershipEffect::FoundLog { ticket, table: Box::new(table) });
     }
 
-    fn wait_for(&mut self, step: Step) -> Ticket {
-        let ticket = self.ticket(Purpose::Move);
-        if let MembershipStage::Moving(moving) = &mut self.stage {
-            moving.waiting = Some((ticket, step));
+    fn wait_for(&mut self, step: SwitchStep) -> Ticket {
+        let ticket = self.ticket(PendingRequest::Switch);
+        if let MembershipStage::Switching(switch) = &mut self.stage {
+            switch.waiting = Some((ticket, step));
         }
         ticket
     }
 
     /// A step was done, or has failed.
-    pub(super) fn on_moved(&mut self, ticket: Ticket, done: bool) {
+    pub(super) fn on_switch_step(&mut self, ticket: Ticket, done: bool) {
         self.pending.remove(&ticket);
-        let MembershipStage::Moving(moving) = &mut self.stage else { return };
-        let Some((_, step)) = moving.waiting.take_if(|(waiting, _)| *waiting == ticket) else {
+        let MembershipStage::Switching(switch) = &mut self.stage else { return };
+        let Some((_, step)) = switch.waiting.take_if(|(waiting, _)| *waiting == ticket) else {
             return;
         };
-        self.again = true;
+        self.stage_changed = true;
         match step {
-            Step::Persist(durable) => {
-                moving.is_used = false;
-                self.durable = durable;
+            SwitchStep::Persist(hard_state) => {
+                switch.is_used = false;
+                self.hard_state = hard_state;
             }
-            Step::LeaveLog if done => {
+            SwitchStep::LeaveLog if done => {
                 self.has_log = false;
                 self.log = LogState::default();
-                self.watch = std::mem::take(&mut self.watch).of_links();
+                self.detector = std::mem::take(&mut self.detector).links_only();
             }
-            Step::FoundLog if done && matches!(moving.goal, Goal::Found) => {
-                if self.log.table.as_ref().is_some_and(|table| self.is_seat_of_this(table)) {
-                    self.take_seat();
-                } else if let MembershipStage::Moving(moving) = &mut self.stage {
-                    moving.waiting = Some((ticket, Step::AwaitTable));
+            SwitchStep::FoundLog if done && matches!(switch.goal, SwitchGoal::Found) => {
+                if self.log.table.as_ref().is_some_and(|table| self.is_member_in(table)) {
+                    self.become_member();
+                } else if let MembershipStage::Switching(switch) = &mut self.stage {
+                    switch.waiting = Some((ticket, SwitchStep::AwaitTable));
                 }
             }
-            Step::FoundLog if done => {}
+            SwitchStep::FoundLog if done => {}
             _ => {
-                let next_at = self.pace.about(500_000);
-                if let MembershipStage::Moving(moving) = &mut self.stage {
-                    moving.next_at = next_at;
+                let next_at = self.clock.jittered(500_000);
+                if let MembershipStage::Switching(switch) = &mut self.stage {
+                    switch.next_at = next_at;
                 }
             }
         }
     }
 
     /// Answers the order to leave that this node is carrying out.
-    pub(super) fn finish_order(&mut self, result: Result<(), super::Denied>) {
-        if let Some(request) = self.order.take() {
-            self.done(request, result);
+    pub(super) fn finish_leave_request(&mut self, result: Result<(), super::AdminError>) {
+        if let Some(request_id) = self.leave_request.take() {
+            self.complete_command(request_id, result);
         }
     }
 
     /// Answers a client's order, here or at the member that passed it on.
-    pub(super) fn done(&mut self, request: RequestId, result: Result<(), super::Denied>) {
-        if request == RequestId::OWN {
-            self.on_own_order(result);
-        } else if self.is_passed_on(request) {
+    pub(super) fn complete_command(
+        &mut self,
+        request_id: RequestId,
+        result: Result<(), super::AdminError>,
+    ) {
+        if request_id == RequestId::OWN {
+            self.on_own_command(result);
+        } else if self.take_forwarded(request_id) {
             let applied = self.log.applied;
-            self.reply(request, MembershipAnswer::Ordered { result, applied });
+            self.reply(request_id, MembershipResponse::AdminResult { result, applied });
         } else {
-            self.out.push(MembershipEffect::Done { request, result });
+            self.out.push(MembershipEffect::Done { request_id, result });
         }
     }
 }

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Answered, AskFailure, Denied, Lived, Membership, MembershipAnswer, MembershipOrder,
-    MembershipRequest, MembershipStage, OrderEnd, ProposeFailure, Purpose, RequestId,
-    expecting::{ExpectedSign, Sign},
-    inviting::Guest,
-    moving::Goal,
+    ActiveTime, AdminCommand, AdminError, AdminResult, AskFailure, AskResult, Membership,
+    MembershipRequest, MembershipResponse, MembershipStage, PendingRequest, ProposeFailure,
+    RequestId,
+    expecting::{CompletionCondition, PendingCompletion},
+    inviting::Invitee,
+    moving::SwitchGoal,
 };
 use crate::{
     group::{
@@ -20,202 +21,216 @@ use crate::{
 };
 
 /// The most orders of other members that are carried out at the same time.
-const PASSED_ON_MAX: usize = 256;
+const FORWARDED_MAX: usize = 256;
 
 /// What is kept in mind for orders.
 #[derive(Debug, Default)]
-pub(super) struct Orders {
+pub(super) struct AdminState {
     /// The orders that other members have passed on to this node.
-    passed_on: BTreeSet<RequestId>,
+    forwarded: BTreeSet<RequestId>,
     /// The orders that the table is to show.
-    pub expected: BTreeMap<RequestId, ExpectedSign>,
+    pub expected: BTreeMap<RequestId, PendingCompletion>,
     /// Who was asked in and has said yes.
-    pub guests: BTreeMap<RequestId, Guest>,
+    pub invitees: BTreeMap<RequestId, Invitee>,
     /// Until when a place is kept for a node.
-    pub places: BTreeMap<NodeId, Lived>,
+    pub reserved_slots: BTreeMap<NodeId, ActiveTime>,
     /// Until when this node stays away from a group that it was taken out of.
-    pub rests: BTreeMap<String, Lived>,
+    pub rejoin_bans: BTreeMap<String, ActiveTime>,
 }
 
 impl Membership {
-    pub(super) fn on_ordered(&mut self, request: RequestId, order: MembershipOrder) {
-        if self.leads() || !order.is_for_super_peer() {
-            self.carry_out(request, order);
-        } else if let Err(denied) = self.pass_on(request, order) {
-            self.done(request, Err(denied));
+    pub(super) fn on_admin(&mut self, request_id: RequestId, command: AdminCommand) {
+        if self.leads() || !command.needs_leader() {
+            self.execute(request_id, command);
+        } else if let Err(error) = self.forward(request_id, command) {
+            self.complete_command(request_id, Err(error));
         }
     }
 
-    fn pass_on(&mut self, request: RequestId, order: MembershipOrder) -> Result<(), Denied> {
-        let is_member = self.is_seated();
-        let home = self.home_and_claim().filter(|_| is_member);
-        let (group, claim) = home.ok_or(Denied::NoGroup)?;
-        let leader = self.log.leader.ok_or(Denied::NotLeader { leader: None })?;
-        let is_out = |node: NodeId| Some(Sign::Out(node, self.table()?.seats.get(&node)?.claim));
-        let sign = order.removes().and_then(is_out);
-        let question = MembershipRequest::Order { group, claim, order };
-        self.ask(leader, Purpose::PassOn { request, sign }, question);
+    fn forward(&mut self, request_id: RequestId, command: AdminCommand) -> Result<(), AdminError> {
+        let is_member = self.is_member();
+        let own_group = self.group_and_incarnation().filter(|_| is_member);
+        let (group, incarnation) = own_group.ok_or(AdminError::NoGroup)?;
+        let leader = self.log.leader.ok_or(AdminError::NotLeader { leader: None })?;
+        let is_out = |node: NodeId| {
+            Some(CompletionCondition::Removed(node, self.table()?.entries.get(&node)?.incarnation))
+        };
+        let condition = command.removed_member().and_then(is_out);
+        let request = MembershipRequest::Admin { group, incarnation, command };
+        self.ask(leader, PendingRequest::Forward { request_id, condition }, request);
         Ok(())
     }
 
-    pub(super) fn on_passed_on(
+    pub(super) fn on_forward_response(
         &mut self,
-        request: RequestId,
-        sign: Option<Sign>,
-        answer: Answered,
+        request_id: RequestId,
+        condition: Option<CompletionCondition>,
+        response: AskResult,
     ) {
-        use MembershipAnswer as A;
+        use MembershipResponse as A;
         // The answer to a member that has itself removed may find its link closed.
-        if sign.is_some_and(|sign| self.shows(sign)) {
-            return self.done(request, Ok(()));
+        if condition.is_some_and(|condition| self.is_condition_met(condition)) {
+            return self.complete_command(request_id, Ok(()));
         }
-        let result = match answer {
-            Ok(A::Ordered { result: Ok(()), applied }) => {
-                return self.expect_shown(request, sign.unwrap_or(Sign::Applied(applied)));
+        let result = match response {
+            Ok(A::AdminResult { result: Ok(()), applied }) => {
+                return self.expect_applied(
+                    request_id,
+                    condition.unwrap_or(CompletionCondition::Applied(applied)),
+                );
             }
-            Ok(A::Ordered { result, .. }) => result,
+            Ok(A::AdminResult { result, .. }) => result,
             // It was the super-peer a moment ago; who is it now, the log will say.
             Ok(A::NotLeader { .. } | A::NoMember { .. } | A::Dissolved { .. }) => {
-                Err(Denied::NotLeader { leader: None })
+                Err(AdminError::NotLeader { leader: None })
             }
-            Ok(A::Later { .. }) => Err(Denied::Busy),
-            Ok(_) | Err(AskFailure::Refused) => Err(Denied::Refused),
+            Ok(A::Later { .. }) => Err(AdminError::Busy),
+            Ok(_) | Err(AskFailure::Refused) => Err(AdminError::Refused),
             Err(AskFailure::Unreachable) => Err(match self.log.leader {
-                Some(leader) => Denied::NoAnswer(leader),
-                None => Denied::NotLeader { leader: None },
+                Some(leader) => AdminError::NoResponse(leader),
+                None => AdminError::NotLeader { leader: None },
             }),
-            Err(AskFailure::Unknown) => match sign {
-                Some(sign) => return self.expect_outcome(request, sign),
-                None => Err(Denied::Unknown),
+            Err(AskFailure::Unknown) => match condition {
+                Some(condition) => return self.expect_outcome(request_id, condition),
+                None => Err(AdminError::Unknown),
             },
         };
-        self.done(request, result);
+        self.complete_command(request_id, result);
     }
 
     /// A member passes an order on.
-    pub(super) fn answer_order(
+    pub(super) fn handle_forwarded(
         &mut self,
         from: NodeId,
-        request: RequestId,
-        (group, claim): (&str, u64),
-        order: MembershipOrder,
+        request_id: RequestId,
+        (group, incarnation): (&str, u64),
+        command: AdminCommand,
     ) {
-        if let Some(answer) = self.as_leader_for(from, group, claim) {
-            self.reply(request, answer);
-        } else if self.orders.passed_on.len() >= PASSED_ON_MAX {
-            self.reply(request, MembershipAnswer::Later { after_ms: 1_000 });
+        if let Some(response) = self.check_leader_and_member(from, group, incarnation) {
+            self.reply(request_id, response);
+        } else if self.admin.forwarded.len() >= FORWARDED_MAX {
+            self.reply(request_id, MembershipResponse::Later { after_ms: 1_000 });
         } else {
-            self.hear(from);
-            self.orders.passed_on.insert(request);
-            self.carry_out(request, order);
+            self.record_contact(from);
+            self.admin.forwarded.insert(request_id);
+            self.execute(request_id, command);
         }
     }
 
     /// Tells whether the client of an order is at another member, which is answered only once.
-    pub(super) fn is_passed_on(&mut self, request: RequestId) -> bool {
-        self.orders.passed_on.remove(&request)
+    pub(super) fn take_forwarded(&mut self, request_id: RequestId) -> bool {
+        self.admin.forwarded.remove(&request_id)
     }
 
-    fn carry_out(&mut self, request: RequestId, order: MembershipOrder) {
-        if let Some(denied) = self.waiting().filter(|_| order.is_about_members()) {
-            return self.done(request, Err(denied));
+    fn execute(&mut self, request_id: RequestId, command: AdminCommand) {
+        if let Some(error) = self.blocked_error().filter(|_| command.changes_members()) {
+            return self.complete_command(request_id, Err(error));
         }
-        let result = match order {
-            MembershipOrder::Leave => self.order_leave(request),
-            MembershipOrder::Migrate { node, to } => self.order_migration(request, node, to),
-            MembershipOrder::AddPeer { address } => self.order_invitation(request, address),
-            MembershipOrder::RemovePeer(node) => self.order_dismissal(request, node, false),
-            MembershipOrder::PeerLeaves(node) => self.order_dismissal(request, node, true),
-            MembershipOrder::Look(node) => self.order_look(node).map(Some),
-            MembershipOrder::Stand { node, position } => {
-                self.order_position(request, node, position)
+        let result = match command {
+            AdminCommand::Leave => self.admin_leave(request_id),
+            AdminCommand::Migrate { node, to } => self.admin_migrate(request_id, node, to),
+            AdminCommand::AddPeer { address } => self.admin_add_peer(request_id, address),
+            AdminCommand::RemovePeer(node) => self.admin_remove_peer(request_id, node, false),
+            AdminCommand::PeerLeaves(node) => self.admin_remove_peer(request_id, node, true),
+            AdminCommand::Probe(node) => self.admin_probe(node).map(Some),
+            AdminCommand::SetPosition { node, position } => {
+                self.admin_set_position(request_id, node, position)
             }
-            MembershipOrder::SuperPeerLeave => self.order_hand_over(request),
-            MembershipOrder::Write(command) => self.order_entry(request, command),
+            AdminCommand::SuperPeerLeave => self.admin_transfer_leader(request_id),
+            AdminCommand::Write(table_command) => self.admin_write(request_id, table_command),
         };
         match result {
-            Ok(Some(())) => self.done(request, Ok(())),
+            Ok(Some(())) => self.complete_command(request_id, Ok(())),
             Ok(None) => {}
-            Err(denied) => self.done(request, Err(denied)),
+            Err(error) => self.complete_command(request_id, Err(error)),
         }
     }
 
     /// Does on the super-peer what is due for orders.
-    pub(super) fn run_orders(&mut self, table: &GroupTable) {
-        self.run_guests(table);
-        let now = self.pace.now();
-        self.orders.places.retain(|node, until| now < *until && !table.seats.contains_key(node));
+    pub(super) fn run_admin(&mut self, table: &GroupTable) {
+        self.run_invitees(table);
+        let now = self.clock.now();
+        self.admin
+            .reserved_slots
+            .retain(|node, until| now < *until && !table.entries.contains_key(node));
     }
 
     /// Ends what only the super-peer can do.
-    pub(super) fn drop_orders(&mut self) {
-        self.orders.places.clear();
-        for request in std::mem::take(&mut self.orders.guests).into_keys() {
-            self.done(request, Err(Denied::Unknown));
+    pub(super) fn abort_admin(&mut self) {
+        self.admin.reserved_slots.clear();
+        for request_id in std::mem::take(&mut self.admin.invitees).into_keys() {
+            self.complete_command(request_id, Err(AdminError::Unknown));
         }
     }
 
-    fn order_leave(&mut self, request: RequestId) -> OrderEnd {
-        if self.order.is_some() {
-            return Err(Denied::Busy);
+    fn admin_leave(&mut self, request_id: RequestId) -> AdminResult {
+        if self.leave_request.is_some() {
+            return Err(AdminError::Busy);
         }
-        if matches!(self.stage, MembershipStage::Asleep | MembershipStage::Resting) {
+        if matches!(self.stage, MembershipStage::Stopped | MembershipStage::Idle) {
             return Ok(Some(()));
         }
-        self.order = Some(request);
-        self.leave(Goal::Rest);
+        self.leave_request = Some(request_id);
+        self.leave(SwitchGoal::Idle);
         Ok(None)
     }
 
     /// Returns the table for an order about a member, and the member's claim in it.
-    pub(super) fn ordered_seat(&self, node: NodeId) -> Result<(&GroupTable, u64), Denied> {
-        let table = self.table().ok_or(Denied::NoGroup)?;
-        let seat = table.seats.get(&node).ok_or(Denied::NotAMember(node))?;
+    pub(super) fn admin_target(&self, node: NodeId) -> Result<(&GroupTable, u64), AdminError> {
+        let table = self.table().ok_or(AdminError::NoGroup)?;
+        let entry = table.entries.get(&node).ok_or(AdminError::NotAMember(node))?;
         if !self.leads() || self.lead.is_none() {
-            return Err(Denied::NotLeader { leader: self.log.leader });
+            return Err(AdminError::NotLeader { leader: self.log.leader });
         }
-        Ok((table, seat.claim))
+        Ok((table, entry.incarnation))
     }
 
-    fn order_look(&mut self, node: NodeId) -> Result<(), Denied> {
-        self.ordered_seat(node)?;
+    fn admin_probe(&mut self, node: NodeId) -> Result<(), AdminError> {
+        self.admin_target(node)?;
         self.probe_now(node);
         Ok(())
     }
 
-    fn order_position(&mut self, request: RequestId, node: NodeId, position: Position) -> OrderEnd {
-        let (table, claim) = self.ordered_seat(node)?;
-        let member = table.seats.get(&node).map(|seat| seat.member.clone());
-        let member = Member { position, ..member.ok_or(Denied::NotAMember(node))? };
-        self.order_entry(request, TableCommand::Describe { member, claim })
+    fn admin_set_position(
+        &mut self,
+        request_id: RequestId,
+        node: NodeId,
+        position: Position,
+    ) -> AdminResult {
+        let (table, incarnation) = self.admin_target(node)?;
+        let member = table.entries.get(&node).map(|entry| entry.member.clone());
+        let member = Member { position, ..member.ok_or(AdminError::NotAMember(node))? };
+        self.admin_write(request_id, TableCommand::UpdateMember { member, incarnation })
     }
 
-    fn order_entry(&mut self, request: RequestId, command: TableCommand) -> OrderEnd {
-        if !self.is_seated() {
-            return Err(Denied::NoGroup);
+    fn admin_write(&mut self, request_id: RequestId, command: TableCommand) -> AdminResult {
+        if !self.is_member() {
+            return Err(AdminError::NoGroup);
         }
         if !self.leads() {
-            return Err(Denied::NotLeader { leader: self.log.leader });
+            return Err(AdminError::NotLeader { leader: self.log.leader });
         }
-        if !matches!(command, TableCommand::Set(_) | TableCommand::Describe { .. }) {
-            return Err(Denied::Refused);
+        if !matches!(command, TableCommand::Set(_) | TableCommand::UpdateMember { .. }) {
+            return Err(AdminError::Refused);
         }
-        self.propose(Purpose::Write { request }, command);
+        self.propose(PendingRequest::Write { request_id }, command);
         Ok(None)
     }
 
     pub(super) fn on_written(
         &mut self,
-        request: RequestId,
+        request_id: RequestId,
         outcome: Result<Applied, ProposeFailure>,
     ) {
         let result = match outcome {
-            Ok(Applied::Done | Applied::Nothing) => Ok(()),
-            Ok(Applied::Refused(refused)) => Err(Denied::Table(refused)),
-            Err(ProposeFailure::NotLeader) => Err(Denied::NotLeader { leader: self.log.leader }),
-            Err(ProposeFailure::NoLog) => Err(Denied::NoGroup),
-            Err(ProposeFailure::Unknown) => Err(Denied::Unknown),
+            Ok(Applied::Done | Applied::Unchanged) => Ok(()),
+            Ok(Applied::Refused(refused)) => Err(AdminError::Table(refused)),
+            Err(ProposeFailure::NotLeader) => {
+                Err(AdminError::NotLeader { leader: self.log.leader })
+            }
+            Err(ProposeFailure::NoLog) => Err(AdminError::NoGroup),
+            Err(ProposeFailure::Unknown) => Err(AdminError::Unknown),
         };
-        self.done(request, result);
+        self.complete_command(request_id, result);
     }
 }

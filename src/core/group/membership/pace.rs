@@ -9,9 +9,9 @@ use crate::model::time::MonotonicUs;
 
 /// A point in lived time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Lived(u64);
+pub(super) struct ActiveTime(u64);
 
-impl Lived {
+impl ActiveTime {
     pub(super) fn plus(self, us: u64) -> Self {
         Self(self.0.saturating_add(us))
     }
@@ -23,12 +23,12 @@ impl Lived {
 
 /// Counts lived time, gathers what is to be waited for, and draws numbers.
 #[derive(Debug)]
-pub(super) struct LivedClock {
+pub(super) struct ActiveClock {
     last: Option<MonotonicUs>,
-    lived: Lived,
-    wake: Lived,
+    active: ActiveTime,
+    wake: ActiveTime,
     /// When the process went on that had stood still; 0 = it never did.
-    resumed: Lived,
+    resumed: ActiveTime,
     random: SmallRng,
 }
 
@@ -37,41 +37,41 @@ const STEP_US_MAX: u64 = 2_000_000;
 /// The longest sleep. Shorter than [`STEP_US_MAX`], so that a process that runs loses no time.
 const SLEEP_US_MAX: u64 = 1_000_000;
 
-impl LivedClock {
+impl ActiveClock {
     pub(super) fn new(seed: u64) -> Self {
-        let (never, random) = (Lived(0), SmallRng::seed_from_u64(seed));
-        Self { last: None, lived: never, wake: never, resumed: never, random }
+        let (never, random) = (ActiveTime(0), SmallRng::seed_from_u64(seed));
+        Self { last: None, active: never, wake: never, resumed: never, random }
     }
 
     /// Takes note of the time at the start of a step.
     pub(super) fn advance(&mut self, now: MonotonicUs) {
         let passed = self.last.map_or(0, |last| now.since(last));
         self.last = Some(self.last.map_or(now, |last| last.max(now)));
-        self.lived = self.lived.plus(passed.min(STEP_US_MAX));
-        self.wake = self.lived.plus(SLEEP_US_MAX);
+        self.active = self.active.plus(passed.min(STEP_US_MAX));
+        self.wake = self.active.plus(SLEEP_US_MAX);
         if passed > STEP_US_MAX {
-            self.resumed = self.lived;
+            self.resumed = self.active;
         }
     }
 
     /// Tells whether the process has not stood still for so long.
-    pub(super) fn runs_for(&self, us: u64) -> bool {
-        self.resumed == Lived(0) || self.lived.since(self.resumed) >= us
+    pub(super) fn has_run_for(&self, us: u64) -> bool {
+        self.resumed == ActiveTime(0) || self.active.since(self.resumed) >= us
     }
 
     /// Returns the present in lived time.
-    pub(super) fn now(&self) -> Lived {
-        self.lived
+    pub(super) fn now(&self) -> ActiveTime {
+        self.active
     }
 
     /// Returns the present as the shell's clock says it.
-    pub(super) fn clock(&self) -> MonotonicUs {
+    pub(super) fn monotonic(&self) -> MonotonicUs {
         self.last.unwrap_or_default()
     }
 
     /// Tells whether a time has come. When it has not, the membership is woken then.
-    pub(super) fn is_due(&mut self, at: Lived) -> bool {
-        if self.lived >= at {
+    pub(super) fn is_due(&mut self, at: ActiveTime) -> bool {
+        if self.active >= at {
             return true;
         }
         self.wake = self.wake.min(at);
@@ -80,18 +80,18 @@ impl LivedClock {
 
     /// Returns when the next step is due at the latest.
     pub(super) fn wake(&self) -> MonotonicUs {
-        self.clock().plus_us(self.wake.since(self.lived))
+        self.monotonic().plus_us(self.wake.since(self.active))
     }
 
     /// Draws a number below `below`, which is above 0.
-    pub(super) fn draw(&mut self, below: u64) -> u64 {
+    pub(super) fn random_below(&mut self, below: u64) -> u64 {
         self.random.random_range(0..below.max(1))
     }
 
     /// Returns a time between `us` and one and a half of it from now.
-    pub(super) fn about(&mut self, us: u64) -> Lived {
-        let jitter = self.draw(us / 2 + 1);
-        self.lived.plus(us.saturating_add(jitter))
+    pub(super) fn jittered(&mut self, us: u64) -> ActiveTime {
+        let jitter = self.random_below(us / 2 + 1);
+        self.active.plus(us.saturating_add(jitter))
     }
 }
 
@@ -100,25 +100,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leap_of_the_clock_counts_as_one_step() {
-        let mut pace = LivedClock::new(1);
-        pace.advance(MonotonicUs(5_000_000_000));
-        let grace = pace.now().plus(10_000_000);
-        pace.advance(MonotonicUs(9_000_000_000));
-        assert!(!pace.is_due(grace));
+    fn clock_jump_counts_as_one_step() {
+        let mut clock = ActiveClock::new(1);
+        clock.advance(MonotonicUs(5_000_000_000));
+        let grace = clock.now().plus(10_000_000);
+        clock.advance(MonotonicUs(9_000_000_000));
+        assert!(!clock.is_due(grace));
         for second in 1..=8 {
-            assert!(!pace.is_due(grace));
-            pace.advance(MonotonicUs(9_000_000_000 + second * 1_000_000));
+            assert!(!clock.is_due(grace));
+            clock.advance(MonotonicUs(9_000_000_000 + second * 1_000_000));
         }
-        assert!(pace.is_due(grace));
+        assert!(clock.is_due(grace));
     }
 
     #[test]
-    fn the_clock_that_goes_back_is_not_followed() {
-        let mut pace = LivedClock::new(1);
-        pace.advance(MonotonicUs(10_000_000));
-        pace.advance(MonotonicUs(1_000_000));
-        pace.advance(MonotonicUs(10_500_000));
-        assert_eq!(pace.now(), Lived(500_000));
+    fn backward_clock_is_ignored() {
+        let mut clock = ActiveClock::new(1);
+        clock.advance(MonotonicUs(10_000_000));
+        clock.advance(MonotonicUs(1_000_000));
+        clock.advance(MonotonicUs(10_500_000));
+        assert_eq!(clock.now(), ActiveTime(500_000));
     }
 }

@@ -6,8 +6,8 @@ use super::*;
 use crate::{
     group::{
         RetrievalMode, SettingChange, Settings, StorageMode,
-        offer::{FoundGroups, Offer},
-        table::{Applied, Seat, TableCommand},
+        offer::{FoundGroups, GroupAdvert},
+        table::{Applied, MemberEntry, TableCommand},
     },
     world::{Position, World},
 };
@@ -21,7 +21,7 @@ pub(super) fn node(n: u8) -> NodeId {
     NodeId::from_key([n; 32])
 }
 
-pub(super) fn seat(n: u8) -> Seat {
+pub(super) fn member_entry(n: u8) -> MemberEntry {
     let member = Member {
         node: node(n),
         rest: String::new(),
@@ -29,7 +29,7 @@ pub(super) fn seat(n: u8) -> Seat {
         storage: String::new(),
         position: Position::default(),
     };
-    Seat { member, claim: u64::from(n), permanent: false }
+    MemberEntry { member, incarnation: u64::from(n), permanent: false }
 }
 
 pub(super) fn settings() -> Settings {
@@ -42,8 +42,8 @@ pub(super) fn settings() -> Settings {
 }
 
 /// The offer of another group, which node 20 leads.
-pub(super) fn offer() -> Offer {
-    Offer {
+pub(super) fn advert() -> GroupAdvert {
+    GroupAdvert {
         group: OTHER.into(),
         super_peer: node(20),
         peer: "n20:1".into(),
@@ -61,18 +61,19 @@ pub(super) fn offer() -> Offer {
 }
 
 /// One node's membership, and a clock.
-pub(super) struct Bench {
-    pub(super) core: Membership,
+pub(super) struct Harness {
+    pub(super) membership: Membership,
     pub(super) now: u64,
     pub(super) requests: u64,
     pub(super) log: LogState,
 }
 
-impl Bench {
+impl Harness {
     /// Node `this` of a group of `members`, whom node 1 leads. Each sits under the claim of its number.
-    pub(super) fn of(this: u8, members: &[u8]) -> Self {
-        let mut table = GroupTable::found(GROUP.into(), seat(1), settings(), 5).within(WORLD);
-        let add = members.iter().filter(|n| **n != 1).map(|n| seat(*n)).collect();
+    pub(super) fn new(this: u8, members: &[u8]) -> Self {
+        let mut table =
+            GroupTable::found(GROUP.into(), member_entry(1), settings(), 5).with_world(WORLD);
+        let add = members.iter().filter(|n| **n != 1).map(|n| member_entry(*n)).collect();
         table.apply(&TableCommand::Change { add, remove: Vec::new() });
         table.apply(&TableCommand::Acknowledge { node: node(1), epoch: 2 });
         let voters = BTreeSet::from([node(1)]);
@@ -86,18 +87,21 @@ impl Bench {
             quorum_silent_ms: (this == 1).then_some(0),
             ..LogState::default()
         };
-        let durable =
-            Durable { claim: u64::from(this), home: Some(GROUP.into()), ..Durable::default() };
-        let config = MembershipConfig::with(5, settings());
-        let core = Membership::new(config, seat(this).member, false, durable, 7);
-        let mut bench = Self { core, now: S, requests: 0, log: log.clone() };
-        bench.step(MembershipEvent::Started { log });
-        bench
+        let hard_state = MembershipHardState {
+            incarnation: u64::from(this),
+            group: Some(GROUP.into()),
+            ..MembershipHardState::default()
+        };
+        let config = MembershipConfig::new(5, settings());
+        let membership = Membership::new(config, member_entry(this).member, false, hard_state, 7);
+        let mut harness = Self { membership, now: S, requests: 0, log: log.clone() };
+        harness.step(MembershipEvent::Started { log });
+        harness
     }
 
     pub(super) fn step(&mut self, event: MembershipEvent) -> Vec<MembershipEffect> {
         self.now += 1_000;
-        self.core.step(Now::at(MonotonicUs(self.now)), event, &())
+        self.membership.step(Now::at(MonotonicUs(self.now)), event, &())
     }
 
     pub(super) fn wait(&mut self, us: u64) -> Vec<MembershipEffect> {
@@ -105,7 +109,7 @@ impl Bench {
         let mut effects = Vec::new();
         while self.now < end {
             self.now += S / 2;
-            effects.extend(self.core.step(
+            effects.extend(self.membership.step(
                 Now::at(MonotonicUs(self.now)),
                 MembershipEvent::Tick,
                 &(),
@@ -114,48 +118,52 @@ impl Bench {
         effects
     }
 
-    pub(super) fn request(&mut self) -> RequestId {
+    pub(super) fn next_request_id(&mut self) -> RequestId {
         self.requests += 1;
         RequestId(self.requests)
     }
 
-    pub(super) fn order(&mut self, order: MembershipOrder) -> Vec<MembershipEffect> {
-        let request = self.request();
-        self.step(MembershipEvent::Ordered { request, order })
+    pub(super) fn admin(&mut self, command: AdminCommand) -> Vec<MembershipEffect> {
+        let request_id = self.next_request_id();
+        self.step(MembershipEvent::Admin { request_id, command })
     }
 
-    pub(super) fn asked(&mut self, from: u8, question: MembershipRequest) -> Vec<MembershipEffect> {
-        let request = self.request();
-        self.step(MembershipEvent::Asked { from: node(from), request, question })
+    pub(super) fn receive(
+        &mut self,
+        from: u8,
+        request: MembershipRequest,
+    ) -> Vec<MembershipEffect> {
+        let request_id = self.next_request_id();
+        self.step(MembershipEvent::Request { from: node(from), request_id, request })
     }
 
     /// Answers the last question among the effects.
-    pub(super) fn answered(
+    pub(super) fn respond(
         &mut self,
-        asked: &[MembershipEffect],
+        sent: &[MembershipEffect],
         by: u8,
-        answer: MembershipAnswer,
+        response: MembershipResponse,
     ) -> Vec<MembershipEffect> {
-        let (ticket, _) = question(asked);
-        self.step(MembershipEvent::Answered { ticket, by: Some(node(by)), answer: Ok(answer) })
+        let (ticket, _) = last_request(sent);
+        self.step(MembershipEvent::Response { ticket, by: Some(node(by)), response: Ok(response) })
     }
 
-    pub(super) fn fails(
+    pub(super) fn fail(
         &mut self,
-        asked: &[MembershipEffect],
+        sent: &[MembershipEffect],
         failure: AskFailure,
     ) -> Vec<MembershipEffect> {
-        let (ticket, _) = question(asked);
-        self.step(MembershipEvent::Answered { ticket, by: None, answer: Err(failure) })
+        let (ticket, _) = last_request(sent);
+        self.step(MembershipEvent::Response { ticket, by: None, response: Err(failure) })
     }
 
     /// Writes a command into the table for somebody else, and ends the change.
-    pub(super) fn writes(&mut self, command: &TableCommand) -> Vec<MembershipEffect> {
-        self.writes_with(command, true)
+    pub(super) fn write(&mut self, command: &TableCommand) -> Vec<MembershipEffect> {
+        self.write_with(command, true)
     }
 
     /// Writes a command into the table for somebody else.
-    pub(super) fn writes_with(
+    pub(super) fn write_with(
         &mut self,
         command: &TableCommand,
         ends: bool,
@@ -163,7 +171,7 @@ impl Bench {
         let mut table = GroupTable::clone(self.log.table.as_ref().unwrap());
         assert_eq!(table.apply(command), Applied::Done);
         let epoch = table.epoch();
-        for node in table.configuration().everybody().into_iter().filter(|_| ends) {
+        for node in table.configuration().participants().into_iter().filter(|_| ends) {
             table.apply(&TableCommand::Acknowledge { node, epoch });
         }
         self.log.table = Some(Arc::new(table));
@@ -173,7 +181,7 @@ impl Bench {
     }
 
     /// Another member leads from now on.
-    pub(super) fn led_by(&mut self, leader: u8) -> Vec<MembershipEffect> {
+    pub(super) fn set_leader(&mut self, leader: u8) -> Vec<MembershipEffect> {
         (self.log.leader, self.log.quorum_silent_ms) = (Some(node(leader)), None);
         self.log.term += 1;
         let log = self.log.clone();
@@ -195,7 +203,7 @@ impl Bench {
         let mut table = GroupTable::clone(self.log.table.as_ref().unwrap());
         assert_eq!(table.apply(&command), Applied::Done);
         let epoch = table.epoch();
-        for node in table.configuration().everybody().into_iter().filter(|_| ends) {
+        for node in table.configuration().participants().into_iter().filter(|_| ends) {
             table.apply(&TableCommand::Acknowledge { node, epoch });
         }
         self.log.table = Some(Arc::new(table));
@@ -207,7 +215,10 @@ impl Bench {
     }
 
     /// Carries a node that goes elsewhere through what it has to make durable.
-    pub(super) fn goes(&mut self, effects: Vec<MembershipEffect>) -> Vec<MembershipEffect> {
+    pub(super) fn complete_switch(
+        &mut self,
+        effects: Vec<MembershipEffect>,
+    ) -> Vec<MembershipEffect> {
         let mut all = effects.clone();
         let mut todo = effects;
         while let Some(event) = todo.iter().find_map(|effect| match effect {
@@ -223,32 +234,34 @@ impl Bench {
         all
     }
 
-    pub(super) fn finds(
+    pub(super) fn complete_search(
         &mut self,
         searched: &[MembershipEffect],
-        offers: Vec<Offer>,
+        adverts: Vec<GroupAdvert>,
     ) -> Vec<MembershipEffect> {
         let ticket = searched.iter().rev().find_map(|effect| match effect {
             MembershipEffect::Find { ticket, .. } => Some(*ticket),
             _ => None,
         });
-        let found = FoundGroups { offers, answered: 1, ..FoundGroups::default() };
+        let found = FoundGroups { adverts, responders: 1, ..FoundGroups::default() };
         let effects =
             self.step(MembershipEvent::Found { ticket: ticket.expect("no search"), found });
-        self.goes(effects)
+        self.complete_switch(effects)
     }
 }
 
-pub(super) fn question(effects: &[MembershipEffect]) -> (Ticket, &MembershipRequest) {
-    let asked = effects.iter().rev().find_map(|effect| match effect {
-        MembershipEffect::AskNode { ticket, question, .. }
-        | MembershipEffect::AskAddress { ticket, question, .. } => Some((*ticket, question)),
+pub(super) fn last_request(effects: &[MembershipEffect]) -> (Ticket, &MembershipRequest) {
+    let sent = effects.iter().rev().find_map(|effect| match effect {
+        MembershipEffect::AskNode { ticket, request: last_request, .. }
+        | MembershipEffect::AskAddress { ticket, request: last_request, .. } => {
+            Some((*ticket, last_request))
+        }
         _ => None,
     });
-    asked.expect("nobody is asked")
+    sent.expect("nobody is asked")
 }
 
-pub(super) fn asks(effects: &[MembershipEffect]) -> bool {
+pub(super) fn sends_request(effects: &[MembershipEffect]) -> bool {
     effects.iter().any(|e| {
         matches!(e, MembershipEffect::AskNode { .. } | MembershipEffect::AskAddress { .. })
     })
@@ -261,57 +274,57 @@ pub(super) fn proposal(effects: &[MembershipEffect]) -> Option<(Ticket, TableCom
     })
 }
 
-pub(super) fn reply(effects: &[MembershipEffect]) -> Option<&MembershipAnswer> {
+pub(super) fn reply(effects: &[MembershipEffect]) -> Option<&MembershipResponse> {
     effects.iter().find_map(|effect| match effect {
-        MembershipEffect::Reply { answer, .. } => Some(answer),
+        MembershipEffect::Reply { response, .. } => Some(response),
         _ => None,
     })
 }
 
-pub(super) fn done(effects: &[MembershipEffect]) -> Option<&Result<(), Denied>> {
+pub(super) fn done(effects: &[MembershipEffect]) -> Option<&Result<(), AdminError>> {
     effects.iter().find_map(|effect| match effect {
         MembershipEffect::Done { result, .. } => Some(result),
         _ => None,
     })
 }
 
-pub(super) fn joins(effects: &[MembershipEffect]) -> Option<&str> {
+pub(super) fn join_target(effects: &[MembershipEffect]) -> Option<&str> {
     effects.iter().find_map(|effect| match effect {
-        MembershipEffect::AskAddress {
-            question: MembershipRequest::Join { group, .. }, ..
-        } => Some(group.as_str()),
+        MembershipEffect::AskAddress { request: MembershipRequest::Join { group, .. }, .. } => {
+            Some(group.as_str())
+        }
         _ => None,
     })
 }
 
 /// What the super-peer says of an order.
-pub(super) fn ordered(result: Result<(), Denied>) -> MembershipAnswer {
-    MembershipAnswer::Ordered { result, applied: 0 }
+pub(super) fn admin_result(result: Result<(), AdminError>) -> MembershipResponse {
+    MembershipResponse::AdminResult { result, applied: 0 }
 }
 
 /// Node `n` asks for a place, in the world that all tests have.
 pub(super) fn join(n: u8) -> MembershipRequest {
-    MembershipRequest::Join { group: GROUP.into(), seat: seat(n), world: WORLD }
+    MembershipRequest::Join { group: GROUP.into(), entry: member_entry(n), world: WORLD }
 }
 
 pub(super) fn removal(n: u8) -> TableCommand {
     TableCommand::Change { add: Vec::new(), remove: vec![(node(n), u64::from(n))] }
 }
 
-pub(super) fn passed_on(claim: u64, order: MembershipOrder) -> MembershipRequest {
-    MembershipRequest::Order { group: GROUP.into(), claim, order }
+pub(super) fn forwarded(incarnation: u64, command: AdminCommand) -> MembershipRequest {
+    MembershipRequest::Admin { group: GROUP.into(), incarnation, command }
 }
 
-pub(super) fn factor(n: i64) -> MembershipOrder {
-    MembershipOrder::Write(TableCommand::Set(SettingChange::ReplicationFactor(n)))
+pub(super) fn factor(n: i64) -> AdminCommand {
+    AdminCommand::Write(TableCommand::Set(SettingChange::ReplicationFactor(n)))
 }
 
-pub(super) fn leave(claim: u64) -> MembershipRequest {
-    MembershipRequest::Leave { group: GROUP.into(), claim }
+pub(super) fn leave(incarnation: u64) -> MembershipRequest {
+    MembershipRequest::Leave { group: GROUP.into(), incarnation }
 }
 
-pub(super) fn dismiss(claim: u64, rests: bool) -> MembershipRequest {
-    MembershipRequest::Dismiss { group: GROUP.into(), claim, rests }
+pub(super) fn remove_request(incarnation: u64, stays_idle: bool) -> MembershipRequest {
+    MembershipRequest::Remove { group: GROUP.into(), incarnation, stays_idle }
 }
 
 pub(super) fn invite(super_peer: u8, group: &str) -> MembershipRequest {

@@ -6,8 +6,8 @@ use super::*;
 use crate::{
     group::{
         RetrievalMode, Settings, StorageMode,
-        offer::{FoundGroups, Offer, Whereabouts},
-        table::{Seat, TableCommand},
+        offer::{FoundGroups, GroupAdvert, Whereabouts},
+        table::{MemberEntry, TableCommand},
     },
     world::Position,
 };
@@ -19,7 +19,7 @@ fn node(n: u8) -> NodeId {
     NodeId::from_key([n; 32])
 }
 
-fn seat(n: u8, permanent: bool) -> Seat {
+fn member_entry(n: u8, permanent: bool) -> MemberEntry {
     let member = Member {
         node: node(n),
         rest: String::new(),
@@ -27,7 +27,7 @@ fn seat(n: u8, permanent: bool) -> Seat {
         storage: String::new(),
         position: Position::default(),
     };
-    Seat { member, claim: 1, permanent }
+    MemberEntry { member, incarnation: 1, permanent }
 }
 
 fn config() -> MembershipConfig {
@@ -37,11 +37,11 @@ fn config() -> MembershipConfig {
         migration: false,
         replication_factor: 3,
     };
-    MembershipConfig::with(5, settings)
+    MembershipConfig::new(5, settings)
 }
 
-fn offer(group: &str, super_peer: u8, members: u32) -> Offer {
-    Offer {
+fn advert(group: &str, super_peer: u8, members: u32) -> GroupAdvert {
+    GroupAdvert {
         group: group.into(),
         super_peer: node(super_peer),
         peer: format!("n{super_peer}:1"),
@@ -59,8 +59,8 @@ fn offer(group: &str, super_peer: u8, members: u32) -> Offer {
 }
 
 /// One node's membership, a clock, and a shell that does at once what concerns this node alone.
-struct Bench {
-    core: Membership,
+struct Harness {
+    membership: Membership,
     now: u64,
     log: LogState,
     /// What was wanted of others.
@@ -69,17 +69,18 @@ struct Bench {
     majority: Vec<bool>,
 }
 
-impl Bench {
+impl Harness {
     /// A node that starts without a group.
-    fn free(n: u8) -> Self {
-        Self::new(n, false, Durable::default(), LogState::default())
+    fn groupless(n: u8) -> Self {
+        Self::new(n, false, MembershipHardState::default(), LogState::default())
     }
 
     /// Node `this` of a group that node 1 leads, and a link to node 1.
-    fn seated(this: u8, members: &[u8], permanent: bool) -> Self {
-        let mut table = GroupTable::found(GROUP.into(), seat(1, permanent), config().settings, 5);
+    fn member(this: u8, members: &[u8], permanent: bool) -> Self {
+        let mut table =
+            GroupTable::found(GROUP.into(), member_entry(1, permanent), config().settings, 5);
         let others = members.iter().filter(|n| **n != 1);
-        let add: Vec<_> = others.map(|n| seat(*n, false)).collect();
+        let add: Vec<_> = others.map(|n| member_entry(*n, false)).collect();
         if !add.is_empty() {
             table.apply(&TableCommand::Change { add, remove: Vec::new() });
             table.apply(&TableCommand::Acknowledge { node: node(1), epoch: 2 });
@@ -89,34 +90,38 @@ impl Bench {
             table: Some(Arc::new(table)),
             term: 1,
             leader: Some(node(1)),
-            settled_voters: voters.clone(),
+            stable_voters: voters.clone(),
             voters,
             quorum_silent_ms: (this == 1).then_some(0),
             ..LogState::default()
         };
-        let durable = Durable { claim: 1, home: Some(GROUP.into()), ..Durable::default() };
-        let mut bench = Self::new(this, permanent, durable, log);
-        bench.step(MembershipEvent::LinkUp(node(1)));
-        bench
+        let hard_state = MembershipHardState {
+            incarnation: 1,
+            group: Some(GROUP.into()),
+            ..MembershipHardState::default()
+        };
+        let mut harness = Self::new(this, permanent, hard_state, log);
+        harness.step(MembershipEvent::LinkUp(node(1)));
+        harness
     }
 
-    fn new(n: u8, permanent: bool, durable: Durable, log: LogState) -> Self {
-        let member = seat(n, permanent).member;
-        let core = Membership::new(config(), member, permanent, durable, 7);
-        let mut bench =
-            Self { core, now: S, log: log.clone(), out: Vec::new(), majority: Vec::new() };
-        bench.step(MembershipEvent::Started { log });
-        bench.majority.clear();
-        bench
+    fn new(n: u8, permanent: bool, hard_state: MembershipHardState, log: LogState) -> Self {
+        let member = member_entry(n, permanent).member;
+        let membership = Membership::new(config(), member, permanent, hard_state, 7);
+        let mut harness =
+            Self { membership, now: S, log: log.clone(), out: Vec::new(), majority: Vec::new() };
+        harness.step(MembershipEvent::Started { log });
+        harness.majority.clear();
+        harness
     }
 
     fn step(&mut self, event: MembershipEvent) {
         let mut events = vec![event];
         while let Some(event) = events.pop() {
             self.now += 1_000;
-            let had_majority = self.core.has_majority();
-            let effects = self.core.step(Now::at(MonotonicUs(self.now)), event, &());
-            let has_majority = self.core.has_majority();
+            let had_majority = self.membership.has_majority();
+            let effects = self.membership.step(Now::at(MonotonicUs(self.now)), event, &());
+            let has_majority = self.membership.has_majority();
             if has_majority != had_majority {
                 self.majority.push(has_majority);
             }
@@ -143,7 +148,7 @@ impl Bench {
         }
     }
 
-    fn leader(&mut self, leader: Option<u8>) {
+    fn set_leader(&mut self, leader: Option<u8>) {
         self.log = LogState {
             leader: leader.map(node),
             term: self.log.term + 1,
@@ -154,8 +159,8 @@ impl Bench {
     }
 
     /// Ends the last search.
-    fn finds(&mut self, offers: &[Offer]) {
-        self.found(FoundGroups { offers: offers.to_vec(), ..FoundGroups::default() });
+    fn find_adverts(&mut self, adverts: &[GroupAdvert]) {
+        self.found(FoundGroups { adverts: adverts.to_vec(), ..FoundGroups::default() });
     }
 
     fn found(&mut self, found: FoundGroups) {
@@ -166,30 +171,30 @@ impl Bench {
     /// Returns the last search, and what ends it.
     fn search(&self) -> (Ticket, SearchGoal) {
         let searched = self.out.iter().rev().find_map(|effect| match effect {
-            MembershipEffect::Find { ticket, enough, .. } => Some((*ticket, enough.clone())),
+            MembershipEffect::Find { ticket, goal, .. } => Some((*ticket, goal.clone())),
             _ => None,
         });
         searched.expect("a search")
     }
 
     /// Answers the last question.
-    fn answered(&mut self, by: u8, answer: Result<MembershipAnswer, AskFailure>) {
+    fn respond(&mut self, by: u8, response: Result<MembershipResponse, AskFailure>) {
         let asked = self.out.iter().rev().find_map(|effect| match effect {
             MembershipEffect::AskAddress { ticket, .. }
             | MembershipEffect::AskNode { ticket, .. } => Some(*ticket),
             _ => None,
         });
         let ticket = asked.expect("a question");
-        self.step(MembershipEvent::Answered { ticket, by: Some(node(by)), answer });
+        self.step(MembershipEvent::Response { ticket, by: Some(node(by)), response });
     }
 
     /// Answers a question of another super-peer.
-    fn asked_for_room(&mut self, from: u8, members: u32) -> MembershipAnswer {
-        let question = MembershipRequest::Room { group: GROUP.into(), members };
-        self.step(MembershipEvent::Asked { from: node(from), request: RequestId(9), question });
+    fn request_capacity(&mut self, from: u8, members: u32) -> MembershipResponse {
+        let request = MembershipRequest::ReserveCapacity { group: GROUP.into(), members };
+        self.step(MembershipEvent::Request { from: node(from), request_id: RequestId(9), request });
         match self.out.iter().rev().find(|effect| matches!(effect, MembershipEffect::Reply { .. }))
         {
-            Some(MembershipEffect::Reply { answer, .. }) => answer.clone(),
+            Some(MembershipEffect::Reply { response, .. }) => response.clone(),
             _ => panic!("no reply"),
         }
     }
@@ -197,13 +202,13 @@ impl Bench {
     /// Returns where the other members are, as this one knows.
     fn links(&self) -> BTreeMap<NodeId, String> {
         let links = self.out.iter().rev().find_map(|effect| match effect {
-            MembershipEffect::KeepLinks(links) => Some(links.clone()),
+            MembershipEffect::MaintainLinks(links) => Some(links.clone()),
             _ => None,
         });
         links.expect("links")
     }
 
-    fn asked_addresses(&self) -> Vec<&str> {
+    fn requested_addresses(&self) -> Vec<&str> {
         let asked = self.out.iter().filter_map(|effect| match effect {
             MembershipEffect::AskAddress { address, .. } => Some(address.as_str()),
             _ => None,
@@ -219,232 +224,235 @@ impl Bench {
 /// Issue 3: a node whose group had ended, and found the next one full, was sent on to its own old group. It asked itself
 /// for a place until its patience for a join was over: half a minute.
 #[test]
-fn a_full_group_sends_nobody_to_a_group_of_its_own() {
-    let mut bench = Bench::free(2);
-    bench.finds(&[offer("group-a", 1, 4)]);
-    assert_eq!(bench.core.state(), RoleState::Joining);
-    assert_eq!(bench.asked_addresses(), ["n1:1"]);
-    bench.answered(1, Ok(MembershipAnswer::Full { next: Some(offer("group-own", 2, 1)) }));
-    assert_eq!(bench.core.state(), RoleState::Discovering);
-    assert_eq!(bench.asked_addresses(), ["n1:1"]);
+fn joiner_ignores_redirect_to_own_former_group() {
+    let mut harness = Harness::groupless(2);
+    harness.find_adverts(&[advert("group-a", 1, 4)]);
+    assert_eq!(harness.membership.state(), RoleState::Joining);
+    assert_eq!(harness.requested_addresses(), ["n1:1"]);
+    harness.respond(1, Ok(MembershipResponse::Full { next: Some(advert("group-own", 2, 1)) }));
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
+    assert_eq!(harness.requested_addresses(), ["n1:1"]);
     // Nor does it find the way there itself.
-    bench.finds(&[offer("group-a", 1, 4), offer("group-own", 2, 1)]);
-    assert_eq!(bench.core.state(), RoleState::Discovering);
+    harness.find_adverts(&[advert("group-a", 1, 4), advert("group-own", 2, 1)]);
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
 }
 
 #[test]
-fn a_node_says_which_group_it_waits_for_and_for_what() {
-    let mut bench = Bench::free(2);
-    assert_eq!(bench.core.waits_for(), None);
-    bench.finds(&[offer("group-a", 1, 4)]);
-    for (answer, wait) in [
-        (MembershipAnswer::NotLeader { leader: None }, JoinWait::Election),
-        (MembershipAnswer::Later { after_ms: 50 }, JoinWait::Change),
+fn joiner_reports_group_and_wait_reason() {
+    let mut harness = Harness::groupless(2);
+    assert_eq!(harness.membership.waits_for(), None);
+    harness.find_adverts(&[advert("group-a", 1, 4)]);
+    for (response, wait) in [
+        (MembershipResponse::NotLeader { leader: None }, JoinWait::Election),
+        (MembershipResponse::Later { after_ms: 50 }, JoinWait::Change),
     ] {
-        bench.answered(1, Ok(answer));
+        harness.respond(1, Ok(response));
         let (group, address) = ("group-a".into(), "n1:1".into());
-        assert_eq!(bench.core.waits_for(), Some(GroupWait { group, address, wait }));
-        bench.wait(S);
+        assert_eq!(harness.membership.waits_for(), Some(JoinStatus { group, address, wait }));
+        harness.wait(S);
     }
 }
 
 #[test]
-fn a_group_that_does_not_answer_is_given_up_soon() {
-    let mut bench = Bench::free(2);
-    bench.finds(&[offer("group-a", 1, 4)]);
+fn unresponsive_group_is_abandoned_quickly() {
+    let mut harness = Harness::groupless(2);
+    harness.find_adverts(&[advert("group-a", 1, 4)]);
     for failure in [AskFailure::Unreachable, AskFailure::Unknown, AskFailure::Refused] {
-        assert_eq!(bench.core.state(), RoleState::Joining);
-        bench.answered(1, Err(failure));
-        bench.finds(&[offer("group-a", 1, 4)]);
-        bench.wait(3 * S);
+        assert_eq!(harness.membership.state(), RoleState::Joining);
+        harness.respond(1, Err(failure));
+        harness.find_adverts(&[advert("group-a", 1, 4)]);
+        harness.wait(3 * S);
     }
-    assert_eq!(bench.core.state(), RoleState::Discovering);
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
     // One that has said yes is waited for.
-    bench.finds(&[offer("group-b", 3, 4)]);
-    bench.answered(3, Ok(MembershipAnswer::Done));
+    harness.find_adverts(&[advert("group-b", 3, 4)]);
+    harness.respond(3, Ok(MembershipResponse::Done));
     for _ in 0..4 {
-        bench.wait(3 * S);
-        bench.answered(3, Err(AskFailure::Unreachable));
-        bench.finds(&[]);
+        harness.wait(3 * S);
+        harness.respond(3, Err(AskFailure::Unreachable));
+        harness.find_adverts(&[]);
     }
-    assert_eq!(bench.core.state(), RoleState::Joining);
+    assert_eq!(harness.membership.state(), RoleState::Joining);
 }
 
 #[test]
-fn no_group_is_founded_while_a_configured_address_is_still_tried() {
-    let mut bench = Bench::free(2);
-    let founds = |bench: &Bench| {
-        bench.out.iter().any(|effect| matches!(effect, MembershipEffect::FoundLog { .. }))
+fn founding_waits_for_bootstrap_addresses() {
+    let mut harness = Harness::groupless(2);
+    let founds = |harness: &Harness| {
+        harness.out.iter().any(|effect| matches!(effect, MembershipEffect::FoundLog { .. }))
     };
     for _ in 0..2 {
-        bench.wait(6 * S);
-        bench.found(FoundGroups { is_trying: true, ..FoundGroups::default() });
-        assert!(!founds(&bench));
+        harness.wait(6 * S);
+        harness.found(FoundGroups { is_trying: true, ..FoundGroups::default() });
+        assert!(!founds(&harness));
     }
-    bench.wait(S);
-    bench.finds(&[]);
-    assert!(founds(&bench));
+    harness.wait(S);
+    harness.find_adverts(&[]);
+    assert!(founds(&harness));
     // One that is tried for ever holds up nobody.
-    let mut bench = Bench::free(2);
-    bench.wait(21 * S);
-    bench.found(FoundGroups { is_trying: true, ..FoundGroups::default() });
-    assert!(founds(&bench));
+    let mut harness = Harness::groupless(2);
+    harness.wait(21 * S);
+    harness.found(FoundGroups { is_trying: true, ..FoundGroups::default() });
+    assert!(founds(&harness));
 }
 
 #[test]
-fn a_search_ends_with_the_first_group_that_is_not_passed_over() {
-    let mut bench = Bench::free(2);
-    bench.finds(&[offer("group-a", 1, 4)]);
-    bench.answered(1, Ok(MembershipAnswer::Full { next: None }));
-    let (_, enough) = bench.search();
-    let found =
-        |offers: &[Offer]| FoundGroups { offers: offers.to_vec(), ..FoundGroups::default() };
-    assert!(!enough.is_met(&found(&[offer("group-a", 1, 4)])), "it was full a moment ago");
-    assert!(!enough.is_met(&found(&[offer("group-b", 3, 5)])));
-    assert!(enough.is_met(&found(&[offer("group-a", 1, 4), offer("group-b", 3, 4)])));
+fn search_ends_at_first_group_not_avoided() {
+    let mut harness = Harness::groupless(2);
+    harness.find_adverts(&[advert("group-a", 1, 4)]);
+    harness.respond(1, Ok(MembershipResponse::Full { next: None }));
+    let (_, goal) = harness.search();
+    let found = |adverts: &[GroupAdvert]| FoundGroups {
+        adverts: adverts.to_vec(),
+        ..FoundGroups::default()
+    };
+    assert!(!goal.is_met(&found(&[advert("group-a", 1, 4)])), "it was full a moment ago");
+    assert!(!goal.is_met(&found(&[advert("group-b", 3, 5)])));
+    assert!(goal.is_met(&found(&[advert("group-a", 1, 4), advert("group-b", 3, 4)])));
 }
 
 /// Issue 14: a stranger offered more groups than anybody can ask, and a newcomer founded its own beside the one that was there.
 #[test]
-fn groups_that_are_not_there_keep_nobody_from_one_that_is() {
-    let mut bench = Bench::free(2);
-    let forged: Vec<_> = (10..74).map(|n| offer(&format!("forged-{n}"), n, 1)).collect();
-    bench.finds(&forged);
+fn forged_adverts_do_not_hide_live_group() {
+    let mut harness = Harness::groupless(2);
+    let forged: Vec<_> = (10..74).map(|n| advert(&format!("forged-{n}"), n, 1)).collect();
+    harness.find_adverts(&forged);
     for _ in 0..3 {
-        bench.answered(10, Err(AskFailure::Unreachable));
-        bench.finds(&forged);
-        bench.wait(3 * S);
+        harness.respond(10, Err(AskFailure::Unreachable));
+        harness.find_adverts(&forged);
+        harness.wait(3 * S);
     }
-    assert_eq!(bench.core.state(), RoleState::Discovering);
-    let (ticket, enough) = bench.search();
-    let mut found = FoundGroups { offers: forged, ..FoundGroups::default() };
-    assert!(!enough.is_met(&found), "others may answer yet");
-    found.offers.push(offer("group-a", 1, 4));
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
+    let (ticket, goal) = harness.search();
+    let mut found = FoundGroups { adverts: forged, ..FoundGroups::default() };
+    assert!(!goal.is_met(&found), "others may answer yet");
+    found.adverts.push(advert("group-a", 1, 4));
     let (peer, group) = ("n3:1".into(), "group-a".into());
     found.whereabouts.push(Whereabouts { node: node(3), peer, group });
-    assert!(enough.is_met(&found));
-    bench.step(MembershipEvent::Found { ticket, found });
-    assert_eq!(bench.asked_addresses().last(), Some(&"n1:1"));
+    assert!(goal.is_met(&found));
+    harness.step(MembershipEvent::Found { ticket, found });
+    assert_eq!(harness.requested_addresses().last(), Some(&"n1:1"));
 }
 
 /// Issue 3: each ordinary election was logged as the loss of the majority.
 #[test]
-fn an_election_is_no_lost_majority() {
-    let mut bench = Bench::seated(2, &[1, 2, 3], false);
-    assert_eq!(bench.core.state(), RoleState::Peer);
-    bench.leader(None);
-    assert_eq!(bench.core.state(), RoleState::Electing);
-    bench.wait(3 * S);
-    assert!(bench.core.has_majority());
-    bench.step(MembershipEvent::LinkUp(node(3)));
-    bench.leader(Some(3));
-    assert_eq!(bench.core.state(), RoleState::Peer);
-    assert!(bench.majority().is_empty());
+fn election_is_not_reported_as_majority_loss() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    assert_eq!(harness.membership.state(), RoleState::Peer);
+    harness.set_leader(None);
+    assert_eq!(harness.membership.state(), RoleState::Electing);
+    harness.wait(3 * S);
+    assert!(harness.membership.has_majority());
+    harness.step(MembershipEvent::LinkUp(node(3)));
+    harness.set_leader(Some(3));
+    assert_eq!(harness.membership.state(), RoleState::Peer);
+    assert!(harness.majority().is_empty());
     // One that is not over when the longest election is over is no election any more.
-    bench.leader(None);
-    bench.wait(11 * S);
-    assert!(!bench.core.has_majority());
-    assert_eq!(bench.majority(), [false]);
-    bench.leader(Some(3));
-    assert_eq!(bench.majority(), [false, true]);
+    harness.set_leader(None);
+    harness.wait(11 * S);
+    assert!(!harness.membership.has_majority());
+    assert_eq!(harness.majority(), [false]);
+    harness.set_leader(Some(3));
+    assert_eq!(harness.majority(), [false, true]);
 }
 
 #[test]
-fn a_new_super_peer_may_say_once_that_it_knows_of_no_majority() {
-    let mut bench = Bench::seated(2, &[1, 2, 3], false);
-    let word = |majority| {
-        let doubts = BTreeSet::new();
-        Ok(MembershipAnswer::Member { epoch: 3, majority, leases: majority, doubts })
+fn single_no_majority_response_is_tolerated() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    let health_response = |majority| {
+        let suspects = BTreeSet::new();
+        Ok(MembershipResponse::Member { epoch: 3, majority, grants_lease: majority, suspects })
     };
-    for (said, state) in [
+    for (received, state) in [
         (false, RoleState::Peer),
         (true, RoleState::Peer),
         (false, RoleState::Peer),
         (false, RoleState::Electing),
         (true, RoleState::Peer),
     ] {
-        bench.wait(30 * S);
-        bench.answered(1, word(said));
-        assert_eq!(bench.core.state(), state);
+        harness.wait(30 * S);
+        harness.respond(1, health_response(received));
+        assert_eq!(harness.membership.state(), state);
     }
 }
 
 /// Issue 3: two members that came back with other addresses at the same moment, one of which was elected, did not find
 /// each other though all others had a link to both.
 #[test]
-fn members_tell_each_other_where_the_super_peer_is() {
-    let mut bench = Bench::seated(2, &[1, 2, 3], false);
-    assert_eq!(bench.links()[&node(3)], "n3:1");
-    bench.leader(Some(3));
-    let question = MembershipRequest::Health(HealthReport {
+fn members_share_leader_address() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    assert_eq!(harness.links()[&node(3)], "n3:1");
+    harness.set_leader(Some(3));
+    let request = MembershipRequest::Health(HealthReport {
         group: GROUP.into(),
-        claim: 1,
+        incarnation: 1,
         epoch: 3,
         reached: BTreeSet::new(),
         published: None,
         extent: None,
     });
-    bench.step(MembershipEvent::Asked { from: node(1), request: RequestId(1), question });
-    let answer = bench.out.iter().rev().find_map(|effect| match effect {
-        MembershipEffect::Reply { answer, .. } => Some(answer.clone()),
+    harness.step(MembershipEvent::Request { from: node(1), request_id: RequestId(1), request });
+    let response = harness.out.iter().rev().find_map(|effect| match effect {
+        MembershipEffect::Reply { response, .. } => Some(response.clone()),
         _ => None,
     });
-    let said =
-        |address: &str| MembershipAnswer::NotLeader { leader: Some((node(3), address.to_owned())) };
-    assert_eq!(answer, Some(said("n3:1")));
+    let received = |address: &str| MembershipResponse::NotLeader {
+        leader: Some((node(3), address.to_owned())),
+    };
+    assert_eq!(response, Some(received("n3:1")));
     // There is no link to the new super-peer, so that another member is asked now and then.
     let asked_another = (0..60).any(|_| {
-        bench.wait(6 * S);
-        let asked = bench.out.iter().rev().find_map(|effect| match effect {
+        harness.wait(6 * S);
+        let asked = harness.out.iter().rev().find_map(|effect| match effect {
             MembershipEffect::AskNode { node, .. } => Some(*node),
             _ => None,
         });
         let is_another = asked == Some(node(1));
-        let answer = if is_another { Ok(said("n3:2")) } else { Err(AskFailure::Unreachable) };
-        bench.answered(1, answer);
+        let response = if is_another { Ok(received("n3:2")) } else { Err(AskFailure::Unreachable) };
+        harness.respond(1, response);
         is_another
     });
     assert!(asked_another);
-    assert_eq!(bench.links()[&node(3)], "n3:2");
+    assert_eq!(harness.links()[&node(3)], "n3:2");
 }
 
 /// Issue 14 (simulation, seed 6623107545214934067): a copy of a member had taken its place. The original said for a moment yet where it was,
 /// and the super-peer looked for the member there for ever.
 #[test]
-fn a_member_that_is_linked_is_not_looked_for_elsewhere() {
-    let mut bench = Bench::seated(2, &[1, 2, 3], false);
-    let place = Whereabouts { node: node(3), peer: "n3:9".into(), group: GROUP.into() };
-    let found = FoundGroups { whereabouts: vec![place], ..FoundGroups::default() };
-    bench.leader(None);
-    bench.wait(3 * S);
-    bench.step(MembershipEvent::LinkUp(node(3)));
-    bench.found(found.clone());
-    assert_eq!(bench.links()[&node(3)], "n3:1");
-    bench.step(MembershipEvent::LinkDown(node(3)));
-    bench.wait(15 * S);
-    bench.found(found);
-    assert_eq!(bench.links()[&node(3)], "n3:9");
+fn linked_member_ignores_other_addresses() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    let member = Whereabouts { node: node(3), peer: "n3:9".into(), group: GROUP.into() };
+    let found = FoundGroups { whereabouts: vec![member], ..FoundGroups::default() };
+    harness.set_leader(None);
+    harness.wait(3 * S);
+    harness.step(MembershipEvent::LinkUp(node(3)));
+    harness.found(found.clone());
+    assert_eq!(harness.links()[&node(3)], "n3:1");
+    harness.step(MembershipEvent::LinkDown(node(3)));
+    harness.wait(15 * S);
+    harness.found(found);
+    assert_eq!(harness.links()[&node(3)], "n3:9");
 }
 
 /// Issue 3 (simulation, seed 10359302563005418271): one proposal that failed left a group that was to end neither open
 /// nor dissolved, for ever.
 #[test]
-fn the_end_of_a_group_is_written_until_it_stands_or_the_room_is_kept_no_more() {
-    let mut bench = Bench::seated(1, &[1], false);
-    bench.wait(10 * S);
-    let other = offer("group-other", 2, 3);
-    bench.finds(std::slice::from_ref(&other));
-    bench.answered(2, Ok(MembershipAnswer::Room(other)));
-    let announced = |bench: &Bench| {
-        bench.out.iter().rev().find_map(|effect| match effect {
-            MembershipEffect::Announce(offer) => Some(offer.is_some()),
+fn dissolve_is_retried_until_reservation_expires() {
+    let mut harness = Harness::member(1, &[1], false);
+    harness.wait(10 * S);
+    let other = advert("group-other", 2, 3);
+    harness.find_adverts(std::slice::from_ref(&other));
+    harness.respond(2, Ok(MembershipResponse::Reserved(other)));
+    let announced = |harness: &Harness| {
+        harness.out.iter().rev().find_map(|effect| match effect {
+            MembershipEffect::Announce(current) => Some(current.is_some()),
             _ => None,
         })
     };
-    assert_eq!(announced(&bench), Some(false), "nobody is to come any more");
+    assert_eq!(announced(&harness), Some(false), "nobody is to come any more");
     let mut proposed = 0;
     for _ in 0..60 {
-        let ends = bench.out.iter().filter_map(|effect| match effect {
+        let ends = harness.out.iter().filter_map(|effect| match effect {
             MembershipEffect::Propose { ticket, command: TableCommand::Dissolve { into } } => {
                 assert_eq!(into.as_deref(), Some("group-other"));
                 Some(*ticket)
@@ -452,65 +460,75 @@ fn the_end_of_a_group_is_written_until_it_stands_or_the_room_is_kept_no_more() {
             _ => None,
         });
         let ends: Vec<_> = ends.collect();
-        bench.out.retain(|effect| !matches!(effect, MembershipEffect::Propose { .. }));
+        harness.out.retain(|effect| !matches!(effect, MembershipEffect::Propose { .. }));
         proposed += ends.len();
         for ticket in ends {
-            bench.step(MembershipEvent::Proposed { ticket, outcome: Err(ProposeFailure::Unknown) });
+            harness
+                .step(MembershipEvent::Proposed { ticket, outcome: Err(ProposeFailure::Unknown) });
         }
-        bench.wait(S / 4);
+        harness.wait(S / 4);
     }
     assert!(proposed > 2, "it is proposed again: {proposed}");
-    assert_eq!(announced(&bench), Some(true), "it is open again");
+    assert_eq!(announced(&harness), Some(true), "it is open again");
 }
 
 /// A dedicated super-peer that comes to a provisional group takes it over; were it to give that group room first, the
 /// group would end instead.
 #[test]
-fn a_new_dedicated_super_peer_gives_room_once_it_has_nobody_to_take_over() {
-    let mut bench = Bench::seated(1, &[1], true);
-    assert_eq!(bench.core.state(), RoleState::PermanentSuperPeer);
-    let refused = MembershipAnswer::Refused(MembershipRefusal::NoRoom);
-    assert_eq!(bench.asked_for_room(2, 3), refused);
-    bench.wait(11 * S);
-    assert!(matches!(bench.asked_for_room(2, 3), MembershipAnswer::Room(_)));
+fn permanent_super_peer_grants_capacity_after_takeover_window() {
+    let mut harness = Harness::member(1, &[1], true);
+    assert_eq!(harness.membership.state(), RoleState::PermanentSuperPeer);
+    let refused = MembershipResponse::Refused(MembershipRefusal::NoCapacity);
+    assert_eq!(harness.request_capacity(2, 3), refused);
+    harness.wait(11 * S);
+    assert!(matches!(harness.request_capacity(2, 3), MembershipResponse::Reserved(_)));
 }
 
 /// Where groups have cells, that of a dedicated super-peer stays, also when it is started again with nobody beside it.
 #[test]
-fn a_dedicated_super_peer_that_is_alone_keeps_its_cell() {
+fn lone_permanent_super_peer_retains_its_cell() {
     for has_cells in [false, true] {
-        let mut bench = Bench::seated(1, &[1], true);
-        bench.core.config.voronoi_grouping = has_cells;
-        bench.wait(S);
-        bench.finds(&[offer("group-other", 2, 3)]);
-        assert_eq!(bench.asked_addresses().is_empty(), has_cells);
+        let mut harness = Harness::member(1, &[1], true);
+        harness.membership.config.voronoi_grouping = has_cells;
+        harness.wait(S);
+        harness.find_adverts(&[advert("group-other", 2, 3)]);
+        assert_eq!(harness.requested_addresses().is_empty(), has_cells);
     }
 }
 
 /// What a member has kept is too old to go on from (rule 3): its claim is void, and it looks for a place under the next one
 /// (rule 13).
 #[test]
-fn a_member_that_was_left_behind_comes_back_under_another_claim() {
-    let mut bench = Bench::seated(2, &[1, 2, 3], false);
-    bench.step(MembershipEvent::LeftBehind);
-    assert_eq!(*bench.core.durable(), Durable { claim: 2, ..Durable::default() });
-    assert_eq!(bench.core.state(), RoleState::Discovering);
+fn outdated_member_rejoins_with_new_incarnation() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    harness.step(MembershipEvent::LeftBehind);
+    assert_eq!(
+        *harness.membership.hard_state(),
+        MembershipHardState { incarnation: 2, ..MembershipHardState::default() }
+    );
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
     let removed =
-        MembershipEffect::Report(MembershipReport::Removed { group: GROUP.into(), claim: 1 });
-    assert!(bench.out.contains(&removed), "its registers go with the claim");
+        MembershipEffect::Report(MembershipReport::Removed { group: GROUP.into(), incarnation: 1 });
+    assert!(harness.out.contains(&removed), "its registers go with the claim");
 }
 
 /// Issue 3: a provisional group whose founder was started with nobody to start from stayed alone for ever.
 #[test]
-fn a_founder_that_knew_nobody_looks_for_a_better_group_too() {
-    let mut alone = config();
-    alone.has_sources = false;
-    let log = Bench::seated(1, &[1], false).log;
-    let durable = Durable { claim: 1, home: Some(GROUP.into()), ..Durable::default() };
-    let core = Membership::new(alone, seat(1, false).member, false, durable, 7);
-    let mut bench = Bench { core, now: S, log: log.clone(), out: Vec::new(), majority: Vec::new() };
-    bench.step(MembershipEvent::Started { log });
-    bench.wait(10 * S);
-    bench.finds(&[offer("group-other", 2, 3)]);
-    assert_eq!(bench.asked_addresses(), ["n2:1"]);
+fn founder_without_sources_still_seeks_merge() {
+    let mut without_sources = config();
+    without_sources.has_sources = false;
+    let log = Harness::member(1, &[1], false).log;
+    let hard_state = MembershipHardState {
+        incarnation: 1,
+        group: Some(GROUP.into()),
+        ..MembershipHardState::default()
+    };
+    let membership =
+        Membership::new(without_sources, member_entry(1, false).member, false, hard_state, 7);
+    let mut harness =
+        Harness { membership, now: S, log: log.clone(), out: Vec::new(), majority: Vec::new() };
+    harness.step(MembershipEvent::Started { log });
+    harness.wait(10 * S);
+    harness.find_adverts(&[advert("group-other", 2, 3)]);
+    assert_eq!(harness.requested_addresses(), ["n2:1"]);
 }

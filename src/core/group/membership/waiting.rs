@@ -7,13 +7,13 @@ use strum::IntoStaticStr;
 use super::{Membership, MembershipReport, MembershipStage, joining::Joining};
 
 /// How often a node without a group says what it waits for: at first, for how long, and then.
-const TELL_US: u64 = 2_000_000;
-const TELL_OFTEN_US: u64 = 20_000_000;
-const TELL_LATER_US: u64 = 30_000_000;
+const REPORT_INTERVAL_US: u64 = 2_000_000;
+const FREQUENT_REPORTS_US: u64 = 20_000_000;
+const SLOW_REPORT_INTERVAL_US: u64 = 30_000_000;
 
 /// A group that a node waits for a place in.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupWait {
+pub struct JoinStatus {
     /// The group.
     pub group: String,
     /// Where it was asked last.
@@ -27,7 +27,7 @@ pub struct GroupWait {
 pub enum JoinWait {
     /// Its answer.
     #[strum(serialize = "its answer")]
-    Answer,
+    Response,
     /// The end of its election.
     #[strum(serialize = "its next super-peer")]
     Election,
@@ -36,7 +36,7 @@ pub enum JoinWait {
     Change,
 }
 
-impl fmt::Display for GroupWait {
+impl fmt::Display for JoinStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { group, address, wait } = self;
         let wait: &str = wait.into();
@@ -46,25 +46,31 @@ impl fmt::Display for GroupWait {
 
 impl Membership {
     /// Returns the group that this node waits for a place in, if it does.
-    pub fn waits_for(&self) -> Option<GroupWait> {
+    pub fn waits_for(&self) -> Option<JoinStatus> {
         let MembershipStage::Joining(Joining { target, wait, .. }) = &self.stage else {
             return None;
         };
         let (group, address) = (target.group.clone(), target.address.clone());
-        Some(GroupWait { group, address, wait: *wait })
+        Some(JoinStatus { group, address, wait: *wait })
     }
 
     /// Says now and then what this node waits for while it has no group.
-    pub(super) fn tell_wait(&mut self) {
-        let is_looking = matches!(self.stage, MembershipStage::Looking(_));
-        if !is_looking && !matches!(self.stage, MembershipStage::Joining(_)) {
+    pub(super) fn report_wait(&mut self) {
+        let is_discovering = matches!(self.stage, MembershipStage::Discovering(_));
+        if !is_discovering && !matches!(self.stage, MembershipStage::Joining(_)) {
             return;
         }
-        let waited_us = self.pace.now().since(self.homeless_since);
-        if waited_us >= TELL_US && self.pace.is_due(self.tell_wait_at) {
-            let every_us = if waited_us < TELL_OFTEN_US { TELL_US } else { TELL_LATER_US };
-            self.tell_wait_at = self.pace.now().plus(every_us);
-            let report = self.waits_for().map_or(MembershipReport::Looks, MembershipReport::Waits);
+        let waited_us = self.clock.now().since(self.groupless_since);
+        if waited_us >= REPORT_INTERVAL_US && self.clock.is_due(self.report_wait_at) {
+            let every_us = if waited_us < FREQUENT_REPORTS_US {
+                REPORT_INTERVAL_US
+            } else {
+                SLOW_REPORT_INTERVAL_US
+            };
+            self.report_wait_at = self.clock.now().plus(every_us);
+            let report = self
+                .waits_for()
+                .map_or(MembershipReport::Discovering, MembershipReport::WaitingToJoin);
             self.report(report);
         }
     }

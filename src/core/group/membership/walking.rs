@@ -4,22 +4,22 @@
 //! Nobody swings between two groups: the other site has to be nearer by a margin, at two looks in a row, and whoever has just come to a
 //! group stays for a while; for longer each time that it went away in vain.
 
-use super::{Denied, Lived, Membership, MembershipOrder, MembershipReport, RequestId};
+use super::{ActiveTime, AdminCommand, AdminError, Membership, MembershipReport, RequestId};
 use crate::group::{
-    offer::Offer,
+    offer::GroupAdvert,
     table::{GroupTable, TableCommand},
 };
 
 /// How far off its group's site a super-peer has to be before the site follows: as a part of the way to the next one.
 const MARGIN: f64 = 0.1;
 /// How long a super-peer stands off its group's site before the site follows.
-const SITE_US: u64 = 60_000_000;
+const SITE_DELAY_US: u64 = 60_000_000;
 /// How often the time is doubled for which a node stays that went away in vain.
 const DOUBLINGS_MAX: u32 = 5;
 
 /// A node that stands in the cell of another group than its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AwayFromGroup {
+pub struct ForeignCell {
     /// The group whose cell it is.
     pub cell: String,
     /// Whether that group has no place for it: then it stays.
@@ -28,19 +28,19 @@ pub struct AwayFromGroup {
 
 /// What a node knows of its way through the cells.
 #[derive(Debug, Default)]
-pub(super) struct CellWalk {
-    look_at: Lived,
-    away: Option<AwayFromGroup>,
+pub(super) struct MigrationState {
+    check_at: ActiveTime,
+    away: Option<ForeignCell>,
     /// Whether the node has given itself the order to go there.
-    goes: bool,
+    is_migrating: bool,
     /// Until when it stays in its group.
-    stays_until: Lived,
+    cooldown_until: ActiveTime,
     /// How often it went away in vain.
     failures: u32,
     /// The group that it has left for another one. It comes back to it, if the other one does not take it.
-    pub left: Option<String>,
+    pub previous_group: Option<String>,
     /// Since when this super-peer stands off the site.
-    off_since: Option<Lived>,
+    off_since: Option<ActiveTime>,
 }
 
 impl RequestId {
@@ -50,102 +50,111 @@ impl RequestId {
 
 impl Membership {
     /// Returns the cell that this node stands in, if it is another group's and the node is to go there.
-    pub fn away(&self) -> Option<&AwayFromGroup> {
-        self.walk.away.as_ref().filter(|_| self.is_seated())
+    pub fn away(&self) -> Option<&ForeignCell> {
+        self.migration.away.as_ref().filter(|_| self.is_member())
     }
 
     /// Nodes may go to the group of their cell from now on, or not.
     pub(super) fn set_migration(&mut self, is_on: bool) {
         self.config.settings.migration = is_on;
         if !is_on {
-            self.walk.away = None;
+            self.migration.away = None;
         }
     }
 
     /// This node has come to a group.
-    pub(super) fn arrive(&mut self) {
-        let now = self.pace.now();
-        let home = self.durable.home.clone();
-        let meant =
-            self.walk.away.take().map(|away| away.cell).filter(|cell| Some(cell) == home.as_ref());
+    pub(super) fn on_joined(&mut self) {
+        let now = self.clock.now();
+        let own_group = self.hard_state.group.clone();
+        let meant = self
+            .migration
+            .away
+            .take()
+            .map(|away| away.cell)
+            .filter(|cell| Some(cell) == own_group.as_ref());
         if let Some(group) = meant.clone() {
             self.report(MembershipReport::Migrated { group });
         }
-        let walk = &mut self.walk;
+        let migration = &mut self.migration;
         if meant.is_some() {
-            walk.failures = 0;
-        } else if walk.left.is_some() && walk.left == home {
-            walk.failures = walk.failures.saturating_add(1);
+            migration.failures = 0;
+        } else if migration.previous_group.is_some() && migration.previous_group == own_group {
+            migration.failures = migration.failures.saturating_add(1);
         }
-        (walk.left, walk.goes, walk.off_since) = (None, false, None);
-        self.stay();
-        self.walk.look_at = now;
+        (migration.previous_group, migration.is_migrating, migration.off_since) =
+            (None, false, None);
+        self.start_cooldown();
+        self.migration.check_at = now;
     }
 
-    fn stay(&mut self) {
-        let us = self.config.migration_cooldown_us << self.walk.failures.min(DOUBLINGS_MAX);
-        self.walk.stays_until = self.pace.now().plus(us);
+    fn start_cooldown(&mut self) {
+        let us = self.config.migration_cooldown_us << self.migration.failures.min(DOUBLINGS_MAX);
+        self.migration.cooldown_until = self.clock.now().plus(us);
     }
 
     /// Returns the other group whose site is nearer to this node by the margin; of several the nearest.
-    fn cell_beyond(&self, table: &GroupTable) -> Option<&Offer> {
+    fn nearer_group(&self, table: &GroupTable) -> Option<&GroupAdvert> {
         let here = self.this.position;
-        let way = |offer: &Offer| offer.site.square_to(here);
-        let is_in = |offer: &&Offer| {
-            let is_nearer = here.is_well_nearer(offer.site, table.site, self.config.margin);
-            offer.world == self.world() && is_nearer
+        let distance = |advert: &GroupAdvert| advert.site.distance_squared(here);
+        let is_in = |advert: &&GroupAdvert| {
+            let is_nearer = here.is_nearer_by_margin(advert.site, table.site, self.config.margin);
+            advert.world == self.world() && is_nearer
         };
-        let nearer = self.others().filter(is_in);
-        nearer.min_by(|a, b| way(a).total_cmp(&way(b)).then_with(|| a.group.cmp(&b.group)))
+        let nearer = self.other_groups().filter(is_in);
+        nearer
+            .min_by(|a, b| distance(a).total_cmp(&distance(b)).then_with(|| a.group.cmp(&b.group)))
     }
 
     /// Looks now and then whose cell this node stands in, and goes there.
-    pub(super) fn run_walk(&mut self, table: &GroupTable) {
+    pub(super) fn run_migration(&mut self, table: &GroupTable) {
         let is_on = self.config.settings.migration;
-        if !is_on || self.walk.goes || !self.pace.is_due(self.walk.look_at) {
+        if !is_on || self.migration.is_migrating || !self.clock.is_due(self.migration.check_at) {
             return;
         }
-        self.walk.look_at = self.pace.now().plus(self.config.update_position_us);
-        let beyond = self.cell_beyond(table).filter(|_| !(self.leads() && self.permanent));
-        let beyond = beyond.map(|offer| (offer.super_peer, offer.group.clone(), offer.free() == 0));
-        let last = self.walk.away.take();
-        let Some((to, cell, is_full)) = beyond else { return };
+        self.migration.check_at = self.clock.now().plus(self.config.update_position_us);
+        let nearer = self.nearer_group(table).filter(|_| !(self.leads() && self.permanent));
+        let nearer = nearer
+            .map(|advert| (advert.super_peer, advert.group.clone(), advert.free_slots() == 0));
+        let last = self.migration.away.take();
+        let Some((to, cell, is_full)) = nearer else { return };
         let last = last.filter(|last| last.cell == cell);
-        let stays = !self.pace.is_due(self.walk.stays_until);
+        let stays = !self.clock.is_due(self.migration.cooldown_until);
         // What the group itself has said counts for as long as it is not asked again.
         let is_full = is_full || stays && last.as_ref().is_some_and(|last| last.is_full);
-        self.walk.away = Some(AwayFromGroup { cell, is_full });
+        self.migration.away = Some(ForeignCell { cell, is_full });
         let was_there = last.is_some();
-        let is_busy = table.configuration().is_joint() || self.is_leaving() || self.order.is_some();
+        let is_busy =
+            table.configuration().is_joint() || self.is_leaving() || self.leave_request.is_some();
         // One that is alone takes its group along: see `uniting`.
-        let is_alone = table.seats.len() == 1;
-        if !was_there || is_full || stays || is_busy || is_alone || !self.is_backed() {
+        let is_single_member = table.entries.len() == 1;
+        if !was_there || is_full || stays || is_busy || is_single_member || !self.has_quorum_now() {
             return;
         }
-        self.walk.goes = true;
-        let order = match self.leads() {
-            true => MembershipOrder::SuperPeerLeave,
-            false => MembershipOrder::Migrate { node: self.node(), to },
+        self.migration.is_migrating = true;
+        let command = match self.leads() {
+            true => AdminCommand::SuperPeerLeave,
+            false => AdminCommand::Migrate { node: self.node(), to },
         };
-        self.on_ordered(RequestId::OWN, order);
+        self.on_admin(RequestId::OWN, command);
     }
 
     /// The order that this node has given to itself was carried out, or was not.
-    pub(super) fn on_own_order(&mut self, result: Result<(), Denied>) {
-        self.walk.goes = false;
+    pub(super) fn on_own_command(&mut self, result: Result<(), AdminError>) {
+        self.migration.is_migrating = false;
         match result {
             // Another change comes first: the next look is soon enough.
-            Ok(()) | Err(Denied::Busy | Denied::Table(_) | Denied::NotLeader { .. }) => {}
-            Err(denied) => {
-                let is_full = matches!(denied, Denied::NoPlace(_));
-                if let Some(away) = &mut self.walk.away {
+            Ok(())
+            | Err(AdminError::Busy | AdminError::Table(_) | AdminError::NotLeader { .. }) => {}
+            Err(error) => {
+                let is_full = matches!(error, AdminError::NoFreeSlot(_));
+                if let Some(away) = &mut self.migration.away {
                     away.is_full |= is_full;
                 }
                 // A group that does not answer may be electing: that says nothing of the next time.
-                if is_full || denied == Denied::Refused {
-                    self.walk.failures = self.walk.failures.saturating_add(1);
+                if is_full || error == AdminError::Refused {
+                    self.migration.failures = self.migration.failures.saturating_add(1);
                 }
-                self.stay();
+                self.start_cooldown();
             }
         }
     }
@@ -153,19 +162,21 @@ impl Membership {
     /// Lets the group's site follow its super-peer, once that stands elsewhere for long. An election alone moves no cell.
     pub(super) fn run_site(&mut self, table: &GroupTable) {
         let (this, here, site) = (self.node(), self.this.position, table.site);
-        let next =
-            self.others().map(|offer| offer.site.square_to(site)).fold(f64::INFINITY, f64::min);
+        let next = self
+            .other_groups()
+            .map(|advert| advert.site.distance_squared(site))
+            .fold(f64::INFINITY, f64::min);
         let next = if next.is_finite() { next } else { 0.0 };
-        let is_off = here.square_to(site) > MARGIN.powi(2) * next;
-        let goes = self.walk.away.as_ref().is_some_and(|away| !away.is_full);
-        if !is_off || goes || table.super_peer != this {
-            self.walk.off_since = None;
+        let is_off = here.distance_squared(site) > MARGIN.powi(2) * next;
+        let is_migrating = self.migration.away.as_ref().is_some_and(|away| !away.is_full);
+        if !is_off || is_migrating || table.super_peer != this {
+            self.migration.off_since = None;
             return;
         }
-        let since = *self.walk.off_since.get_or_insert(self.pace.now());
-        if self.pace.is_due(since.plus(SITE_US)) {
+        let since = *self.migration.off_since.get_or_insert(self.clock.now());
+        if self.clock.is_due(since.plus(SITE_DELAY_US)) {
             // No epoch has this number, so that it meets no other note.
-            self.note((this, u64::MAX), TableCommand::Settle { site: here });
+            self.propose_once((this, u64::MAX), TableCommand::SetSite { site: here });
         }
     }
 }
@@ -177,9 +188,10 @@ mod tests {
         group::{
             Member,
             membership::{
-                MembershipAnswer, MembershipEffect, MembershipEvent, MembershipRequest,
+                MembershipEffect, MembershipEvent, MembershipRequest, MembershipResponse,
                 test_bench::{
-                    Bench, GROUP, OTHER, S, invite, node, offer, ordered, proposal, question, seat,
+                    GROUP, Harness, OTHER, S, admin_result, advert, invite, last_request,
+                    member_entry, node, proposal,
                 },
             },
         },
@@ -191,174 +203,186 @@ mod tests {
     }
 
     /// Node `this` of a group at 0, beside another one at 10. Nodes look each 10 s, and stay for a minute after they have come.
-    fn walker(this: u8) -> Bench {
-        let mut bench = Bench::of(this, &[1, 2, 3]);
-        bench.step(MembershipEvent::MigrationSet(true));
-        bench.step(MembershipEvent::LinkUp(node(if this == 1 { 2 } else { 1 })));
-        hears(&mut bench, 2);
-        bench
+    fn migrating_node(this: u8) -> Harness {
+        let mut harness = Harness::new(this, &[1, 2, 3]);
+        harness.step(MembershipEvent::MigrationSet(true));
+        harness.step(MembershipEvent::LinkUp(node(if this == 1 { 2 } else { 1 })));
+        receive_advert(&mut harness, 2);
+        harness
     }
 
     /// The other group has so many members of five.
-    fn hears(bench: &mut Bench, members: u32) -> Vec<MembershipEffect> {
-        bench.step(MembershipEvent::Heard(vec![Offer { site: at(10.0), members, ..offer() }]))
+    fn receive_advert(harness: &mut Harness, members: u32) -> Vec<MembershipEffect> {
+        harness.step(MembershipEvent::AdvertsReceived(vec![GroupAdvert {
+            site: at(10.0),
+            members,
+            ..advert()
+        }]))
     }
 
-    fn walks(bench: &mut Bench, n: u8, x: f64) -> Vec<MembershipEffect> {
-        let member = Member { position: at(x), ..seat(n).member };
-        bench.writes(&TableCommand::Describe { member, claim: u64::from(n) })
+    fn set_position(harness: &mut Harness, n: u8, x: f64) -> Vec<MembershipEffect> {
+        let member = Member { position: at(x), ..member_entry(n).member };
+        harness.write(&TableCommand::UpdateMember { member, incarnation: u64::from(n) })
     }
 
     /// Whether it asks its super-peer to be moved.
-    fn wants_to_go(effects: &[MembershipEffect]) -> bool {
+    fn requests_migration(effects: &[MembershipEffect]) -> bool {
         effects.iter().any(|effect| {
             let MembershipEffect::AskNode {
-                question: MembershipRequest::Order { order, .. }, ..
+                request: MembershipRequest::Admin { command, .. }, ..
             } = effect
             else {
                 return false;
             };
-            *order == MembershipOrder::Migrate { node: node(2), to: node(20) }
+            *command == AdminCommand::Migrate { node: node(2), to: node(20) }
         })
     }
 
     #[test]
-    fn who_walks_along_a_border_within_the_margin_stays() {
-        let mut bench = walker(2);
+    fn node_within_border_margin_does_not_migrate() {
+        let mut harness = migrating_node(2);
         for step in 0..600 {
-            let effects = walks(&mut bench, 2, 5.0 + 0.25 * f64::from(step % 3 - 1));
-            assert!(!wants_to_go(&effects) && !wants_to_go(&bench.wait(S / 2)), "step {step}");
+            let effects = set_position(&mut harness, 2, 5.0 + 0.25 * f64::from(step % 3 - 1));
+            assert!(
+                !requests_migration(&effects) && !requests_migration(&harness.wait(S / 2)),
+                "step {step}"
+            );
         }
-        assert_eq!(bench.core.away(), None);
+        assert_eq!(harness.membership.away(), None);
     }
 
     #[test]
-    fn who_stands_in_another_cell_at_two_looks_goes_there_after_a_while() {
-        let mut bench = walker(2);
-        walks(&mut bench, 2, 8.0);
-        assert!(!wants_to_go(&bench.wait(55 * S)), "it has just come");
-        let away = AwayFromGroup { cell: OTHER.into(), is_full: false };
-        assert_eq!(bench.core.away(), Some(&away));
+    fn node_migrates_after_two_checks_and_cooldown() {
+        let mut harness = migrating_node(2);
+        set_position(&mut harness, 2, 8.0);
+        assert!(!requests_migration(&harness.wait(55 * S)), "it has just come");
+        let away = ForeignCell { cell: OTHER.into(), is_full: false };
+        assert_eq!(harness.membership.away(), Some(&away));
         // It comes and goes between two looks.
-        walks(&mut bench, 2, 1.0);
-        bench.wait(10 * S);
-        walks(&mut bench, 2, 8.0);
-        let first = bench.wait(10 * S);
-        assert!(!wants_to_go(&first), "only one look was there");
-        let asked = bench.wait(10 * S);
-        assert!(wants_to_go(&asked));
+        set_position(&mut harness, 2, 1.0);
+        harness.wait(10 * S);
+        set_position(&mut harness, 2, 8.0);
+        let first = harness.wait(10 * S);
+        assert!(!requests_migration(&first), "only one look was there");
+        let asked = harness.wait(10 * S);
+        assert!(requests_migration(&asked));
         // The super-peer has had a place reserved, and tells it to go.
-        bench.asked(1, invite(20, OTHER));
-        assert_eq!(bench.core.walk.left.as_deref(), Some(GROUP));
+        harness.receive(1, invite(20, OTHER));
+        assert_eq!(harness.membership.migration.previous_group.as_deref(), Some(GROUP));
     }
 
     #[test]
-    fn a_full_group_takes_nobody_which_is_said() {
-        let mut bench = walker(2);
-        hears(&mut bench, 5);
-        walks(&mut bench, 2, 8.0);
-        assert!(!wants_to_go(&bench.wait(200 * S)));
-        assert!(bench.core.away().is_some_and(|away| away.is_full));
-        hears(&mut bench, 4);
-        let asked = bench.wait(11 * S);
-        assert!(wants_to_go(&asked));
+    fn full_target_blocks_migration_and_is_reported() {
+        let mut harness = migrating_node(2);
+        receive_advert(&mut harness, 5);
+        set_position(&mut harness, 2, 8.0);
+        assert!(!requests_migration(&harness.wait(200 * S)));
+        assert!(harness.membership.away().is_some_and(|away| away.is_full));
+        receive_advert(&mut harness, 4);
+        let asked = harness.wait(11 * S);
+        assert!(requests_migration(&asked));
         // Somebody else was faster.
         let ticket = asked.iter().find_map(|effect| match effect {
             MembershipEffect::AskNode {
-                ticket, question: MembershipRequest::Order { .. }, ..
+                ticket, request: MembershipRequest::Admin { .. }, ..
             } => Some(*ticket),
             _ => None,
         });
-        let answer = Ok(ordered(Err(Denied::NoPlace(node(20)))));
+        let response = Ok(admin_result(Err(AdminError::NoFreeSlot(node(20)))));
         let ticket = ticket.unwrap();
-        bench.step(MembershipEvent::Answered { ticket, by: Some(node(1)), answer });
-        assert!(bench.core.away().is_some_and(|away| away.is_full));
-        assert!(!wants_to_go(&bench.wait(110 * S)), "it waits for twice as long");
-        assert!(wants_to_go(&bench.wait(30 * S)));
+        harness.step(MembershipEvent::Response { ticket, by: Some(node(1)), response });
+        assert!(harness.membership.away().is_some_and(|away| away.is_full));
+        assert!(!requests_migration(&harness.wait(110 * S)), "it waits for twice as long");
+        assert!(requests_migration(&harness.wait(30 * S)));
     }
 
     #[test]
-    fn a_group_that_does_not_answer_is_asked_again_as_soon_as_the_first_time() {
-        let mut bench = walker(2);
-        walks(&mut bench, 2, 8.0);
+    fn unresponsive_target_causes_no_backoff() {
+        let mut harness = migrating_node(2);
+        set_position(&mut harness, 2, 8.0);
         for _ in 0..5 {
-            let asked = bench.wait(90 * S);
+            let asked = harness.wait(90 * S);
             let ticket = asked.iter().find_map(|effect| match effect {
                 MembershipEffect::AskNode {
                     ticket,
-                    question: MembershipRequest::Order { .. },
+                    request: MembershipRequest::Admin { .. },
                     ..
                 } => Some(*ticket),
                 _ => None,
             });
-            let answer = Ok(ordered(Err(Denied::NoAnswer(node(20)))));
+            let response = Ok(admin_result(Err(AdminError::NoResponse(node(20)))));
             let ticket = ticket.expect("it waits for longer each time");
-            bench.step(MembershipEvent::Answered { ticket, by: Some(node(1)), answer });
+            harness.step(MembershipEvent::Response { ticket, by: Some(node(1)), response });
         }
     }
 
     #[test]
-    fn without_migration_nobody_goes() {
-        let mut bench = walker(2);
-        bench.step(MembershipEvent::MigrationSet(false));
-        walks(&mut bench, 2, 9.0);
-        assert!(!wants_to_go(&bench.wait(200 * S)));
-        assert_eq!(bench.core.away(), None);
+    fn disabled_migration_leaves_node_in_group() {
+        let mut harness = migrating_node(2);
+        harness.step(MembershipEvent::MigrationSet(false));
+        set_position(&mut harness, 2, 9.0);
+        assert!(!requests_migration(&harness.wait(200 * S)));
+        assert_eq!(harness.membership.away(), None);
     }
 
     #[test]
-    fn a_provisional_super_peer_lets_another_one_lead_before_it_goes() {
-        let mut bench = walker(1);
-        bench.log.caught_up = [node(2), node(3)].into();
-        bench.log.voters = [node(1), node(2), node(3)].into();
-        let log = bench.log.clone();
-        bench.step(MembershipEvent::LogChanged(log));
-        let opens = bench.wait(20 * S);
-        bench.apply(&opens);
-        walks(&mut bench, 1, 8.0);
-        let effects = bench.wait(90 * S);
-        let hands_over = effects.iter().any(|effect| {
-            matches!(effect, MembershipEffect::PauseHeartbeats(Some(heir)) if *heir == node(2))
+    fn provisional_leader_transfers_leadership_before_migrating() {
+        let mut harness = migrating_node(1);
+        harness.log.caught_up = [node(2), node(3)].into();
+        harness.log.voters = [node(1), node(2), node(3)].into();
+        let log = harness.log.clone();
+        harness.step(MembershipEvent::LogChanged(log));
+        let federates = harness.wait(20 * S);
+        harness.apply(&federates);
+        set_position(&mut harness, 1, 8.0);
+        let effects = harness.wait(90 * S);
+        let transfers = effects.iter().any(|effect| {
+            matches!(effect, MembershipEffect::PauseHeartbeats(Some(transfer_target)) if *transfer_target == node(2))
         });
-        assert!(hands_over, "{effects:?}");
+        assert!(transfers, "{effects:?}");
     }
 
     #[test]
-    fn the_site_follows_a_super_peer_that_stays_off_it() {
-        let mut bench = Bench::of(1, &[1, 2]);
-        hears(&mut bench, 5);
-        let settles = |effects: &[MembershipEffect]| match proposal(effects) {
-            Some((_, TableCommand::Settle { site })) => Some(site),
+    fn site_follows_displaced_super_peer() {
+        let mut harness = Harness::new(1, &[1, 2]);
+        receive_advert(&mut harness, 5);
+        let proposed_site = |effects: &[MembershipEffect]| match proposal(effects) {
+            Some((_, TableCommand::SetSite { site })) => Some(site),
             _ => None,
         };
-        walks(&mut bench, 1, 0.9);
-        assert_eq!(settles(&bench.wait(120 * S)), None, "that is less than a tenth of the way");
-        walks(&mut bench, 1, 2.0);
-        assert_eq!(settles(&bench.wait(50 * S)), None);
-        walks(&mut bench, 1, 0.0);
-        walks(&mut bench, 1, 2.0);
-        assert_eq!(settles(&bench.wait(50 * S)), None, "it was back in between");
-        let effects = bench.wait(12 * S);
-        assert_eq!(settles(&effects), Some(at(2.0)));
-        bench.writes(&TableCommand::Settle { site: at(2.0) });
-        assert_eq!(settles(&bench.wait(120 * S)), None);
+        set_position(&mut harness, 1, 0.9);
+        assert_eq!(
+            proposed_site(&harness.wait(120 * S)),
+            None,
+            "that is less than a tenth of the way"
+        );
+        set_position(&mut harness, 1, 2.0);
+        assert_eq!(proposed_site(&harness.wait(50 * S)), None);
+        set_position(&mut harness, 1, 0.0);
+        set_position(&mut harness, 1, 2.0);
+        assert_eq!(proposed_site(&harness.wait(50 * S)), None, "it was back in between");
+        let effects = harness.wait(12 * S);
+        assert_eq!(proposed_site(&effects), Some(at(2.0)));
+        harness.write(&TableCommand::SetSite { site: at(2.0) });
+        assert_eq!(proposed_site(&harness.wait(120 * S)), None);
     }
 
     #[test]
-    fn another_world_is_refused_with_both_sizes() {
-        let mut bench = Bench::of(1, &[1, 2]);
+    fn world_mismatch_refusal_names_both_sizes() {
+        let mut harness = Harness::new(1, &[1, 2]);
         let world = crate::world::World { width: 20.0, height: 5.0 };
-        let join = |world| MembershipRequest::Join { group: GROUP.into(), seat: seat(9), world };
-        let effects = bench.asked(9, join(world));
-        let answer = effects.iter().find_map(|effect| match effect {
-            MembershipEffect::Reply { answer: MembershipAnswer::Refused(refusal), .. } => {
+        let join =
+            |world| MembershipRequest::Join { group: GROUP.into(), entry: member_entry(9), world };
+        let effects = harness.receive(9, join(world));
+        let response = effects.iter().find_map(|effect| match effect {
+            MembershipEffect::Reply { response: MembershipResponse::Refused(refusal), .. } => {
                 Some(refusal.to_string())
             }
             _ => None,
         });
-        let answer = answer.expect("it is not refused");
-        assert!(answer.contains("10 x 10") && answer.contains("20 x 5"), "{answer}");
-        let effects = bench.asked(9, join(bench.core.config.world));
-        assert!(matches!(question(&effects).1, MembershipRequest::Confirm { .. }));
+        let response = response.expect("it is not refused");
+        assert!(response.contains("10 x 10") && response.contains("20 x 5"), "{response}");
+        let effects = harness.receive(9, join(harness.membership.config.world));
+        assert!(matches!(last_request(&effects).1, MembershipRequest::Confirm { .. }));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{MemberLiveness, pace::Lived};
+use super::{MemberLiveness, pace::ActiveTime};
 use crate::{
     group::view::Liveness,
     model::{node_id::NodeId, time::MonotonicUs},
@@ -11,21 +11,21 @@ use crate::{
 /// How many reports in a row have to miss a member before the pair's fault is reported: links of a newcomer take a moment.
 const MISSED_MAX: u32 = 2;
 /// How far apart they have to be: a newcomer reports twice at once, when it has its place and when it knows its super-peer.
-const APART_US: u64 = 1_000_000;
+const REPORT_GAP_US: u64 = 1_000_000;
 
 /// The failure detector.
 #[derive(Debug, Default)]
 pub(super) struct FailureDetector {
     links: BTreeSet<NodeId>,
-    heard: BTreeMap<NodeId, (Lived, MonotonicUs)>,
-    reports: BTreeMap<NodeId, (Lived, BTreeSet<NodeId>)>,
+    last_contact: BTreeMap<NodeId, (ActiveTime, MonotonicUs)>,
+    reports: BTreeMap<NodeId, (ActiveTime, BTreeSet<NodeId>)>,
     /// Who misses whom: in how many reports, and since the last one that counted.
-    missed: BTreeMap<(NodeId, NodeId), (u32, Lived)>,
+    missed: BTreeMap<(NodeId, NodeId), (u32, ActiveTime)>,
 }
 
 impl FailureDetector {
     /// Keeps only which links stand, for another group.
-    pub(super) fn of_links(self) -> Self {
+    pub(super) fn links_only(self) -> Self {
         Self { links: self.links, ..Self::default() }
     }
 
@@ -46,8 +46,8 @@ impl FailureDetector {
     }
 
     /// Takes note that a node said something.
-    pub(super) fn hear(&mut self, node: NodeId, now: Lived, clock: MonotonicUs) {
-        self.heard.insert(node, (now, clock));
+    pub(super) fn record_contact(&mut self, node: NodeId, now: ActiveTime, clock: MonotonicUs) {
+        self.last_contact.insert(node, (now, clock));
     }
 
     /// Takes a member's report: whom it reaches. Returns the pairs whose fault is new (`true`) or over.
@@ -56,14 +56,14 @@ impl FailureDetector {
         from: NodeId,
         reached: BTreeSet<NodeId>,
         others: &BTreeSet<NodeId>,
-        now: Lived,
+        now: ActiveTime,
     ) -> Vec<(NodeId, bool)> {
         let mut changed = Vec::new();
         for &to in others {
             // One that is out of reach from here too is not the pair's fault.
             if !reached.contains(&to) && self.links.contains(&to) {
                 let (missed, at) = self.missed.entry((from, to)).or_insert((0, now));
-                if *missed > 0 && now.since(*at) < APART_US {
+                if *missed > 0 && now.since(*at) < REPORT_GAP_US {
                     continue;
                 }
                 (*missed, *at) = (missed.saturating_add(1), now);
@@ -79,32 +79,32 @@ impl FailureDetector {
     }
 
     /// Returns when this node heard of another one last, if it has since it started.
-    pub(super) fn heard_at(&self, node: NodeId, now: Lived) -> Option<Lived> {
+    pub(super) fn contact_at(&self, node: NodeId, now: ActiveTime) -> Option<ActiveTime> {
         if self.links.contains(&node) {
             return Some(now);
         }
-        self.heard.get(&node).map(|(at, _)| *at)
+        self.last_contact.get(&node).map(|(at, _)| *at)
     }
 
     /// Returns when this node or anybody who reports to it reached another one last.
-    pub(super) fn reached_at(&self, node: NodeId, now: Lived) -> Option<Lived> {
+    pub(super) fn reached_at(&self, node: NodeId, now: ActiveTime) -> Option<ActiveTime> {
         let by_others = self.reports.iter().filter(|(from, (_, reached))| {
-            // What it says of itself is in `heard`.
+            // What it says of itself is in `last_contact`.
             **from != node && reached.contains(&node)
         });
-        by_others.map(|(_, (at, _))| *at).chain(self.heard_at(node, now)).max()
+        by_others.map(|(_, (at, _))| *at).chain(self.contact_at(node, now)).max()
     }
 
     /// Tells whether a node was heard of within `us`.
-    pub(super) fn is_alive(&self, node: NodeId, now: Lived, us: u64) -> bool {
-        self.heard_at(node, now).is_some_and(|at| now.since(at) < us)
+    pub(super) fn is_alive(&self, node: NodeId, now: ActiveTime, us: u64) -> bool {
+        self.contact_at(node, now).is_some_and(|at| now.since(at) < us)
     }
 
     /// Returns how the others look.
-    pub(super) fn sightings(
+    pub(super) fn observations(
         &self,
         others: impl Iterator<Item = NodeId>,
-        now: Lived,
+        now: ActiveTime,
         dead_after_us: u64,
         clock: MonotonicUs,
     ) -> BTreeMap<NodeId, MemberLiveness> {
@@ -121,17 +121,17 @@ impl FailureDetector {
             let linked = self.links.contains(&node).then_some(clock);
             MemberLiveness {
                 liveness,
-                last_heard: linked.or(self.heard.get(&node).map(|(_, at)| *at)),
+                last_seen: linked.or(self.last_contact.get(&node).map(|(_, at)| *at)),
             }
         };
         others.map(|node| (node, seen(node))).collect()
     }
 
     /// Forgets everybody else.
-    pub(super) fn retain(&mut self, is_kept: impl Fn(&NodeId) -> bool) {
-        self.heard.retain(|node, _| is_kept(node));
-        self.reports.retain(|node, _| is_kept(node));
-        self.missed.retain(|(from, to), _| is_kept(from) && is_kept(to));
+    pub(super) fn retain(&mut self, is_member: impl Fn(&NodeId) -> bool) {
+        self.last_contact.retain(|node, _| is_member(node));
+        self.reports.retain(|node, _| is_member(node));
+        self.missed.retain(|(from, to), _| is_member(from) && is_member(to));
     }
 
     /// Forgets what others have reported, which only the super-peer of their time may act on.
@@ -146,22 +146,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pair_is_at_fault_when_it_is_missed_in_reports_that_are_apart() {
+    fn pair_fault_needs_two_spaced_reports() {
         let [from, to] = [1, 2].map(|n| NodeId::from_key([n; 32]));
         let others = BTreeSet::from([to]);
-        let mut watch = FailureDetector::default();
-        let report = |watch: &mut FailureDetector, reached: &[NodeId], ms: u64| {
-            let now = Lived::default().plus(ms * 1_000);
-            watch.report(from, reached.iter().copied().collect(), &others, now)
+        let mut detector = FailureDetector::default();
+        let report = |detector: &mut FailureDetector, reached: &[NodeId], ms: u64| {
+            let now = ActiveTime::default().plus(ms * 1_000);
+            detector.report(from, reached.iter().copied().collect(), &others, now)
         };
-        assert_eq!(report(&mut watch, &[], 0), [], "nobody reaches it");
-        watch.link_up(to);
-        assert_eq!(report(&mut watch, &[], 10), []);
-        assert_eq!(report(&mut watch, &[], 60), [], "it had no time to make the link");
-        assert_eq!(report(&mut watch, &[], 1_100), [(to, true)]);
-        assert_eq!(report(&mut watch, &[], 3_000), [], "that is known");
-        assert_eq!(report(&mut watch, &[to], 5_000), [(to, false)]);
-        assert_eq!(report(&mut watch, &[], 7_000), []);
-        assert_eq!(report(&mut watch, &[to], 9_000), []);
+        assert_eq!(report(&mut detector, &[], 0), [], "nobody reaches it");
+        detector.link_up(to);
+        assert_eq!(report(&mut detector, &[], 10), []);
+        assert_eq!(report(&mut detector, &[], 60), [], "it had no time to make the link");
+        assert_eq!(report(&mut detector, &[], 1_100), [(to, true)]);
+        assert_eq!(report(&mut detector, &[], 3_000), [], "that is known");
+        assert_eq!(report(&mut detector, &[to], 5_000), [(to, false)]);
+        assert_eq!(report(&mut detector, &[], 7_000), []);
+        assert_eq!(report(&mut detector, &[to], 9_000), []);
     }
 }

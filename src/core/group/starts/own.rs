@@ -5,117 +5,132 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Introduction, Marks};
+use super::{BootIntroduction, DurableSeq};
 use crate::model::node_id::NodeId;
 
 /// How many earlier starts are kept. Whoever remembers an older one refuses, and the node comes back under a new claim.
-pub const PAST_MAX: usize = 1_000;
+pub const HISTORY_MAX: usize = 1_000;
 
 /// An earlier start, and how far it got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EndedStart {
+pub struct EndedBoot {
     /// Its name.
-    pub start: u64,
+    #[serde(rename = "start")]
+    pub boot: u64,
     /// Its last marks.
-    pub marks: Marks,
+    #[serde(rename = "marks")]
+    pub durable_seq: DurableSeq,
 }
 
 /// What a node keeps of its own starts: the content of `starts.json`. Each change of it is durable before anything depends on
 /// it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OwnStarts {
+pub struct BootHistory {
     /// The claim that all this belongs to.
-    pub claim: u64,
+    #[serde(rename = "claim")]
+    pub incarnation: u64,
     /// The name of the present start: a random number, never 0.
-    pub start: u64,
+    #[serde(rename = "start")]
+    pub boot: u64,
     /// The marks that the present start began with.
-    pub began: Marks,
-    /// How many starts there were before it under this claim, with those that are not in `past` any more.
+    pub began: DurableSeq,
+    /// How many starts there were before it under this claim, with those that are not in `history` any more.
     pub count: u64,
     /// The last of them, oldest first.
-    pub past: Vec<EndedStart>,
+    #[serde(rename = "past")]
+    pub history: Vec<EndedBoot>,
     /// Who has taken note of the present start.
     #[serde(with = "as_text")]
-    pub noted: BTreeSet<NodeId>,
+    #[serde(rename = "noted")]
+    pub acknowledgers: BTreeSet<NodeId>,
 }
 
 /// What the last process left outside of the data directory, where no copy carries it along and no reboot leaves it: the
 /// start that it ran under, and its marks after its last write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Witness {
+pub struct BootMarker {
     /// The name of its start.
-    pub start: u64,
+    pub boot: u64,
     /// How far it was at least.
-    pub marks: Marks,
+    pub durable_seq: DurableSeq,
 }
 
 /// What a process that begins is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Beginning {
+pub enum BootKind {
     /// Its start goes on: nothing was lost, and who has taken note of it still has.
     Same,
-    /// Nothing proves that nothing was lost: [`OwnStarts::anew`].
-    Anew,
+    /// Nothing proves that nothing was lost: [`BootHistory::next_boot`].
+    New,
     /// The directory was put back from an older copy, as the witness knows more. The node must not run on it.
-    PutBack,
+    RolledBack,
 }
 
-impl OwnStarts {
+impl BootHistory {
     /// The first start under a claim that nothing is kept under so far. If something is, and this record is missing, it is followed
-    /// by [`anew`](Self::anew) at once. `began`: what the store and the log carry already.
-    pub fn first(claim: u64, start: u64, began: Marks) -> Self {
-        Self { claim, start, began, count: 0, past: Vec::new(), noted: BTreeSet::new() }
+    /// by [`next_boot`](Self::anew) at once. `began`: what the store and the log carry already.
+    pub fn first(incarnation: u64, boot: u64, began: DurableSeq) -> Self {
+        Self {
+            incarnation,
+            boot,
+            began,
+            count: 0,
+            history: Vec::new(),
+            acknowledgers: BTreeSet::new(),
+        }
     }
 
     /// The next start under the same claim. `ended`: the marks that are on disk.
     #[must_use]
-    pub fn anew(mut self, start: u64, ended: Marks) -> Self {
-        self.past.push(EndedStart { start: self.start, marks: ended });
-        self.past.drain(..self.past.len().saturating_sub(PAST_MAX));
-        let (count, past) = (self.count + 1, self.past);
-        Self { count, past, ..Self::first(self.claim, start, ended) }
+    pub fn next_boot(mut self, boot: u64, ended: DurableSeq) -> Self {
+        self.history.push(EndedBoot { boot: self.boot, durable_seq: ended });
+        self.history.drain(..self.history.len().saturating_sub(HISTORY_MAX));
+        let (count, history) = (self.count + 1, self.history);
+        Self { count, history, ..Self::first(self.incarnation, boot, ended) }
     }
 
     /// The same start under a new claim: what others have noted was of another member.
     #[must_use]
-    pub fn under(&self, claim: u64) -> Self {
-        Self::first(claim, self.start, self.began)
+    pub fn with_incarnation(&self, incarnation: u64) -> Self {
+        Self::first(incarnation, self.boot, self.began)
     }
 
     /// Decides what a process is that begins on this record. `on_disk`: the marks that store and log carry.
-    pub fn begin(&self, on_disk: Marks, witness: Option<Witness>) -> Beginning {
-        match witness {
-            Some(Witness { start, marks }) if start == self.start => match on_disk.reach(marks) {
-                true => Beginning::Same,
-                false => Beginning::PutBack,
-            },
-            Some(Witness { start, marks }) => {
-                match self.ended(start).is_some_and(|end| end.reach(marks)) {
-                    true => Beginning::Anew,
-                    false => Beginning::PutBack,
+    pub fn classify(&self, on_disk: DurableSeq, marker: Option<BootMarker>) -> BootKind {
+        match marker {
+            Some(BootMarker { boot, durable_seq }) if boot == self.boot => {
+                match on_disk.covers(durable_seq) {
+                    true => BootKind::Same,
+                    false => BootKind::RolledBack,
                 }
             }
-            None => Beginning::Anew,
+            Some(BootMarker { boot, durable_seq }) => {
+                match self.final_seq(boot).is_some_and(|end| end.covers(durable_seq)) {
+                    true => BootKind::New,
+                    false => BootKind::RolledBack,
+                }
+            }
+            None => BootKind::New,
         }
     }
 
     /// Tells whether a part of the data directory, the store or the log, is of the same moment as this record. It carries the
     /// start under which it was last written, and its own mark; `of` takes that part's mark. A part that this start has not
     /// written yet is just as the last one left it.
-    pub fn fits(&self, start: u64, mark: u64, of: impl Fn(Marks) -> u64) -> bool {
+    pub fn is_consistent_with(&self, boot: u64, seq: u64, of: impl Fn(DurableSeq) -> u64) -> bool {
         let began = of(self.began);
-        if start == self.start { mark >= began } else { mark == began }
+        if boot == self.boot { seq >= began } else { seq == began }
     }
 
     /// What the node says of itself in a handshake.
-    pub fn introduce(&self, marks: Marks) -> Introduction {
-        let Self { claim, start, count, ref past, .. } = *self;
-        Introduction { claim, start, count, past: past.clone(), marks }
+    pub fn introduce(&self, durable_seq: DurableSeq) -> BootIntroduction {
+        let Self { incarnation, boot, count, ref history, .. } = *self;
+        BootIntroduction { incarnation, boot, count, history: history.clone(), durable_seq }
     }
 
     /// Where an earlier start ended.
-    pub(super) fn ended(&self, start: u64) -> Option<Marks> {
-        self.past.iter().rev().find(|ended| ended.start == start).map(|ended| ended.marks)
+    pub(super) fn final_seq(&self, boot: u64) -> Option<DurableSeq> {
+        self.history.iter().rev().find(|ended| ended.boot == boot).map(|ended| ended.durable_seq)
     }
 }
 
@@ -144,50 +159,65 @@ mod as_text {
 mod tests {
     use super::*;
 
-    fn at(kept: u64, logged: u64) -> Marks {
-        Marks { kept, logged }
+    fn at(store: u64, log: u64) -> DurableSeq {
+        DurableSeq { store, log }
     }
 
     #[test]
-    fn a_start_goes_on_only_where_the_witness_knows_no_more_than_the_disk() {
-        let own = OwnStarts::first(1, 11, at(0, 0)).anew(12, at(50, 5));
-        let begin = |on_disk, start, marks| own.begin(on_disk, Some(Witness { start, marks }));
-        assert_eq!(begin(at(70, 5), 12, at(70, 5)), Beginning::Same);
-        assert_eq!(begin(at(71, 6), 12, at(70, 5)), Beginning::Same);
-        assert_eq!(begin(at(69, 9), 12, at(70, 5)), Beginning::PutBack);
-        assert_eq!(begin(at(99, 4), 12, at(70, 5)), Beginning::PutBack);
+    fn boot_continues_only_if_disk_covers_marker() {
+        let own = BootHistory::first(1, 11, at(0, 0)).next_boot(12, at(50, 5));
+        let classify = |on_disk, boot, durable_seq| {
+            own.classify(on_disk, Some(BootMarker { boot, durable_seq }))
+        };
+        assert_eq!(classify(at(70, 5), 12, at(70, 5)), BootKind::Same);
+        assert_eq!(classify(at(71, 6), 12, at(70, 5)), BootKind::Same);
+        assert_eq!(classify(at(69, 9), 12, at(70, 5)), BootKind::RolledBack);
+        assert_eq!(classify(at(99, 4), 12, at(70, 5)), BootKind::RolledBack);
         // The process ended between the record and its first write, or ran elsewhere since.
-        assert_eq!(begin(at(50, 5), 11, at(50, 5)), Beginning::Anew);
-        assert_eq!(begin(at(50, 5), 11, at(51, 5)), Beginning::PutBack);
-        assert_eq!(begin(at(50, 5), 13, at(50, 5)), Beginning::PutBack);
-        assert_eq!(own.begin(at(50, 5), None), Beginning::Anew);
+        assert_eq!(classify(at(50, 5), 11, at(50, 5)), BootKind::New);
+        assert_eq!(classify(at(50, 5), 11, at(51, 5)), BootKind::RolledBack);
+        assert_eq!(classify(at(50, 5), 13, at(50, 5)), BootKind::RolledBack);
+        assert_eq!(own.classify(at(50, 5), None), BootKind::New);
     }
 
     #[test]
-    fn parts_of_different_times_do_not_fit() {
-        let own = OwnStarts::first(1, 11, at(0, 0)).anew(12, at(50, 5));
-        assert!(own.fits(12, 60, |marks| marks.kept) && own.fits(12, 50, |marks| marks.kept));
-        assert!(own.fits(11, 5, |marks| marks.logged), "nothing was logged since");
-        assert!(!own.fits(11, 4, |marks| marks.logged) && !own.fits(12, 49, |marks| marks.kept));
-        assert!(!own.fits(13, 70, |marks| marks.kept));
-        let moved = own.under(2);
-        assert!(moved.fits(11, 5, |marks| marks.logged) && moved.past.is_empty());
+    fn store_and_log_from_different_times_are_inconsistent() {
+        let own = BootHistory::first(1, 11, at(0, 0)).next_boot(12, at(50, 5));
         assert!(
-            OwnStarts::first(1, 11, at(0, 0)).fits(0, 0, |marks| marks.kept),
+            own.is_consistent_with(12, 60, |durable_seq| durable_seq.store)
+                && own.is_consistent_with(12, 50, |durable_seq| durable_seq.store)
+        );
+        assert!(
+            own.is_consistent_with(11, 5, |durable_seq| durable_seq.log),
+            "nothing was logged since"
+        );
+        assert!(
+            !own.is_consistent_with(11, 4, |durable_seq| durable_seq.log)
+                && !own.is_consistent_with(12, 49, |durable_seq| durable_seq.store)
+        );
+        assert!(!own.is_consistent_with(13, 70, |durable_seq| durable_seq.store));
+        let switched = own.with_incarnation(2);
+        assert!(
+            switched.is_consistent_with(11, 5, |durable_seq| durable_seq.log)
+                && switched.history.is_empty()
+        );
+        assert!(
+            BootHistory::first(1, 11, at(0, 0))
+                .is_consistent_with(0, 0, |durable_seq| durable_seq.store),
             "a new directory"
         );
     }
 
     #[test]
-    fn the_record_reads_back_and_its_past_has_a_limit() {
-        let mut own = OwnStarts::first(3, 1, at(0, 0));
-        for start in 2..=PAST_MAX as u64 + 3 {
-            own = own.anew(start, at(start, 0));
+    fn boot_history_length_is_bounded() {
+        let mut own = BootHistory::first(3, 1, at(0, 0));
+        for boot in 2..=HISTORY_MAX as u64 + 3 {
+            own = own.next_boot(boot, at(boot, 0));
         }
-        own.noted.insert(NodeId::from_key([7; 32]));
-        assert_eq!((own.past.len(), own.count), (PAST_MAX, PAST_MAX as u64 + 2));
-        assert_eq!((own.ended(2), own.ended(3)), (None, Some(at(4, 0))));
-        let bytes = postcard::to_allocvec(&own.introduce(at(1, 1)).past).unwrap();
+        own.acknowledgers.insert(NodeId::from_key([7; 32]));
+        assert_eq!((own.history.len(), own.count), (HISTORY_MAX, HISTORY_MAX as u64 + 2));
+        assert_eq!((own.final_seq(2), own.final_seq(3)), (None, Some(at(4, 0))));
+        let bytes = postcard::to_allocvec(&own.introduce(at(1, 1)).history).unwrap();
         assert!(bytes.len() < 20_000);
     }
 }

@@ -4,225 +4,254 @@ fn node(n: u8) -> NodeId {
     NodeId::from_key([n; 32])
 }
 
-fn at(kept: u64) -> Marks {
-    Marks { kept, logged: kept / 10 }
+fn at(store: u64) -> DurableSeq {
+    DurableSeq { store, log: store / 10 }
 }
 
-fn starts(n: u8) -> Starts {
-    Starts::new(node(n), OwnStarts::first(1, u64::from(n), Marks::default()), [])
+fn registry(n: u8) -> BootRegistry {
+    BootRegistry::new(node(n), BootHistory::first(1, u64::from(n), DurableSeq::default()), [])
 }
 
 /// Node 1 was on record with start 1 and these marks.
-fn that_knows(marks: Marks) -> Starts {
-    let mut other = starts(2);
-    assert!(!other.note(node(1), &starts(1).introduce(marks)));
+fn registry_knowing(durable_seq: DurableSeq) -> BootRegistry {
+    let mut other = registry(2);
+    assert!(!other.acknowledge(node(1), &registry(1).introduce(durable_seq)));
     other
 }
 
-fn judge(by: &Starts, said: &Introduction) -> StartVerdict {
-    by.judge(node(1), said, by.on_record(node(1)))
+fn verify(by: &BootRegistry, reported: &BootIntroduction) -> BootVerdict {
+    by.verify(node(1), reported, by.record(node(1)))
 }
 
 #[test]
-fn a_restart_follows_the_start_on_record() {
-    let other = that_knows(at(50));
-    let own = OwnStarts::first(1, 1, Marks::default()).anew(7, at(50)).anew(8, at(60));
-    let known = other.on_record(node(1));
-    assert_eq!(judge(&other, &own.introduce(at(61))), StartVerdict::Later(known));
+fn restart_succeeds_recorded_boot() {
+    let other = registry_knowing(at(50));
+    let own =
+        BootHistory::first(1, 1, DurableSeq::default()).next_boot(7, at(50)).next_boot(8, at(60));
+    let known = other.record(node(1));
+    assert_eq!(verify(&other, &own.introduce(at(61))), BootVerdict::Later(known));
     let mut other = other;
-    assert!(other.note(node(1), &own.introduce(at(61))), "it takes the place of another one");
-    assert_eq!(judge(&other, &own.introduce(at(61))), StartVerdict::Same);
-    assert!(other.hear(node(1), 1, 8, at(70)) && !other.hear(node(1), 1, 1, at(99)));
-    assert_eq!(other.on_record(node(1)).unwrap().marks, at(70));
+    assert!(
+        other.acknowledge(node(1), &own.introduce(at(61))),
+        "it takes the place of another one"
+    );
+    assert_eq!(verify(&other, &own.introduce(at(61))), BootVerdict::Same);
+    assert!(other.observe(node(1), 1, 8, at(70)) && !other.observe(node(1), 1, 1, at(99)));
+    assert_eq!(other.record(node(1)).unwrap().durable_seq, at(70));
 }
 
 #[test]
-fn a_copy_that_lacks_what_others_have_heard_of_is_refused() {
-    let other = that_knows(at(50));
-    let refused = |own: OwnStarts, marks| match judge(&other, &own.introduce(marks)) {
-        StartVerdict::Refused(known, why) if known.marks == at(50) => why,
+fn copy_behind_observed_seq_is_rejected() {
+    let other = registry_knowing(at(50));
+    let refused = |own: BootHistory, durable_seq| match verify(&other, &own.introduce(durable_seq))
+    {
+        BootVerdict::Refused(known, why) if known.durable_seq == at(50) => why,
         verdict => panic!("{verdict:?}"),
     };
-    let first = OwnStarts::first(1, 1, Marks::default());
-    assert_eq!(refused(first.clone().anew(7, at(49)), at(999)), StartFlaw::Older);
-    let log_is_old = Marks { kept: 50, logged: 4 };
-    assert_eq!(refused(first.clone().anew(7, log_is_old), at(999)), StartFlaw::Older);
+    let first = BootHistory::first(1, 1, DurableSeq::default());
+    assert_eq!(refused(first.clone().next_boot(7, at(49)), at(999)), BootRejection::RolledBack);
+    let log_is_old = DurableSeq { store: 50, log: 4 };
+    assert_eq!(refused(first.clone().next_boot(7, log_is_old), at(999)), BootRejection::RolledBack);
     // However often it was started since, it is not the one on record.
-    let many = (10..40).fold(OwnStarts::first(1, 9, Marks::default()), |own, start| {
-        own.anew(start, at(start * 100))
+    let many = (10..40).fold(BootHistory::first(1, 9, DurableSeq::default()), |own, boot| {
+        own.next_boot(boot, at(boot * 100))
     });
-    assert_eq!(refused(many, at(9_999)), StartFlaw::Unknown);
+    assert_eq!(refused(many, at(9_999)), BootRejection::Unknown);
     // Put back with its memory, or from before another claim.
-    assert_eq!(refused(first, at(49)), StartFlaw::Older);
-    assert_eq!(refused(OwnStarts::first(0, 1, Marks::default()), at(999)), StartFlaw::Unknown);
+    assert_eq!(refused(first, at(49)), BootRejection::RolledBack);
+    assert_eq!(
+        refused(BootHistory::first(0, 1, DurableSeq::default()), at(999)),
+        BootRejection::Unknown
+    );
 }
 
 #[test]
-fn marks_that_came_over_another_link_meanwhile_refuse_nobody() {
-    let mut other = that_knows(at(50));
-    let then = other.on_record(node(1));
-    let said = starts(1).introduce(at(55));
-    assert!(other.hear(node(1), 1, 1, at(60)));
-    assert_eq!(other.judge(node(1), &said, then), StartVerdict::Same);
+fn seq_observed_during_handshake_causes_no_rejection() {
+    let mut other = registry_knowing(at(50));
+    let record_at_hello = other.record(node(1));
+    let reported = registry(1).introduce(at(55));
+    assert!(other.observe(node(1), 1, 1, at(60)));
+    assert_eq!(other.verify(node(1), &reported, record_at_hello), BootVerdict::Same);
 }
 
 #[test]
-fn a_new_claim_begins_empty_and_ends_the_old_one() {
-    let mut other = that_knows(at(50));
-    let own = OwnStarts::first(2, 1, Marks::default());
-    let verdict = judge(&other, &own.introduce(at(1)));
-    assert_eq!(verdict, StartVerdict::Later(other.on_record(node(1))));
-    assert!(other.note(node(1), &own.introduce(at(1))));
-    let old = judge(&other, &starts(1).introduce(at(51)));
-    assert!(matches!(old, StartVerdict::Refused(_, StartFlaw::Unknown)), "{old:?}");
+fn new_incarnation_supersedes_old_one() {
+    let mut other = registry_knowing(at(50));
+    let own = BootHistory::first(2, 1, DurableSeq::default());
+    let verdict = verify(&other, &own.introduce(at(1)));
+    assert_eq!(verdict, BootVerdict::Later(other.record(node(1))));
+    assert!(other.acknowledge(node(1), &own.introduce(at(1))));
+    let old = verify(&other, &registry(1).introduce(at(51)));
+    assert!(matches!(old, BootVerdict::Refused(_, BootRejection::Unknown)), "{old:?}");
 }
 
 #[test]
-fn what_others_say_is_a_reason_to_wait_and_replaces_no_memory() {
-    let mut other = that_knows(at(50));
-    let said = KnownStart { node: node(1), claim: 1, start: 9, count: 1, marks: at(10) };
-    assert_eq!(other.hear_of(node(4), &[said]), BTreeSet::from([node(1)]));
-    assert!(other.hear_of(node(4), &[said]).is_empty(), "it is said once");
-    assert_eq!(other.on_record(node(1)).unwrap().start, 1);
-    assert!(!other.hear(node(1), 1, 1, at(51)));
-    assert_eq!(judge(&other, &starts(1).introduce(at(51))), StartVerdict::Overtaken);
+fn peer_report_blocks_boot_but_preserves_record() {
+    let mut other = registry_knowing(at(50));
+    let reported =
+        BootRecord { node: node(1), incarnation: 1, boot: 9, count: 1, durable_seq: at(10) };
+    assert_eq!(other.observe_reports(node(4), &[reported]), BTreeSet::from([node(1)]));
+    assert!(other.observe_reports(node(4), &[reported]).is_empty(), "it is said once");
+    assert_eq!(other.record(node(1)).unwrap().boot, 1);
+    assert!(!other.observe(node(1), 1, 1, at(51)));
+    assert_eq!(verify(&other, &registry(1).introduce(at(51))), BootVerdict::Overtaken);
     // The one that was spoken of was put back. Who told of it did not know.
-    let copy = OwnStarts::first(1, 1, Marks::default()).anew(9, at(10));
+    let copy = BootHistory::first(1, 1, DurableSeq::default()).next_boot(9, at(10));
     assert!(matches!(
-        judge(&other, &copy.introduce(at(12))),
-        StartVerdict::Refused(_, StartFlaw::Older)
+        verify(&other, &copy.introduce(at(12))),
+        BootVerdict::Refused(_, BootRejection::RolledBack)
     ));
     // A restart ends the doubt.
-    let next = OwnStarts::first(1, 1, Marks::default()).anew(8, at(50));
-    assert!(matches!(judge(&other, &next.introduce(at(51))), StartVerdict::Later(Some(_))));
-    other.note(node(1), &next.introduce(at(51)));
-    assert!(other.hear(node(1), 1, 8, at(52)));
+    let next = BootHistory::first(1, 1, DurableSeq::default()).next_boot(8, at(50));
+    assert!(matches!(verify(&other, &next.introduce(at(51))), BootVerdict::Later(Some(_))));
+    other.acknowledge(node(1), &next.introduce(at(51)));
+    assert!(other.observe(node(1), 1, 8, at(52)));
 }
 
 #[test]
-fn what_a_member_has_said_ends_with_its_start() {
-    let mut other = that_knows(at(50));
-    let first = OwnStarts::first(1, 30, Marks::default());
-    other.note(node(3), &first.introduce(at(1)));
-    let said = KnownStart { node: node(1), claim: 1, start: 9, count: 1, marks: at(10) };
-    assert_eq!(other.hear_of(node(3), &[said]), BTreeSet::from([node(1)]));
-    assert!(!other.hear(node(1), 1, 1, at(51)));
+fn reports_end_with_reporters_boot() {
+    let mut other = registry_knowing(at(50));
+    let first = BootHistory::first(1, 30, DurableSeq::default());
+    other.acknowledge(node(3), &first.introduce(at(1)));
+    let reported =
+        BootRecord { node: node(1), incarnation: 1, boot: 9, count: 1, durable_seq: at(10) };
+    assert_eq!(other.observe_reports(node(3), &[reported]), BTreeSet::from([node(1)]));
+    assert!(!other.observe(node(1), 1, 1, at(51)));
     // It was told to go, and has come back with nothing.
-    assert!(other.note(node(3), &first.under(2).introduce(at(1))));
-    assert!(other.hear(node(1), 1, 1, at(51)));
+    assert!(other.acknowledge(node(3), &first.with_incarnation(2).introduce(at(1))));
+    assert!(other.observe(node(1), 1, 1, at(51)));
 }
 
 #[test]
-fn the_word_of_who_is_out_of_reach_ends_where_no_later_start_has_come_in() {
-    let mut other = that_knows(at(50));
+fn unreachable_reporters_expire_without_later_boot() {
+    let mut other = registry_knowing(at(50));
     let voters = (1..=5).map(node).collect();
     for n in 3..=5 {
-        other.note(node(n), &starts(n).introduce(at(1)));
+        other.acknowledge(node(n), &registry(n).introduce(at(1)));
     }
-    let said = KnownStart { node: node(1), claim: 1, start: 9, count: 1, marks: at(10) };
-    let of_this = KnownStart { node: node(2), ..said };
-    assert_eq!(other.hear_of(node(3), &[said]), BTreeSet::from([node(1)]));
-    let end = |other: &mut Starts, reached: &[NodeId]| {
-        other.end_words(&voters, |node| reached.contains(&node))
+    let reported =
+        BootRecord { node: node(1), incarnation: 1, boot: 9, count: 1, durable_seq: at(10) };
+    let of_this = BootRecord { node: node(2), ..reported };
+    assert_eq!(other.observe_reports(node(3), &[reported]), BTreeSet::from([node(1)]));
+    let end = |other: &mut BootRegistry, reached: &[NodeId]| {
+        other.expire_reports(&voters, |node| reached.contains(&node))
     };
-    assert!(other.hear_of(node(4), &[of_this]).is_empty());
+    assert!(other.observe_reports(node(4), &[of_this]).is_empty());
     assert!(end(&mut other, &[node(3), node(4)]).is_empty(), "node 3 is there");
     assert!(end(&mut other, &[]).is_empty(), "three may have taken note of the later one");
     assert!(end(&mut other, &[node(4)]).is_empty(), "what node 4 knows now it has not said yet");
-    assert!(other.hear_of(node(4), &[of_this]).is_empty());
+    assert!(other.observe_reports(node(4), &[of_this]).is_empty());
     assert_eq!(end(&mut other, &[node(4)]), BTreeSet::from([node(3)]));
-    assert!(other.hear(node(1), 1, 1, at(51)));
+    assert!(other.observe(node(1), 1, 1, at(51)));
     // It is back, and says it again.
-    assert_eq!(other.hear_of(node(3), &[said]), BTreeSet::from([node(1)]));
-    assert!(!other.hear(node(1), 1, 1, at(52)));
+    assert_eq!(other.observe_reports(node(3), &[reported]), BTreeSet::from([node(1)]));
+    assert!(!other.observe(node(1), 1, 1, at(52)));
 }
 
 #[test]
-fn marks_are_passed_on_for_the_start_on_record_alone() {
-    let mut other = that_knows(at(50));
-    let said = |start, marks| KnownStart { node: node(1), claim: 1, start, count: 0, marks };
-    assert!(other.hear_of(node(4), &[said(1, at(70)), said(4, at(90))]).is_empty());
-    assert_eq!(other.on_record(node(1)).unwrap().marks, at(70));
-    let unknown = KnownStart { node: node(3), ..said(5, at(20)) };
-    assert!(other.hear_of(node(4), &[unknown]).is_empty(), "nothing of it was counted so far");
-    assert_eq!(other.on_record(node(3)), Some(unknown));
+fn reported_seq_applies_only_to_recorded_boot() {
+    let mut other = registry_knowing(at(50));
+    let reported = |boot, durable_seq| BootRecord {
+        node: node(1),
+        incarnation: 1,
+        boot,
+        count: 0,
+        durable_seq,
+    };
+    assert!(other.observe_reports(node(4), &[reported(1, at(70)), reported(4, at(90))]).is_empty());
+    assert_eq!(other.record(node(1)).unwrap().durable_seq, at(70));
+    let unknown = BootRecord { node: node(3), ..reported(5, at(20)) };
+    assert!(
+        other.observe_reports(node(4), &[unknown]).is_empty(),
+        "nothing of it was counted so far"
+    );
+    assert_eq!(other.record(node(3)), Some(unknown));
 }
 
 #[test]
-fn a_note_counts_once_it_is_on_disk_and_each_change_is_written_once() {
-    let mut other = that_knows(at(50));
-    assert!(!other.is_kept(node(1)));
-    let changes = other.changes(other.written(), ChangesOf::All);
-    assert_eq!(changes.known, [other.on_record(node(1)).unwrap()]);
-    assert!(other.hear(node(1), 1, 1, at(51)));
+fn acknowledgement_counts_once_persisted() {
+    let mut other = registry_knowing(at(50));
+    assert!(!other.is_persisted(node(1)));
+    let changes = other.changes(other.written(), ChangeFilter::All);
+    assert_eq!(changes.known, [other.record(node(1)).unwrap()]);
+    assert!(other.observe(node(1), 1, 1, at(51)));
     other.on_written(changes.revision);
-    assert!(other.is_kept(node(1)));
-    assert!(other.revision(ChangesOf::Starts) <= changes.revision);
-    assert!(other.changes(changes.revision, ChangesOf::Starts).known.is_empty());
-    let marks = other.changes(other.written(), ChangesOf::All);
-    assert_eq!(marks.known.len(), 1);
-    other.on_written(marks.revision);
-    assert_eq!(other.revision(ChangesOf::All), other.written());
+    assert!(other.is_persisted(node(1)));
+    assert!(other.revision(ChangeFilter::Boots) <= changes.revision);
+    assert!(other.changes(changes.revision, ChangeFilter::Boots).known.is_empty());
+    let durable_seq = other.changes(other.written(), ChangeFilter::All);
+    assert_eq!(durable_seq.known.len(), 1);
+    other.on_written(durable_seq.revision);
+    assert_eq!(other.revision(ChangeFilter::All), other.written());
     // After a restart all of it is there.
-    let again = Starts::new(node(2), other.own().clone(), marks.known);
-    assert_eq!(again.on_record(node(1)).unwrap().marks, at(51));
-    assert!(again.is_kept(node(1)));
+    let again = BootRegistry::new(node(2), other.own().clone(), durable_seq.known);
+    assert_eq!(again.record(node(1)).unwrap().durable_seq, at(51));
+    assert!(again.is_persisted(node(1)));
 }
 
 #[test]
-fn who_has_no_seat_any_more_is_remembered_and_strangers_do_not_add_up() {
-    let mut starts = that_knows(at(50));
-    starts.seat(&BTreeMap::from([(node(1), 1), (node(2), 1)]));
-    for n in 0..STRANGERS_MAX as u64 + 5 {
+fn former_members_are_remembered_and_non_members_bounded() {
+    let mut registry = registry_knowing(at(50));
+    registry.set_members(&BTreeMap::from([(node(1), 1), (node(2), 1)]));
+    for n in 0..NON_MEMBERS_MAX as u64 + 5 {
         let mut key = [9; 32];
         key[..8].copy_from_slice(&n.to_be_bytes());
-        starts.note(NodeId::from_key(key), &OwnStarts::first(1, n, at(1)).introduce(at(1)));
+        registry
+            .acknowledge(NodeId::from_key(key), &BootHistory::first(1, n, at(1)).introduce(at(1)));
     }
-    assert_eq!(starts.known.len(), STRANGERS_MAX + 1);
-    assert!(starts.on_record(node(1)).is_some());
-    starts.seat(&BTreeMap::from([(node(2), 1)]));
-    assert_eq!(starts.on_record(node(1)).unwrap().marks, at(50));
-    let changes = starts.changes(0, ChangesOf::All);
+    assert_eq!(registry.known.len(), NON_MEMBERS_MAX + 1);
+    assert!(registry.record(node(1)).is_some());
+    registry.set_members(&BTreeMap::from([(node(2), 1)]));
+    assert_eq!(registry.record(node(1)).unwrap().durable_seq, at(50));
+    let changes = registry.changes(0, ChangeFilter::All);
     assert_eq!(changes.forgotten.len(), 5);
-    starts.on_written(changes.revision);
-    assert!(starts.changes(0, ChangesOf::All).forgotten.is_empty());
+    registry.on_written(changes.revision);
+    assert!(registry.changes(0, ChangeFilter::All).forgotten.is_empty());
 }
 
 /// It was met under its next claim before this node's log has shown the end of the last one.
 #[test]
-fn the_end_of_a_seat_takes_nothing_from_a_later_claim() {
-    let mut starts = that_knows(at(50));
-    starts.seat(&BTreeMap::from([(node(1), 1)]));
-    starts.note(node(1), &OwnStarts::first(2, 7, at(0)).introduce(at(1)));
-    starts.seat(&BTreeMap::from([(node(2), 1)]));
-    assert_eq!(starts.on_record(node(1)).unwrap().start, 7);
+fn removal_does_not_affect_later_incarnation() {
+    let mut registry = registry_knowing(at(50));
+    registry.set_members(&BTreeMap::from([(node(1), 1)]));
+    registry.acknowledge(node(1), &BootHistory::first(2, 7, at(0)).introduce(at(1)));
+    registry.set_members(&BTreeMap::from([(node(2), 1)]));
+    assert_eq!(registry.record(node(1)).unwrap().boot, 7);
 }
 
 #[test]
-fn who_goes_to_another_group_remembers_the_members_of_the_last_one() {
-    let mut starts = that_knows(at(50));
-    starts.seat(&BTreeMap::from([(node(1), 1), (node(2), 1)]));
-    starts.move_to(2);
-    starts.seat(&BTreeMap::from([(node(2), 2)]));
-    let old = OwnStarts::first(1, 1, Marks::default()).anew(9, at(49));
-    let verdict = judge(&starts, &old.introduce(at(60)));
-    assert!(matches!(verdict, StartVerdict::Refused(_, StartFlaw::Older)), "{verdict:?}");
+fn group_switch_retains_records_of_former_members() {
+    let mut registry = registry_knowing(at(50));
+    registry.set_members(&BTreeMap::from([(node(1), 1), (node(2), 1)]));
+    registry.set_incarnation(2);
+    registry.set_members(&BTreeMap::from([(node(2), 2)]));
+    let old = BootHistory::first(1, 1, DurableSeq::default()).next_boot(9, at(49));
+    let verdict = verify(&registry, &old.introduce(at(60)));
+    assert!(matches!(verdict, BootVerdict::Refused(_, BootRejection::RolledBack)), "{verdict:?}");
 }
 
 #[test]
-fn notes_are_of_the_present_start_and_the_first_one_needs_none() {
-    let mut own = Starts::new(node(1), OwnStarts::first(1, 8, at(0)).anew(1, at(5)), []);
-    assert!(own.noted_by(node(2), 1, 1) && !own.noted_by(node(2), 1, 1));
-    assert!(!own.noted_by(node(3), 1, 8) && !own.noted_by(node(3), 2, 1));
-    assert_eq!(own.noted(), Some(&BTreeSet::from([node(2)])));
-    own.move_to(2);
-    assert!(own.noted().is_none() && own.is_own(2, 1) && !own.is_own(1, 1));
+fn acknowledgements_apply_to_current_boot_only() {
+    let mut own =
+        BootRegistry::new(node(1), BootHistory::first(1, 8, at(0)).next_boot(1, at(5)), []);
+    assert!(own.acknowledged_by(node(2), 1, 1) && !own.acknowledged_by(node(2), 1, 1));
+    assert!(!own.acknowledged_by(node(3), 1, 8) && !own.acknowledged_by(node(3), 2, 1));
+    assert_eq!(own.acknowledgers(), Some(&BTreeSet::from([node(2)])));
+    own.set_incarnation(2);
+    assert!(own.acknowledgers().is_none() && own.is_own(2, 1) && !own.is_own(1, 1));
 }
 
 #[test]
-fn a_refusal_counts_only_if_its_reason_holds() {
-    let own = || Starts::new(node(1), OwnStarts::first(1, 1, at(0)).anew(2, at(50)), []);
-    let known = |start, marks| KnownStart { node: node(1), claim: 1, start, count: 0, marks };
+fn rejection_applies_only_if_reason_holds() {
+    let own =
+        || BootRegistry::new(node(1), BootHistory::first(1, 1, at(0)).next_boot(2, at(50)), []);
+    let known = |boot, durable_seq| BootRecord {
+        node: node(1),
+        incarnation: 1,
+        boot,
+        count: 0,
+        durable_seq,
+    };
     let refused = |known, why| {
         let mut own = own();
         let is_out = own.refused_by(node(2), known, why, at(60));
@@ -231,28 +260,30 @@ fn a_refusal_counts_only_if_its_reason_holds() {
         is_out
     };
     assert!(
-        refused(known(1, at(51)), StartFlaw::Older) && refused(known(2, at(61)), StartFlaw::Older)
+        refused(known(1, at(51)), BootRejection::RolledBack)
+            && refused(known(2, at(61)), BootRejection::RolledBack)
     );
     assert!(
-        refused(known(3, at(1)), StartFlaw::Unknown) && refused(known(1, at(50)), StartFlaw::Runs)
+        refused(known(3, at(1)), BootRejection::Unknown)
+            && refused(known(1, at(50)), BootRejection::OriginalRunning)
     );
-    assert!(refused(KnownStart { claim: 2, ..known(2, at(1)) }, StartFlaw::Unknown));
+    assert!(refused(BootRecord { incarnation: 2, ..known(2, at(1)) }, BootRejection::Unknown));
     // It was sent before a later start was noted, or is no truth at all.
     assert!(
-        !refused(known(1, at(50)), StartFlaw::Older)
-            && !refused(known(2, at(60)), StartFlaw::Unknown)
+        !refused(known(1, at(50)), BootRejection::RolledBack)
+            && !refused(known(2, at(60)), BootRejection::Unknown)
     );
-    assert!(!refused(known(2, at(60)), StartFlaw::Runs));
-    assert!(!refused(KnownStart { node: node(3), ..known(3, at(1)) }, StartFlaw::Unknown));
-    assert!(!refused(KnownStart { claim: 0, ..known(3, at(99)) }, StartFlaw::Unknown));
+    assert!(!refused(known(2, at(60)), BootRejection::OriginalRunning));
+    assert!(!refused(BootRecord { node: node(3), ..known(3, at(1)) }, BootRejection::Unknown));
+    assert!(!refused(BootRecord { incarnation: 0, ..known(3, at(99)) }, BootRejection::Unknown));
 }
 
 /// Goal: whoever has taken note of a start is in every majority that the node was in before.
 #[test]
-fn enough_notes_have_one_of_every_majority_that_the_node_was_in() {
+fn required_acks_intersect_every_earlier_majority() {
     for replicas in 1..=7_usize {
         for others in [replicas - 1, replicas] {
-            let needed = notes_needed(replicas, others) as u32;
+            let needed = acks_needed(replicas, others) as u32;
             let sets = 0..1_u32 << others;
             let with_itself = (replicas - others) as u32;
             let majorities = sets.clone().filter(|set| {
@@ -270,18 +301,18 @@ fn enough_notes_have_one_of_every_majority_that_the_node_was_in() {
 }
 
 #[test]
-fn of_two_nodes_with_one_key_one_goes_on() {
-    let first = OwnStarts::first(1, 7, Marks::default());
+fn exactly_one_of_two_clones_wins() {
+    let first = BootHistory::first(1, 7, DurableSeq::default());
     let (original, copy) =
-        (first.introduce(at(20)), first.clone().anew(8, at(20)).introduce(at(90)));
-    let goes_on = |one: &Introduction, other: &Introduction| {
-        assert_ne!(one.outlasts(other), other.outlasts(one));
-        one.outlasts(other)
+        (first.introduce(at(20)), first.clone().next_boot(8, at(20)).introduce(at(90)));
+    let wins = |one: &BootIntroduction, other: &BootIntroduction| {
+        assert_ne!(one.supersedes(other), other.supersedes(one));
+        one.supersedes(other)
     };
-    assert!(goes_on(&original, &copy), "it still runs, whatever the copy has written since");
-    let rebooted = first.clone().anew(9, at(50)).introduce(at(50));
+    assert!(wins(&original, &copy), "it still runs, whatever the copy has written since");
+    let rebooted = first.clone().next_boot(9, at(50)).introduce(at(50));
     assert!(
-        !goes_on(&rebooted, &copy) && goes_on(&rebooted, &first.anew(8, at(20)).introduce(at(49)))
+        !wins(&rebooted, &copy) && wins(&rebooted, &first.next_boot(8, at(20)).introduce(at(49)))
     );
-    assert!(goes_on(&Introduction { claim: 2, ..original.clone() }, &rebooted));
+    assert!(wins(&BootIntroduction { incarnation: 2, ..original.clone() }, &rebooted));
 }

@@ -1,18 +1,19 @@
 //! Takes an object to another group (home rules 4, 7 and 8). Its register is sealed first: what comes then, any member can go on with.
 
 use super::{
-    Errand, ErrandContext, ErrandEnd, ErrandJob, ErrandStep, Input, as_answer,
-    fork::{ForkStage, OtherHome},
+    HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, HomeOpState,
+    fork::{ForkStage, RivalState},
     found::FoundCopy,
+    into_group_response,
 };
 use crate::{
     home::{
-        GroupName, HomeEpoch, HomeReceipt, HomeStep, Stance, Standing,
-        message::Entry,
-        request::{GroupAnswer, GroupRequest, HomeOrder, HomeRefusal, Parcel},
+        GroupName, HomeEpoch, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+        message::HomeClaim,
+        request::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
     },
     model::time::UnixMs,
-    register::{RegisterOrder, RegisterOutcome, Value},
+    register::{RegisterOp, RegisterOutcome, Value},
 };
 
 /// How often a group may refuse an object before nobody tries any more.
@@ -20,38 +21,38 @@ const REFUSALS_MAX: u32 = 8;
 
 /// A move of an object from this group.
 #[derive(Debug, Clone, Default)]
-pub(in crate::home) struct Carrying {
+pub(in crate::home) struct Transfer {
     /// Where somebody wants it; `None` = it is enough that it is on its way no more.
-    pub(super) wanted: Option<GroupName>,
+    pub(super) target: Option<GroupName>,
     /// Whether it has to be here at the begin. Else it is looked for.
-    is_from_here: bool,
+    must_be_local: bool,
     /// What is on its way.
-    pub(super) sealed: Option<Sealed>,
+    pub(super) sealed: Option<SealedTransfer>,
     /// How often it was refused.
     refusals: u32,
     /// Whether the other group is there at all.
-    pub(super) is_reached: bool,
+    pub(super) is_target_reachable: bool,
     /// What was here when the other group was asked.
-    pub(super) here: Option<Box<(Entry, Value)>>,
+    pub(super) local_copy: Option<Box<(HomeClaim, Value)>>,
     /// Set if nothing is to be moved: a home that holders go by, and of which it is to be found out whether it lives (home rule 18).
-    pub(super) rival: Option<Entry>,
+    pub(super) rival: Option<HomeClaim>,
 }
 
 /// What a sealed register says.
 #[derive(Debug, Clone)]
-pub(super) struct Sealed {
+pub(super) struct SealedTransfer {
     pub to: GroupName,
     at: UnixMs,
-    pub parcel: Parcel,
+    pub payload: TransferPayload,
 }
 
 /// What a move waits for.
 #[derive(Debug)]
-pub(super) enum CarryStage {
+pub(super) enum TransferStage {
     /// The own register is being sealed, or looked at.
     Seal,
     /// The other group is to say something, before anything is sealed for it.
-    Reach,
+    Probe,
     /// The other group is to take it.
     Install,
     /// The own register is to note that it has gone there.
@@ -62,271 +63,301 @@ pub(super) enum CarryStage {
     Fork(ForkStage),
 }
 
-impl Carrying {
+impl Transfer {
     /// Takes an object that lives here to another group, for somebody.
-    pub fn from_here(to: GroupName) -> Self {
-        Self { wanted: Some(to), is_from_here: true, ..Self::default() }
+    pub fn from_local(to: GroupName) -> Self {
+        Self { target: Some(to), must_be_local: true, ..Self::default() }
     }
 
     /// Finds out whether an object that lives here has another home too.
-    pub fn compares(rival: Entry) -> Self {
-        Self { rival: Some(rival.clone()), ..Self::from_here(rival.group) }
+    pub fn fork_check(rival: HomeClaim) -> Self {
+        Self { rival: Some(rival.clone()), ..Self::from_local(rival.group) }
     }
 
     /// Tells whether nobody should try any more to take the object there.
-    fn is_hopeless(&self, cx: &ErrandContext<'_>, to: &GroupName) -> bool {
+    fn should_give_up(&self, cx: &HomeOpContext<'_>, to: &GroupName) -> bool {
         self.refusals >= REFUSALS_MAX || cx.is_gone(to)
     }
 
     /// Returns the entry under which the object lived here.
-    pub fn base(&self) -> Option<&Entry> {
-        self.sealed.as_ref().map(|sealed| &sealed.parcel.from)
+    pub fn base(&self) -> Option<&HomeClaim> {
+        self.sealed.as_ref().map(|sealed| &sealed.payload.from)
     }
 
     /// Returns the number under which it is to live elsewhere.
     pub fn next(&self) -> Option<HomeEpoch> {
-        self.sealed.as_ref().map(|sealed| sealed.parcel.next)
+        self.sealed.as_ref().map(|sealed| sealed.payload.next)
     }
 }
 
-impl Errand {
+impl HomeOp {
     /// An object that this group may have is to live elsewhere.
-    pub(super) fn move_from_here(
+    pub(super) fn begin_transfer(
         &mut self,
-        cx: &mut ErrandContext<'_>,
-        order: HomeOrder,
-    ) -> Option<ErrandEnd> {
-        let HomeOrder::Move { to } = order else { return self.restart(cx) };
-        self.job = ErrandJob::Carry(Carrying { wanted: Some(to), ..Carrying::default() });
+        cx: &mut HomeOpContext<'_>,
+        operation: ObjectOp,
+    ) -> Option<HomeOpResult> {
+        let ObjectOp::Transfer { to } = operation else { return self.restart(cx) };
+        self.kind = HomeOpKind::TransferOut(Transfer { target: Some(to), ..Transfer::default() });
         self.seal(cx)
     }
 
     /// Tells whether this is about an object that was sealed under this number.
-    pub(super) fn is_carrying(&self, next: HomeEpoch) -> bool {
-        matches!(&self.job, ErrandJob::Carry(carrying) if carrying.next() == Some(next))
+    pub(super) fn is_transferring(&self, next: HomeEpoch) -> bool {
+        matches!(&self.kind, HomeOpKind::TransferOut(transfer) if transfer.next() == Some(next))
     }
 
     /// Seals the own register, or looks whether it is sealed.
-    pub(super) fn seal(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
-        let ErrandJob::Carry(carrying) = &mut self.job else { return None };
-        carrying.sealed = None;
+    pub(super) fn seal(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
+        transfer.sealed = None;
         let own = &cx.options.group;
-        let to = carrying.wanted.clone().filter(|to| *to != *own && !carrying.is_hopeless(cx, to));
-        let step = match to {
-            Some(to) if carrying.is_reached && !cx.faults().moves_unsealed => {
-                let top = Some(self.found.own.0);
+        let to =
+            transfer.target.clone().filter(|to| *to != *own && !transfer.should_give_up(cx, to));
+        let change = match to {
+            Some(to) if transfer.is_target_reachable && !cx.faults().transfers_unsealed => {
+                let top = Some(self.lookup_state.local_top.0);
                 let next = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));
-                HomeStep::Seal { to, next, at: cx.now.wall }
+                OwnershipChange::Seal { to, next, at: cx.now.wall }
             }
-            _ => HomeStep::Refuse { epoch: HomeEpoch::NONE },
+            _ => OwnershipChange::Refuse { epoch: HomeEpoch::NONE },
         };
-        self.run(cx, ErrandStep::Carry(CarryStage::Seal), RegisterOrder::Home(step))
+        self.execute_local(
+            cx,
+            HomeOpState::TransferOut(TransferStage::Seal),
+            RegisterOp::ChangeOwnership(change),
+        )
     }
 
-    pub(super) fn carried(
+    pub(super) fn on_transfer_input(
         &mut self,
-        cx: &mut ErrandContext<'_>,
-        stage: CarryStage,
-        input: Input,
-    ) -> Option<ErrandEnd> {
+        cx: &mut HomeOpContext<'_>,
+        stage: TransferStage,
+        input: HomeOpInput,
+    ) -> Option<HomeOpResult> {
         match (stage, input) {
-            (CarryStage::Seal, Input::Own(RegisterOutcome::Stands(standing))) => {
-                self.sealed(cx, *standing)
-            }
-            (CarryStage::Reach, input) => match (as_answer(input)?, &mut self.job) {
-                (Ok(GroupAnswer::Stands(there)), ErrandJob::Carry(carrying)) => {
-                    carrying.is_reached = true;
-                    self.reached(cx, &there)
+            (
+                TransferStage::Seal,
+                HomeOpInput::LocalRegister(RegisterOutcome::Ownership(state)),
+            ) => self.on_sealed(cx, *state),
+            (TransferStage::Probe, input) => match (into_group_response(input)?, &mut self.kind) {
+                (Ok(GroupResponse::Ownership(remote)), HomeOpKind::TransferOut(transfer)) => {
+                    transfer.is_target_reachable = true;
+                    self.on_probe_response(cx, &remote)
                 }
-                (_, ErrandJob::Carry(Carrying { wanted: Some(to), .. })) => {
+                (_, HomeOpKind::TransferOut(Transfer { target: Some(to), .. })) => {
                     let group = to.clone();
-                    Some(self.end(None, Err(HomeRefusal::Silent { group })))
+                    Some(self.end(None, Err(HomeError::GroupUnreachable { group })))
                 }
                 _ => self.restart(cx),
             },
-            (CarryStage::Install, input) => match as_answer(input)? {
-                Ok(GroupAnswer::Installed) => {
-                    let ErrandJob::Carry(Carrying { sealed: Some(sealed), .. }) = &self.job else {
+            (TransferStage::Install, input) => match into_group_response(input)? {
+                Ok(GroupResponse::Installed) => {
+                    let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), .. }) = &self.kind
+                    else {
                         return self.restart(cx);
                     };
-                    let (to, next) = (sealed.to.clone(), sealed.parcel.next);
+                    let (to, next) = (sealed.to.clone(), sealed.payload.next);
                     self.leave_to(cx, &to, next)
                 }
-                Ok(GroupAnswer::Refused) if cx.faults().unsealed_unclaimed => self.stay(cx),
-                Err(_) if cx.faults().silence_unseals => self.stay(cx),
-                Ok(GroupAnswer::Refused) => self.unseal(cx),
-                _ => self.pause(cx, ErrandStep::Carry(CarryStage::Install)),
+                Ok(GroupResponse::Refused) if cx.faults().unsealed_unclaimed => {
+                    self.unseal_without_claim(cx)
+                }
+                Err(_) if cx.faults().timeout_unseals => self.unseal_without_claim(cx),
+                Ok(GroupResponse::Refused) => self.unseal(cx),
+                _ => self.back_off(cx, HomeOpState::TransferOut(TransferStage::Install)),
             },
-            (CarryStage::Leave { home, .. }, Input::Own(RegisterOutcome::Stands(standing))) => {
-                let has_left = matches!(&standing.tenure.stance, Stance::Moved { .. });
-                cx.counts.moves += u64::from(has_left);
+            (
+                TransferStage::Leave { home, .. },
+                HomeOpInput::LocalRegister(RegisterOutcome::Ownership(state)),
+            ) => {
+                let has_left = matches!(&state.ownership.phase, OwnershipPhase::Transferred { .. });
+                cx.stats.transfers += u64::from(has_left);
                 if has_left { self.release(cx, home) } else { self.restart(cx) }
             }
-            (CarryStage::Release { home }, input) => match as_answer(input)? {
-                Ok(_) => self.has_left(cx, home),
-                Err(_) => self.pause(cx, ErrandStep::Carry(CarryStage::Release { home })),
+            (TransferStage::Release { home }, input) => match into_group_response(input)? {
+                Ok(_) => self.finish_transfer(cx, home),
+                Err(_) => {
+                    self.back_off(cx, HomeOpState::TransferOut(TransferStage::Release { home }))
+                }
             },
-            (CarryStage::Fork(stage), input) => self.forked(cx, stage, input),
+            (TransferStage::Fork(stage), input) => self.on_fork_input(cx, stage, input),
             // A round of the own register has failed.
             _ => self.restart(cx),
         }
     }
 
     /// Goes on after a pause.
-    pub(super) fn carry_on(
+    pub(super) fn resume_transfer(
         &mut self,
-        cx: &mut ErrandContext<'_>,
-        stage: CarryStage,
-    ) -> Option<ErrandEnd> {
+        cx: &mut HomeOpContext<'_>,
+        stage: TransferStage,
+    ) -> Option<HomeOpResult> {
         match stage {
-            CarryStage::Seal | CarryStage::Reach | CarryStage::Fork(_) => self.seal(cx),
-            CarryStage::Install => self.install(cx),
-            CarryStage::Leave { home, next } => self.leave_to(cx, &home, next),
-            CarryStage::Release { home } => self.release(cx, home),
+            TransferStage::Seal | TransferStage::Probe | TransferStage::Fork(_) => self.seal(cx),
+            TransferStage::Install => self.install(cx),
+            TransferStage::Leave { home, next } => self.leave_to(cx, &home, next),
+            TransferStage::Release { home } => self.release(cx, home),
         }
     }
 
     /// The own register says how it stands.
-    fn sealed(&mut self, cx: &mut ErrandContext<'_>, standing: Standing) -> Option<ErrandEnd> {
+    fn on_sealed(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        state: OwnershipState,
+    ) -> Option<HomeOpResult> {
         let own = cx.options.group.clone();
-        let Standing { value, tenure, named } = standing;
-        self.found.note_own(tenure.top);
-        let ErrandJob::Carry(carrying) = &mut self.job else { return None };
-        let is_on_its_way = matches!(tenure.stance, Stance::Sealed { .. });
-        if carrying.wanted.is_none() && !is_on_its_way && !tenure.receipts.is_empty() {
-            self.job = ErrandJob::Settle(tenure.receipts);
-            return self.ask_whence(cx);
+        let OwnershipState { value, ownership, idempotency_records } = state;
+        self.lookup_state.observe_local_top(ownership.top);
+        let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
+        let is_in_transfer = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
+        if transfer.target.is_none() && !is_in_transfer && !ownership.receipts.is_empty() {
+            self.kind = HomeOpKind::ReleaseReceipts(ownership.receipts);
+            return self.query_source(cx);
         }
-        let is_home = tenure.is_home(&value);
-        let (to, next, at) = match tenure.stance.clone() {
-            Stance::Sealed { to, next, at } => (to, next, at),
-            Stance::Open if is_home => {
-                if carrying.wanted.as_ref().is_none_or(|wanted| *wanted == own) {
+        let is_home = ownership.is_home(&value);
+        let (to, next, at) = match ownership.phase.clone() {
+            OwnershipPhase::Sealed { to, next, at } => (to, next, at),
+            OwnershipPhase::Open if is_home => {
+                if transfer.target.as_ref().is_none_or(|target| *target == own) {
                     return Some(self.end(Some(own), Ok(RegisterOutcome::Done)));
                 }
-                let to = carrying.wanted.clone()?;
-                let entry = Entry { epoch: tenure.epoch, group: own.clone() };
-                let ended = carrying.rival.clone().filter(|_| cx.shelf.has_ended(&to));
-                if let Some(rival) = ended.filter(|rival| *rival > entry) {
+                let to = transfer.target.clone()?;
+                let claim = HomeClaim { epoch: ownership.epoch, group: own.clone() };
+                let ended = transfer.rival.clone().filter(|_| cx.env.has_ended(&to));
+                if let Some(rival) = ended.filter(|rival| *rival > claim) {
                     // What that group had was deleted, or lives elsewhere by now. The holders go by that.
-                    carrying.here = Some(Box::new((entry, value)));
-                    return self.make_sure(cx, rival, OtherHome::Forgotten);
+                    transfer.local_copy = Some(Box::new((claim, value)));
+                    return self.confirm_fork(cx, rival, RivalState::Forgotten);
                 }
-                if carrying.is_hopeless(cx, &to) {
-                    return Some(self.end(Some(own), Err(HomeRefusal::Unwanted { group: to })));
+                if transfer.should_give_up(cx, &to) {
+                    return Some(
+                        self.end(Some(own), Err(HomeError::TransferRefused { group: to })),
+                    );
                 }
-                if !carrying.is_reached {
-                    carrying.here = Some(Box::new((entry, value)));
-                    let look = GroupRequest::Stand { id: self.id.clone(), refuse: HomeEpoch::NONE };
-                    return self.ask_group(cx, ErrandStep::Carry(CarryStage::Reach), to, look);
+                if !transfer.is_target_reachable {
+                    transfer.local_copy = Some(Box::new((claim, value)));
+                    let query = GroupRequest::QueryOwnership {
+                        id: self.id.clone(),
+                        refuse: HomeEpoch::NONE,
+                    };
+                    return self.ask_group(
+                        cx,
+                        HomeOpState::TransferOut(TransferStage::Probe),
+                        to,
+                        query,
+                    );
                 }
-                if !cx.faults().moves_unsealed {
+                if !cx.faults().transfers_unsealed {
                     // The number was too low, or others have sealed and unsealed it meanwhile.
-                    return self.pause(cx, ErrandStep::Carry(CarryStage::Seal));
+                    return self.back_off(cx, HomeOpState::TransferOut(TransferStage::Seal));
                 }
-                let top = Some(tenure.top.0);
+                let top = Some(ownership.top.0);
                 let next = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));
                 (to, next, cx.now.wall)
             }
-            Stance::Open | Stance::Moved { .. } => {
+            OwnershipPhase::Open | OwnershipPhase::Transferred { .. } => {
                 // It does not live here.
-                if let Some(to) = carrying.wanted.clone().filter(|_| !carrying.is_from_here) {
-                    self.job = ErrandJob::Order(HomeOrder::Move { to });
-                    return self.stands(cx, &own, None, &tenure, None);
+                if let Some(to) = transfer.target.clone().filter(|_| !transfer.must_be_local) {
+                    self.kind = HomeOpKind::Object(ObjectOp::Transfer { to });
+                    return self.on_not_home(cx, &own, None, &ownership, None);
                 }
-                let ended = Ok(RegisterOutcome::Elsewhere(Box::new(tenure)));
+                let ended = Ok(RegisterOutcome::NotHome(Box::new(ownership)));
                 return Some(self.end(None, ended));
             }
         };
-        let from = Entry { epoch: tenure.epoch, group: own };
-        let parcel = Parcel { id: self.id.clone(), from, next, value, named };
-        carrying.sealed = Some(Sealed { to, at, parcel });
+        let from = HomeClaim { epoch: ownership.epoch, group: own };
+        let payload =
+            TransferPayload { id: self.id.clone(), from, next, value, idempotency_records };
+        transfer.sealed = Some(SealedTransfer { to, at, payload });
         self.install(cx)
     }
 
     /// Asks the other group to take the object, until it answers.
-    fn install(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
-        let ErrandJob::Carry(Carrying { sealed: Some(sealed), .. }) = &self.job else {
+    fn install(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), .. }) = &self.kind else {
             return self.restart(cx);
         };
-        let (to, parcel) = (sealed.to.clone(), Box::new(sealed.parcel.clone()));
+        let (to, payload) = (sealed.to.clone(), Box::new(sealed.payload.clone()));
         if cx.is_gone(&to) {
             return self.unseal(cx);
         }
         self.ask_group(
             cx,
-            ErrandStep::Carry(CarryStage::Install),
+            HomeOpState::TransferOut(TransferStage::Install),
             to,
-            GroupRequest::Install(parcel),
+            GroupRequest::Install(payload),
         )
     }
 
     /// The other group will never have the object, or is lost: it stays here, unless others have taken it over meanwhile (home rule 7).
-    fn unseal(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
-        let ErrandJob::Carry(Carrying { sealed: Some(sealed), refusals, .. }) = &mut self.job
+    fn unseal(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), refusals, .. }) =
+            &mut self.kind
         else {
             return self.restart(cx);
         };
         *refusals += 1;
-        if let Some(lost) = cx.shelf.lost(&sealed.to) {
-            self.found.lose(&sealed.to, lost.max(sealed.at));
-            self.found.copies.push(FoundCopy::of(&sealed.parcel, cx.now.wall));
+        if let Some(lost) = cx.env.lost_at(&sealed.to) {
+            self.lookup_state.record_lost_group(&sealed.to, lost.max(sealed.at));
+            self.lookup_state.copies.push(FoundCopy::from_payload(&sealed.payload, cx.now.wall));
         }
-        self.look(cx)
+        self.lookup(cx)
     }
 
     /// What no group may do: it takes the object back without asking anybody.
-    fn stay(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
-        let top = Some(self.found.top());
+    fn unseal_without_claim(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let top = Some(self.lookup_state.top());
         let epoch = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));
-        self.settle(cx, epoch)
+        self.commit_claim(cx, epoch)
     }
 
     /// The object lives in another group: the own register notes that.
     pub(super) fn leave_to(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         home: &GroupName,
         next: HomeEpoch,
-    ) -> Option<ErrandEnd> {
-        let ErrandJob::Carry(Carrying { sealed: Some(sealed), .. }) = &self.job else {
+    ) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), .. }) = &self.kind else {
             return self.restart(cx);
         };
-        let stage = CarryStage::Leave { home: home.clone(), next };
-        let leave = HomeStep::Leave { of: sealed.parcel.next, to: home.clone(), next };
-        self.run(cx, ErrandStep::Carry(stage), RegisterOrder::Home(leave))
+        let stage = TransferStage::Leave { home: home.clone(), next };
+        let leave = OwnershipChange::Leave { of: sealed.payload.next, to: home.clone(), next };
+        self.execute_local(cx, HomeOpState::TransferOut(stage), RegisterOp::ChangeOwnership(leave))
     }
 
     /// Tells the group where the object has arrived that this one knows (home rule 8).
     pub(super) fn release(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         home: GroupName,
-    ) -> Option<ErrandEnd> {
-        let ErrandJob::Carry(Carrying { sealed: Some(sealed), .. }) = &self.job else {
+    ) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), .. }) = &self.kind else {
             return self.restart(cx);
         };
-        let (to, epoch) = (sealed.to.clone(), sealed.parcel.next);
+        let (to, epoch) = (sealed.to.clone(), sealed.payload.next);
         if cx.is_gone(&to) {
-            return self.has_left(cx, home);
+            return self.finish_transfer(cx, home);
         }
-        let receipt = HomeReceipt { from: cx.options.group.clone(), epoch };
+        let receipt = TransferReceipt { from: cx.options.group.clone(), epoch };
         let request = GroupRequest::Release { id: self.id.clone(), receipt };
-        self.ask_group(cx, ErrandStep::Carry(CarryStage::Release { home }), to, request)
+        self.ask_group(cx, HomeOpState::TransferOut(TransferStage::Release { home }), to, request)
     }
 
     /// The object has left this group.
-    pub(super) fn has_left(
+    pub(super) fn finish_transfer(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         home: GroupName,
-    ) -> Option<ErrandEnd> {
-        let ErrandJob::Carry(carrying) = &self.job else { return None };
-        match carrying.wanted.clone() {
+    ) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(transfer) = &self.kind else { return None };
+        match transfer.target.clone() {
             // It had another destination before.
-            Some(wanted) if wanted != home && carrying.is_from_here => self.seal(cx),
-            Some(wanted) if wanted != home => {
-                self.job = ErrandJob::Order(HomeOrder::Move { to: wanted });
+            Some(target) if target != home && transfer.must_be_local => self.seal(cx),
+            Some(target) if target != home => {
+                self.kind = HomeOpKind::Object(ObjectOp::Transfer { to: target });
                 self.try_at(cx, home)
             }
             _ => Some(self.end(Some(home), Ok(RegisterOutcome::Done))),

@@ -1,229 +1,245 @@
 //! Makes this group the home of an object, once enough of its holders have granted that (home rule 5).
 
 use super::{
-    Errand, ErrandContext, ErrandEnd, ErrandJob, ErrandStep, HolderPurpose, found::HolderTally,
+    HolderPurpose, HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState, found::HolderTally,
 };
 use crate::{
     home::{
-        GroupName, HomeEpoch, HomeStep,
-        event::{GroupSilence, HomeEffect},
-        message::{Entry, HolderAnswer, HolderRequest, NAMED_MAX, ObjectEntry},
-        request::{GroupAnswer, GroupRequest, HomeRefusal},
+        GroupName, HomeEpoch, OwnershipChange,
+        event::{GroupRpcError, HomeEffect},
+        message::{CLAIMS_HARD_MAX, HolderRequest, HolderResponse, HomeClaim, ObjectClaim},
+        request::{GroupRequest, GroupResponse, HomeError},
         serving,
     },
-    machine::NoAnswer,
+    machine::NoResponse,
     model::node_id::NodeId,
-    register::{RegisterOrder, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome},
 };
 
-impl Errand {
+impl HomeOp {
     /// Claims a number that is above all that is known of the object.
-    pub(super) fn claim(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
-        let order = match &self.job {
-            ErrandJob::Order(order) => Some(order.clone()),
+    pub(super) fn claim(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let operation = match &self.kind {
+            HomeOpKind::Object(operation) => Some(operation.clone()),
             _ => None,
         };
         // Where this group ends, nothing begins in it any more.
-        let heir = cx.shelf.heir();
-        let is_heir = heir.is_some();
-        let host = heir.or_else(|| self.place(cx));
-        if let Some((order, group)) = order.zip(host) {
-            self.is_offered = !order.is_repeatable();
-            let request = GroupRequest::Host { id: self.id.clone(), order, name: self.name };
-            let step = ErrandStep::Host { group: group.clone(), is_heir };
-            return self.ask_group(cx, step, group, request);
+        let successor = cx.env.successor();
+        let is_successor = successor.is_some();
+        let host = successor.or_else(|| self.preferred_host(cx));
+        if let Some((operation, group)) = operation.zip(host) {
+            self.may_have_applied = !operation.is_repeatable();
+            let request = GroupRequest::ExecuteOrCreate {
+                id: self.id.clone(),
+                operation,
+                idempotency_key: self.idempotency_key,
+            };
+            let state = HomeOpState::Host { group: group.clone(), is_successor };
+            return self.ask_group(cx, state, group, request);
         }
-        let top = Some(self.found.top());
+        let top = Some(self.lookup_state.top());
         let epoch = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));
-        self.claim_as(cx, epoch)
+        self.claim_epoch(cx, epoch)
     }
 
     /// Returns the group in whose cell the object stands that is to be born, once. Not one that has not published all that it has: it may
     /// know of no other group yet.
-    fn place(&mut self, cx: &ErrandContext<'_>) -> Option<GroupName> {
-        let ErrandJob::Order(order) = &self.job else { return None };
-        let at = order.position().filter(|_| !self.is_placed && self.found.lost.is_none())?;
-        self.is_placed = true;
+    fn preferred_host(&mut self, cx: &HomeOpContext<'_>) -> Option<GroupName> {
+        let HomeOpKind::Object(operation) = &self.kind else { return None };
+        let at = operation
+            .position()
+            .filter(|_| !self.is_host_chosen && self.lookup_state.lost.is_none())?;
+        self.is_host_chosen = true;
         let is_known = |group: &GroupName| {
             *group != cx.options.group
                 && !cx.is_gone(group)
-                && !cx.silent.rests(cx.now.monotonic, group)
-                && cx.shelf.implied().iter().all(|entry| entry.group != *group)
+                && !cx.unreachable.is_backing_off(cx.now.monotonic, group)
+                && cx.env.implied_claims().iter().all(|claim| claim.group != *group)
         };
-        cx.shelf.cell_of(at).filter(is_known)
+        cx.env.cell_owner(at).filter(is_known)
     }
 
     /// Another group was asked to do what is wanted, and to have the object if there is none.
-    pub(super) fn hosted(
+    pub(super) fn on_host_response(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         group: &GroupName,
-        is_heir: bool,
-        answer: Result<GroupAnswer, GroupSilence>,
-    ) -> Option<ErrandEnd> {
-        cx.heard_of(group, answer.is_ok());
-        match answer {
-            Ok(GroupAnswer::Ran(ended)) if !matches!(*ended, RegisterOutcome::Elsewhere(_)) => {
+        is_successor: bool,
+        response: Result<GroupResponse, GroupRpcError>,
+    ) -> Option<HomeOpResult> {
+        cx.record_reachability(group, response.is_ok());
+        match response {
+            Ok(GroupResponse::Executed(ended))
+                if !matches!(*ended, RegisterOutcome::NotHome(_)) =>
+            {
                 // Else it may have found the object anywhere.
-                let is_born = matches!(*ended, RegisterOutcome::Written { created: true, .. });
-                Some(self.end(is_born.then(|| group.clone()), Ok(*ended)))
+                let is_created = matches!(*ended, RegisterOutcome::Written { created: true, .. });
+                Some(self.end(is_created.then(|| group.clone()), Ok(*ended)))
             }
             // Nothing was done there. An object may live anywhere: this one settles later.
-            Ok(GroupAnswer::NotDone(_)) | Err(GroupSilence::Unheard) if !is_heir => {
-                self.is_offered = false;
+            Ok(GroupResponse::Failed(_)) | Err(GroupRpcError::NotDelivered) if !is_successor => {
+                self.may_have_applied = false;
                 self.claim(cx)
             }
-            answer => self.heard(cx, group, None, answer),
+            response => self.on_group_response(cx, group, None, response),
         }
     }
 
     /// Claims this number.
-    pub(super) fn claim_as(
+    pub(super) fn claim_epoch(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         epoch: HomeEpoch,
-    ) -> Option<ErrandEnd> {
-        if self.found.done.len() > NAMED_MAX {
-            return self.fail(cx, HomeRefusal::Crowded);
+    ) -> Option<HomeOpResult> {
+        if self.lookup_state.resolved.len() > CLAIMS_HARD_MAX {
+            return self.fail(cx, HomeError::TooManyClaims);
         }
         let faults = cx.faults();
-        let is_unclaimed = match &self.job {
-            ErrandJob::Order(_) => faults.born_unclaimed && self.found.lost.is_none(),
-            ErrandJob::Arrive(_) => faults.arrives_unclaimed,
-            ErrandJob::Carry(_) | ErrandJob::Withdraw(_) | ErrandJob::Settle(_) => false,
+        let is_unclaimed = match &self.kind {
+            HomeOpKind::Object(_) => faults.creates_unclaimed && self.lookup_state.lost.is_none(),
+            HomeOpKind::TransferIn(_) => faults.arrives_unclaimed,
+            HomeOpKind::TransferOut(_)
+            | HomeOpKind::Withdraw(_)
+            | HomeOpKind::ReleaseReceipts(_) => false,
         };
         if is_unclaimed {
-            return self.settle(cx, epoch);
+            return self.commit_claim(cx, epoch);
         }
         self.find_holders(cx, HolderPurpose::Claim(epoch))
     }
 
     pub(super) fn send_claims(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         epoch: HomeEpoch,
         tally: HolderTally,
         nodes: &[NodeId],
-    ) -> Option<ErrandEnd> {
-        let entry = Entry { epoch, group: cx.options.group.clone() };
-        let Some(entry) = cx.shelf.sign_entry(ObjectEntry { id: self.id.clone(), entry }) else {
-            return self.fail(cx, HomeRefusal::NotReady);
+    ) -> Option<HomeOpResult> {
+        let claim = HomeClaim { epoch, group: cx.options.group.clone() };
+        let Some(claim) = cx.env.sign_claim(ObjectClaim { id: self.id.clone(), claim }) else {
+            return self.fail(cx, HomeError::NotReady);
         };
-        let (base, named) = (self.base(), self.found.done.clone());
-        let request = HolderRequest::Claim { entry, base, named };
-        self.found.holders = nodes.to_vec();
-        self.ask_holders(cx, ErrandStep::Claim { epoch, tally }, nodes, &request)
+        let (base, resolved) = (self.base(), self.lookup_state.resolved.clone());
+        let request = HolderRequest::Claim { claim, base, resolved };
+        self.lookup_state.holders = nodes.to_vec();
+        self.ask_holders(cx, HomeOpState::Claim { epoch, tally }, nodes, &request)
     }
 
     /// Returns the entry under which the object was last at home, if that is proven: by a seal.
-    pub(super) fn base(&self) -> Option<Entry> {
-        match &self.job {
-            ErrandJob::Carry(carrying) => carrying.base().cloned(),
-            ErrandJob::Arrive(parcel) => Some(parcel.from.clone()),
-            ErrandJob::Order(_) | ErrandJob::Withdraw(_) | ErrandJob::Settle(_) => None,
+    pub(super) fn base(&self) -> Option<HomeClaim> {
+        match &self.kind {
+            HomeOpKind::TransferOut(transfer) => transfer.base().cloned(),
+            HomeOpKind::TransferIn(payload) => Some(payload.from.clone()),
+            HomeOpKind::Object(_) | HomeOpKind::Withdraw(_) | HomeOpKind::ReleaseReceipts(_) => {
+                None
+            }
         }
     }
 
     /// A holder has granted a claim, or has not.
-    pub(super) fn claimed(
+    pub(super) fn on_claim_response(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         epoch: HomeEpoch,
         mut tally: HolderTally,
-        answer: Result<HolderAnswer, NoAnswer>,
-    ) -> Option<ErrandEnd> {
+        response: Result<HolderResponse, NoResponse>,
+    ) -> Option<HomeOpResult> {
         // Who denies the first claim says what it knows: then nobody need be asked for that.
-        let is_look = self.tries == 0
-            && self.found.done.is_empty()
-            && matches!(self.job, ErrandJob::Order(_));
-        match answer {
-            Ok(HolderAnswer::Granted) => tally.yes += 1,
-            Ok(known @ HolderAnswer::Known { .. }) => {
+        let doubles_as_lookup = self.attempts == 0
+            && self.lookup_state.resolved.is_empty()
+            && matches!(self.kind, HomeOpKind::Object(_));
+        match response {
+            Ok(HolderResponse::Granted) => tally.yes += 1,
+            Ok(known @ HolderResponse::Known { .. }) => {
                 tally.no += 1;
-                if is_look {
-                    self.found.hear(known);
+                if doubles_as_lookup {
+                    self.lookup_state.merge_response(known);
                 }
             }
-            Ok(_) | Err(NoAnswer) => tally.silent += 1,
+            Ok(_) | Err(NoResponse) => tally.no_response += 1,
         }
-        let needed = if cx.faults().few_grants { 2 } else { tally.grants() };
+        let needed = if cx.faults().few_grants { 2 } else { tally.grant_quorum() };
         if tally.yes >= needed {
-            cx.counts.claims_granted += 1;
-            return self.settle(cx, epoch);
+            cx.stats.claims_granted += 1;
+            return self.commit_claim(cx, epoch);
         }
-        let is_enough = tally.yes + tally.no >= tally.answers();
-        if tally.most() >= needed || (is_look && !is_enough && tally.is_waiting()) {
-            self.step = ErrandStep::Claim { epoch, tally };
+        let is_enough = tally.yes + tally.no >= tally.lookup_quorum();
+        if tally.possible_yes() >= needed || (doubles_as_lookup && !is_enough && tally.is_waiting())
+        {
+            self.state = HomeOpState::Claim { epoch, tally };
             return None;
         }
-        cx.counts.claims_denied += 1;
-        if matches!(self.job, ErrandJob::Arrive(_)) {
+        cx.stats.claims_denied += 1;
+        if matches!(self.kind, HomeOpKind::TransferIn(_)) {
             return self.refuse_arrival(cx);
         }
         if tally.yes > 0 || !is_enough {
-            cx.besides.push(ErrandJob::Withdraw(epoch));
+            cx.follow_ups.push(HomeOpKind::Withdraw(epoch));
         }
         if tally.no == 0 {
-            let (answered, needed) = (tally.most() as u32, needed as u32);
-            return self.fail(cx, HomeRefusal::FewHolders { answered, needed });
+            let (responded, needed) = (tally.possible_yes() as u32, needed as u32);
+            return self.fail(cx, HomeError::NoHolderQuorum { responded, needed });
         }
-        if is_look {
+        if doubles_as_lookup {
             // Somebody knows of the object.
-            self.tries = 1;
-            return if is_enough { self.looked(cx) } else { self.look(cx) };
+            self.attempts = 1;
+            return if is_enough { self.on_lookup_quorum(cx) } else { self.lookup(cx) };
         }
         self.restart(cx)
     }
 
     /// The claim is granted: the own register becomes the home, unless it has gone past that number (home rule 3).
-    pub(super) fn settle(
+    pub(super) fn commit_claim(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         epoch: HomeEpoch,
-    ) -> Option<ErrandEnd> {
+    ) -> Option<HomeOpResult> {
         let faults = cx.faults();
-        self.found.claimed = epoch;
-        let of = match &self.job {
-            ErrandJob::Carry(carrying) => carrying.next(),
-            _ => self.found.sealed_here.as_ref().map(|(_, next)| *next),
+        self.lookup_state.claimed = epoch;
+        let of = match &self.kind {
+            HomeOpKind::TransferOut(transfer) => transfer.next(),
+            _ => self.lookup_state.sealed_locally.as_ref().map(|(_, next)| *next),
         };
-        let is_blind = faults.unseals_blindly && matches!(self.job, ErrandJob::Carry(_));
-        let order = match &self.job {
-            ErrandJob::Arrive(_) => return self.arrive(cx),
-            _ if self.found.lost.is_some() && !is_blind => {
-                let (value, adopted) = self.found.heritage(cx.now.wall, faults.any_copy);
-                RegisterOrder::Home(HomeStep::Adopt { epoch, value, adopted, of })
+        let is_blind = faults.unseals_blindly && matches!(self.kind, HomeOpKind::TransferOut(_));
+        let operation = match &self.kind {
+            HomeOpKind::TransferIn(_) => return self.arrive(cx),
+            _ if self.lookup_state.lost.is_some() && !is_blind => {
+                let (value, adopted) =
+                    self.lookup_state.value_to_adopt(cx.now.wall, faults.adopts_any_copy);
+                RegisterOp::ChangeOwnership(OwnershipChange::Adopt { epoch, value, adopted, of })
             }
-            ErrandJob::Order(order) => {
-                let Some(order) = order.for_register() else { return self.restart(cx) };
-                self.is_offered = matches!(order, RegisterOrder::Change(_));
-                RegisterOrder::Born { epoch, order: Box::new(order) }
+            HomeOpKind::Object(operation) => {
+                let Some(operation) = operation.to_register_op() else { return self.restart(cx) };
+                self.may_have_applied = matches!(operation, RegisterOp::Change(_));
+                RegisterOp::Create { epoch, operation: Box::new(operation) }
             }
-            ErrandJob::Carry(_) | ErrandJob::Withdraw(_) | ErrandJob::Settle(_) => {
+            HomeOpKind::TransferOut(_)
+            | HomeOpKind::Withdraw(_)
+            | HomeOpKind::ReleaseReceipts(_) => {
                 let Some(of) = of else { return self.restart(cx) };
-                RegisterOrder::Home(HomeStep::Unseal { of, epoch })
+                RegisterOp::ChangeOwnership(OwnershipChange::Unseal { of, epoch })
             }
         };
-        self.run(cx, ErrandStep::Begin, order)
+        self.execute_local(cx, HomeOpState::CommitClaim, operation)
     }
 
     /// The own register has become the home, or has not.
-    pub(super) fn begun(
+    pub(super) fn on_claim_committed(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         outcome: RegisterOutcome,
-    ) -> Option<ErrandEnd> {
+    ) -> Option<HomeOpResult> {
         match outcome {
-            RegisterOutcome::Elsewhere(_) => {
-                self.is_offered = false;
+            RegisterOutcome::NotHome(_) => {
+                self.may_have_applied = false;
                 self.restart(cx)
             }
             // It is there, and now comes what was wanted of it.
-            RegisterOutcome::Stands(standing) => {
+            RegisterOutcome::Ownership(state) => {
                 // Not if another member was faster.
-                let is_mine =
-                    self.found.lost.is_some() && standing.tenure.epoch == self.found.claimed;
-                let adopted = standing.tenure.adopted.filter(|_| is_mine);
+                let is_mine = self.lookup_state.lost.is_some()
+                    && state.ownership.epoch == self.lookup_state.claimed;
+                let adopted = state.ownership.adopted.filter(|_| is_mine);
                 if let Some(adopted) = adopted {
                     let (id, taken) = (self.id.clone(), adopted.clone());
                     cx.out.push(HomeEffect::Adopted { id, adopted: taken });
@@ -231,7 +247,10 @@ impl Errand {
                 }
                 self.begin(cx)
             }
-            outcome if matches!(self.job, ErrandJob::Order(_)) && self.found.lost.is_none() => {
+            outcome
+                if matches!(self.kind, HomeOpKind::Object(_))
+                    && self.lookup_state.lost.is_none() =>
+            {
                 Some(self.end(Some(cx.options.group.clone()), Ok(outcome)))
             }
             _ => self.restart(cx),
@@ -239,21 +258,22 @@ impl Errand {
     }
 
     /// The own register has refused a number: nobody else needs to ask for it.
-    pub(super) fn withdrawn(
+    pub(super) fn on_withdrawn(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         outcome: RegisterOutcome,
-    ) -> Option<ErrandEnd> {
-        let (ErrandJob::Withdraw(epoch), RegisterOutcome::Stands(standing)) = (&self.job, outcome)
+    ) -> Option<HomeOpResult> {
+        let (HomeOpKind::Withdraw(epoch), RegisterOutcome::Ownership(state)) =
+            (&self.kind, outcome)
         else {
-            return Some(ErrandEnd::Quiet);
+            return Some(HomeOpResult::Background);
         };
-        let entry = Entry { epoch: *epoch, group: cx.options.group.clone() };
-        let refusal = serving::refusal(cx.shelf, &self.id, entry, &standing);
-        self.found.refusals.extend(refusal);
-        if self.found.refusals.is_empty() {
-            return Some(ErrandEnd::Quiet);
+        let claim = HomeClaim { epoch: *epoch, group: cx.options.group.clone() };
+        let refusal = serving::refusal(cx.env, &self.id, claim, &state);
+        self.lookup_state.refusals.extend(refusal);
+        if self.lookup_state.refusals.is_empty() {
+            return Some(HomeOpResult::Background);
         }
-        self.find_holders(cx, HolderPurpose::Strike)
+        self.find_holders(cx, HolderPurpose::Revoke)
     }
 }

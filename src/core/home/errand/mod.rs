@@ -16,196 +16,196 @@ mod search;
 use std::{collections::BTreeSet, mem};
 
 use super::{
-    Adopted, GroupName, HomeEpoch, HomeFaults, HomeReceipt, HomeStep, Tenure,
-    desk::ErrandCounts,
-    event::{GroupSilence, HomeEffect, HomeEnd, HomeOptions, HomeShelf},
-    message::{HolderAnswer, HolderRequest},
-    request::{GroupAnswer, GroupRequest, GroupStanding, HomeOrder, HomeRefusal, Parcel},
-    silence::SilentGroups,
+    Adopted, GroupName, HomeEpoch, HomeFaults, Ownership, OwnershipChange, TransferReceipt,
+    desk::HomeOpStats,
+    event::{GroupRpcError, HomeEffect, HomeEnv, HomeOptions, HomeOutcome},
+    message::{HolderRequest, HolderResponse},
+    request::{GroupRequest, GroupResponse, HomeError, ObjectOp, OwnershipStatus, TransferPayload},
+    silence::UnreachableGroups,
 };
 use crate::{
-    machine::{NoAnswer, Now, Ticket},
+    machine::{NoResponse, Now, Ticket},
     model::{
         hlc::HybridClock, node_id::NodeId, object::ObjectId, pause, time::MonotonicUs,
-        trace::RequestName,
+        trace::IdempotencyKey,
     },
-    register::{RegisterOrder, RegisterOutcome},
+    register::{RegisterOp, RegisterOutcome},
 };
-pub(super) use carry::Carrying;
-use found::{HolderTally, Knowledge};
+pub(super) use carry::Transfer;
+use found::{HolderTally, LookupState};
 
 /// One errand.
 #[derive(Debug)]
-pub(super) struct Errand {
+pub(super) struct HomeOp {
     id: ObjectId,
-    job: ErrandJob,
+    kind: HomeOpKind,
     /// What the client calls its request.
-    name: Option<RequestName>,
+    idempotency_key: Option<IdempotencyKey>,
     deadline: MonotonicUs,
-    step: ErrandStep,
+    state: HomeOpState,
     /// The questions whose answers count now.
     pending: BTreeSet<Ticket>,
     /// When it wants to go on by itself.
     due: Option<MonotonicUs>,
-    found: Knowledge,
+    lookup_state: LookupState,
     /// Where the object was last, as far as this node remembers.
-    known: Option<GroupName>,
+    cached_home: Option<GroupName>,
     /// Whether the group that is asked now was asked first since the object was there last.
-    is_short_cut: bool,
+    is_cache_hit: bool,
     /// How often it has begun anew.
-    tries: u32,
+    attempts: u32,
     /// Whether a change may have taken effect that nobody has told of.
-    is_offered: bool,
+    may_have_applied: bool,
     /// What was taken over from a lost group on the way.
     adopted: Option<Adopted>,
     /// Whether another group is not to be asked any more to have the object because it stands in that one's cell: that is done once.
-    is_placed: bool,
+    is_host_chosen: bool,
     /// Since when it looks the object up, and how often it has waited for other nodes since.
-    look_up: Option<(MonotonicUs, u64)>,
+    lookup: Option<(MonotonicUs, u64)>,
 }
 
 /// What an errand is for.
 #[derive(Debug, Clone)]
-pub(super) enum ErrandJob {
+pub(super) enum HomeOpKind {
     /// Something is wanted of the object, wherever it lives.
-    Order(HomeOrder),
+    Object(ObjectOp),
     /// The object is to leave this group, or is on its way.
-    Carry(Carrying),
+    TransferOut(Transfer),
     /// The object comes from another group.
-    Arrive(Box<Parcel>),
+    TransferIn(Box<TransferPayload>),
     /// This group has claimed a number in vain: it gives it back, so that nobody has to ask for it.
     Withdraw(HomeEpoch),
     /// The object came from these groups, and it is not known whether they have heard that it is here.
-    Settle(Vec<HomeReceipt>),
+    ReleaseReceipts(Vec<TransferReceipt>),
 }
 
 /// What an errand waits for.
 #[derive(Debug, Default)]
-enum ErrandStep {
+enum HomeOpState {
     /// For nothing.
     #[default]
     Idle,
     /// For its time, to begin anew.
     Restart,
     /// For its time, to ask the groups for the last time. What they are about to do may be done until then.
-    AskAgain,
+    Requery,
     /// For a group that is probably the home.
-    Try(GroupName),
+    TryHome(GroupName),
     /// For a group that is to have the object if there is none: since this one ends, or since it stands in that one's cell.
-    Host { group: GroupName, is_heir: bool },
+    Host { group: GroupName, is_successor: bool },
     /// For the names of the holders.
-    Find(HolderPurpose),
+    FindHolders(HolderPurpose),
     /// For what the holders know.
-    Look(HolderTally),
+    Lookup(HolderTally),
     /// For a group that may be the home: the one of the entry at this place. The last time it is to refuse.
-    Ask { at: usize, is_last: bool },
+    QueryGroup { at: usize, is_last: bool },
     /// For the holders to grant a number.
     Claim { epoch: HomeEpoch, tally: HolderTally },
     /// For the own register to become the home.
-    Begin,
+    CommitClaim,
     /// For the own register, in the order of a move.
-    Carry(carry::CarryStage),
+    TransferOut(carry::TransferStage),
     /// For the own register, about an arrival.
-    Arrive { has_claimed: bool },
+    TransferIn { has_claimed: bool },
     /// For the own register to refuse.
     Withdraw,
     /// For a group whence the object came.
-    Settle,
+    ReleaseReceipts,
 }
 
 /// What the holders are looked up for.
 #[derive(Debug, Clone)]
 enum HolderPurpose {
-    Look,
+    Lookup,
     Claim(HomeEpoch),
-    Strike,
+    Revoke,
 }
 
 /// What an errand hears.
 #[derive(Debug)]
-pub(super) enum Input {
+pub(super) enum HomeOpInput {
     Holders { nodes: Vec<NodeId>, are_new: bool },
-    Holder(Result<HolderAnswer, NoAnswer>),
-    Group(Result<GroupAnswer, GroupSilence>),
-    Own(RegisterOutcome),
-    Kept(bool),
+    Holder(Result<HolderResponse, NoResponse>),
+    Group(Result<GroupResponse, GroupRpcError>),
+    LocalRegister(RegisterOutcome),
+    Persisted(bool),
 }
 
 /// How an errand ends.
 #[derive(Debug)]
-pub(super) enum ErrandEnd {
-    Order(HomeEnd),
+pub(super) enum HomeOpResult {
+    Object(HomeOutcome),
     /// An arrival, for the group that it comes from.
-    Arrival(GroupAnswer),
+    TransferIn(GroupResponse),
     /// Nobody waits for it.
-    Quiet,
+    Background,
 }
 
 /// What a step of an errand has at hand.
-pub(super) struct ErrandContext<'a> {
+pub(super) struct HomeOpContext<'a> {
     pub now: Now,
-    pub shelf: &'a dyn HomeShelf,
+    pub env: &'a dyn HomeEnv,
     pub options: &'a HomeOptions,
     pub clock: &'a mut HybridClock,
     pub tickets: &'a mut Ticket,
-    pub silent: &'a mut SilentGroups,
-    pub counts: &'a mut ErrandCounts,
+    pub unreachable: &'a mut UnreachableGroups,
+    pub stats: &'a mut HomeOpStats,
     pub out: &'a mut Vec<HomeEffect>,
     /// The questions of this step whose answers are for this errand.
-    pub asked: Vec<Ticket>,
+    pub issued: Vec<Ticket>,
     /// Errands about the same object that have to be done besides.
-    pub besides: Vec<ErrandJob>,
+    pub follow_ups: Vec<HomeOpKind>,
 }
 
-impl ErrandContext<'_> {
+impl HomeOpContext<'_> {
     fn faults(&self) -> HomeFaults {
         self.options.faults()
     }
 
     /// Takes note whether a group has answered.
-    fn heard_of(&mut self, group: &GroupName, answers: bool) {
-        match answers {
-            true => self.silent.hear(group),
-            false => self.silent.miss(self.now.monotonic, group),
+    fn record_reachability(&mut self, group: &GroupName, has_responded: bool) {
+        match has_responded {
+            true => self.unreachable.record_success(group),
+            false => self.unreachable.record_failure(self.now.monotonic, group),
         }
     }
 
     /// Tells whether nobody will ever answer for a group: it was declared lost, or has ended.
     fn is_gone(&self, group: &GroupName) -> bool {
-        self.shelf.lost(group).is_some() || self.shelf.has_ended(group)
+        self.env.lost_at(group).is_some() || self.env.has_ended(group)
     }
 }
 
-impl Errand {
+impl HomeOp {
     pub fn new(
         id: ObjectId,
-        job: ErrandJob,
-        name: Option<RequestName>,
-        known: Option<GroupName>,
+        kind: HomeOpKind,
+        idempotency_key: Option<IdempotencyKey>,
+        cached_home: Option<GroupName>,
         deadline: MonotonicUs,
     ) -> Self {
         Self {
             id,
-            job,
-            name,
+            kind,
+            idempotency_key,
             deadline,
-            step: ErrandStep::Idle,
+            state: HomeOpState::Idle,
             pending: BTreeSet::new(),
             due: None,
-            found: Knowledge::default(),
-            known,
-            is_short_cut: false,
-            tries: 0,
-            is_offered: false,
+            lookup_state: LookupState::default(),
+            cached_home,
+            is_cache_hit: false,
+            attempts: 0,
+            may_have_applied: false,
             adopted: None,
-            is_placed: false,
-            look_up: None,
+            is_host_chosen: false,
+            lookup: None,
         }
     }
 
     /// Returns the same for another group, which has chosen this one for the object.
-    pub fn placed(self) -> Self {
-        Self { is_placed: true, ..self }
+    pub fn with_host_chosen(self) -> Self {
+        Self { is_host_chosen: true, ..self }
     }
 
     /// Returns the object that it is about.
@@ -219,39 +219,40 @@ impl Errand {
     }
 
     /// Counts its look-up, if it had one, for it has ended.
-    pub fn count_look_up(&self, now: MonotonicUs, counts: &mut ErrandCounts) {
-        if let Some((since, hops)) = self.look_up {
-            counts.look_ups += 1;
-            counts.look_up_hops += hops;
-            counts.look_up_us += now.since(since);
+    pub fn record_lookup_stats(&self, now: MonotonicUs, stats: &mut HomeOpStats) {
+        if let Some((since, hops)) = self.lookup {
+            stats.lookups += 1;
+            stats.lookup_hops += hops;
+            stats.lookup_us += now.since(since);
         }
     }
 
     /// Begins, or begins anew.
-    pub fn begin(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
-        self.found = Knowledge::default();
+    pub fn begin(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        self.lookup_state = LookupState::default();
         let own = cx.options.group.clone();
-        match &self.job {
-            ErrandJob::Order(_) => self.try_at(cx, own),
-            ErrandJob::Carry(_) => self.seal(cx),
-            ErrandJob::Arrive(_) => self.inspect(cx),
-            ErrandJob::Settle(_) => self.ask_whence(cx),
-            ErrandJob::Withdraw(epoch) => {
-                let refuse = HomeStep::Refuse { epoch: *epoch };
-                self.run(cx, ErrandStep::Withdraw, RegisterOrder::Home(refuse))
+        match &self.kind {
+            HomeOpKind::Object(_) => self.try_at(cx, own),
+            HomeOpKind::TransferOut(_) => self.seal(cx),
+            HomeOpKind::TransferIn(_) => self.check_arrival(cx),
+            HomeOpKind::ReleaseReceipts(_) => self.query_source(cx),
+            HomeOpKind::Withdraw(epoch) => {
+                let refuse = OwnershipChange::Refuse { epoch: *epoch };
+                self.execute_local(cx, HomeOpState::Withdraw, RegisterOp::ChangeOwnership(refuse))
             }
         }
     }
 
     /// Begins where the object was last, if that is known: the own register has nothing to say then. If the object is there no more, all goes
     /// as if nothing had been known.
-    pub fn begin_there(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
-        let is_move = matches!(self.job, ErrandJob::Order(HomeOrder::Move { .. }));
+    pub fn begin_at_cached_home(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let is_transfer = matches!(self.kind, HomeOpKind::Object(ObjectOp::Transfer { .. }));
         let now = cx.now.monotonic;
-        let is_there = |group: &GroupName| !cx.is_gone(group) && !cx.silent.rests(now, group);
-        match self.known.take_if(|group| !is_move && is_there(group)) {
+        let is_reachable =
+            |group: &GroupName| !cx.is_gone(group) && !cx.unreachable.is_backing_off(now, group);
+        match self.cached_home.take_if(|group| !is_transfer && is_reachable(group)) {
             Some(group) => {
-                self.is_short_cut = true;
+                self.is_cache_hit = true;
                 self.try_at(cx, group)
             }
             None => self.begin(cx),
@@ -259,131 +260,149 @@ impl Errand {
     }
 
     /// Begins with what the own register has said.
-    pub fn go_on_from(&mut self, cx: &mut ErrandContext<'_>, tenure: &Tenure) -> Option<ErrandEnd> {
-        if matches!(self.job, ErrandJob::Order(HomeOrder::Move { .. })) {
+    pub fn resume_from(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        ownership: &Ownership,
+    ) -> Option<HomeOpResult> {
+        if matches!(self.kind, HomeOpKind::Object(ObjectOp::Transfer { .. })) {
             return self.begin(cx);
         }
         let own = cx.options.group.clone();
-        self.stands(cx, &own, None, tenure, None)
+        self.on_not_home(cx, &own, None, ownership, None)
     }
 
     /// Takes in an answer. One that comes late is of no use any more.
-    pub fn hear(
+    pub fn on_input(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         ticket: Ticket,
-        input: Input,
-    ) -> Option<ErrandEnd> {
+        input: HomeOpInput,
+    ) -> Option<HomeOpResult> {
         if !self.pending.remove(&ticket) {
             return None;
         }
-        match (mem::take(&mut self.step), input) {
+        match (mem::take(&mut self.state), input) {
             // They know nothing yet (home rule 15).
-            (ErrandStep::Find(_), Input::Holders { are_new: true, .. }) => {
-                self.fail(cx, HomeRefusal::NewHolders)
+            (HomeOpState::FindHolders(_), HomeOpInput::Holders { are_new: true, .. }) => {
+                self.fail(cx, HomeError::NewHolders)
             }
-            (ErrandStep::Find(purpose), Input::Holders { nodes, .. }) => {
-                self.holders(cx, purpose, &nodes)
+            (HomeOpState::FindHolders(purpose), HomeOpInput::Holders { nodes, .. }) => {
+                self.on_holders_found(cx, purpose, &nodes)
             }
-            (ErrandStep::Look(tally), Input::Holder(answer)) => self.looked_at(cx, tally, answer),
-            (ErrandStep::Claim { epoch, tally }, Input::Holder(answer)) => {
-                self.claimed(cx, epoch, tally, answer)
+            (HomeOpState::Lookup(tally), HomeOpInput::Holder(response)) => {
+                self.on_lookup_response(cx, tally, response)
             }
-            (ErrandStep::Begin, Input::Own(outcome)) => self.begun(cx, outcome),
-            (ErrandStep::Try(group), input) => self.heard(cx, &group, None, as_answer(input)?),
-            (ErrandStep::Host { group, is_heir }, input) => {
-                self.hosted(cx, &group, is_heir, as_answer(input)?)
+            (HomeOpState::Claim { epoch, tally }, HomeOpInput::Holder(response)) => {
+                self.on_claim_response(cx, epoch, tally, response)
             }
-            (ErrandStep::Ask { at, is_last }, input) => {
-                let group = self.found.entries.get(at)?.group.clone();
-                self.heard(cx, &group, Some((at, is_last)), as_answer(input)?)
+            (HomeOpState::CommitClaim, HomeOpInput::LocalRegister(outcome)) => {
+                self.on_claim_committed(cx, outcome)
             }
-            (ErrandStep::Carry(stage), input) => self.carried(cx, stage, input),
-            (ErrandStep::Arrive { has_claimed }, Input::Own(outcome)) => {
-                self.inspected(cx, has_claimed, outcome)
+            (HomeOpState::TryHome(group), input) => {
+                self.on_group_response(cx, &group, None, into_group_response(input)?)
             }
-            (ErrandStep::Withdraw, Input::Own(outcome)) => self.withdrawn(cx, outcome),
-            (ErrandStep::Settle, Input::Group(answer)) => self.told_whence(cx, answer),
-            (ErrandStep::Settle, Input::Own(_)) => self.ask_whence(cx),
-            (step, _) => {
-                self.step = step;
+            (HomeOpState::Host { group, is_successor }, input) => {
+                self.on_host_response(cx, &group, is_successor, into_group_response(input)?)
+            }
+            (HomeOpState::QueryGroup { at, is_last }, input) => {
+                let group = self.lookup_state.claims.get(at)?.group.clone();
+                self.on_group_response(cx, &group, Some((at, is_last)), into_group_response(input)?)
+            }
+            (HomeOpState::TransferOut(stage), input) => self.on_transfer_input(cx, stage, input),
+            (HomeOpState::TransferIn { has_claimed }, HomeOpInput::LocalRegister(outcome)) => {
+                self.on_arrival_checked(cx, has_claimed, outcome)
+            }
+            (HomeOpState::Withdraw, HomeOpInput::LocalRegister(outcome)) => {
+                self.on_withdrawn(cx, outcome)
+            }
+            (HomeOpState::ReleaseReceipts, HomeOpInput::Group(response)) => {
+                self.on_source_response(cx, response)
+            }
+            (HomeOpState::ReleaseReceipts, HomeOpInput::LocalRegister(_)) => self.query_source(cx),
+            (state, _) => {
+                self.state = state;
                 None
             }
         }
     }
 
     /// Goes on if its time has come.
-    pub fn wake(&mut self, cx: &mut ErrandContext<'_>) -> Option<ErrandEnd> {
+    pub fn wake(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let now = cx.now.monotonic;
         if now >= self.deadline {
-            return Some(self.late(cx));
+            return Some(self.time_out(cx));
         }
         if self.due.is_none_or(|due| now < due) {
             return None;
         }
         self.due = None;
-        match mem::take(&mut self.step) {
-            ErrandStep::Restart => self.begin(cx),
-            ErrandStep::AskAgain => self.ask(cx, 0, true),
-            ErrandStep::Carry(stage) => self.carry_on(cx, stage),
-            step => {
-                self.step = step;
+        match mem::take(&mut self.state) {
+            HomeOpState::Restart => self.begin(cx),
+            HomeOpState::Requery => self.query_groups(cx, 0, true),
+            HomeOpState::TransferOut(stage) => self.resume_transfer(cx, stage),
+            state => {
+                self.state = state;
                 None
             }
         }
     }
 
     /// Its time is over.
-    fn late(&mut self, cx: &mut ErrandContext<'_>) -> ErrandEnd {
-        if let ErrandStep::Claim { epoch, .. } = self.step {
-            cx.besides.push(ErrandJob::Withdraw(epoch));
+    fn time_out(&mut self, cx: &mut HomeOpContext<'_>) -> HomeOpResult {
+        if let HomeOpState::Claim { epoch, .. } = self.state {
+            cx.follow_ups.push(HomeOpKind::Withdraw(epoch));
         }
-        match self.is_offered {
+        match self.may_have_applied {
             true => self.end(None, Ok(RegisterOutcome::Unknown)),
-            false => self.end(None, Err(HomeRefusal::Late)),
+            false => self.end(None, Err(HomeError::TimedOut)),
         }
     }
 
     fn end(
         &self,
         home: Option<GroupName>,
-        ended: Result<RegisterOutcome, HomeRefusal>,
-    ) -> ErrandEnd {
-        match (&self.job, ended) {
-            (ErrandJob::Arrive(_), Err(refusal)) => {
-                ErrandEnd::Arrival(GroupAnswer::NotDone(refusal))
+        result: Result<RegisterOutcome, HomeError>,
+    ) -> HomeOpResult {
+        match (&self.kind, result) {
+            (HomeOpKind::TransferIn(_), Err(refusal)) => {
+                HomeOpResult::TransferIn(GroupResponse::Failed(refusal))
             }
-            (ErrandJob::Arrive(_) | ErrandJob::Withdraw(_) | ErrandJob::Settle(_), _) => {
-                ErrandEnd::Quiet
-            }
-            (ErrandJob::Order(_) | ErrandJob::Carry(_), ended) => {
-                ErrandEnd::Order(HomeEnd { home, ended, adopted: self.adopted.clone() })
+            (
+                HomeOpKind::TransferIn(_)
+                | HomeOpKind::Withdraw(_)
+                | HomeOpKind::ReleaseReceipts(_),
+                _,
+            ) => HomeOpResult::Background,
+            (HomeOpKind::Object(_) | HomeOpKind::TransferOut(_), result) => {
+                HomeOpResult::Object(HomeOutcome { home, result, adopted: self.adopted.clone() })
             }
         }
     }
 
     /// Ends, for it cannot go on. What is on its way must not stay there: that is tried again.
-    fn fail(&mut self, cx: &ErrandContext<'_>, refusal: HomeRefusal) -> Option<ErrandEnd> {
-        match self.job {
-            ErrandJob::Carry(_) => self.restart(cx),
+    fn fail(&mut self, cx: &HomeOpContext<'_>, refusal: HomeError) -> Option<HomeOpResult> {
+        match self.kind {
+            HomeOpKind::TransferOut(_) => self.restart(cx),
             _ => Some(self.end(None, Err(refusal))),
         }
     }
 
     /// Waits and begins anew. The others who want the same wait as long as chance will have it.
-    fn restart(&mut self, cx: &ErrandContext<'_>) -> Option<ErrandEnd> {
-        self.pause(cx, ErrandStep::Restart)
+    fn restart(&mut self, cx: &HomeOpContext<'_>) -> Option<HomeOpResult> {
+        self.back_off(cx, HomeOpState::Restart)
     }
 
-    fn pause(&mut self, cx: &ErrandContext<'_>, next: ErrandStep) -> Option<ErrandEnd> {
-        let most = pause::doubled(cx.options.pause_us, self.tries, cx.options.pause_max_us);
-        self.tries = self.tries.saturating_add(1);
-        self.wait(cx.now.monotonic.plus_us(cx.now.entropy % most.max(1)), next)
+    fn back_off(&mut self, cx: &HomeOpContext<'_>, next: HomeOpState) -> Option<HomeOpResult> {
+        let backoff_us =
+            pause::exponential(cx.options.backoff_us, self.attempts, cx.options.backoff_max_us);
+        self.attempts = self.attempts.saturating_add(1);
+        self.wait(cx.now.monotonic.plus_us(cx.now.entropy % backoff_us.max(1)), next)
     }
 
-    fn wait(&mut self, due: MonotonicUs, next: ErrandStep) -> Option<ErrandEnd> {
+    fn wait(&mut self, due: MonotonicUs, next: HomeOpState) -> Option<HomeOpResult> {
         self.pending.clear();
-        self.step = next;
+        self.state = next;
         self.due = Some(due);
         None
     }
@@ -391,54 +410,55 @@ impl Errand {
     // ---- questions ----
 
     /// From now on it waits for something else.
-    fn turn(&mut self, step: ErrandStep) {
+    fn transition(&mut self, state: HomeOpState) {
         self.pending.clear();
         self.due = None;
-        self.step = step;
+        self.state = state;
     }
 
     /// The same where it waits for other nodes.
-    fn hop(&mut self, step: ErrandStep) {
-        self.turn(step);
-        if let Some((_, hops)) = &mut self.look_up {
+    fn transition_remote(&mut self, state: HomeOpState) {
+        self.transition(state);
+        if let Some((_, hops)) = &mut self.lookup {
             *hops += 1;
         }
     }
 
-    fn ticket(&mut self, cx: &mut ErrandContext<'_>) -> Ticket {
-        let ticket = cx.tickets.draw();
+    fn ticket(&mut self, cx: &mut HomeOpContext<'_>) -> Ticket {
+        let ticket = cx.tickets.issue();
         self.pending.insert(ticket);
-        cx.asked.push(ticket);
+        cx.issued.push(ticket);
         ticket
     }
 
     /// Lets the own register do something.
-    fn run(
+    fn execute_local(
         &mut self,
-        cx: &mut ErrandContext<'_>,
-        step: ErrandStep,
-        order: RegisterOrder,
-    ) -> Option<ErrandEnd> {
-        self.turn(step);
+        cx: &mut HomeOpContext<'_>,
+        state: HomeOpState,
+        operation: RegisterOp,
+    ) -> Option<HomeOpResult> {
+        self.transition(state);
         let (ticket, deadline) = (self.ticket(cx), self.deadline);
-        let (id, name) = (self.id.clone(), self.name);
-        cx.out.push(HomeEffect::Run { ticket, id, order, name, deadline });
+        let (id, idempotency_key) = (self.id.clone(), self.idempotency_key);
+        cx.out.push(HomeEffect::Execute { ticket, id, operation, idempotency_key, deadline });
         None
     }
 
     /// Asks another group.
     fn ask_group(
         &mut self,
-        cx: &mut ErrandContext<'_>,
-        step: ErrandStep,
+        cx: &mut HomeOpContext<'_>,
+        state: HomeOpState,
         group: GroupName,
         request: GroupRequest,
-    ) -> Option<ErrandEnd> {
-        self.hop(step);
+    ) -> Option<HomeOpResult> {
+        self.transition_remote(state);
         let ticket = self.ticket(cx);
         // A move takes as long as it takes.
-        let is_long = matches!(request, GroupRequest::Run { order: HomeOrder::Move { .. }, .. });
-        let soon = cx.now.monotonic.plus_us(cx.options.answer_us);
+        let is_long =
+            matches!(request, GroupRequest::Execute { operation: ObjectOp::Transfer { .. }, .. });
+        let soon = cx.now.monotonic.plus_us(cx.options.response_timeout_us);
         let deadline = if is_long { self.deadline } else { self.deadline.min(soon) };
         let request = Box::new(request);
         cx.out.push(HomeEffect::AskGroup { ticket, group, request, deadline });
@@ -448,10 +468,10 @@ impl Errand {
     /// Finds out who holds the object.
     fn find_holders(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         purpose: HolderPurpose,
-    ) -> Option<ErrandEnd> {
-        self.turn(ErrandStep::Find(purpose));
+    ) -> Option<HomeOpResult> {
+        self.transition(HomeOpState::FindHolders(purpose));
         let (ticket, id) = (self.ticket(cx), self.id.clone());
         cx.out.push(HomeEffect::FindHolders { ticket, id });
         None
@@ -460,12 +480,12 @@ impl Errand {
     /// Asks each holder the same.
     fn ask_holders(
         &mut self,
-        cx: &mut ErrandContext<'_>,
-        step: ErrandStep,
+        cx: &mut HomeOpContext<'_>,
+        state: HomeOpState,
         nodes: &[NodeId],
         request: &HolderRequest,
-    ) -> Option<ErrandEnd> {
-        self.hop(step);
+    ) -> Option<HomeOpResult> {
+        self.transition_remote(state);
         for node in nodes {
             let (ticket, request) = (self.ticket(cx), request.clone());
             cx.out.push(HomeEffect::AskHolder { ticket, node: *node, request });
@@ -473,42 +493,42 @@ impl Errand {
         None
     }
 
-    fn holders(
+    fn on_holders_found(
         &mut self,
-        cx: &mut ErrandContext<'_>,
+        cx: &mut HomeOpContext<'_>,
         purpose: HolderPurpose,
         nodes: &[NodeId],
-    ) -> Option<ErrandEnd> {
+    ) -> Option<HomeOpResult> {
         if nodes.is_empty() {
-            return self.fail(cx, HomeRefusal::FewHolders { answered: 0, needed: 1 });
+            return self.fail(cx, HomeError::NoHolderQuorum { responded: 0, needed: 1 });
         }
-        let tally = HolderTally::of(nodes.len());
+        let tally = HolderTally::new(nodes.len());
         match purpose {
-            HolderPurpose::Look => {
+            HolderPurpose::Lookup => {
                 let with_value = self.wants_copies();
-                let request = HolderRequest::Look { id: self.id.clone(), with_value };
-                self.found.holders = nodes.to_vec();
-                self.found.voices.clear();
-                self.ask_holders(cx, ErrandStep::Look(tally), nodes, &request)
+                let request = HolderRequest::Lookup { id: self.id.clone(), with_value };
+                self.lookup_state.holders = nodes.to_vec();
+                self.lookup_state.votes.clear();
+                self.ask_holders(cx, HomeOpState::Lookup(tally), nodes, &request)
             }
             HolderPurpose::Claim(epoch) => self.send_claims(cx, epoch, tally, nodes),
-            HolderPurpose::Strike => {
-                self.found.holders = nodes.to_vec();
-                self.strike(cx);
-                Some(ErrandEnd::Quiet)
+            HolderPurpose::Revoke => {
+                self.lookup_state.holders = nodes.to_vec();
+                self.revoke_claims(cx);
+                Some(HomeOpResult::Background)
             }
         }
     }
 }
 
 /// Takes what the own register says as the answer of any other group.
-fn as_answer(input: Input) -> Option<Result<GroupAnswer, GroupSilence>> {
+fn into_group_response(input: HomeOpInput) -> Option<Result<GroupResponse, GroupRpcError>> {
     match input {
-        Input::Group(answer) => Some(answer),
-        Input::Own(RegisterOutcome::Stands(standing)) => {
-            Some(Ok(GroupAnswer::Stands(Box::new(GroupStanding::of(*standing, None)))))
+        HomeOpInput::Group(response) => Some(response),
+        HomeOpInput::LocalRegister(RegisterOutcome::Ownership(state)) => {
+            Some(Ok(GroupResponse::Ownership(Box::new(OwnershipStatus::from_state(*state, None)))))
         }
-        Input::Own(outcome) => Some(Ok(GroupAnswer::Ran(Box::new(outcome)))),
-        Input::Holders { .. } | Input::Holder(_) | Input::Kept(_) => None,
+        HomeOpInput::LocalRegister(outcome) => Some(Ok(GroupResponse::Executed(Box::new(outcome)))),
+        HomeOpInput::Holders { .. } | HomeOpInput::Holder(_) | HomeOpInput::Persisted(_) => None,
     }
 }

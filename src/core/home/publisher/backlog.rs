@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// How far back changes count: twice as far as a publisher lags before it says so.
-const LATELY_MS: u64 = 2 * super::LAG_US / 1_000;
+const LOOKBACK_MS: u64 = 2 * super::LAG_US / 1_000;
 /// How long the last rounds of a member may take to be on the disk here.
 const LAST_ROUNDS_US: u64 = 500_000;
 
@@ -25,14 +25,15 @@ const LAST_ROUNDS_US: u64 = 500_000;
 pub struct Backlog {
     since: UnixMs,
     /// The tags of the members that were there all the time: these publish what they have done.
-    stayed: BTreeSet<u64>,
+    survivors: BTreeSet<u64>,
 }
 
 impl Backlog {
     /// Tells whether a value is of them. The ballot alone does not say who wrote it: a read may have written it back since.
-    pub fn has(&self, version: Version, accepted: Ballot) -> bool {
-        let is_seen_to = [version.node, accepted.node].iter().all(|tag| self.stayed.contains(tag));
-        hlc::at(version) >= self.since && !is_seen_to
+    pub fn contains(&self, version: Version, accepted: Ballot) -> bool {
+        let is_covered =
+            [version.node, accepted.node].iter().all(|tag| self.survivors.contains(tag));
+        hlc::to_wall(version) >= self.since && !is_covered
     }
 }
 
@@ -40,7 +41,7 @@ impl Backlog {
 #[derive(Debug, Default)]
 pub(super) struct BacklogSearch {
     /// The tags of the members that are there.
-    there: BTreeSet<u64>,
+    members: BTreeSet<u64>,
     /// What is looked for now.
     running: Option<Backlog>,
     /// What is looked for next, and from when on.
@@ -49,18 +50,19 @@ pub(super) struct BacklogSearch {
 
 impl BacklogSearch {
     /// Takes note of who is there.
-    pub fn on_members(&mut self, now: MonotonicUs, wall: UnixMs, there: &[NodeId]) {
-        let before = std::mem::replace(&mut self.there, there.iter().map(NodeId::tag).collect());
-        if !before.is_subset(&self.there) {
-            let since = UnixMs(wall.0.saturating_sub(LATELY_MS));
-            self.plan(now, Backlog { since, stayed: &before & &self.there });
+    pub fn on_members(&mut self, now: MonotonicUs, wall: UnixMs, members: &[NodeId]) {
+        let before =
+            std::mem::replace(&mut self.members, members.iter().map(NodeId::tag).collect());
+        if !before.is_subset(&self.members) {
+            let since = UnixMs(wall.0.saturating_sub(LOOKBACK_MS));
+            self.plan(now, Backlog { since, survivors: &before & &self.members });
         }
     }
 
     fn plan(&mut self, now: MonotonicUs, mut backlog: Backlog) {
         if let Some((planned, _)) = self.next.take() {
             backlog.since = backlog.since.min(planned.since);
-            backlog.stayed = &backlog.stayed & &planned.stayed;
+            backlog.survivors = &backlog.survivors & &planned.survivors;
         }
         self.next = Some((backlog, now.plus_us(LAST_ROUNDS_US)));
     }

@@ -3,9 +3,9 @@
 use super::OverlayMode;
 use crate::{
     home::{
-        GroupName, Stance, Standing,
-        message::{Entry, HolderAnswer, Record, RecordCopy},
-        roster::needed_of,
+        GroupName, OwnershipPhase, OwnershipState,
+        message::{HolderResponse, HomeClaim, PublishedObject, PublishedValue},
+        roster::write_quorum,
     },
     model::{object::ObjectId, time::UnixMs},
     register::Value,
@@ -13,82 +13,88 @@ use crate::{
 
 /// Makes the record of an object as it stands in its group. `None` = the group is not its home, or has lost the value. Values that are
 /// longer than `inline_bytes` stay at home.
-pub fn record_of(
+pub fn build_record(
     id: &ObjectId,
     group: GroupName,
-    standing: Standing,
+    state: OwnershipState,
     at: UnixMs,
     (mode, inline_bytes): (OverlayMode, u64),
-) -> Option<Record> {
-    let Standing { value, tenure, .. } = standing;
-    if !tenure.is_home(&value) {
+) -> Option<PublishedObject> {
+    let OwnershipState { value, ownership, .. } = state;
+    if !ownership.is_home(&value) {
         return None;
     }
     let (version, copy) = match value {
         Value::Live(object) => {
             let (version, len_bytes) = (object.version, object.value.len() as u64);
             let copy = match mode {
-                OverlayMode::Full if len_bytes <= inline_bytes => RecordCopy::Whole(object),
-                _ => RecordCopy::Pointer { len_bytes },
+                OverlayMode::Full if len_bytes <= inline_bytes => PublishedValue::Whole(object),
+                _ => PublishedValue::Pointer { len_bytes },
             };
             (version, copy)
         }
-        Value::Tombstone(tombstone) => (tombstone.version, RecordCopy::Tombstone),
-        Value::Absent | Value::Lost(_) | Value::Damaged(_) => return None,
+        Value::Tombstone(tombstone) => (tombstone.version, PublishedValue::Tombstone),
+        Value::Absent | Value::Unrecoverable(_) | Value::Damaged(_) => return None,
     };
-    Some(Record { id: id.clone(), entry: Entry { epoch: tenure.epoch, group }, version, copy, at })
+    Some(PublishedObject {
+        id: id.clone(),
+        claim: HomeClaim { epoch: ownership.epoch, group },
+        version,
+        copy,
+        at,
+    })
 }
 
 /// What has come of publishing an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PublicationEnd {
+pub struct PublishOutcome {
     /// Whether enough holders have it.
     pub is_done: bool,
     /// Another home that holders have a copy of, and that may live too (home rule 18).
-    pub rival: Option<Entry>,
+    pub rival: Option<HomeClaim>,
 }
 
-impl PublicationEnd {
+impl PublishOutcome {
     /// Makes it of the answers of so many holders to a record with this entry.
-    pub fn of<'a>(
-        entry: &Entry,
+    pub fn from_responses<'a>(
+        claim: &HomeClaim,
         holders: usize,
-        answers: impl IntoIterator<Item = &'a HolderAnswer>,
+        responses: impl IntoIterator<Item = &'a HolderResponse>,
     ) -> Self {
         let (mut held, mut rival) = (0, None);
-        for answer in answers {
-            let other = match answer {
-                HolderAnswer::Done => None,
-                HolderAnswer::Known { record: Some(record), .. } => Some(&record.word.entry),
+        for response in responses {
+            let other = match response {
+                HolderResponse::Done => None,
+                HolderResponse::Known { record: Some(record), .. } => Some(&record.payload.claim),
                 _ => continue,
             };
-            held += usize::from(other <= Some(entry));
-            rival = rival.max(other.filter(|other| other.group != entry.group));
+            held += usize::from(other <= Some(claim));
+            rival = rival.max(other.filter(|other| other.group != claim.group));
         }
-        Self { is_done: held >= needed_of(holders), rival: rival.cloned() }
+        Self { is_done: held >= write_quorum(holders), rival: rival.cloned() }
     }
 }
 
 /// What is left to be done about an object of a group that ends (home rule 19).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Farewell {
+pub struct DrainTask {
     /// The object is here, or on its way from here: it is to live in the group that takes over.
-    pub is_here: bool,
+    pub needs_transfer: bool,
     /// Other groups have still to hear that it came here.
-    pub is_owed: bool,
+    pub has_receipts: bool,
 }
 
-impl Farewell {
+impl DrainTask {
     /// Says it of an object that stands so.
-    pub fn of(Standing { value, tenure, .. }: &Standing) -> Self {
-        let is_sealed = matches!(tenure.stance, Stance::Sealed { .. });
+    pub fn from_state(OwnershipState { value, ownership, .. }: &OwnershipState) -> Self {
+        let is_sealed = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
         // What no replica can read any more is lost wherever the group goes.
-        let is_here = (is_sealed || tenure.is_home(value)) && value.is_whole();
-        Self { is_here, is_owed: !tenure.receipts.is_empty() }
+        let needs_transfer = (is_sealed || ownership.is_home(value)) && value.is_readable();
+        Self { needs_transfer, has_receipts: !ownership.receipts.is_empty() }
     }
 
     /// Tells whether there is nothing.
-    pub fn is_over(self) -> bool {
-        !self.is_here && !self.is_owed
+    pub fn is_done(self) -> bool {
+        !self.needs_transfer && !self.has_receipts
     }
 }

@@ -18,32 +18,32 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     backlog::Backlog,
-    copy::{Farewell, PublicationEnd, record_of},
+    copy::{DrainTask, PublishOutcome, build_record},
 };
 use self::{backlog::BacklogSearch, queue::PublishQueue};
-use super::{holder::RECORD_MS, roster::Roster};
+use super::{holder::RECORD_TTL_MS, roster::KnownPeers};
 use crate::{
-    machine::{Core, Now},
+    machine::{Now, StateMachine},
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
 };
 
 /// The most objects that are sent at the same time.
-const ACTIVE_MAX: usize = 32;
+const IN_FLIGHT_MAX: usize = 32;
 /// How often all objects are published again.
-const SWEEP_US: u64 = RECORD_MS * 1_000 / 3;
+const SWEEP_US: u64 = RECORD_TTL_MS * 1_000 / 3;
 /// Below so many objects of a page, the next page is read.
 const PAGE_LOW: usize = 64;
 /// How long the other nodes have to be the same before a holder hands over to the new ones.
-const SETTLED_US: u64 = 1_000_000;
+const PEERS_STABLE_US: u64 = 1_000_000;
 /// How long a node that has just started only learns who is there.
-const LEARNING_US: u64 = 10_000_000;
+const WARMUP_US: u64 = 10_000_000;
 /// How often a holder looks what it need not keep any more.
-const TIDY_US: u64 = 3_600_000_000;
+const CLEANUP_INTERVAL_US: u64 = 3_600_000_000;
 /// From when on it is said that publishing does not keep up, and from when on that it does again.
 const LAG_US: u64 = 60_000_000;
-const LAG_OVER_US: u64 = 5_000_000;
+const LAG_RECOVERED_US: u64 = 5_000_000;
 /// How often a handing over is tried. One that stays silent is no holder for long.
-const TRIES: u32 = 3;
+const HANDOFF_ATTEMPTS_MAX: u32 = 3;
 
 /// What a node publishes of its group's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -60,20 +60,20 @@ pub enum OverlayMode {
 
 /// How a node's group stands towards others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OpenGroup {
+pub struct FederatedGroup {
     /// The epoch of its configuration.
     pub epoch: u64,
     /// Whether all that it has was published once.
     pub is_published: bool,
     /// Whether it ends.
-    pub is_closing: bool,
+    pub is_draining: bool,
 }
 
 /// What happened.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PublisherEvent {
     /// The group stands so; `None` = it is alone, or there is none.
-    Group(Option<OpenGroup>),
+    Group(Option<FederatedGroup>),
     /// An object has been changed by this node.
     Changed(ObjectId),
     /// These members of the group are there, this node too.
@@ -111,23 +111,23 @@ pub enum PublisherEvent {
         is_done: bool,
     },
     /// So many bytes were sent beside that.
-    Spent {
+    BytesSent {
         /// How many.
         bytes: u64,
     },
     /// These nodes are there.
-    Nodes(Arc<Roster>),
-    /// A part of a [`PublisherEffect::Walk`]. Without `next` it is the last one.
-    Walked {
+    Nodes(Arc<KnownPeers>),
+    /// A part of a [`PublisherEffect::HolderScan`]. Without `next` it is the last one.
+    HolderScanned {
         /// What is to be handed over.
-        legacies: Vec<Legacy>,
+        handoffs: Vec<HandoffRecord>,
         /// Where it goes on.
         next: Option<ObjectId>,
     },
-    /// A [`PublisherEffect::HandOver`] has ended.
-    HandedOver {
+    /// A [`PublisherEffect::Handoff`] has ended.
+    HandoffDone {
         /// What was handed over. To the nodes that are still in it, it was not.
-        legacy: Legacy,
+        handoff: HandoffRecord,
         /// How many bytes it took.
         bytes: u64,
     },
@@ -137,7 +137,7 @@ pub enum PublisherEvent {
 
 /// What a holder hands over.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Legacy {
+pub struct HandoffRecord {
     /// The object.
     pub id: ObjectId,
     /// The nodes that have become holders of it.
@@ -145,20 +145,25 @@ pub struct Legacy {
     /// Whether the record goes along. One of the old holders sends it; all of them send the entries.
     pub with_record: bool,
     /// How often that was tried.
-    pub tries: u32,
+    pub attempts: u32,
 }
 
-impl Legacy {
+impl HandoffRecord {
     /// Says what a holder hands over of an object when other nodes are there than before. `None` = nothing.
-    pub fn of(id: &ObjectId, me: NodeId, before: &Roster, now: &Roster) -> Option<Self> {
+    pub fn compute(
+        id: &ObjectId,
+        me: NodeId,
+        before: &KnownPeers,
+        now: &KnownPeers,
+    ) -> Option<Self> {
         let was = before.holders(id);
         let to: Vec<_> = now.holders(id).into_iter().filter(|node| !was.contains(node)).collect();
-        let first = was.iter().find(|node| now.has(**node));
+        let first = was.iter().find(|node| now.contains(**node));
         (was.contains(&me) && !to.is_empty()).then(|| Self {
             id: id.clone(),
             to,
             with_record: first == Some(&me),
-            tries: 0,
+            attempts: 0,
         })
     }
 }
@@ -183,25 +188,25 @@ pub enum PublisherEffect {
         /// Behind which object.
         after: Option<ObjectId>,
     },
-    /// Look through what this node keeps as a holder: drop what is too old, and see what is to be handed over ([`Legacy::of`]). Then say
-    /// [`PublisherEvent::Walked`].
-    Walk {
+    /// Look through what this node keeps as a holder: drop what is too old, and see what is to be handed over ([`HandoffRecord::compute`]). Then say
+    /// [`PublisherEvent::HolderScanned`].
+    HolderScan {
         /// Behind which object.
         after: Option<ObjectId>,
         /// Which nodes there were.
-        before: Arc<Roster>,
+        before: Arc<KnownPeers>,
         /// Which there are.
-        now: Arc<Roster>,
+        now: Arc<KnownPeers>,
     },
-    /// Hand this over, then say [`PublisherEvent::HandedOver`].
-    HandOver(Legacy),
+    /// Hand this over, then say [`PublisherEvent::HandoffDone`].
+    Handoff(HandoffRecord),
     /// Say that all objects that this node publishes have been published since this epoch began.
     AllPublished {
         /// The epoch.
         epoch: u64,
     },
     /// Say that publishing does not keep up.
-    Lags {
+    Lagging {
         /// For how long the first of them waits.
         behind_us: u64,
         /// How many objects wait.
@@ -211,7 +216,7 @@ pub enum PublisherEffect {
 
 /// What a publisher has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct PublisherFigures {
+pub struct PublisherStats {
     /// Objects whose holders do not have what is new.
     pub waiting: u64,
     /// Since when the first of them waits.
@@ -221,7 +226,7 @@ pub struct PublisherFigures {
     /// Those that have not, to be tried again.
     pub failed: u64,
     /// Times that something was handed over to new holders.
-    pub handed_over: u64,
+    pub handoffs: u64,
     /// Bytes sent for all of that.
     pub bytes: u64,
 }
@@ -238,16 +243,16 @@ struct Sweep {
     next: Option<ObjectId>,
     is_listing: bool,
     /// Those that are not published yet.
-    open: BTreeSet<ObjectId>,
+    unpublished: BTreeSet<ObjectId>,
     /// Those that were being published when it began. They are published once more: by now the group may end, or the object be another one.
-    early: BTreeSet<ObjectId>,
+    in_flight_at_start: BTreeSet<ObjectId>,
 }
 
 /// A pass over all that this node keeps as a holder.
 #[derive(Debug)]
-struct Walk {
-    before: Arc<Roster>,
-    now: Arc<Roster>,
+struct HolderScan {
+    before: Arc<KnownPeers>,
+    now: Arc<KnownPeers>,
     next: Option<ObjectId>,
     is_reading: bool,
 }
@@ -257,7 +262,7 @@ struct Walk {
 pub struct Publisher {
     bandwidth: u64,
     is_off: bool,
-    group: Option<OpenGroup>,
+    group: Option<FederatedGroup>,
     queue: PublishQueue,
     search: BacklogSearch,
     sweep: Option<Sweep>,
@@ -266,53 +271,55 @@ pub struct Publisher {
     sweep_at: Option<MonotonicUs>,
     started: Option<MonotonicUs>,
     /// Who is there, and since when nothing has changed.
-    nodes: Option<(Arc<Roster>, MonotonicUs)>,
+    nodes: Option<(Arc<KnownPeers>, MonotonicUs)>,
     /// Who was there at the last walk.
-    walked: Option<Arc<Roster>>,
-    walk: Option<Walk>,
-    tidy_at: MonotonicUs,
-    legacies: VecDeque<Legacy>,
-    handing: usize,
+    scanned_peers: Option<Arc<KnownPeers>>,
+    scan: Option<HolderScan>,
+    cleanup_at: MonotonicUs,
+    handoffs: VecDeque<HandoffRecord>,
+    handoffs_in_flight: usize,
     /// How many bytes may be sent now; below 0 after more than that.
     budget: i64,
     refilled: MonotonicUs,
     /// Whose turn it is of those that want to send.
-    turn: bool,
-    is_late: bool,
-    figures: PublisherFigures,
+    is_handoff_turn: bool,
+    is_lagging: bool,
+    stats: PublisherStats,
     out: Vec<PublisherEffect>,
 }
 
-impl Core for Publisher {
+impl StateMachine for Publisher {
     type Event = PublisherEvent;
     type Effect = PublisherEffect;
-    type Shelf<'a> = ();
+    type Env<'a> = ();
 
     fn step(&mut self, now: Now, event: PublisherEvent, (): &()) -> Vec<PublisherEffect> {
         let at = now.monotonic;
         self.started.get_or_insert(at);
         self.refill(at);
-        self.take(now, event);
+        self.handle_event(now, event);
         if let Some(backlog) = self.search.begin(at) {
             self.out.push(PublisherEffect::Search { backlog, after: None });
         }
         self.begin_sweep(at);
-        self.begin_walk(at);
+        self.begin_scan(at);
         self.send(at);
-        self.tell_lag(at);
+        self.report_lag(at);
         std::mem::take(&mut self.out)
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
         let wanted = self.queue.next_due();
-        let has_more = !self.legacies.is_empty()
+        let has_more = !self.handoffs.is_empty()
             || self.sweep.as_ref().is_some_and(|sweep| !sweep.ids.is_empty());
         let wanted = if has_more { Some(self.refilled) } else { wanted };
         // With all places taken, the next end is an event.
-        let wanted = wanted.filter(|_| self.active() < ACTIVE_MAX).map(|at| at.max(self.solvent()));
+        let wanted = wanted
+            .filter(|_| self.in_flight() < IN_FLIGHT_MAX)
+            .map(|at| at.max(self.budget_ready_at()));
         let sweep = self.sweep_at.filter(|_| self.sweep.is_none());
-        let walk = self.walk_at().filter(|_| self.walk.is_none());
-        wanted.into_iter().chain(sweep).chain(walk).chain(self.search.next_due()).min()
+        let scan = self.scan_at().filter(|_| self.scan.is_none());
+        wanted.into_iter().chain(sweep).chain(scan).chain(self.search.next_due()).min()
     }
 }
 
@@ -330,33 +337,33 @@ impl Publisher {
             sweep_at: None,
             started: None,
             nodes: None,
-            walked: None,
-            walk: None,
-            tidy_at: MonotonicUs(0),
-            legacies: VecDeque::new(),
-            handing: 0,
+            scanned_peers: None,
+            scan: None,
+            cleanup_at: MonotonicUs(0),
+            handoffs: VecDeque::new(),
+            handoffs_in_flight: 0,
             budget: 0,
             refilled: MonotonicUs(0),
-            turn: false,
-            is_late: false,
-            figures: PublisherFigures::default(),
+            is_handoff_turn: false,
+            is_lagging: false,
+            stats: PublisherStats::default(),
             out: Vec::new(),
         }
     }
 
     /// Returns what it has done, and what is left.
-    pub fn figures(&self) -> PublisherFigures {
+    pub fn stats(&self) -> PublisherStats {
         let (waiting, oldest) = (self.queue.len() as u64, self.queue.oldest());
-        PublisherFigures { waiting, oldest, ..self.figures }
+        PublisherStats { waiting, oldest, ..self.stats }
     }
 
-    fn take(&mut self, now: Now, event: PublisherEvent) {
+    fn handle_event(&mut self, now: Now, event: PublisherEvent) {
         let at = now.monotonic;
         match event {
             PublisherEvent::Group(group) => self.on_group(at, group),
             PublisherEvent::Changed(id) => self.on_changed(at, id),
-            PublisherEvent::Members(there) if self.group.is_some() => {
-                self.search.on_members(at, now.wall, &there);
+            PublisherEvent::Members(members) if self.group.is_some() => {
+                self.search.on_members(at, now.wall, &members);
             }
             PublisherEvent::Searched { ids, next } => {
                 ids.into_iter().for_each(|id| self.on_changed(at, id));
@@ -364,44 +371,44 @@ impl Publisher {
                     self.out.push(PublisherEffect::Search { backlog, after: next });
                 }
             }
-            PublisherEvent::SearchFailed => self.search.on_failed(at.plus_us(LEARNING_US)),
+            PublisherEvent::SearchFailed => self.search.on_failed(at.plus_us(WARMUP_US)),
             PublisherEvent::Listed { sweep: number, ids, next } => {
                 let Some(sweep) = self.sweep.as_mut().filter(|sweep| sweep.number == number) else {
                     return;
                 };
                 sweep.is_listing = false;
-                sweep.open.extend(ids.iter().cloned());
+                sweep.unpublished.extend(ids.iter().cloned());
                 sweep.ids.extend(ids);
                 sweep.next = next;
             }
             PublisherEvent::ListFailed { sweep: number } => {
                 if self.sweep.take_if(|sweep| sweep.number == number).is_some() {
-                    self.sweep_at = Some(at.plus_us(LEARNING_US));
+                    self.sweep_at = Some(at.plus_us(WARMUP_US));
                 }
             }
             PublisherEvent::Published { id, bytes, is_done } => {
                 self.spend(bytes);
-                self.figures.published += u64::from(is_done);
-                self.figures.failed += u64::from(!is_done);
+                self.stats.published += u64::from(is_done);
+                self.stats.failed += u64::from(!is_done);
                 if let Some(sweep) = &mut self.sweep {
-                    if sweep.early.remove(&id) {
-                        self.queue.change(at, id.clone());
+                    if sweep.in_flight_at_start.remove(&id) {
+                        self.queue.mark_changed(at, id.clone());
                     } else if is_done {
-                        sweep.open.remove(&id);
+                        sweep.unpublished.remove(&id);
                     }
                 }
-                self.queue.end(at, id, is_done, now.entropy);
+                self.queue.finish(at, id, is_done, now.entropy);
             }
-            PublisherEvent::Spent { bytes } => self.spend(bytes),
+            PublisherEvent::BytesSent { bytes } => self.spend(bytes),
             PublisherEvent::Nodes(nodes) => self.nodes = Some((nodes, at)),
-            PublisherEvent::Walked { legacies, next } => self.on_walked(at, legacies, next),
-            PublisherEvent::HandedOver { mut legacy, bytes } => {
-                self.handing -= 1;
+            PublisherEvent::HolderScanned { handoffs, next } => self.on_scanned(at, handoffs, next),
+            PublisherEvent::HandoffDone { mut handoff, bytes } => {
+                self.handoffs_in_flight -= 1;
                 self.spend(bytes);
-                self.figures.handed_over += u64::from(legacy.to.is_empty());
-                legacy.tries += 1;
-                if !legacy.to.is_empty() && legacy.tries < TRIES {
-                    self.legacies.push_back(legacy);
+                self.stats.handoffs += u64::from(handoff.to.is_empty());
+                handoff.attempts += 1;
+                if !handoff.to.is_empty() && handoff.attempts < HANDOFF_ATTEMPTS_MAX {
+                    self.handoffs.push_back(handoff);
                 }
             }
             PublisherEvent::Members(_) | PublisherEvent::Tick => {}
@@ -411,13 +418,13 @@ impl Publisher {
     // ---- what the group has ----
 
     fn on_changed(&mut self, now: MonotonicUs, id: ObjectId) {
-        if self.group.is_some() && !self.queue.change(now, id) {
+        if self.group.is_some() && !self.queue.mark_changed(now, id) {
             self.sweep_at = Some(now);
         }
     }
 
-    fn on_group(&mut self, now: MonotonicUs, group: Option<OpenGroup>) {
-        let group = group.filter(|group| !self.is_off || group.is_closing);
+    fn on_group(&mut self, now: MonotonicUs, group: Option<FederatedGroup>) {
+        let group = group.filter(|group| !self.is_off || group.is_draining);
         let before = std::mem::replace(&mut self.group, group);
         let Some(group) = group else {
             (self.queue, self.sweep, self.sweep_at) = (PublishQueue::default(), None, None);
@@ -425,7 +432,7 @@ impl Publisher {
         };
         // Other members, other objects are this node's to publish.
         let is_other = before.is_none_or(|before| before.epoch != group.epoch);
-        let is_whole = group.is_published && !group.is_closing;
+        let is_whole = group.is_published && !group.is_draining;
         if before.is_none() || (is_other && !is_whole) {
             (self.sweep, self.sweep_at) = (None, Some(now));
         }
@@ -439,7 +446,7 @@ impl Publisher {
                 number: self.sweeps,
                 epoch: group.epoch,
                 is_listing: true,
-                early: self.queue.begun(),
+                in_flight_at_start: self.queue.in_flight_ids(),
                 ..Sweep::default()
             });
             self.out.push(PublisherEffect::List { sweep: self.sweeps, after: None });
@@ -451,7 +458,7 @@ impl Publisher {
         if let Some(next) = sweep.next.take_if(|_| sweep.ids.len() < PAGE_LOW) {
             sweep.is_listing = true;
             self.out.push(PublisherEffect::List { sweep: sweep.number, after: Some(next) });
-        } else if sweep.next.is_none() && sweep.open.is_empty() {
+        } else if sweep.next.is_none() && sweep.unpublished.is_empty() {
             self.out.push(PublisherEffect::AllPublished { epoch: sweep.epoch });
             self.sweep = None;
             // A change that has found no place meanwhile may be of an object that this sweep had passed.
@@ -462,53 +469,58 @@ impl Publisher {
     // ---- what is held for others ----
 
     /// When the next walk begins, if none is under way.
-    fn walk_at(&self) -> Option<MonotonicUs> {
+    fn scan_at(&self) -> Option<MonotonicUs> {
         let (nodes, since) = self.nodes.as_ref()?;
-        let settled = since.plus_us(SETTLED_US);
-        match &self.walked {
-            None => Some(settled.max(self.started?.plus_us(LEARNING_US))),
-            Some(walked) if walked != nodes => Some(settled),
-            Some(_) => Some(self.tidy_at),
+        let stable_at = since.plus_us(PEERS_STABLE_US);
+        match &self.scanned_peers {
+            None => Some(stable_at.max(self.started?.plus_us(WARMUP_US))),
+            Some(scanned_peers) if scanned_peers != nodes => Some(stable_at),
+            Some(_) => Some(self.cleanup_at),
         }
     }
 
-    fn begin_walk(&mut self, now: MonotonicUs) {
-        if self.walk.is_none() && self.walk_at().is_some_and(|at| at <= now) {
+    fn begin_scan(&mut self, now: MonotonicUs) {
+        if self.scan.is_none() && self.scan_at().is_some_and(|at| at <= now) {
             let Some((nodes, _)) = &self.nodes else { return };
             // What has changed before this node started, others have seen.
-            let before = Arc::clone(self.walked.as_ref().unwrap_or(nodes));
+            let before = Arc::clone(self.scanned_peers.as_ref().unwrap_or(nodes));
             let nodes = Arc::clone(nodes);
-            self.walk = Some(Walk { before, now: nodes, next: None, is_reading: false });
-            self.read_on();
-        } else if self.legacies.len() < PAGE_LOW
-            && self.walk.as_ref().is_some_and(|walk| !walk.is_reading)
+            self.scan = Some(HolderScan { before, now: nodes, next: None, is_reading: false });
+            self.scan_next_page();
+        } else if self.handoffs.len() < PAGE_LOW
+            && self.scan.as_ref().is_some_and(|scan| !scan.is_reading)
         {
-            self.read_on();
+            self.scan_next_page();
         }
     }
 
-    fn read_on(&mut self) {
-        let Some(walk) = &mut self.walk else { return };
-        walk.is_reading = true;
-        let (before, now) = (Arc::clone(&walk.before), Arc::clone(&walk.now));
-        self.out.push(PublisherEffect::Walk { after: walk.next.take(), before, now });
+    fn scan_next_page(&mut self) {
+        let Some(scan) = &mut self.scan else { return };
+        scan.is_reading = true;
+        let (before, now) = (Arc::clone(&scan.before), Arc::clone(&scan.now));
+        self.out.push(PublisherEffect::HolderScan { after: scan.next.take(), before, now });
     }
 
-    fn on_walked(&mut self, now: MonotonicUs, legacies: Vec<Legacy>, next: Option<ObjectId>) {
-        let Some(walk) = &mut self.walk else { return };
-        self.legacies.extend(legacies);
-        walk.is_reading = false;
-        walk.next = next;
-        if walk.next.is_none() {
-            self.walked = self.walk.take().map(|walk| walk.now);
-            self.tidy_at = now.plus_us(TIDY_US);
+    fn on_scanned(
+        &mut self,
+        now: MonotonicUs,
+        handoffs: Vec<HandoffRecord>,
+        next: Option<ObjectId>,
+    ) {
+        let Some(scan) = &mut self.scan else { return };
+        self.handoffs.extend(handoffs);
+        scan.is_reading = false;
+        scan.next = next;
+        if scan.next.is_none() {
+            self.scanned_peers = self.scan.take().map(|scan| scan.now);
+            self.cleanup_at = now.plus_us(CLEANUP_INTERVAL_US);
         }
     }
 
     // ---- the bytes ----
 
-    fn active(&self) -> usize {
-        self.queue.active() + self.handing
+    fn in_flight(&self) -> usize {
+        self.queue.in_flight() + self.handoffs_in_flight
     }
 
     fn refill(&mut self, now: MonotonicUs) {
@@ -521,37 +533,37 @@ impl Publisher {
     }
 
     fn spend(&mut self, bytes: u64) {
-        self.figures.bytes += bytes;
+        self.stats.bytes += bytes;
         self.budget = self.budget.saturating_sub(bytes as i64);
     }
 
     /// Returns when something may be sent.
-    fn solvent(&self) -> MonotonicUs {
+    fn budget_ready_at(&self) -> MonotonicUs {
         let missing = 1_i64.saturating_sub(self.budget).max(0) as u64;
-        let pause_us = missing.saturating_mul(1_000_000).div_ceil(self.bandwidth);
+        let delay_us = missing.saturating_mul(1_000_000).div_ceil(self.bandwidth);
         // More than a second is not saved up at once.
-        self.refilled.plus_us(pause_us.min(1_000_000))
+        self.refilled.plus_us(delay_us.min(1_000_000))
     }
 
     fn send(&mut self, now: MonotonicUs) {
-        while self.budget > 0 && self.active() < ACTIVE_MAX {
-            self.turn = !self.turn;
-            let legacy = self.legacies.pop_front_if(|_| self.turn);
-            if let Some(legacy) = legacy {
-                self.hand_over(legacy);
+        while self.budget > 0 && self.in_flight() < IN_FLIGHT_MAX {
+            self.is_handoff_turn = !self.is_handoff_turn;
+            let handoff = self.handoffs.pop_front_if(|_| self.is_handoff_turn);
+            if let Some(handoff) = handoff {
+                self.start_handoff(handoff);
             } else if let Some(id) = self.queue.next(now).or_else(|| self.next_of_sweep(now)) {
                 self.out.push(PublisherEffect::Publish(id));
-            } else if let Some(legacy) = self.legacies.pop_front() {
-                self.hand_over(legacy);
+            } else if let Some(handoff) = self.handoffs.pop_front() {
+                self.start_handoff(handoff);
             } else {
                 return;
             }
         }
     }
 
-    fn hand_over(&mut self, legacy: Legacy) {
-        self.handing += 1;
-        self.out.push(PublisherEffect::HandOver(legacy));
+    fn start_handoff(&mut self, handoff: HandoffRecord) {
+        self.handoffs_in_flight += 1;
+        self.out.push(PublisherEffect::Handoff(handoff));
     }
 
     fn next_of_sweep(&mut self, now: MonotonicUs) -> Option<ObjectId> {
@@ -560,13 +572,13 @@ impl Publisher {
         std::iter::from_fn(|| sweep.ids.pop_front()).find(|id| self.queue.begin(now, id))
     }
 
-    fn tell_lag(&mut self, now: MonotonicUs) {
+    fn report_lag(&mut self, now: MonotonicUs) {
         let behind_us = self.queue.oldest().map_or(0, |oldest| now.since(oldest));
-        if !self.is_late && behind_us >= LAG_US {
-            self.is_late = true;
-            self.out.push(PublisherEffect::Lags { behind_us, waiting: self.queue.len() });
-        } else if behind_us < LAG_OVER_US {
-            self.is_late = false;
+        if !self.is_lagging && behind_us >= LAG_US {
+            self.is_lagging = true;
+            self.out.push(PublisherEffect::Lagging { behind_us, waiting: self.queue.len() });
+        } else if behind_us < LAG_RECOVERED_US {
+            self.is_lagging = false;
         }
     }
 }

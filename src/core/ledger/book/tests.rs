@@ -24,24 +24,25 @@ fn expiring(text: &str, at: u64) -> HeldObject {
     HeldObject { expires_at: Some(UnixSecs(at)), ..held(text, 1) }
 }
 
-fn ledger_of(keys: impl IntoIterator<Item = u8>) -> Ledger {
+fn ledger_with_members(keys: impl IntoIterator<Item = u8>) -> Ledger {
     let mut ledger = Ledger::default();
-    ledger.keep(&keys.into_iter().map(node).collect());
+    ledger.set_members(&keys.into_iter().map(node).collect());
     ledger
 }
 
-fn holders(ledger: &Ledger, text: &str, now: u64) -> Vec<(NodeId, u64)> {
+fn replicas(ledger: &Ledger, text: &str, now: u64) -> Vec<(NodeId, u64)> {
     let entry = ledger.entries(None, None).find(|entry| entry.id == id(text));
-    let holders = entry.map(|entry| ledger.holders_of(entry, UnixSecs(now))).unwrap_or_default();
-    holders.into_iter().map(|holder| (holder.node, holder.version.time)).collect()
+    let replicas =
+        entry.map(|entry| ledger.live_replicas(entry, UnixSecs(now))).unwrap_or_default();
+    replicas.into_iter().map(|replica| (replica.node, replica.version.time)).collect()
 }
 
 fn all(ledger: &Ledger, limit: usize, now: u64) -> BTreeMap<String, Vec<NodeId>> {
     let (mut after, mut shown) = (None, BTreeMap::new());
     loop {
         let page = ledger.page(after.as_deref(), limit, UnixSecs(now));
-        for ObjectHolders { id, holders } in page.items {
-            let nodes = holders.into_iter().map(|holder| holder.node).collect();
+        for ObjectReplicas { id, replicas } in page.items {
+            let nodes = replicas.into_iter().map(|replica| replica.node).collect();
             assert_eq!(shown.insert(id.to_string(), nodes), None);
         }
         match page.next {
@@ -52,26 +53,26 @@ fn all(ledger: &Ledger, limit: usize, now: u64) -> BTreeMap<String, Vec<NodeId>>
 }
 
 #[test]
-fn what_is_known_already_or_older_is_refused() {
-    let mut ledger = ledger_of([1]);
-    assert_eq!(ledger.add(node(1), held("a", 5)), Added::New);
-    assert_eq!(ledger.add(node(1), held("a", 5)), Added::Duplicate);
-    assert_eq!(ledger.add(node(1), held("a", 4)), Added::Older);
-    assert_eq!(holders(&ledger, "a", 0), [(node(1), 5)]);
-    assert_eq!(ledger.add(node(1), held("a", 6)), Added::Newer);
-    assert_eq!(ledger.add(node(2), held("a", 6)), Added::Stranger);
-    assert_eq!(holders(&ledger, "a", 0), [(node(1), 6)]);
+fn add_ignores_duplicate_and_older_reports() {
+    let mut ledger = ledger_with_members([1]);
+    assert_eq!(ledger.add(node(1), held("a", 5)), AddOutcome::New);
+    assert_eq!(ledger.add(node(1), held("a", 5)), AddOutcome::Duplicate);
+    assert_eq!(ledger.add(node(1), held("a", 4)), AddOutcome::Older);
+    assert_eq!(replicas(&ledger, "a", 0), [(node(1), 5)]);
+    assert_eq!(ledger.add(node(1), held("a", 6)), AddOutcome::Newer);
+    assert_eq!(ledger.add(node(2), held("a", 6)), AddOutcome::UnknownMember);
+    assert_eq!(replicas(&ledger, "a", 0), [(node(1), 6)]);
     assert_eq!((ledger.objects(), ledger.holdings()), (1, 1));
     // The member's own word counts, whatever it is.
     assert!(ledger.set(node(1), held("a", 2)) && !ledger.set(node(1), held("a", 2)));
-    assert_eq!(holders(&ledger, "a", 0), [(node(1), 2)]);
+    assert_eq!(replicas(&ledger, "a", 0), [(node(1), 2)]);
     assert!(ledger.remove(node(1), "a") && !ledger.remove(node(1), "a"));
     assert_eq!((ledger.objects(), ledger.digest(&node(1))), (0, Some(&Digest::default())));
 }
 
 #[test]
-fn what_a_forgotten_member_held_is_shown_no_more_and_leaves_part_by_part() {
-    let mut ledger = ledger_of([1, 2]);
+fn forgotten_member_is_hidden_then_purged_incrementally() {
+    let mut ledger = ledger_with_members([1, 2]);
     for n in 0..100 {
         ledger.set(node(1), held(&format!("o{n}"), 1));
     }
@@ -81,29 +82,29 @@ fn what_a_forgotten_member_held_is_shown_no_more_and_leaves_part_by_part() {
     assert_eq!((ledger.objects(), ledger.holdings()), (100, 1));
     // It says again what it holds before the old entries are gone.
     ledger.set(node(1), held("o7", 2));
-    ledger.keep(&[node(1), node(3)].into());
+    ledger.set_members(&[node(1), node(3)].into());
     let mut steps = 0;
     while ledger.purge(100) {
         steps += 1;
     }
     assert_eq!((steps > 10, ledger.objects(), ledger.holdings()), (true, 1, 1));
-    assert_eq!(holders(&ledger, "o7", 0), [(node(1), 2)]);
+    assert_eq!(replicas(&ledger, "o7", 0), [(node(1), 2)]);
     // Numbers are used again.
-    ledger.keep(&[node(4), node(5), node(1)].into());
+    ledger.set_members(&[node(4), node(5), node(1)].into());
     while ledger.purge(BUCKETS) {}
-    assert!(ledger.seats.len() <= 4, "{}", ledger.seats.len());
+    assert!(ledger.slots.len() <= 4, "{}", ledger.slots.len());
 }
 
 #[test]
-fn what_has_expired_is_not_shown_and_leaves_with_the_sweep() {
-    let mut ledger = ledger_of([1, 2]);
+fn expired_entries_are_hidden_then_swept() {
+    let mut ledger = ledger_with_members([1, 2]);
     for node in [node(1), node(2)] {
         ledger.set(node, expiring("a", 10));
         ledger.set(node, expiring("b", 20));
     }
     ledger.set(node(2), held("a", 7));
-    assert_eq!(holders(&ledger, "a", 9).len(), 2);
-    assert_eq!(holders(&ledger, "a", 10), [(node(2), 7)]);
+    assert_eq!(replicas(&ledger, "a", 9).len(), 2);
+    assert_eq!(replicas(&ledger, "a", 10), [(node(2), 7)]);
     assert_eq!(all(&ledger, 10, 20).len(), 1);
     assert_eq!(ledger.sweep(0..BUCKETS, UnixSecs(10)), 1);
     assert_eq!(ledger.sweep(0..BUCKETS, UnixSecs(20)), 2);
@@ -112,12 +113,12 @@ fn what_has_expired_is_not_shown_and_leaves_with_the_sweep() {
 }
 
 #[test]
-fn objects_on_too_few_members_are_counted_and_named() {
-    let mut ledger = ledger_of([1, 2, 3]);
-    let census = |ledger: &Ledger, settled: u64, now: u64| {
+fn under_replicated_objects_are_counted_and_listed() {
+    let mut ledger = ledger_with_members([1, 2, 3]);
+    let totals = |ledger: &Ledger, cutoff: u64, now: u64| {
         let mut found = Vec::new();
-        let counted = (3, version(settled), UnixSecs(now));
-        (ledger.census(0..BUCKETS, counted, &mut found, 1), found)
+        let counted = (3, version(cutoff), UnixSecs(now));
+        (ledger.count_objects(0..BUCKETS, counted, &mut found, 1), found)
     };
     for key in 1..=3 {
         ledger.set(node(key), held("full", 1));
@@ -129,33 +130,33 @@ fn objects_on_too_few_members_are_counted_and_named() {
     ledger.set(node(3), held("behind", 1));
     ledger.set(node(1), held("behind", 50));
     let few = |objects, under_replicated| LedgerTotals { objects, under_replicated };
-    assert_eq!(census(&ledger, 40, 10), (few(3, 1), vec![id("lacks")]));
-    let (counts, found) = census(&ledger, 60, 10);
+    assert_eq!(totals(&ledger, 40, 10), (few(3, 1), vec![id("lacks")]));
+    let (counts, found) = totals(&ledger, 60, 10);
     assert_eq!((counts, found.len()), (few(3, 2), 1));
-    assert_eq!(census(&ledger, 0, 9).0, few(4, 0));
+    assert_eq!(totals(&ledger, 0, 9).0, few(4, 0));
     // What only a forgotten member has is no object any more.
-    ledger.keep(&[node(2), node(3)].into());
-    assert_eq!(census(&ledger, 60, 10).0, few(3, 3));
-    ledger.keep(&[node(4)].into());
-    assert_eq!(census(&ledger, 60, 10).0, few(0, 0));
+    ledger.set_members(&[node(2), node(3)].into());
+    assert_eq!(totals(&ledger, 60, 10).0, few(3, 3));
+    ledger.set_members(&[node(4)].into());
+    assert_eq!(totals(&ledger, 60, 10).0, few(0, 0));
 }
 
 /// Figures for the reader: `cargo test --lib size_of_a_million -- --nocapture`. The bound is on what the entries take; the
 /// allocator adds to it.
 #[test]
-fn the_size_of_a_million_objects_is_known() {
-    let mut ledger = ledger_of([1, 2, 3, 4, 5]);
+fn size_of_a_million_objects_is_bounded() {
+    let mut ledger = ledger_with_members([1, 2, 3, 4, 5]);
     let count: u64 = if std::env::var_os("NOMAD_SOAK").is_some() { 1_000_000 } else { 50_000 };
     for n in 0..count {
         for key in 0..3 {
             ledger.set(node(((n + key) % 5) as u8 + 1), held(&format!("object-{n:013}"), n + 1));
         }
     }
-    let places: usize = ledger.buckets.iter().map(Vec::capacity).sum();
+    let capacity: usize = ledger.buckets.iter().map(Vec::capacity).sum();
     // The id: its bytes, two counters, rounded up as allocators do.
-    let bytes = places * size_of::<LedgerObject>() + count as usize * 48;
+    let bytes = capacity * size_of::<LedgerObject>() + count as usize * 48;
     let each = bytes as f64 / count as f64;
-    eprintln!("{count} objects, 3 holders each: {each:.0} bytes per object, {places} places");
+    eprintln!("{count} objects, 3 holders each: {each:.0} bytes per object, {capacity} places");
     assert_eq!((ledger.objects(), ledger.holdings()), (count, 3 * count));
     assert!(each < 130.0, "{each}");
 }
@@ -166,7 +167,7 @@ enum Step {
     Add(u8, u8, u64),
     Remove(u8, u8),
     Reconcile(u8, Vec<(u8, u64)>),
-    Keep(Vec<u8>),
+    SetMembers(Vec<u8>),
     Forget(u8),
     Purge(u16),
     Sweep(u64),
@@ -179,7 +180,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (node.clone(), object.clone(), time.clone()).prop_map(|(n, o, t)| Step::Add(n, o, t)),
         3 => (node.clone(), object.clone()).prop_map(|(n, o)| Step::Remove(n, o)),
         1 => (node.clone(), prop::collection::vec((object, time), 0..10)).prop_map(|(n, h)| Step::Reconcile(n, h)),
-        1 => prop::collection::vec(node.clone(), 1..5).prop_map(Step::Keep),
+        1 => prop::collection::vec(node.clone(), 1..5).prop_map(Step::SetMembers),
         1 => node.prop_map(Step::Forget),
         1 => (1u16..800).prop_map(Step::Purge),
         1 => (0u64..30).prop_map(Step::Sweep),
@@ -189,8 +190,8 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     /// Against plain maps, whatever is done in which order: both directions, digests, pages, inventories, counts.
     #[test]
-    fn the_ledger_is_what_was_said(steps in prop::collection::vec(step(), 1..80), limit in 1usize..9) {
-        let mut ledger = ledger_of(1..6);
+    fn ledger_matches_reference_model(steps in prop::collection::vec(step(), 1..80), limit in 1usize..9) {
+        let mut ledger = ledger_with_members(1..6);
         let mut plain: BTreeMap<NodeId, BTreeMap<String, u64>> = (1..6).map(|key| (node(key), BTreeMap::new())).collect();
         // Even times never expire; an odd one is its expiry.
         let held = |object: &str, time: u64| HeldObject { expires_at: (time % 2 == 1).then_some(UnixSecs(time)), ..held(object, time) };
@@ -207,14 +208,14 @@ proptest! {
                     let added = ledger.add(node(key), held(&object, time));
                     let known = plain.get(&node(key)).map(|of| of.get(&object).copied());
                     let expected = match known {
-                        None => Added::Stranger,
-                        Some(None) => Added::New,
-                        Some(Some(known)) if known < time => Added::Newer,
-                        Some(Some(known)) if known == time => Added::Duplicate,
-                        Some(Some(_)) => Added::Older,
+                        None => AddOutcome::UnknownMember,
+                        Some(None) => AddOutcome::New,
+                        Some(Some(known)) if known < time => AddOutcome::Newer,
+                        Some(Some(known)) if known == time => AddOutcome::Duplicate,
+                        Some(Some(_)) => AddOutcome::Older,
                     };
                     prop_assert_eq!(added, expected);
-                    if matches!(added, Added::New | Added::Newer) {
+                    if matches!(added, AddOutcome::New | AddOutcome::Newer) {
                         plain.get_mut(&node(key)).unwrap().insert(object, time);
                     }
                 }
@@ -232,9 +233,9 @@ proptest! {
                         *of = objects;
                     }
                 }
-                Step::Keep(keys) => {
+                Step::SetMembers(keys) => {
                     let nodes: BTreeSet<_> = keys.into_iter().map(node).collect();
-                    ledger.keep(&nodes);
+                    ledger.set_members(&nodes);
                     plain.retain(|node, _| nodes.contains(node));
                     for node in nodes {
                         plain.entry(node).or_default();
@@ -263,7 +264,7 @@ proptest! {
             let mut digest = Digest::default();
             for (object, time) in of {
                 by_object.entry(object.clone()).or_default().push(*node);
-                digest.add(bucket_of(object), Fingerprint::of_version(object, version(*time)));
+                digest.add(bucket_of(object), Fingerprint::from_version(object, version(*time)));
                 prop_assert_eq!(ledger.held(*node, &id(object)), Some(held(object, *time)));
             }
             prop_assert_eq!(ledger.digest(node), Some(&digest));

@@ -1,8 +1,8 @@
 //! What a node answers about the ledger: to other members, and to its own clients.
 
-use super::{Bookkeeper, LedgerEffect, Now, Reference};
+use super::{LedgerEffect, LedgerLocation, LedgerSync, Now};
 use crate::{
-    ledger::{LIMIT_ENTRIES, LedgerAnswer, LedgerPage, LedgerRequest, Notice},
+    ledger::{ENTRIES_MAX, LedgerNotification, LedgerPage, LedgerRequest, LedgerResponse},
     model::{node_id::NodeId, object::ObjectId},
 };
 
@@ -11,7 +11,7 @@ const AFTER_BYTES_MAX: usize = ObjectId::BYTES_MAX;
 
 /// What to do when a caller says that a member holds an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Word {
+pub enum ReferralVerdict {
     /// The ledger has it already.
     Known,
     /// It is not so.
@@ -22,114 +22,122 @@ pub enum Word {
     NotYet,
 }
 
-impl Bookkeeper {
+impl LedgerSync {
     /// Answers another member, at once. A [`LedgerRequest::Refer`] whose answer only the named member knows is not answered here:
     /// see [`refer`](Self::refer).
-    pub fn answer(&mut self, now: Now, from: NodeId, question: &LedgerRequest) -> LedgerAnswer {
-        let is_ours = |site: &super::LedgerScope| {
-            site.group == question.group() && site.members.contains(&from)
+    pub fn handle_request(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        request: &LedgerRequest,
+    ) -> LedgerResponse {
+        let is_ours = |scope: &super::LedgerScope| {
+            scope.group == request.group() && scope.members.contains(&from)
         };
-        if !self.site.as_ref().is_some_and(is_ours) {
-            return LedgerAnswer::Elsewhere;
+        if !self.scope.as_ref().is_some_and(is_ours) {
+            return LedgerResponse::WrongScope;
         }
-        match question {
+        match request {
             LedgerRequest::Root { .. }
             | LedgerRequest::Buckets { .. }
             | LedgerRequest::Inventory { .. }
                 if !self.scan.is_complete() =>
             {
-                LedgerAnswer::NotYet
+                LedgerResponse::NotYet
             }
             LedgerRequest::Root { .. } => {
                 // What the asker has taken of this node's notices is then all there is.
                 self.flush();
                 let digest = self.ledger.digest(&self.this);
                 let root = digest.map(|digest| digest.root()).unwrap_or_default();
-                LedgerAnswer::Root { life: self.life, seq: self.seq, root }
+                LedgerResponse::Root { generation: self.generation, seq: self.seq, root }
             }
             LedgerRequest::Buckets { .. } => {
                 self.flush();
                 let digest = self.ledger.digest(&self.this);
                 let buckets = digest.map(|digest| digest.buckets().to_vec()).unwrap_or_default();
-                LedgerAnswer::Buckets { life: self.life, seq: self.seq, buckets }
+                LedgerResponse::Buckets { generation: self.generation, seq: self.seq, buckets }
             }
-            LedgerRequest::Inventory { buckets, after, .. } => LedgerAnswer::Inventory(
-                self.ledger.inventory(self.this, buckets, after.as_ref(), LIMIT_ENTRIES),
+            LedgerRequest::Inventory { buckets, after, .. } => LedgerResponse::Inventory(
+                self.ledger.inventory(self.this, buckets, after.as_ref(), ENTRIES_MAX),
             ),
             LedgerRequest::Holds { id, .. } => match self.ledger.held(self.this, id) {
-                None if !self.scan.is_complete() => LedgerAnswer::NotYet,
-                held => LedgerAnswer::Holds(held),
+                None if !self.scan.is_complete() => LedgerResponse::NotYet,
+                held => LedgerResponse::Holds(held),
             },
             LedgerRequest::Pages { .. }
             | LedgerRequest::Refer { .. }
             | LedgerRequest::Forget { .. }
-                if !self.keeps() =>
+                if !self.has_full_ledger() =>
             {
-                LedgerAnswer::Elsewhere
+                LedgerResponse::WrongScope
             }
             LedgerRequest::Pages { after, limit, .. } => {
                 if after.as_ref().is_some_and(|after| after.len() > AFTER_BYTES_MAX) {
-                    return LedgerAnswer::Elsewhere;
+                    return LedgerResponse::WrongScope;
                 }
-                LedgerAnswer::Page(self.page(now, after.as_deref(), *limit as usize))
+                LedgerResponse::Page(self.page(now, after.as_deref(), *limit as usize))
             }
             LedgerRequest::Refer { id, member, .. } => match self.refer(*member, id) {
-                Word::Known => LedgerAnswer::Done(false),
-                Word::NotYet => LedgerAnswer::NotYet,
-                Word::Untrue | Word::AskMember => LedgerAnswer::NotHeld,
+                ReferralVerdict::Known => LedgerResponse::Done(false),
+                ReferralVerdict::NotYet => LedgerResponse::NotYet,
+                ReferralVerdict::Untrue | ReferralVerdict::AskMember => LedgerResponse::NotHeld,
             },
             LedgerRequest::Forget { member, .. } => {
                 // The others take the word of the super-peer alone.
-                let leads = self.site.as_ref().and_then(|site| site.super_peer) == Some(self.this);
+                let leads =
+                    self.scope.as_ref().and_then(|scope| scope.super_peer) == Some(self.this);
                 match leads {
                     true => self.forget_if_gone(now, *member),
-                    false => LedgerAnswer::Elsewhere,
+                    false => LedgerResponse::WrongScope,
                 }
             }
         }
     }
 
     /// Says where the ledger of the group is to be had for a client of this node.
-    pub fn look(&self) -> Reference {
-        let Some(site) = &self.site else { return Reference::Nowhere };
-        let other = site.super_peer.filter(|node| *node != self.this);
-        match (self.keeps(), other) {
-            (true, None) => Reference::Here,
-            (true, Some(_)) if self.is_complete() => Reference::Here,
-            (_, Some(node)) => Reference::At(node),
+    pub fn locate(&self) -> LedgerLocation {
+        let Some(scope) = &self.scope else { return LedgerLocation::Nowhere };
+        let other = scope.super_peer.filter(|node| *node != self.this);
+        match (self.has_full_ledger(), other) {
+            (true, None) => LedgerLocation::Here,
+            (true, Some(_)) if self.is_complete() => LedgerLocation::Here,
+            (_, Some(node)) => LedgerLocation::At(node),
             (false, None) => {
-                let alive = site.keepers.iter().find(|node| site.alive.contains(node));
-                alive.map_or(Reference::Nowhere, |node| Reference::At(*node))
+                let alive = scope.full_ledger_nodes.iter().find(|node| scope.alive.contains(node));
+                alive.map_or(LedgerLocation::Nowhere, |node| LedgerLocation::At(*node))
             }
         }
     }
 
     /// Returns a part of the ledger.
     pub fn page(&self, now: Now, after: Option<&str>, limit: usize) -> LedgerPage {
-        self.ledger.page(after, limit.clamp(1, LIMIT_ENTRIES), now.wall.secs())
+        self.ledger.page(after, limit.clamp(1, ENTRIES_MAX), now.wall.secs())
     }
 
     /// Decides what to do when a caller says that a member holds an object. The ledger believes only the member itself.
-    pub fn refer(&self, member: NodeId, id: &ObjectId) -> Word {
+    pub fn refer(&self, member: NodeId, id: &ObjectId) -> ReferralVerdict {
         match (self.ledger.held(member, id), member == self.this) {
-            (Some(_), _) => Word::Known,
-            (None, true) if !self.scan.is_complete() => Word::NotYet,
-            (None, true) => Word::Untrue,
-            (None, false) => Word::AskMember,
+            (Some(_), _) => ReferralVerdict::Known,
+            (None, true) if !self.scan.is_complete() => ReferralVerdict::NotYet,
+            (None, true) => ReferralVerdict::Untrue,
+            (None, false) => ReferralVerdict::AskMember,
         }
     }
 
     /// Forgets what a member holds, if the member does not answer, and tells the other ledgers of the group. A member that was
     /// removed has left the ledger already.
-    pub fn forget_if_gone(&mut self, now: Now, member: NodeId) -> LedgerAnswer {
-        let Some(site) = self.site.clone() else { return LedgerAnswer::Elsewhere };
-        if member == self.this || site.alive.contains(&member) {
-            return LedgerAnswer::Alive;
+    pub fn forget_if_gone(&mut self, now: Now, member: NodeId) -> LedgerResponse {
+        let Some(scope) = self.scope.clone() else { return LedgerResponse::WrongScope };
+        if member == self.this || scope.alive.contains(&member) {
+            return LedgerResponse::Alive;
         }
         let there_was = self.forget(now, member);
-        let notice = Notice::Forget { group: site.group, member };
-        let others = site.keepers.iter().filter(|node| **node != self.this);
-        self.out.extend(others.map(|to| LedgerEffect::Tell { to: *to, notice: notice.clone() }));
-        LedgerAnswer::Done(there_was)
+        let notification = LedgerNotification::Forget { group: scope.group, member };
+        let others = scope.full_ledger_nodes.iter().filter(|node| **node != self.this);
+        self.out.extend(
+            others.map(|to| LedgerEffect::Tell { to: *to, notification: notification.clone() }),
+        );
+        LedgerResponse::Done(there_was)
     }
 }

@@ -1,24 +1,24 @@
 //! Compares what the ledger has about a member with what the member says, and corrects the differences. One member at a time.
 
-use super::{Bookkeeper, HELD_MAX, LedgerEffect, LedgerPeer, NoAnswer, Now, Ticket};
+use super::{HELD_MAX, LedgerEffect, LedgerPeer, LedgerSync, NoResponse, Now, Ticket};
 use crate::{
-    ledger::{Inventory, LIMIT_ENTRIES, LedgerAnswer, LedgerRequest},
+    ledger::{ENTRIES_MAX, Inventory, LedgerRequest, LedgerResponse},
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
     repair::digest::{BUCKETS, BucketSet, Sum, bucket_of},
 };
 
 /// How soon a comparison is tried again that came at the wrong moment.
-const AGAIN_US: u64 = 300_000;
+const RETRY_US: u64 = 300_000;
 /// How soon a member is asked again that has not answered.
-const UNANSWERED_US: u64 = 5_000_000;
+const FAILURE_RETRY_US: u64 = 5_000_000;
 /// How often a comparison waits for notices that are missing, before it takes them for lost.
 const TRIES_MAX: u32 = 3;
 /// The longest pause between comparisons, as a multiple of the usual one.
-const PATIENCE_MAX: u32 = 16;
+const BACKOFF_FACTOR_MAX: u32 = 16;
 
 /// A comparison that is under way.
 #[derive(Debug)]
-pub(super) struct Correction {
+pub(super) struct Reconciliation {
     pub member: NodeId,
     ticket: Ticket,
     stage: Stage,
@@ -32,21 +32,21 @@ enum Stage {
 }
 
 /// How a comparison has ended.
-enum End {
+enum ReconcileOutcome {
     /// There was no difference.
     Equal,
     /// What differed was put right.
     Corrected,
     /// Notices are under way, or the member does not know yet.
-    WrongMoment,
+    RetryLater,
     /// There was no answer, or a wrong one.
     Failed,
 }
 
-impl Bookkeeper {
+impl LedgerSync {
     /// Begins the comparison that is due.
-    pub(super) fn correct_on(&mut self, now: MonotonicUs) {
-        if self.correction.is_some() {
+    pub(super) fn poll_reconciliation(&mut self, now: MonotonicUs) {
+        if self.reconciliation.is_some() {
             return;
         }
         let first = self.peers.iter().min_by_key(|(_, peer)| peer.due);
@@ -55,8 +55,8 @@ impl Bookkeeper {
     }
 
     fn ask(&mut self, member: NodeId, stage: Stage) {
-        let Some(group) = self.site.as_ref().map(|site| site.group.clone()) else { return };
-        let question = match &stage {
+        let Some(group) = self.scope.as_ref().map(|scope| scope.group.clone()) else { return };
+        let request = match &stage {
             Stage::Root => LedgerRequest::Root { group },
             Stage::Buckets => LedgerRequest::Buckets { group },
             Stage::Inventory { buckets, after } => {
@@ -64,33 +64,33 @@ impl Bookkeeper {
             }
         };
         let ticket = self.ticket();
-        self.correction = Some(Correction { member, ticket, stage });
-        self.out.push(LedgerEffect::Ask { ticket, to: member, question });
+        self.reconciliation = Some(Reconciliation { member, ticket, stage });
+        self.out.push(LedgerEffect::Ask { ticket, to: member, request });
     }
 
-    pub(super) fn on_answered(
+    pub(super) fn on_response(
         &mut self,
         now: Now,
         ticket: Ticket,
-        answer: Result<LedgerAnswer, NoAnswer>,
+        response: Result<LedgerResponse, NoResponse>,
     ) {
-        let Some(Correction { member, stage, .. }) =
-            self.correction.take_if(|under_way| under_way.ticket == ticket)
+        let Some(Reconciliation { member, stage, .. }) =
+            self.reconciliation.take_if(|in_flight| in_flight.ticket == ticket)
         else {
             return;
         };
-        let end = match (stage, answer) {
-            (Stage::Root, Ok(LedgerAnswer::Root { life, seq, root })) => {
-                self.on_root(now, member, (life, seq, root))
+        let end = match (stage, response) {
+            (Stage::Root, Ok(LedgerResponse::Root { generation, seq, root })) => {
+                self.on_root(now, member, (generation, seq, root))
             }
-            (Stage::Buckets, Ok(LedgerAnswer::Buckets { life, seq, buckets })) => {
-                self.on_buckets(now, member, (life, seq, &buckets))
+            (Stage::Buckets, Ok(LedgerResponse::Buckets { generation, seq, buckets })) => {
+                self.on_buckets(now, member, (generation, seq, &buckets))
             }
-            (Stage::Inventory { buckets, after }, Ok(LedgerAnswer::Inventory(part))) => {
+            (Stage::Inventory { buckets, after }, Ok(LedgerResponse::Inventory(part))) => {
                 self.on_inventory(now, member, (buckets, after), part)
             }
-            (_, Ok(LedgerAnswer::NotYet)) => Some(End::WrongMoment),
-            _ => Some(End::Failed),
+            (_, Ok(LedgerResponse::NotYet)) => Some(ReconcileOutcome::RetryLater),
+            _ => Some(ReconcileOutcome::Failed),
         };
         if let (Some(end), Some(peer)) = (end, self.peers.get_mut(&member)) {
             peer.end(now.monotonic, end, self.cleanup_us);
@@ -101,14 +101,14 @@ impl Bookkeeper {
         &mut self,
         now: Now,
         member: NodeId,
-        (life, seq, root): (u64, u64, Sum),
-    ) -> Option<End> {
+        (generation, seq, root): (u64, u64, Sum),
+    ) -> Option<ReconcileOutcome> {
         let peer = self.peers.get_mut(&member)?;
-        if !peer.is_level(life, seq) {
-            return Some(End::WrongMoment);
+        if !peer.sync_sequence(generation, seq) {
+            return Some(ReconcileOutcome::RetryLater);
         }
         if self.ledger.digest(&member)?.root() == root {
-            return Some(End::Equal);
+            return Some(ReconcileOutcome::Equal);
         }
         self.changed_at = now.monotonic;
         self.ask(member, Stage::Buckets);
@@ -119,15 +119,15 @@ impl Bookkeeper {
         &mut self,
         _: Now,
         member: NodeId,
-        (life, seq, buckets): (u64, u64, &[Sum]),
-    ) -> Option<End> {
+        (generation, seq, buckets): (u64, u64, &[Sum]),
+    ) -> Option<ReconcileOutcome> {
         let peer = self.peers.get_mut(&member)?;
-        if !peer.is_level(life, seq) {
-            return Some(End::WrongMoment);
+        if !peer.sync_sequence(generation, seq) {
+            return Some(ReconcileOutcome::RetryLater);
         }
         match self.ledger.digest(&member)?.differing(buckets) {
-            None => Some(End::Failed),
-            Some(buckets) if buckets.is_empty() => Some(End::Equal),
+            None => Some(ReconcileOutcome::Failed),
+            Some(buckets) if buckets.is_empty() => Some(ReconcileOutcome::Equal),
             Some(buckets) => {
                 self.ask(member, Stage::Inventory { buckets, after: None });
                 None
@@ -141,10 +141,10 @@ impl Bookkeeper {
         member: NodeId,
         (buckets, after): (BucketSet, Option<ObjectId>),
         part: Inventory,
-    ) -> Option<End> {
+    ) -> Option<ReconcileOutcome> {
         let held = self.ledger.digest(&member)?.root().count;
         if !is_in_order(&part, &buckets, after.as_ref()) || held > HELD_MAX {
-            return Some(End::Failed);
+            return Some(ReconcileOutcome::Failed);
         }
         let Inventory { entries, next } = part;
         let first = after.as_ref().map_or(0, |id| bucket_of(id.as_str()));
@@ -160,32 +160,32 @@ impl Bookkeeper {
             let until = next.as_ref().filter(|_| bucket == last);
             corrected += self.ledger.reconcile(member, bucket..bucket + 1, from, until, of_bucket);
         }
-        self.standing.corrected += corrected as u64;
+        self.status.corrected += corrected as u64;
         self.changed_at = now.monotonic;
         if next.is_some() {
             self.ask(member, Stage::Inventory { buckets, after: next });
             return None;
         }
-        Some(End::Corrected)
+        Some(ReconcileOutcome::Corrected)
     }
 }
 
 /// Checks what another node gave: within the buckets, in the ledger's order, and going on.
 fn is_in_order(part: &Inventory, buckets: &BucketSet, after: Option<&ObjectId>) -> bool {
-    let place = |id: &ObjectId| (bucket_of(id.as_str()), id.clone());
-    let mut last = after.map(place);
-    if part.entries.len() > LIMIT_ENTRIES {
+    let sort_key = |id: &ObjectId| (bucket_of(id.as_str()), id.clone());
+    let mut last = after.map(sort_key);
+    if part.entries.len() > ENTRIES_MAX {
         return false;
     }
     for held in &part.entries {
-        let here = place(&held.id);
+        let here = sort_key(&held.id);
         if !buckets.contains(here.0) || last.as_ref().is_some_and(|last| here <= *last) {
             return false;
         }
         last = Some(here);
     }
     let goes_on = |next: &ObjectId| {
-        let (next, start) = (place(next), after.map(place));
+        let (next, start) = (sort_key(next), after.map(sort_key));
         Some(&next) >= last.as_ref() && Some(&next) > start.as_ref()
     };
     part.next.as_ref().is_none_or(goes_on)
@@ -194,37 +194,37 @@ fn is_in_order(part: &Inventory, buckets: &BucketSet, after: Option<&ObjectId>) 
 impl LedgerPeer {
     /// Tells whether all notices up to this one have been taken, and no later one: then the digests can be compared. Those
     /// that do not come are taken for lost.
-    fn is_level(&mut self, life: u64, seq: u64) -> bool {
-        if self.life == Some(life) && self.seq != seq && self.tries < TRIES_MAX {
+    fn sync_sequence(&mut self, generation: u64, seq: u64) -> bool {
+        if self.generation == Some(generation) && self.seq != seq && self.tries < TRIES_MAX {
             return false;
         }
-        if self.life == Some(life) && self.seq > seq {
+        if self.generation == Some(generation) && self.seq > seq {
             return false;
         }
-        (self.life, self.seq, self.tries) = (Some(life), seq, 0);
+        (self.generation, self.seq, self.tries) = (Some(generation), seq, 0);
         true
     }
 
-    fn end(&mut self, now: MonotonicUs, end: End, cleanup_us: u64) {
-        let pause = match end {
-            End::WrongMoment => {
+    fn end(&mut self, now: MonotonicUs, end: ReconcileOutcome, cleanup_us: u64) {
+        let delay_us = match end {
+            ReconcileOutcome::RetryLater => {
                 self.tries = self.tries.saturating_add(1);
-                AGAIN_US * u64::from(self.tries.min(8))
+                RETRY_US * u64::from(self.tries.min(8))
             }
-            End::Failed => UNANSWERED_US.min(cleanup_us),
-            End::Equal => {
-                (self.complete, self.patience, self.tries) = (true, 1, 0);
+            ReconcileOutcome::Failed => FAILURE_RETRY_US.min(cleanup_us),
+            ReconcileOutcome::Equal => {
+                (self.complete, self.backoff_factor, self.tries) = (true, 1, 0);
                 cleanup_us
             }
-            End::Corrected => {
+            ReconcileOutcome::Corrected => {
                 let is_first = !std::mem::replace(&mut self.complete, true);
                 self.tries = 0;
                 if !is_first {
-                    self.patience = (self.patience * 2).min(PATIENCE_MAX);
+                    self.backoff_factor = (self.backoff_factor * 2).min(BACKOFF_FACTOR_MAX);
                 }
-                cleanup_us.saturating_mul(u64::from(self.patience))
+                cleanup_us.saturating_mul(u64::from(self.backoff_factor))
             }
         };
-        self.due = now.plus_us(pause);
+        self.due = now.plus_us(delay_us);
     }
 }

@@ -1,17 +1,17 @@
 //! What this node holds itself: read from its store in parts, and kept up to date by the reports of its workers.
 
-use super::{Bookkeeper, LedgerEffect, NOTICE_PAUSE_US, NoAnswer, Now, Ticket};
+use super::{LedgerEffect, LedgerSync, NOTIFICATION_DELAY_US, NoResponse, Now, Ticket};
 use crate::{
-    ledger::{HeldObject, LIMIT_ENTRIES, LedgerChange, Notice},
+    ledger::{ENTRIES_MAX, HeldObject, LedgerChange, LedgerNotification},
     model::{object::ObjectId, time::MonotonicUs},
     register::SHARDS,
     repair::digest::BUCKETS_PER_SHARD,
 };
 
 /// How soon a read of the store that failed is tried again.
-const AGAIN_US: u64 = 200_000;
+const RETRY_US: u64 = 200_000;
 /// The most changes that are kept while a part of the store is read; with more it is read again.
-const MEANWHILE_MAX: usize = 50_000;
+const CONCURRENT_CHANGES_MAX: usize = 50_000;
 
 /// The reading of the store.
 #[derive(Debug)]
@@ -23,22 +23,29 @@ pub(super) struct Scan {
     /// When the next part is to be read.
     due: MonotonicUs,
     /// What has changed since the reading of the part began: the part may be older, or newer.
-    meanwhile: Vec<LedgerChange>,
+    concurrent_changes: Vec<LedgerChange>,
     /// Whether the store was read once.
-    once: bool,
+    completed_once: bool,
     /// Whether this reading has found anything that was not known.
-    has_news: bool,
+    has_changes: bool,
 }
 
 impl Scan {
     pub fn new(now: MonotonicUs) -> Self {
-        let (at, meanwhile) = (Some((0, None)), Vec::new());
-        Self { at, reading: None, due: now, meanwhile, once: false, has_news: false }
+        let (at, concurrent_changes) = (Some((0, None)), Vec::new());
+        Self {
+            at,
+            reading: None,
+            due: now,
+            concurrent_changes,
+            completed_once: false,
+            has_changes: false,
+        }
     }
 
     /// Begins from the start.
-    pub fn again(&mut self, now: MonotonicUs) {
-        *self = Self { once: self.once, ..Self::new(now) };
+    pub fn restart(&mut self, now: MonotonicUs) {
+        *self = Self { completed_once: self.completed_once, ..Self::new(now) };
     }
 
     pub fn due(&self) -> Option<MonotonicUs> {
@@ -47,20 +54,20 @@ impl Scan {
 
     /// Tells whether what the node holds is known.
     pub fn is_complete(&self) -> bool {
-        self.once
+        self.completed_once
     }
 }
 
-impl Bookkeeper {
+impl LedgerSync {
     /// Asks for the next part of the store.
-    pub(super) fn scan_on(&mut self, now: MonotonicUs) {
+    pub(super) fn poll_scan(&mut self, now: MonotonicUs) {
         if self.scan.due().is_none_or(|due| now < due) {
             return;
         }
         let Some((shard, after)) = self.scan.at.clone() else { return };
         let ticket = self.ticket();
         self.scan.reading = Some(ticket);
-        self.scan.meanwhile.clear();
+        self.scan.concurrent_changes.clear();
         self.out.push(LedgerEffect::Scan { ticket, shard, after });
     }
 
@@ -68,7 +75,7 @@ impl Bookkeeper {
         &mut self,
         now: Now,
         ticket: Ticket,
-        part: Result<(Vec<HeldObject>, Option<ObjectId>), NoAnswer>,
+        part: Result<(Vec<HeldObject>, Option<ObjectId>), NoResponse>,
     ) {
         if self.scan.reading != Some(ticket) {
             return;
@@ -76,16 +83,16 @@ impl Bookkeeper {
         self.scan.reading = None;
         let (Ok((entries, until)), Some((shard, after))) = (part, self.scan.at.take()) else {
             self.scan.at.get_or_insert((0, None));
-            self.scan.due = now.monotonic.plus_us(AGAIN_US);
+            self.scan.due = now.monotonic.plus_us(RETRY_US);
             return;
         };
         let first = u16::from(shard) * BUCKETS_PER_SHARD;
         let buckets = first..first + BUCKETS_PER_SHARD;
         let (after, last) = (after.as_ref(), until.as_ref());
         let changed = self.ledger.reconcile(self.this, buckets, after, last, entries);
-        self.scan.has_news |= changed > 0;
-        for change in std::mem::take(&mut self.scan.meanwhile) {
-            self.take(self.this, change);
+        self.scan.has_changes |= changed > 0;
+        for change in std::mem::take(&mut self.scan.concurrent_changes) {
+            self.apply_change(self.this, change);
         }
         self.changed_at = now.monotonic;
         self.scan.due = now.monotonic;
@@ -95,15 +102,15 @@ impl Bookkeeper {
             None => None,
         };
         if self.scan.at.is_none() {
-            let is_first = !std::mem::replace(&mut self.scan.once, true);
-            if is_first || self.scan.has_news {
-                self.call_for_comparison();
+            let is_first = !std::mem::replace(&mut self.scan.completed_once, true);
+            if is_first || self.scan.has_changes {
+                self.request_reconciliation();
             }
         }
     }
 
     /// Has the other ledgers compare soon what they know of this node, by leaving out a number.
-    fn call_for_comparison(&mut self) {
+    fn request_reconciliation(&mut self) {
         self.flush();
         self.seq += 1;
         self.notify(Vec::new());
@@ -114,34 +121,35 @@ impl Bookkeeper {
             return;
         }
         if self.scan.reading.is_some() {
-            if self.scan.meanwhile.len() + changes.len() > MEANWHILE_MAX {
+            if self.scan.concurrent_changes.len() + changes.len() > CONCURRENT_CHANGES_MAX {
                 self.scan.reading = None;
-                self.scan.meanwhile.clear();
-                self.scan.due = now.monotonic.plus_us(AGAIN_US);
+                self.scan.concurrent_changes.clear();
+                self.scan.due = now.monotonic.plus_us(RETRY_US);
             } else {
-                self.scan.meanwhile.extend(changes.iter().cloned());
+                self.scan.concurrent_changes.extend(changes.iter().cloned());
             }
         }
         self.changed_at = now.monotonic;
         let has_listeners = self.listeners().next().is_some();
         for change in changes {
-            self.take(self.this, change.clone());
+            self.apply_change(self.this, change.clone());
             if has_listeners {
                 self.pending.push(change);
-                if self.pending.len() >= LIMIT_ENTRIES {
+                if self.pending.len() >= ENTRIES_MAX {
                     self.flush();
                 }
             }
         }
         if !self.pending.is_empty() && self.flush_due.is_none() {
-            self.flush_due = Some(now.monotonic.plus_us(NOTICE_PAUSE_US));
+            self.flush_due = Some(now.monotonic.plus_us(NOTIFICATION_DELAY_US));
         }
     }
 
     /// Returns the members that keep a ledger beside this node.
     fn listeners(&self) -> impl Iterator<Item = super::NodeId> {
-        let keepers = self.site.iter().flat_map(|site| &site.keepers).copied();
-        keepers.filter(|node| *node != self.this)
+        let full_ledger_nodes =
+            self.scope.iter().flat_map(|scope| &scope.full_ledger_nodes).copied();
+        full_ledger_nodes.filter(|node| *node != self.this)
     }
 
     /// Tells what has changed since the last notice.
@@ -154,12 +162,12 @@ impl Bookkeeper {
     }
 
     fn notify(&mut self, changes: Vec<LedgerChange>) {
-        let Some(site) = &self.site else { return };
+        let Some(scope) = &self.scope else { return };
         self.seq += 1;
-        let (group, life, seq) = (site.group.clone(), self.life, self.seq);
-        let notice = Notice::Changed { group, life, seq, changes };
-        let tell = |to| LedgerEffect::Tell { to, notice: notice.clone() };
-        let told: Vec<_> = self.listeners().map(tell).collect();
-        self.out.extend(told);
+        let (group, generation, seq) = (scope.group.clone(), self.generation, self.seq);
+        let notification = LedgerNotification::Changed { group, generation, seq, changes };
+        let tell = |to| LedgerEffect::Tell { to, notification: notification.clone() };
+        let effects: Vec<_> = self.listeners().map(tell).collect();
+        self.out.extend(effects);
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     model::time::UnixMs,
     register::{Ballot, shard_of},
     repair::{
-        Burial, SharedRegister, SurveyHead,
+        GcCandidate, ScanHead, SharedRegister,
         digest::{BUCKETS, Sum},
         walk,
     },
@@ -24,8 +24,8 @@ fn options() -> RepairOptions {
     RepairOptions {
         interval_us: 600 * S,
         soon_us: 2 * S,
-        expire_us: 60 * S,
-        bury_us: 120 * S,
+        expiry_interval_us: 60 * S,
+        gc_interval_us: 120 * S,
         rounds_max: 8,
         bytes_per_s: 1 << 20,
     }
@@ -54,18 +54,18 @@ fn read(
     shard: u8,
     after: Option<&ObjectId>,
     limit: usize,
-) -> Result<Vec<SurveyHead>, NoAnswer> {
+) -> Result<Vec<ScanHead>, NoResponse> {
     let of_shard = store
         .iter()
         .filter(|(id, _)| shard_of(id) == shard && after.is_none_or(|after| *id > after));
-    let head = |(id, cell): (&ObjectId, &Cell)| SurveyHead {
+    let head = |(id, cell): (&ObjectId, &Cell)| ScanHead {
         id: id.clone(),
         accepted: cell.accepted,
         version: cell.version,
         checksum: None,
         is_live: cell.is_live,
         forgotten_from: Some(HomeEpoch::NONE),
-        is_unsettled: id.as_str().starts_with("moves"),
+        has_pending_transfer: id.as_str().starts_with("moves"),
     };
     Ok(of_shard.take(limit).map(head).collect())
 }
@@ -89,12 +89,12 @@ struct Net {
     /// The bytes of questions and answers, as they would travel.
     sent: usize,
     rounds: u64,
-    under_way: u64,
-    most_under_way: u64,
-    cleared: BTreeMap<ObjectId, Version>,
-    damages: bool,
+    in_flight: u64,
+    in_flight_max: u64,
+    purged: BTreeMap<ObjectId, Version>,
+    injects_failures: bool,
     /// Who was to see to an object that moves.
-    settled: Vec<(NodeId, ObjectId)>,
+    resumed_transfers: Vec<(NodeId, ObjectId)>,
     steps: u64,
 }
 
@@ -115,21 +115,21 @@ impl Net {
             counter: 0,
             sent: 0,
             rounds: 0,
-            under_way: 0,
-            most_under_way: 0,
-            cleared: BTreeMap::new(),
-            damages: false,
-            settled: Vec::new(),
+            in_flight: 0,
+            in_flight_max: 0,
+            purged: BTreeMap::new(),
+            injects_failures: false,
+            resumed_transfers: Vec::new(),
             steps: 0,
         };
         net.view();
         net
     }
 
-    fn scope(&self, this: NodeId) -> Scope {
+    fn scope(&self, this: NodeId) -> RepairScope {
         let members = self.members.keys().copied().collect();
         let (group, epoch, home_floor) = ("group-x".into(), self.epoch, HomeEpoch::NONE);
-        Scope { this, group, epoch, members, replication_factor: 3, home_floor }
+        RepairScope { this, group, epoch, members, replication_factor: 3, home_floor }
     }
 
     /// Tells all who live how the group looks.
@@ -139,18 +139,18 @@ impl Net {
             nodes.iter().filter(|node| !self.down.contains(node)).copied().collect();
         for node in &alive {
             let scope = self.scope(*node);
-            self.step(*node, RepairEvent::Viewed(Some((scope, alive.clone()))));
+            self.step(*node, RepairEvent::ViewChanged(Some((scope, alive.clone()))));
         }
     }
 
     fn step(&mut self, node: NodeId, event: RepairEvent) {
         count_step(&mut self.steps);
         if matches!(event, RepairEvent::Ended(..)) {
-            self.under_way -= 1;
+            self.in_flight -= 1;
         }
         let effects = self.members.get_mut(&node).unwrap().sweeper.step(self.now, event, &());
         for effect in effects {
-            self.carry_out(node, effect);
+            self.execute(node, effect);
         }
     }
 
@@ -159,16 +159,16 @@ impl Net {
         self.events.push_back((at, node, event));
     }
 
-    fn carry_out(&mut self, at: NodeId, effect: RepairEffect) {
+    fn execute(&mut self, at: NodeId, effect: RepairEffect) {
         let store = self.members.get(&at).unwrap().store.clone();
-        let fails = self.damages && self.rng.random_bool(0.05);
-        let or = |fails: bool| if fails { Err(NoAnswer) } else { Ok(()) };
+        let fails = self.injects_failures && self.rng.random_bool(0.05);
+        let or = |fails: bool| if fails { Err(NoResponse) } else { Ok(()) };
         let event = match effect {
-            RepairEffect::Survey { ticket, scope, alive } => {
-                let survey = Survey::take(&scope, &alive, |shard, after, limit| {
+            RepairEffect::Scan { ticket, scope, alive } => {
+                let scan = RegisterScan::run(&scope, &alive, |shard, after, limit| {
                     read(&store, shard, after, limit)
                 });
-                RepairEvent::Surveyed(ticket, or(fails).and(survey))
+                RepairEvent::Scanned(ticket, or(fails).and(scan))
             }
             RepairEffect::Walk { ticket, scope, other, buckets, from } => {
                 let part = walk(&scope, other, &buckets, &from, |shard, after, _| {
@@ -176,10 +176,10 @@ impl Net {
                 });
                 RepairEvent::Walked(ticket, or(fails).and(part))
             }
-            RepairEffect::Look { ticket, ids } => {
-                RepairEvent::Looked(ticket, Ok(heads(&store, &ids)))
+            RepairEffect::ReadHeads { ticket, ids } => {
+                RepairEvent::HeadsRead(ticket, Ok(heads(&store, &ids)))
             }
-            RepairEffect::Outlived { ticket, after } => {
+            RepairEffect::ListExpired { ticket, after } => {
                 let now = self.now.wall.secs().0;
                 let mut found: Vec<_> = store
                     .iter()
@@ -194,37 +194,39 @@ impl Net {
                 let key = |one: &Expired| (one.expires_at, one.id.clone());
                 found.retain(|one| after.as_ref().is_none_or(|after| key(one) > key(after)));
                 found.truncate(5);
-                RepairEvent::Outlived(ticket, Ok(found))
+                RepairEvent::ExpiredListed(ticket, Ok(found))
             }
-            RepairEffect::Damaged { ticket } => RepairEvent::Damaged(ticket, Ok(Vec::new())),
+            RepairEffect::ListDamaged { ticket } => {
+                RepairEvent::DamagedListed(ticket, Ok(Vec::new()))
+            }
             RepairEffect::Watermark { ticket } => {
                 RepairEvent::Watermark(ticket, Ok(self.watermark(at)))
             }
-            RepairEffect::Ask { ticket, to, question } => {
-                self.sent += postcard::to_allocvec(&question).unwrap().len();
-                let answer = match self.down.contains(&to) || self.down.contains(&at) || fails {
-                    true => Err(NoAnswer),
-                    false => Ok(self.answer(at, to, &question)),
+            RepairEffect::Ask { ticket, to, request } => {
+                self.sent += postcard::to_allocvec(&request).unwrap().len();
+                let response = match self.down.contains(&to) || self.down.contains(&at) || fails {
+                    true => Err(NoResponse),
+                    false => Ok(self.handle_request(at, to, &request)),
                 };
-                if matches!(answer, Ok(RepairAnswer::Equal)) {
+                if matches!(response, Ok(RepairResponse::Equal)) {
                     self.later(to, RepairEvent::Matched(at, self.now.monotonic));
                 }
-                self.sent += answer
+                self.sent += response
                     .as_ref()
-                    .map_or(0, |answer| postcard::to_allocvec(answer).unwrap().len());
-                RepairEvent::Answered(ticket, answer)
+                    .map_or(0, |response| postcard::to_allocvec(response).unwrap().len());
+                RepairEvent::Response(ticket, response)
             }
-            RepairEffect::Unsettled(ids) => {
-                return self.settled.extend(ids.into_iter().map(|id| (at, id)));
+            RepairEffect::ResumeTransfers(ids) => {
+                return self.resumed_transfers.extend(ids.into_iter().map(|id| (at, id)));
             }
-            RepairEffect::Run { ticket, id, order } => {
+            RepairEffect::Run { ticket, id, operation } => {
                 self.rounds += 1;
-                self.under_way += 1;
-                self.most_under_way = self.most_under_way.max(self.under_way);
+                self.in_flight += 1;
+                self.in_flight_max = self.in_flight_max.max(self.in_flight);
                 let ended = match (fails, self.down.contains(&at)) {
                     (true, _) => RegisterOutcome::Unknown,
-                    (_, true) => RegisterOutcome::NoQuorum { answered: 1, needed: 2 },
-                    _ => self.round(&id, order),
+                    (_, true) => RegisterOutcome::NoQuorum { responded: 1, needed: 2 },
+                    _ => self.round(&id, operation),
                 };
                 RepairEvent::Ended(ticket, ended)
             }
@@ -232,27 +234,27 @@ impl Net {
         self.later(at, event);
     }
 
-    fn answer(&self, from: NodeId, to: NodeId, question: &RepairRequest) -> RepairAnswer {
+    fn handle_request(&self, from: NodeId, to: NodeId, request: &RepairRequest) -> RepairResponse {
         let (scope, store) = (self.scope(to), &self.members.get(&to).unwrap().store);
-        if question.about() != (scope.group.as_str(), scope.epoch) {
-            return RepairAnswer::Elsewhere;
+        if request.group_and_epoch() != (scope.group.as_str(), scope.epoch) {
+            return RepairResponse::WrongScope;
         }
         let by = |shard, after: Option<&ObjectId>, limit| read(store, shard, after, limit);
-        match question {
+        match request {
             RepairRequest::Compare { root, .. } => {
-                let survey = Survey::take(&scope, &BTreeSet::new(), by).unwrap();
-                let digest = survey.shared.get(&from).unwrap();
+                let scan = RegisterScan::run(&scope, &BTreeSet::new(), by).unwrap();
+                let digest = scan.shared.get(&from).unwrap();
                 if digest.root() == *root {
-                    RepairAnswer::Equal
+                    RepairResponse::Equal
                 } else {
-                    RepairAnswer::Buckets(digest.buckets().to_vec())
+                    RepairResponse::Buckets(digest.buckets().to_vec())
                 }
             }
-            RepairRequest::Walk { buckets, from: place, .. } => {
-                RepairAnswer::Part(walk(&scope, from, buckets, place, by).unwrap())
+            RepairRequest::Walk { buckets, from: cursor, .. } => {
+                RepairResponse::Part(walk(&scope, from, buckets, cursor, by).unwrap())
             }
-            RepairRequest::Heads { ids, .. } => RepairAnswer::Heads(heads(store, ids)),
-            RepairRequest::Watermark { .. } => RepairAnswer::Watermark(self.watermark(to)),
+            RepairRequest::Heads { ids, .. } => RepairResponse::Heads(heads(store, ids)),
+            RepairRequest::Watermark { .. } => RepairResponse::Watermark(self.watermark(to)),
         }
     }
 
@@ -263,20 +265,20 @@ impl Net {
         oldest.map_or(clock, |oldest| Version { time: oldest.time - 1, node: u64::MAX })
     }
 
-    fn round(&mut self, id: &ObjectId, order: RegisterOrder) -> RegisterOutcome {
+    fn round(&mut self, id: &ObjectId, operation: RegisterOp) -> RegisterOutcome {
         let scope = self.scope(node(1));
         let replicas = scope.replicas(id);
         let up: Vec<_> =
             replicas.iter().filter(|node| !self.down.contains(node)).copied().collect();
         if up.len() <= replicas.len() / 2 {
-            return RegisterOutcome::NoQuorum { answered: up.len() as u32, needed: 2 };
+            return RegisterOutcome::NoQuorum { responded: up.len() as u32, needed: 2 };
         }
         let held = up.iter().filter_map(|node| self.members.get(node)?.store.get(id));
         let Some(mut cell) = held.max_by_key(|cell| cell.accepted).copied() else {
             return RegisterOutcome::Done;
         };
-        match order {
-            RegisterOrder::Clear(version) => {
+        match operation {
+            RegisterOp::PurgeTombstone(version) => {
                 if cell.is_live || cell.version.unwrap_or_default() != version {
                     return RegisterOutcome::Done;
                 }
@@ -290,13 +292,13 @@ impl Net {
                         "{id} of {version:?} cleared before a fast write at {node}"
                     );
                 }
-                self.cleared.insert(id.clone(), version);
+                self.purged.insert(id.clone(), version);
                 for node in up {
                     self.members.get_mut(&node).unwrap().store.remove(id);
                 }
                 return RegisterOutcome::Done;
             }
-            RegisterOrder::Expire => {
+            RegisterOp::Expire => {
                 let is_over = cell.expires_at.is_some_and(|at| at <= self.now.wall.secs().0);
                 if cell.is_live && is_over {
                     self.counter += 1;
@@ -304,7 +306,7 @@ impl Net {
                     (cell.is_live, cell.expires_at) = (false, None);
                 }
             }
-            RegisterOrder::Repair => {}
+            RegisterOp::Repair => {}
             other => panic!("{other:?}"),
         }
         self.counter += 1;
@@ -351,7 +353,7 @@ impl Net {
             let at = [due.map(|due| due.0), event.map(|event| event.1)].into_iter().flatten().min();
             let Some(at) = at.filter(|at| *at <= end) else { break };
             let at = at.max(self.now.monotonic.0);
-            self.pass(at);
+            self.advance_to(at);
             match (event, due) {
                 (Some((index, time)), _) if time <= at => {
                     let (_, node, event) = self.events.remove(index).unwrap();
@@ -366,10 +368,10 @@ impl Net {
                 _ => break,
             }
         }
-        self.pass(end);
+        self.advance_to(end);
     }
 
-    fn pass(&mut self, at: u64) {
+    fn advance_to(&mut self, at: u64) {
         let us = at - self.now.monotonic.0;
         self.now.monotonic.0 = at;
         self.now.wall.0 += us / 1_000;
@@ -406,7 +408,7 @@ fn heads(store: &Store, ids: &[ObjectId]) -> Vec<Option<ReplicaHead>> {
 }
 
 #[test]
-fn equal_members_exchange_a_sum_and_run_no_round() {
+fn equal_members_exchange_only_root_sum() {
     let mut net = Net::new(1, 5);
     for n in 0..500 {
         net.write(&format!("o{n}"), true, None, 1.0);
@@ -421,7 +423,7 @@ fn equal_members_exchange_a_sum_and_run_no_round() {
 }
 
 #[test]
-fn what_differs_is_repaired_once_and_nothing_else_is_touched() {
+fn only_differing_objects_are_repaired() {
     let mut net = Net::new(2, 5);
     for n in 0..800 {
         net.write(&format!("o{n}"), true, None, 1.0);
@@ -446,7 +448,7 @@ fn what_differs_is_repaired_once_and_nothing_else_is_touched() {
 }
 
 #[test]
-fn a_member_that_was_away_catches_up_as_soon_as_it_is_back() {
+fn returning_member_catches_up_promptly() {
     let mut net = Net::new(3, 5);
     net.run(60 * S);
     net.down.insert(node(4));
@@ -461,11 +463,11 @@ fn a_member_that_was_away_catches_up_as_soon_as_it_is_back() {
     net.run(40 * S);
     net.check_equal("back");
     assert!(net.rounds > 100 && net.total(|status| status.left) == 0);
-    assert!(net.most_under_way <= 5 * options().rounds_max as u64);
+    assert!(net.in_flight_max <= 5 * options().rounds_max as u64);
 }
 
 #[test]
-fn a_move_is_gone_on_with_as_soon_as_a_member_has_gone() {
+fn transfer_resumes_when_responsible_member_fails() {
     let mut net = Net::new(9, 4);
     net.run(60 * S);
     net.write("moves:1", true, None, 1.0);
@@ -473,14 +475,18 @@ fn a_move_is_gone_on_with_as_soon_as_a_member_has_gone() {
     net.down.insert(replicas[0]);
     net.view();
     net.run(options().soon_us + S);
-    assert_eq!(net.settled, [(replicas[1], id("moves:1"))], "the next replica looks after it");
-    net.run(options().bury_us);
-    let by_next = net.settled.iter().filter(|(by, _)| *by == replicas[1]);
+    assert_eq!(
+        net.resumed_transfers,
+        [(replicas[1], id("moves:1"))],
+        "the next replica looks after it"
+    );
+    net.run(options().gc_interval_us);
+    let by_next = net.resumed_transfers.iter().filter(|(by, _)| *by == replicas[1]);
     assert_eq!(by_next.count(), 2, "again, as long as it is on its way");
 }
 
 #[test]
-fn repairs_keep_to_their_bytes_per_second() {
+fn repairs_respect_byte_rate_limit() {
     let mut net = Net::new(4, 2);
     for member in net.members.values_mut() {
         member.sweeper = Sweeper::new(
@@ -510,7 +516,7 @@ fn repairs_keep_to_their_bytes_per_second() {
 }
 
 #[test]
-fn what_has_expired_becomes_a_tombstone_and_goes_when_all_have_promised() {
+fn expired_objects_are_purged_after_all_watermarks_pass() {
     let mut net = Net::new(5, 5);
     let soon = net.now.wall.secs().0 + 10;
     for n in 0..60 {
@@ -531,18 +537,18 @@ fn what_has_expired_becomes_a_tombstone_and_goes_when_all_have_promised() {
     let old = Version { time: 1, node: 9 };
     net.members.get_mut(&node(3)).unwrap().outbox.insert(old);
     net.run(130 * S);
-    assert_eq!(net.total(|status| status.cleared), 0);
-    assert_eq!(net.total(|status| status.kept_tombstones), 60);
+    assert_eq!(net.total(|status| status.purged), 0);
+    assert_eq!(net.total(|status| status.retained_tombstones), 60);
     net.members.get_mut(&node(3)).unwrap().outbox.clear();
     net.run(130 * S);
-    assert_eq!(net.total(|status| status.cleared), 60);
+    assert_eq!(net.total(|status| status.purged), 60);
     let left: BTreeSet<_> = net.members.values().flat_map(|member| member.store.keys()).collect();
     assert_eq!(left, [&id("kept")].into());
-    assert_eq!(net.total(|status| status.kept_tombstones), 0);
+    assert_eq!(net.total(|status| status.retained_tombstones), 0);
 }
 
 #[test]
-fn while_a_member_is_silent_no_tombstone_goes() {
+fn unreachable_member_blocks_tombstone_gc() {
     let mut net = Net::new(6, 5);
     for n in 0..20 {
         net.write(&format!("o{n}"), false, None, 1.0);
@@ -550,16 +556,16 @@ fn while_a_member_is_silent_no_tombstone_goes() {
     net.down.insert(node(5));
     net.view();
     net.run(400 * S);
-    assert_eq!(net.total(|status| status.cleared), 0);
-    assert_eq!(net.status(1).kept_for, Some(node(5)));
+    assert_eq!(net.total(|status| status.purged), 0);
+    assert_eq!(net.status(1).gc_blocked_by, Some(node(5)));
     net.down.clear();
     net.view();
     net.run(400 * S);
-    assert_eq!((net.total(|status| status.cleared), net.status(1).kept_for), (20, None));
+    assert_eq!((net.total(|status| status.purged), net.status(1).gc_blocked_by), (20, None));
 }
 
 #[test]
-fn a_node_knows_whether_its_replicas_lack_anything() {
+fn status_reports_whether_replicas_are_current() {
     let mut net = Net::new(9, 3);
     assert!(!net.status(1).is_current, "nobody was compared with");
     net.run(60 * S);
@@ -577,7 +583,7 @@ fn a_node_knows_whether_its_replicas_lack_anything() {
 }
 
 #[test]
-fn both_know_that_they_have_the_same_when_one_of_them_has_looked() {
+fn one_comparison_makes_both_members_current() {
     let mut net = Net::new(9, 3);
     net.run(options().soon_us + S);
     assert!((1..=3).all(|n| net.status(n).is_current), "node 3 looks by itself much later");
@@ -595,32 +601,32 @@ fn both_know_that_they_have_the_same_when_one_of_them_has_looked() {
 }
 
 #[test]
-fn a_tombstone_whose_epoch_is_over_waits_for_new_promises() {
+fn epoch_change_cancels_queued_purges() {
     let mut net = Net::new(7, 3);
     let scope = net.scope(node(1));
     let now = net.now;
     let sweeper = &mut net.members.get_mut(&node(1)).unwrap().sweeper;
     let mut later = now;
-    later.monotonic.0 += options().bury_us;
+    later.monotonic.0 += options().gc_interval_us;
     let alive: BTreeSet<_> = scope.members.clone();
     sweeper.due.clear();
     let effects = sweeper.step(later, RepairEvent::Tick, &());
-    let surveyed = effects.iter().find_map(|effect| match effect {
-        RepairEffect::Survey { ticket, .. } => Some(*ticket),
+    let scanned = effects.iter().find_map(|effect| match effect {
+        RepairEffect::Scan { ticket, .. } => Some(*ticket),
         _ => None,
     });
-    let burials =
-        (0..20).map(|n| Burial { id: id(&format!("o{n}")), version: Version { time: 5, node: 1 } });
-    let survey = Survey { burials: burials.collect(), ..Survey::default() };
-    let asked = sweeper.step(later, RepairEvent::Surveyed(surveyed.unwrap(), Ok(survey)), &());
+    let candidates = (0..20)
+        .map(|n| GcCandidate { id: id(&format!("o{n}")), version: Version { time: 5, node: 1 } });
+    let scan = RegisterScan { gc_candidates: candidates.collect(), ..RegisterScan::default() };
+    let asked = sweeper.step(later, RepairEvent::Scanned(scanned.unwrap(), Ok(scan)), &());
     let promised = Version { time: 9, node: 0 };
     let mut effects = Vec::new();
     for effect in asked {
         effects = match effect {
-            RepairEffect::Ask { ticket, question: RepairRequest::Watermark { .. }, .. } => sweeper
+            RepairEffect::Ask { ticket, request: RepairRequest::Watermark { .. }, .. } => sweeper
                 .step(
                     later,
-                    RepairEvent::Answered(ticket, Ok(RepairAnswer::Watermark(promised))),
+                    RepairEvent::Response(ticket, Ok(RepairResponse::Watermark(promised))),
                     &(),
                 ),
             RepairEffect::Watermark { ticket } => {
@@ -631,13 +637,17 @@ fn a_tombstone_whose_epoch_is_over_waits_for_new_promises() {
     }
     let clears = |effects: &[RepairEffect]| {
         let clear = |effect: &&RepairEffect| {
-            matches!(effect, RepairEffect::Run { order: RegisterOrder::Clear(_), .. })
+            matches!(effect, RepairEffect::Run { operation: RegisterOp::PurgeTombstone(_), .. })
         };
         effects.iter().filter(clear).count()
     };
     // As many as may run at a time; then comes another epoch.
     assert_eq!(clears(&effects), 8);
-    sweeper.step(later, RepairEvent::Viewed(Some((Scope { epoch: 2, ..scope }, alive))), &());
+    sweeper.step(
+        later,
+        RepairEvent::ViewChanged(Some((RepairScope { epoch: 2, ..scope }, alive))),
+        &(),
+    );
     let mut next = Vec::new();
     for effect in effects {
         if let RepairEffect::Run { ticket, .. } = effect {
@@ -652,7 +662,7 @@ fn a_tombstone_whose_epoch_is_over_waits_for_new_promises() {
 }
 
 #[test]
-fn what_is_left_of_objects_that_never_were_goes_without_promises() {
+fn empty_registers_are_purged_without_watermarks() {
     let mut net = Net::new(8, 3);
     for n in 0..5 {
         net.write(&format!("o{n}"), false, None, 1.0);
@@ -662,12 +672,12 @@ fn what_is_left_of_objects_that_never_were_goes_without_promises() {
         member.outbox.insert(Version { time: 1, node: 1 });
     }
     net.run(130 * S);
-    assert_eq!(net.total(|status| status.cleared), 5);
+    assert_eq!(net.total(|status| status.purged), 5);
     assert!(net.members.values().all(|member| member.store.is_empty()));
 }
 
 #[test]
-fn answers_that_make_no_sense_end_the_comparison_and_nothing_else() {
+fn invalid_responses_only_interrupt_comparison() {
     let unsorted = SharedPart {
         registers: ["b", "b"]
             .map(|text| SharedRegister { id: id(text), accepted: Ballot::NONE, checksum: None })
@@ -678,12 +688,12 @@ fn answers_that_make_no_sense_end_the_comparison_and_nothing_else() {
     let many = vec![Sum::default(); usize::from(BUCKETS) + 1];
     let odd = vec![Sum { count: 3, sum: 3 }; usize::from(BUCKETS)];
     for (first, second) in [
-        (RepairAnswer::Buckets(many), None),
-        (RepairAnswer::Later, None),
-        (RepairAnswer::Part(SharedPart::default()), None),
-        (RepairAnswer::Buckets(odd.clone()), Some(RepairAnswer::Part(unsorted))),
-        (RepairAnswer::Buckets(odd.clone()), Some(RepairAnswer::Part(again))),
-        (RepairAnswer::Buckets(odd), Some(RepairAnswer::Elsewhere)),
+        (RepairResponse::Buckets(many), None),
+        (RepairResponse::Busy, None),
+        (RepairResponse::Part(SharedPart::default()), None),
+        (RepairResponse::Buckets(odd.clone()), Some(RepairResponse::Part(unsorted))),
+        (RepairResponse::Buckets(odd.clone()), Some(RepairResponse::Part(again))),
+        (RepairResponse::Buckets(odd), Some(RepairResponse::WrongScope)),
     ] {
         let mut net = Net::new(9, 2);
         net.write("a", true, None, 1.0);
@@ -691,13 +701,13 @@ fn answers_that_make_no_sense_end_the_comparison_and_nothing_else() {
         now.monotonic.0 += 2 * S;
         let sweeper = &mut net.members.get_mut(&node(1)).unwrap().sweeper;
         let effects = sweeper.step(now, RepairEvent::Tick, &());
-        let Some(RepairEffect::Survey { ticket, scope, alive }) = effects.last().cloned() else {
+        let Some(RepairEffect::Scan { ticket, scope, alive }) = effects.last().cloned() else {
             panic!("{effects:?}")
         };
-        let survey = Survey::take(&scope, &alive, |shard, after, limit| {
+        let scan = RegisterScan::run(&scope, &alive, |shard, after, limit| {
             read(&Store::new(), shard, after, limit)
         });
-        let effects = sweeper.step(now, RepairEvent::Surveyed(ticket, survey), &());
+        let effects = sweeper.step(now, RepairEvent::Scanned(ticket, scan), &());
         let ask = |effects: &[RepairEffect]| {
             effects.iter().find_map(|effect| match effect {
                 RepairEffect::Ask { ticket, .. } => Some(*ticket),
@@ -705,9 +715,9 @@ fn answers_that_make_no_sense_end_the_comparison_and_nothing_else() {
             })
         };
         let effects =
-            sweeper.step(now, RepairEvent::Answered(ask(&effects).unwrap(), Ok(first)), &());
+            sweeper.step(now, RepairEvent::Response(ask(&effects).unwrap(), Ok(first)), &());
         if let Some(second) = second {
-            sweeper.step(now, RepairEvent::Answered(ask(&effects).unwrap(), Ok(second)), &());
+            sweeper.step(now, RepairEvent::Response(ask(&effects).unwrap(), Ok(second)), &());
         }
         let status = sweeper.status();
         assert_eq!((status.interrupted, status.comparing, status.left), (1, None, 0));
@@ -718,13 +728,13 @@ fn answers_that_make_no_sense_end_the_comparison_and_nothing_else() {
 /// Goal: whatever happens, replicas end equal, nothing is cleared that an older fast write could bring back, and the sweepers
 /// come to rest. Method: random writes, losses of replicas, members that go and come, epochs, failures, from a seed.
 #[test]
-fn replicas_end_equal_whatever_happened() {
+fn replicas_converge_under_random_faults() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let fixed = 0..number("NOMAD_SOAK").unwrap_or(60);
     for seed in number("NOMAD_SEED").map_or(fixed, |seed| seed..seed + 1) {
         let count = 3 + (seed % 4) as u8;
         let mut net = Net::new(seed, count);
-        net.damages = seed % 2 == 0;
+        net.injects_failures = seed % 2 == 0;
         for _ in 0..net.rng.random_range(10..80) {
             let nodes: Vec<_> = net.members.keys().copied().collect();
             let at = *nodes.choose(&mut net.rng).unwrap();
@@ -759,7 +769,7 @@ fn replicas_end_equal_whatever_happened() {
                 }
             }
         }
-        net.damages = false;
+        net.injects_failures = false;
         net.down.clear();
         net.members.values_mut().for_each(|member| member.outbox.clear());
         net.view();

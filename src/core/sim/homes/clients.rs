@@ -4,14 +4,14 @@ use bytes::Bytes;
 use rand::Rng;
 
 use super::{
-    Happened, S, World,
-    events::{Happening, Sender},
+    S, World, WorldEvent,
+    events::{Sender, SimEvent},
     objects,
 };
 use crate::{
     home::{
-        event::{HomeEnd, HomeEvent},
-        request::{HomeOrder, HomeRefusal},
+        event::{HomeEvent, HomeOutcome},
+        request::{HomeError, ObjectOp},
     },
     machine::Ticket,
     model::{
@@ -22,29 +22,29 @@ use crate::{
         time::MonotonicUs,
     },
     register::{OpId, RegisterOutcome, Value},
-    sim::linearizability::{Action, Condition as Told, Token},
+    sim::linearizability::{Action, Condition as ModelCondition, Token},
     world::Position,
 };
 
 /// Who waits for a request.
 #[derive(Debug, Clone)]
-pub enum Purpose {
+pub enum PendingRequest {
     Client {
         id: ObjectId,
-        place: usize,
+        index: usize,
     },
     Drain(usize),
-    Move,
+    Transfer,
     /// A read at the end. What it has found.
-    Last(Option<Option<Token>>),
+    FinalRead(Option<Option<Token>>),
 }
 
 /// What is on a member's disk, on its way to the object's home: a fast write, or what its last group had.
 #[derive(Debug)]
-pub struct Draft {
+pub struct OutboxEntry {
     pub group: usize,
     pub id: ObjectId,
-    pub order: HomeOrder,
+    pub operation: ObjectOp,
     pub is_done: bool,
 }
 
@@ -63,18 +63,18 @@ impl World {
             // Some come together.
             let from = if n % 3 == 0 { 0 } else { length * (n as u64) / 24 };
             let at = self.now + self.rng.random_range(from..length.max(from + S));
-            self.at(at, Happening::World(Happened::Client));
+            self.schedule(at, SimEvent::World(WorldEvent::Client));
         }
-        for _ in 0..self.plan.moves {
+        for _ in 0..self.plan.transfers {
             let at = self.now + self.rng.random_range(0..length);
-            self.at(at, Happening::World(Happened::Move));
+            self.schedule(at, SimEvent::World(WorldEvent::Transfer));
         }
     }
 
     fn draw_group(&mut self) -> Option<usize> {
         // Before the others have found the first group, that one is alone in the world.
-        let is_alone = !self.groups[0].is_known && !self.plan.has_forks;
-        let count = if is_alone { 1 } else { self.groups.len() };
+        let is_standalone = !self.groups[0].is_known && !self.plan.has_forks;
+        let count = if is_standalone { 1 } else { self.groups.len() };
         let up: Vec<_> = (0..count).filter(|n| self.groups[*n].is_up(self.now)).collect();
         (!up.is_empty()).then(|| up[self.rng.random_range(0..up.len())])
     }
@@ -84,18 +84,25 @@ impl World {
         &mut self,
         group: usize,
         id: ObjectId,
-        order: HomeOrder,
-        purpose: Purpose,
+        operation: ObjectOp,
+        pending: PendingRequest,
     ) -> OpId {
         self.next_op += 1;
         let op = self.next_op;
-        self.requests.insert(op, purpose);
+        self.requests.insert(op, pending);
         let member = self.rng.random_range(0..self.groups[group].members.len());
-        let life = self.groups[group].members[member].life;
+        let generation = self.groups[group].members[member].generation;
         let wait = if self.is_healed { 100 * S } else { self.rng.random_range(S..10 * S) };
         let deadline = MonotonicUs(self.now + wait);
-        let event = HomeEvent::Begin { op, id, order, name: None, tenure: None, deadline };
-        self.tell(Sender { group, member, life, ticket: Ticket(0) }, event);
+        let event = HomeEvent::Begin {
+            op,
+            id,
+            operation,
+            idempotency_key: None,
+            ownership: None,
+            deadline,
+        };
+        self.tell(Sender { group, member, generation, ticket: Ticket(0) }, event);
         op
     }
 
@@ -103,47 +110,52 @@ impl World {
         let Some(group) = self.draw_group() else { return };
         let objects = objects();
         let id = objects[usize::from(self.rng.random_bool(0.2))].clone();
-        if self.groups[group].is_open && self.rng.random_bool(self.plan.fast) {
+        if self.groups[group].is_federated && self.rng.random_bool(self.plan.fast) {
             return self.write_fast(group, &id);
         }
         let action = self.draw_action(&id);
-        self.operate(group, &id, action);
+        self.submit(group, &id, action);
     }
 
     /// A client sends a safe operation.
-    pub fn operate(&mut self, group: usize, id: &ObjectId, action: Action) {
-        let condition = |told: Told| match told {
-            Told::Any => Condition::Any,
-            Told::Absent => Condition::Absent,
-            Told::Present => Condition::Present,
-            Told::Is(token) => Condition::Version(self.version_of(id, token)),
+    pub fn submit(&mut self, group: usize, id: &ObjectId, action: Action) {
+        let condition = |expected: ModelCondition| match expected {
+            ModelCondition::Any => Condition::Any,
+            ModelCondition::Absent => Condition::Absent,
+            ModelCondition::Present => Condition::Present,
+            ModelCondition::Is(token) => Condition::Version(self.written_version(id, token)),
         };
-        let order = match action {
-            Action::Write { token, condition: told } => HomeOrder::Change(Change::Write {
+        let operation = match action {
+            Action::Write { token, condition: expected } => ObjectOp::Change(Change::Write {
                 content: content(token),
-                condition: condition(told),
+                condition: condition(expected),
             }),
-            Action::Delete { condition: told } => {
-                HomeOrder::Change(Change::Delete { condition: condition(told) })
+            Action::Delete { condition: expected } => {
+                ObjectOp::Change(Change::Delete { condition: condition(expected) })
             }
-            _ => HomeOrder::Read,
+            _ => ObjectOp::Read,
         };
-        let place = self.oracle.began(id, group, action);
-        if self.groups[group].is_open {
-            self.begin(group, id.clone(), order, Purpose::Client { id: id.clone(), place });
+        let index = self.oracle.on_invoke(id, group, action);
+        if self.groups[group].is_federated {
+            self.begin(
+                group,
+                id.clone(),
+                operation,
+                PendingRequest::Client { id: id.clone(), index },
+            );
             return;
         }
         // A group that is alone asks nobody.
-        let order = order.for_register().unwrap();
-        let outcome = self.run_register(group, id, &order, None);
-        let ended = match outcome {
-            RegisterOutcome::Elsewhere(_) => Err(HomeRefusal::Late),
+        let operation = operation.to_register_op().unwrap();
+        let outcome = self.run_register(group, id, &operation, None);
+        let result = match outcome {
+            RegisterOutcome::NotHome(_) => Err(HomeError::TimedOut),
             outcome => Ok(outcome),
         };
-        self.oracle.ended(id, place, &HomeEnd { home: None, ended, adopted: None });
+        self.oracle.on_complete(id, index, &HomeOutcome { home: None, result, adopted: None });
     }
 
-    fn version_of(&self, id: &ObjectId, token: Token) -> Version {
+    fn written_version(&self, id: &ObjectId, token: Token) -> Version {
         let observed = self.oracle.observed[id].iter();
         observed.rev().find(|(_, known)| *known == token).unwrap().0
     }
@@ -152,11 +164,11 @@ impl World {
         let known = self.oracle.observed.get(id).and_then(|known| known.last()).map(|last| last.1);
         let token = self.oracle.token();
         let condition = match self.rng.random_range(0..14) {
-            0..4 => Told::Absent,
-            4 | 5 => Told::Any,
-            6 => Told::Present,
-            7 => known.map_or(Told::Absent, Told::Is),
-            8..10 => return Action::Delete { condition: Told::Any },
+            0..4 => ModelCondition::Absent,
+            4 | 5 => ModelCondition::Any,
+            6 => ModelCondition::Present,
+            7 => known.map_or(ModelCondition::Absent, ModelCondition::Is),
+            8..10 => return Action::Delete { condition: ModelCondition::Any },
             _ => return Action::Read,
         };
         Action::Write { token, condition }
@@ -166,76 +178,76 @@ impl World {
 
     pub fn write_fast(&mut self, group: usize, id: &ObjectId) {
         let (wall, token) = (self.wall(group), self.oracle.token());
-        let mut clock = HybridClock::for_outbox(5_000 + self.drafts.len() as u64, None);
+        let mut clock = HybridClock::for_outbox(5_000 + self.outbox.len() as u64, None);
         let change = Change::Write { content: content(token), condition: Condition::Any };
         let decided = change.apply(id, None, wall.secs(), clock.tick(wall));
-        let WriteDecision::Keep { object, .. } = decided else { return };
-        let order = HomeOrder::Merge(Value::Live(object));
-        self.drafts.push(Draft { group, id: id.clone(), order, is_done: false });
-        self.drain(self.drafts.len() - 1);
+        let WriteDecision::Store { object, .. } = decided else { return };
+        let operation = ObjectOp::Merge(Value::Live(object));
+        self.outbox.push(OutboxEntry { group, id: id.clone(), operation, is_done: false });
+        self.drain(self.outbox.len() - 1);
     }
 
     /// A fast write is on its way to the home, until there is one that has it.
     pub fn drain(&mut self, n: usize) {
-        let Draft { group, id, order, .. } = &self.drafts[n];
-        let (group, id, order) = (*group, id.clone(), order.clone());
+        let OutboxEntry { group, id, operation, .. } = &self.outbox[n];
+        let (group, id, operation) = (*group, id.clone(), operation.clone());
         if self.groups[group].is_up(self.now) {
-            self.begin(group, id, order, Purpose::Drain(n));
+            self.begin(group, id, operation, PendingRequest::Drain(n));
         }
         let again = if self.plan.is_long && !self.is_healed {
             self.rng.random_range(10 * S..8 * super::HOUR)
         } else {
             self.rng.random_range(10 * S..20 * S)
         };
-        self.at(self.now + again, Happening::World(Happened::Drain(n)));
+        self.schedule(self.now + again, SimEvent::World(WorldEvent::Drain(n)));
     }
 
     pub fn drain_again(&mut self, n: usize) {
-        if !self.drafts[n].is_done && !self.groups[self.drafts[n].group].is_gone {
+        if !self.outbox[n].is_done && !self.groups[self.outbox[n].group].is_gone {
             self.drain(n);
         }
     }
 
     // ---- moves ----
 
-    pub fn move_object(&mut self) {
+    pub fn transfer_object(&mut self) {
         let (Some(group), Some(to)) = (self.draw_group(), self.draw_group()) else { return };
-        if !self.groups[group].is_open || !self.groups[to].is_open {
+        if !self.groups[group].is_federated || !self.groups[to].is_federated {
             return;
         }
         let objects = objects();
         let id = objects[usize::from(self.rng.random_bool(0.2))].clone();
         let to = self.groups[to].name.clone();
-        self.begin(group, id, HomeOrder::Move { to }, Purpose::Move);
+        self.begin(group, id, ObjectOp::Transfer { to }, PendingRequest::Transfer);
     }
 
     /// A request has ended.
-    pub fn ended(&mut self, op: OpId, end: &HomeEnd) {
-        let Some(purpose) = self.requests.remove(&op) else { return };
-        match purpose {
-            Purpose::Client { id, place } => self.oracle.ended(&id, place, end),
-            Purpose::Drain(n) => {
-                if let (Ok(RegisterOutcome::Parted(found)), HomeOrder::Carry(carried)) =
-                    (&end.ended, &mut self.drafts[n].order)
+    pub fn on_complete(&mut self, op: OpId, end: &HomeOutcome) {
+        let Some(pending) = self.requests.remove(&op) else { return };
+        match pending {
+            PendingRequest::Client { id, index } => self.oracle.on_complete(&id, index, end),
+            PendingRequest::Drain(n) => {
+                if let (Ok(RegisterOutcome::Concurrent(found)), ObjectOp::Salvage(salvaged)) =
+                    (&end.result, &mut self.outbox[n].operation)
                 {
                     // It is in the lost-and-found.
-                    carried.noted = found.version();
-                    self.oracle.parted += 1;
+                    salvaged.recorded_conflict = found.version();
+                    self.oracle.concurrent += 1;
                     return self.drain_again(n);
                 }
                 let is_done =
-                    matches!(end.ended, Ok(RegisterOutcome::Done) | Err(HomeRefusal::Outdated));
-                self.drafts[n].is_done |= is_done;
+                    matches!(end.result, Ok(RegisterOutcome::Done) | Err(HomeError::Outdated));
+                self.outbox[n].is_done |= is_done;
             }
-            Purpose::Move => {}
-            Purpose::Last(_) => {
-                let found = match &end.ended {
+            PendingRequest::Transfer => {}
+            PendingRequest::FinalRead(_) => {
+                let found = match &end.result {
                     Ok(RegisterOutcome::Read(object)) => {
-                        object.as_ref().map(|object| super::oracle::token_of(&object.value))
+                        object.as_ref().map(|object| super::oracle::decode_token(&object.value))
                     }
                     other => panic!("a read does not end though all has healed: {other:?}"),
                 };
-                self.requests.insert(op, Purpose::Last(Some(found)));
+                self.requests.insert(op, PendingRequest::FinalRead(Some(found)));
             }
         }
     }
@@ -243,12 +255,12 @@ impl World {
     /// Reads an object when all has healed.
     pub fn read_now(&mut self, group: usize, id: &ObjectId) -> Option<Token> {
         let action = Action::Read;
-        let place = self.oracle.began(id, group, action);
-        let op = self.begin(group, id.clone(), HomeOrder::Read, Purpose::Last(None));
+        let index = self.oracle.on_invoke(id, group, action);
+        let op = self.begin(group, id.clone(), ObjectOp::Read, PendingRequest::FinalRead(None));
         for _ in 0..120 {
-            if let Some(Purpose::Last(Some(found))) = self.requests.get(&op) {
+            if let Some(PendingRequest::FinalRead(Some(found))) = self.requests.get(&op) {
                 let found = *found;
-                self.oracle.read(id, place, found);
+                self.oracle.read(id, index, found);
                 return found;
             }
             self.run_until(self.now + S);

@@ -3,21 +3,21 @@
 use rand::Rng;
 
 use super::{
-    Group, Happened, S, World, holder_id,
-    register::{AtomicRegister, Rules},
+    Group, S, World, WorldEvent, holder_id,
+    register::{AtomicRegister, GroupRules},
 };
 use crate::{
     home::{
-        HomeStep,
-        event::{GroupSilence, HomeEffect, HomeEvent},
-        holder::{ADOPTION_MS, answer_with},
-        message::{GRANTS, HOLDERS, HolderRequest, RecordCopy},
-        publisher::PublicationEnd,
-        request::{GroupAnswer, GroupRequest, HomeOrder},
+        OwnershipChange,
+        event::{GroupRpcError, HomeEffect, HomeEvent},
+        holder::{ADOPTION_WINDOW_MS, handle_request_with_faults},
+        message::{GRANT_QUORUM, HOLDERS, HolderRequest, PublishedValue},
+        publisher::PublishOutcome,
+        request::{GroupRequest, GroupResponse, ObjectOp},
     },
-    machine::{Core as _, NoAnswer, Ticket},
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::RequestName},
-    register::{OpId, RegisterOrder, RegisterOutcome},
+    machine::{NoResponse, StateMachine as _, Ticket},
+    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::IdempotencyKey},
+    register::{OpId, RegisterOp, RegisterOutcome},
 };
 
 /// Who waits for an answer: a start of a member, and what it has asked.
@@ -25,31 +25,36 @@ use crate::{
 pub struct Sender {
     pub group: usize,
     pub member: usize,
-    pub life: u64,
+    pub generation: u64,
     pub ticket: Ticket,
 }
 
 #[derive(Debug)]
-pub enum Happening {
+pub enum SimEvent {
     /// The desk of a member learns of something.
-    Desk { to: Sender, event: HomeEvent },
+    Coordinator { to: Sender, event: HomeEvent },
     /// A register does what it is told.
-    Register { by: Sender, id: ObjectId, order: RegisterOrder, name: Option<RequestName> },
+    Register {
+        by: Sender,
+        id: ObjectId,
+        operation: RegisterOp,
+        idempotency_key: Option<IdempotencyKey>,
+    },
     /// A holder is asked.
     Holder { n: usize, request: HolderRequest, by: Option<Sender> },
     /// A group is asked.
     Group { n: usize, request: Box<GroupRequest>, by: Sender },
     /// A client, or what happens to the world.
-    World(Happened),
+    World(WorldEvent),
 }
 
 impl World {
-    pub fn happen(&mut self, happening: Happening) {
-        let at = match &happening {
-            Happening::Desk { to, .. } => Some(to.group),
-            Happening::Register { by, .. } => Some(by.group),
-            Happening::Group { n, .. } => Some(*n),
-            Happening::Holder { .. } | Happening::World(_) => None,
+    pub fn dispatch(&mut self, sim_event: SimEvent) {
+        let at = match &sim_event {
+            SimEvent::Coordinator { to, .. } => Some(to.group),
+            SimEvent::Register { by, .. } => Some(by.group),
+            SimEvent::Group { n, .. } => Some(*n),
+            SimEvent::Holder { .. } | SimEvent::World(_) => None,
         };
         if let Some(group) = at.map(|n| &self.groups[n]) {
             if group.is_gone {
@@ -57,20 +62,20 @@ impl World {
             }
             if group.sleeps_until > self.now {
                 let later = group.sleeps_until + self.rng.random_range(0..S);
-                return self.at(later, happening);
+                return self.schedule(later, sim_event);
             }
         }
-        match happening {
-            Happening::Desk { to, event } => self.tell(to, event),
-            Happening::Register { by, id, order, name } => {
-                let outcome = self.run_register(by.group, &id, &order, name);
+        match sim_event {
+            SimEvent::Coordinator { to, event } => self.tell(to, event),
+            SimEvent::Register { by, id, operation, idempotency_key } => {
+                let outcome = self.run_register(by.group, &id, &operation, idempotency_key);
                 let delay = self.delay() / 4;
-                let event = HomeEvent::Ran { ticket: by.ticket, outcome };
-                self.at(self.now + delay, Happening::Desk { to: by, event });
+                let event = HomeEvent::Executed { ticket: by.ticket, outcome };
+                self.schedule(self.now + delay, SimEvent::Coordinator { to: by, event });
             }
-            Happening::Holder { n, request, by } => self.ask_holder(n, &request, by),
-            Happening::Group { n, request, by } => self.ask_group(n, request, by),
-            Happening::World(happened) => self.befall(happened),
+            SimEvent::Holder { n, request, by } => self.ask_holder(n, &request, by),
+            SimEvent::Group { n, request, by } => self.ask_group(n, request, by),
+            SimEvent::World(world_event) => self.apply_world_event(world_event),
         }
     }
 
@@ -79,28 +84,28 @@ impl World {
         &mut self,
         n: usize,
         id: &ObjectId,
-        order: &RegisterOrder,
-        name: Option<RequestName>,
+        operation: &RegisterOp,
+        idempotency_key: Option<IdempotencyKey>,
     ) -> RegisterOutcome {
-        let now = self.moment(n);
+        let now = self.clock_reading(n);
         let group = &mut self.groups[n];
         let register = group.registers.entry(id.clone()).or_default();
         let before = register.clone();
-        let mut rules = Rules {
+        let mut rules = GroupRules {
             group: &group.name,
-            is_open: group.is_open,
+            is_federated: group.is_federated,
             floor: group.floor,
             clock: &mut group.clock,
-            takes_any_epoch: self.mistakes.takes_any_epoch,
-            returns_win: self.mistakes.returns_win,
+            takes_any_epoch: self.bugs.takes_any_epoch,
+            returns_win: self.bugs.returns_win,
         };
-        let outcome = register.run(now, id, order, name, &mut rules);
-        if let (RegisterOrder::Carry(carried), RegisterOutcome::Done) = (order, &outcome) {
-            self.oracle.keep(id, &carried.value);
+        let outcome = register.execute(now, id, operation, idempotency_key, &mut rules);
+        if let (RegisterOp::Salvage(salvaged), RegisterOutcome::Done) = (operation, &outcome) {
+            self.oracle.record_retained(id, &salvaged.value);
         }
-        self.oracle.changed(id, order, &before, register);
+        self.oracle.on_register_changed(id, operation, &before, register);
         let register = register.clone();
-        self.check_heritage(id, order, &before, &register);
+        self.check_adoption(id, operation, &before, &register);
         if before.value != register.value && register.is_home() {
             self.publish_soon(n, id);
         }
@@ -108,14 +113,16 @@ impl World {
     }
 
     /// What is taken over from a lost group is no older than what its holders had for certain, and was not deleted.
-    fn check_heritage(
+    fn check_adoption(
         &self,
         id: &ObjectId,
-        order: &RegisterOrder,
+        operation: &RegisterOp,
         before: &AtomicRegister,
         after: &AtomicRegister,
     ) {
-        let RegisterOrder::Home(HomeStep::Adopt { adopted, .. }) = order else { return };
+        let RegisterOp::ChangeOwnership(OwnershipChange::Adopt { adopted, .. }) = operation else {
+            return;
+        };
         if self.plan.has_forks {
             return;
         }
@@ -123,7 +130,7 @@ impl World {
         let Some(lost) = lost.filter(|_| after.is_home() && !before.is_home()) else { return };
         // No errand takes longer.
         let begin = self.now.saturating_sub(110 * S);
-        let is_in_time = self.holder_wall().0 < lost.0 + ADOPTION_MS;
+        let is_in_time = self.holder_wall().0 < lost.0 + ADOPTION_WINDOW_MS;
         if let Some(certain) = self.certain_copy(id, lost, begin).filter(|_| is_in_time) {
             let taken = (adopted.epoch, adopted.version);
             assert!(taken >= certain, "{id}: an older copy was taken over than the holders had");
@@ -133,81 +140,84 @@ impl World {
 
     /// Tells the desk of a member, if it is the start that is meant, and does what it wants.
     pub fn tell(&mut self, to: Sender, event: HomeEvent) {
-        let now = self.moment(to.group);
-        let shelf = self.shelf(to.group);
+        let now = self.clock_reading(to.group);
+        let env = self.env(to.group);
         let member = &mut self.groups[to.group].members[to.member];
-        if member.life != to.life {
+        if member.generation != to.generation {
             return;
         }
         if event == HomeEvent::Tick {
             member.alarm = None;
         }
-        let effects = member.desk.step(now, event, &shelf);
+        let effects = member.coordinator.step(now, event, &env);
         for effect in effects {
-            self.carry_out(to, effect);
+            self.execute(to, effect);
         }
         self.set_alarm(to);
     }
 
     fn set_alarm(&mut self, of: Sender) {
         let member = &mut self.groups[of.group].members[of.member];
-        let Some(MonotonicUs(due)) = member.desk.next_due() else { return };
+        let Some(MonotonicUs(due)) = member.coordinator.next_due() else { return };
         if member.alarm.is_none_or(|alarm| due < alarm) {
             member.alarm = Some(due);
-            self.at(due, Happening::Desk { to: of, event: HomeEvent::Tick });
+            self.schedule(due, SimEvent::Coordinator { to: of, event: HomeEvent::Tick });
         }
     }
 
-    fn carry_out(&mut self, of: Sender, effect: HomeEffect) {
+    fn execute(&mut self, of: Sender, effect: HomeEffect) {
         match effect {
             HomeEffect::FindHolders { ticket, .. } => {
                 let mut nodes: Vec<NodeId> = (0..HOLDERS).map(holder_id).collect();
                 nodes.rotate_left(self.rng.random_range(0..HOLDERS));
                 let event = HomeEvent::HoldersFound { ticket, nodes, are_new: false };
-                self.answer(Sender { ticket, ..of }, event);
+                self.respond(Sender { ticket, ..of }, event);
             }
             HomeEffect::AskHolder { ticket, node, request } => {
                 let by = Sender { ticket, ..of };
                 let n = (0..HOLDERS).find(|n| holder_id(*n) == node).unwrap();
-                let event = HomeEvent::HolderAnswered { ticket, answer: Err(NoAnswer) };
-                self.at(self.now + S, Happening::Desk { to: by, event });
-                self.send(|by| Happening::Holder { n, request: request.clone(), by }, by, true);
+                let event = HomeEvent::HolderResponded { ticket, response: Err(NoResponse) };
+                self.schedule(self.now + S, SimEvent::Coordinator { to: by, event });
+                self.send(|by| SimEvent::Holder { n, request: request.clone(), by }, by, true);
             }
             HomeEffect::AskGroup { ticket, group, request, deadline } => {
                 let by = Sender { ticket, ..of };
                 let n = self.groups.iter().position(|other| other.name == group).unwrap();
-                let is_unheard = self.groups[n].is_gone || self.rng.random_bool(self.loss() / 2.0);
-                let (silence, at) = match is_unheard {
-                    true => (GroupSilence::Unheard, self.now + self.delay()),
-                    false => (GroupSilence::Unanswered, deadline.0),
+                let is_undelivered =
+                    self.groups[n].is_gone || self.rng.random_bool(self.loss() / 2.0);
+                let (error, at) = match is_undelivered {
+                    true => (GroupRpcError::NotDelivered, self.now + self.delay()),
+                    false => (GroupRpcError::NoResponse, deadline.0),
                 };
-                let event = HomeEvent::GroupAnswered { ticket, answer: Err(silence) };
-                self.at(at, Happening::Desk { to: by, event });
-                if is_unheard {
+                let event = HomeEvent::GroupResponded { ticket, response: Err(error) };
+                self.schedule(at, SimEvent::Coordinator { to: by, event });
+                if is_undelivered {
                     return;
                 }
                 // Links deliver a change once, if at all.
-                let may_double = !matches!(
+                let may_duplicate = !matches!(
                     &*request,
-                    GroupRequest::Run { order: HomeOrder::Change(_) | HomeOrder::Move { .. }, .. }
-                        | GroupRequest::Host { order: HomeOrder::Change(_), .. }
+                    GroupRequest::Execute {
+                        operation: ObjectOp::Change(_) | ObjectOp::Transfer { .. },
+                        ..
+                    } | GroupRequest::ExecuteOrCreate { operation: ObjectOp::Change(_), .. }
                 );
-                let send = |_| Happening::Group { n, request: request.clone(), by };
-                self.send(send, by, may_double);
+                let send = |_| SimEvent::Group { n, request: request.clone(), by };
+                self.send(send, by, may_duplicate);
             }
-            HomeEffect::Run { ticket, id, order, name, .. } => {
+            HomeEffect::Execute { ticket, id, operation, idempotency_key, .. } => {
                 let by = Sender { ticket, ..of };
                 let at = self.now + self.delay() / 4;
-                self.at(at, Happening::Register { by, id, order, name });
+                self.schedule(at, SimEvent::Register { by, id, operation, idempotency_key });
             }
-            HomeEffect::Keep { ticket, id, value, .. } => {
-                self.oracle.keep(&id, &value);
-                self.answer(of, HomeEvent::Kept { ticket, is_kept: true });
+            HomeEffect::PersistLoser { ticket, id, value, .. } => {
+                self.oracle.record_retained(&id, &value);
+                self.respond(of, HomeEvent::LoserPersisted { ticket, is_persisted: true });
             }
             HomeEffect::Yielded { .. } => self.oracle.forks += 1,
             HomeEffect::Adopted { .. } => {}
-            HomeEffect::End { op, end } => self.ended(op, &end),
-            HomeEffect::Answer { op, answer } => self.reply(op, answer),
+            HomeEffect::Complete { op, outcome } => self.on_complete(op, &outcome),
+            HomeEffect::Respond { op, response } => self.reply(op, response),
         }
     }
 
@@ -218,70 +228,74 @@ impl World {
     /// Sends a message: it may get lost, and come twice, the second time long after the first.
     fn send(
         &mut self,
-        message: impl Fn(Option<Sender>) -> Happening,
+        message: impl Fn(Option<Sender>) -> SimEvent,
         by: Sender,
-        may_double: bool,
+        may_duplicate: bool,
     ) {
         if !self.rng.random_bool(self.loss()) {
             let at = self.now + self.delay();
-            self.at(at, message(Some(by)));
+            self.schedule(at, message(Some(by)));
         }
-        if may_double && !self.is_healed && self.rng.random_bool(self.plan.doubles) {
-            let most = if self.rng.random_bool(0.5) { self.length() / 2 } else { 5 * S };
-            let at = self.now + self.rng.random_range(0..most);
-            self.at(at, message(None));
+        if may_duplicate && !self.is_healed && self.rng.random_bool(self.plan.duplicates) {
+            let max = if self.rng.random_bool(0.5) { self.length() / 2 } else { 5 * S };
+            let at = self.now + self.rng.random_range(0..max);
+            self.schedule(at, message(None));
         }
     }
 
     /// An answer comes, or gets lost.
-    fn answer(&mut self, to: Sender, event: HomeEvent) {
+    fn respond(&mut self, to: Sender, event: HomeEvent) {
         if !self.rng.random_bool(self.loss()) {
             let at = self.now + self.delay();
-            self.at(at, Happening::Desk { to, event });
+            self.schedule(at, SimEvent::Coordinator { to, event });
         }
     }
 
     fn ask_holder(&mut self, n: usize, request: &HolderRequest, by: Option<Sender>) {
         let is_record = matches!(request, HolderRequest::Publish { .. });
-        if is_record && self.plan.deaf == Some(n) && !self.is_healed {
+        if is_record && self.plan.deaf_holder == Some(n) && !self.is_healed {
             return;
         }
         let (now, implied) = (self.holder_wall(), self.implied(None));
         let id = request.id().unwrap().clone();
-        let page = self.holders[n].pages.entry(id.clone()).or_default();
-        if let Some(aged) = page.aged_with(self.mistakes.core, now) {
-            *page = aged;
+        let location = self.holders[n].locations.entry(id.clone()).or_default();
+        if let Some(aged) = location.without_expired_with_faults(self.bugs.faults, now) {
+            *location = aged;
         }
-        let (answer, next) = answer_with(self.mistakes.core, now, page, request, &implied);
+        let (response, next) =
+            handle_request_with_faults(self.bugs.faults, now, location, request, &implied);
         if let Some(next) = next {
-            let has_new_record = next.record != page.record;
-            *page = next;
+            let has_new_record = next.record != location.record;
+            *location = next;
             if has_new_record {
                 self.holders[n].since.insert(id.clone(), self.now);
-                self.note_published_deletion(&id);
+                self.record_published_deletion(&id);
             }
         }
-        if let HolderRequest::Publish { entry, .. } = request {
-            let home = &entry.word.entry;
-            if let Some(rival) = PublicationEnd::of(home, HOLDERS, [&answer]).rival {
+        if let HolderRequest::Publish { claim, .. } = request {
+            let home = &claim.payload.claim;
+            if let Some(rival) = PublishOutcome::from_responses(home, HOLDERS, [&response]).rival {
                 let n = self.groups.iter().position(|other| other.name == home.group).unwrap();
-                let life = self.groups[n].members[0].life;
-                let to = Sender { group: n, member: 0, life, ticket: Ticket(0) };
-                self.answer(to, HomeEvent::Rival { id: id.clone(), home: rival });
+                let generation = self.groups[n].members[0].generation;
+                let to = Sender { group: n, member: 0, generation, ticket: Ticket(0) };
+                self.respond(to, HomeEvent::RivalHome { id: id.clone(), home: rival });
             }
         }
         if let Some(by) = by {
-            self.answer(by, HomeEvent::HolderAnswered { ticket: by.ticket, answer: Ok(answer) });
+            self.respond(
+                by,
+                HomeEvent::HolderResponded { ticket: by.ticket, response: Ok(response) },
+            );
         }
     }
 
-    fn note_published_deletion(&mut self, id: &ObjectId) {
+    fn record_published_deletion(&mut self, id: &ObjectId) {
         let records =
-            self.holders.iter().filter_map(|holder| holder.pages.get(id)?.record.as_ref());
-        let deletions = records.filter(|record| record.word.copy == RecordCopy::Tombstone);
-        let mut versions: Vec<_> = deletions.map(|record| record.word.version).collect();
+            self.holders.iter().filter_map(|holder| holder.locations.get(id)?.record.as_ref());
+        let deletions = records.filter(|record| record.payload.copy == PublishedValue::Tombstone);
+        let mut versions: Vec<_> = deletions.map(|record| record.payload.version).collect();
         versions.sort_unstable();
-        if let Some(version) = versions.iter().rev().nth(GRANTS - 1) {
+        if let Some(version) = versions.iter().rev().nth(GRANT_QUORUM - 1) {
             self.oracle.deletion_is_published(id, *version);
         }
     }
@@ -289,18 +303,18 @@ impl World {
     fn ask_group(&mut self, n: usize, request: Box<GroupRequest>, by: Sender) {
         self.next_op += 1;
         let op = self.next_op;
-        self.questions.insert(op, by);
+        self.group_requests.insert(op, by);
         let member = self.rng.random_range(0..self.groups[n].members.len());
-        let life = self.groups[n].members[member].life;
+        let generation = self.groups[n].members[member].generation;
         let deadline = MonotonicUs(self.now + 10 * S);
         let from = self.groups[by.group].name.clone();
-        let event = HomeEvent::Asked { op, from, request, deadline };
-        self.tell(Sender { group: n, member, life, ticket: Ticket(0) }, event);
+        let event = HomeEvent::GroupRequest { op, from, request, deadline };
+        self.tell(Sender { group: n, member, generation, ticket: Ticket(0) }, event);
     }
 
-    fn reply(&mut self, op: OpId, answer: GroupAnswer) {
-        let Some(by) = self.questions.remove(&op) else { return };
-        self.answer(by, HomeEvent::GroupAnswered { ticket: by.ticket, answer: Ok(answer) });
+    fn reply(&mut self, op: OpId, response: GroupResponse) {
+        let Some(by) = self.group_requests.remove(&op) else { return };
+        self.respond(by, HomeEvent::GroupResponded { ticket: by.ticket, response: Ok(response) });
     }
 }
 

@@ -4,165 +4,167 @@ use rand::Rng;
 
 use super::{
     Group, HOUR, Holder, Member, S, World,
-    clients::{Draft, Purpose},
-    events::{Happening, Sender},
+    clients::{OutboxEntry, PendingRequest},
+    events::{Sender, SimEvent},
     holder_id, objects,
     register::AtomicRegister,
 };
 use crate::{
     home::{
-        HomeEpoch, Stance,
+        HomeEpoch, OwnershipPhase,
         event::HomeEvent,
-        holder::{HolderPage, RECORD_MS, answer_with},
-        losses::{LossWord, LostGroups},
+        holder::{LocationRecord, RECORD_TTL_MS, handle_request_with_faults},
+        losses::{LossDeclaration, LostGroups},
         message::{
-            Entry, EntryRefusal, GRANTS, HOLDERS, HolderRequest, ObjectEntry, Record, RecordCopy,
-            Signed,
+            ClaimRefusal, GRANT_QUORUM, HOLDERS, HolderRequest, HomeClaim, ObjectClaim,
+            PublishedObject, PublishedValue, Signed,
         },
-        publisher::Farewell,
-        request::{GroupRequest, HomeOrder},
-        roster::Roster,
+        publisher::DrainTask,
+        request::{GroupRequest, ObjectOp},
+        roster::KnownPeers,
     },
     machine::Ticket,
     model::{
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
     },
-    register::{Carried, Value},
+    register::{SalvagedValue, Value},
 };
 
 #[derive(Debug)]
-pub enum Happened {
+pub enum WorldEvent {
     Client,
-    Move,
+    Transfer,
     Drain(usize),
     Crash,
-    Sleep,
-    Gone,
+    Pause,
+    GroupLost,
     /// An operator says that a group is lost.
-    Declared(usize),
+    DeclareLost(usize),
     /// Holders look for its objects, so often.
-    Orphans(usize),
+    ScanOrphans(usize),
     /// The members of a group that was declared lost come back.
     Returned(usize),
     /// A holder is replaced by one that knows nothing.
-    Replaced,
+    ReplaceHolder,
     /// The others have handed over what they have.
-    HandedOver(usize),
+    HandoffDone(usize),
     /// A holder starts again.
-    Restarted,
+    RestartHolder,
     Publish {
         group: usize,
         id: ObjectId,
         is_regular: bool,
     },
-    Drop,
+    CollectGarbage,
     /// A group begins to end.
-    Close,
+    BeginDrain,
     /// It gives away what it has.
-    GiveAway(usize),
+    DrainStep(usize),
     /// It has nothing any more.
     Ended(usize),
     /// A group that was alone is found by the others, hears of them, and has published all.
-    Known(usize),
-    Opened(usize),
+    Discovered(usize),
+    Federated(usize),
     Published(usize),
 }
 
 impl World {
     pub fn schedule_faults(&mut self) {
         let length = self.length();
-        let some: [(usize, fn() -> Happened); 7] = [
-            (self.plan.crashes, || Happened::Crash),
-            (self.plan.sleeps, || Happened::Sleep),
-            (self.plan.losses, || Happened::Gone),
-            (self.plan.replacements, || Happened::Replaced),
-            (if self.mistakes.holders_forget { 20 } else { 0 }, || Happened::Restarted),
-            (12, || Happened::Drop),
-            (self.plan.ends, || Happened::Close),
+        let some: [(usize, fn() -> WorldEvent); 7] = [
+            (self.plan.crashes, || WorldEvent::Crash),
+            (self.plan.sleeps, || WorldEvent::Pause),
+            (self.plan.losses, || WorldEvent::GroupLost),
+            (self.plan.replacements, || WorldEvent::ReplaceHolder),
+            (if self.bugs.holders_forget { 20 } else { 0 }, || WorldEvent::RestartHolder),
+            (12, || WorldEvent::CollectGarbage),
+            (self.plan.ends, || WorldEvent::BeginDrain),
         ];
-        for (count, happened) in some {
+        for (count, world_event) in some {
             for _ in 0..count {
                 let at = self.now + self.rng.random_range(0..length);
-                self.at(at, Happening::World(happened()));
+                self.schedule(at, SimEvent::World(world_event()));
             }
         }
         for (group, id) in (0..self.groups.len()).flat_map(|n| objects().map(|id| (n, id))) {
             let at = self.now + self.rng.random_range(0..8 * HOUR);
-            self.at(at, Happening::World(Happened::Publish { group, id, is_regular: true }));
+            self.schedule(at, SimEvent::World(WorldEvent::Publish { group, id, is_regular: true }));
         }
-        let alone: Vec<_> = (0..self.groups.len()).filter(|n| !self.groups[*n].is_known).collect();
-        for n in alone {
+        let standalone: Vec<_> =
+            (0..self.groups.len()).filter(|n| !self.groups[*n].is_known).collect();
+        for n in standalone {
             let mut times = [0; 3].map(|_| self.rng.random_range(0..length));
             times.sort_unstable();
-            let steps = [Happened::Known(n), Happened::Opened(n), Happened::Published(n)];
-            for (at, happened) in times.into_iter().zip(steps) {
-                self.at(self.now + at, Happening::World(happened));
+            let steps =
+                [WorldEvent::Discovered(n), WorldEvent::Federated(n), WorldEvent::Published(n)];
+            for (at, world_event) in times.into_iter().zip(steps) {
+                self.schedule(self.now + at, SimEvent::World(world_event));
             }
         }
     }
 
-    pub fn befall(&mut self, happened: Happened) {
-        match happened {
-            Happened::Client => self.client(),
-            Happened::Move => self.move_object(),
-            Happened::Drain(n) => self.drain_again(n),
-            Happened::Publish { group, id, is_regular } => self.publish(group, &id, is_regular),
-            Happened::Orphans(looks) => self.look_for_orphans(looks),
-            Happened::Declared(n) => {
+    pub fn apply_world_event(&mut self, world_event: WorldEvent) {
+        match world_event {
+            WorldEvent::Client => self.client(),
+            WorldEvent::Transfer => self.transfer_object(),
+            WorldEvent::Drain(n) => self.drain_again(n),
+            WorldEvent::Publish { group, id, is_regular } => self.publish(group, &id, is_regular),
+            WorldEvent::ScanOrphans(scans) => self.scan_orphans(scans),
+            WorldEvent::DeclareLost(n) => {
                 self.groups[n].declared_lost = Some(self.holder_wall());
-                self.at(self.now + 10 * S, Happening::World(Happened::Orphans(1)));
+                self.schedule(self.now + 10 * S, SimEvent::World(WorldEvent::ScanOrphans(1)));
                 if self.rng.random_bool(0.7) {
                     let at = self.now + self.rng.random_range(0..self.length() / 2);
-                    self.at(at, Happening::World(Happened::Returned(n)));
+                    self.schedule(at, SimEvent::World(WorldEvent::Returned(n)));
                 }
             }
-            Happened::Returned(n) => self.come_back(n),
-            Happened::HandedOver(n) => self.hand_over(n),
-            Happened::Known(n) => self.groups[n].is_known = true,
-            Happened::Opened(n) => self.groups[n].is_open = true,
-            Happened::Published(n) => self.look_whether_published(n),
-            Happened::Drop => self.drop_registers(),
-            Happened::GiveAway(n) => self.give_away(n),
-            Happened::Ended(n) => self.end_group(n),
+            WorldEvent::Returned(n) => self.return_lost_group(n),
+            WorldEvent::HandoffDone(n) => self.handoff(n),
+            WorldEvent::Discovered(n) => self.groups[n].is_known = true,
+            WorldEvent::Federated(n) => self.groups[n].is_federated = true,
+            WorldEvent::Published(n) => self.check_published(n),
+            WorldEvent::CollectGarbage => self.collect_garbage(),
+            WorldEvent::DrainStep(n) => self.drain_step(n),
+            WorldEvent::Ended(n) => self.end_group(n),
             _ if self.is_healed => {}
-            Happened::Crash => {
+            WorldEvent::Crash => {
                 let n = self.rng.random_range(0..self.groups.len());
                 let member = self.rng.random_range(0..self.groups[n].members.len());
                 let group = &mut self.groups[n];
-                let life = group.members[member].life + 1;
-                let faults = (self.mistakes, self.plan.has_forks);
-                group.members[member] = Member::new(&group.name, (n, member), faults, life);
+                let generation = group.members[member].generation + 1;
+                let faults = (self.bugs, self.plan.has_forks);
+                group.members[member] = Member::new(&group.name, (n, member), faults, generation);
             }
-            Happened::Sleep => {
+            WorldEvent::Pause => {
                 let n = self.rng.random_range(0..self.groups.len());
                 self.groups[n].sleeps_until = self.now + self.rng.random_range(0..self.plan.sleep);
             }
-            Happened::Gone => {
+            WorldEvent::GroupLost => {
                 let n = self.rng.random_range(0..self.groups.len());
                 self.groups[n].is_gone = true;
                 let is_late = self.plan.is_long && self.rng.random_bool(0.7);
-                let most = if is_late { 20 * HOUR } else { 5 * S };
-                let at = self.now + self.rng.random_range(S / 2..most);
-                self.at(at, Happening::World(Happened::Declared(n)));
+                let max = if is_late { 20 * HOUR } else { 5 * S };
+                let at = self.now + self.rng.random_range(S / 2..max);
+                self.schedule(at, SimEvent::World(WorldEvent::DeclareLost(n)));
             }
-            Happened::Close => self.close_group(),
-            Happened::Replaced => self.replace_holder(),
-            Happened::Restarted => {
+            WorldEvent::BeginDrain => self.begin_drain(),
+            WorldEvent::ReplaceHolder => self.replace_holder(),
+            WorldEvent::RestartHolder => {
                 let n = self.rng.random_range(0..HOLDERS);
-                self.holders[n].pages.values_mut().for_each(|page| page.entries.clear());
+                self.holders[n].locations.values_mut().for_each(|location| location.claims.clear());
             }
         }
     }
 
     /// The members of a lost group come back. They are told so, join another group, and offer what they have to the present homes.
-    pub fn come_back(&mut self, n: usize) {
-        if self.mistakes.returns_serving {
+    pub fn return_lost_group(&mut self, n: usize) {
+        if self.bugs.returns_serving {
             self.groups[n].is_gone = false;
             return;
         }
         let others: Vec<_> = (0..self.groups.len())
-            .filter(|other| !self.groups[*other].is_gone && self.groups[*other].is_open)
+            .filter(|other| !self.groups[*other].is_gone && self.groups[*other].is_federated)
             .collect();
         if others.is_empty() {
             return;
@@ -171,25 +173,30 @@ impl World {
             (others[self.rng.random_range(0..others.len())], self.groups[n].name.clone());
         for (id, register) in self.groups[n].registers.clone() {
             let is_sealed = register
-                .tenure
+                .ownership
                 .as_ref()
-                .is_some_and(|tenure| matches!(tenure.stance, Stance::Sealed { .. }));
+                .is_some_and(|ownership| matches!(ownership.phase, OwnershipPhase::Sealed { .. }));
             let Some(version) = register.value.version() else { continue };
             if !register.is_home() && !is_sealed {
                 continue;
             }
-            let (value, mut ancestry) = (register.value, register.ancestry);
-            ancestry.take_in(&from, version);
-            let carried = Carried { value, ancestry, noted: None, returns: true };
-            let order = HomeOrder::Carry(Box::new(carried));
-            self.drafts.push(Draft { group, id, order, is_done: false });
-            self.drain(self.drafts.len() - 1);
+            let (value, mut version_vector) = (register.value, register.version_vector);
+            version_vector.observe(&from, version);
+            let salvaged = SalvagedValue {
+                value,
+                version_vector,
+                recorded_conflict: None,
+                from_lost_group: true,
+            };
+            let operation = ObjectOp::Salvage(Box::new(salvaged));
+            self.outbox.push(OutboxEntry { group, id, operation, is_done: false });
+            self.drain(self.outbox.len() - 1);
         }
     }
 
     /// Whoever sleeps wakes up, and operators have said which groups are lost.
     pub fn wake_all(&mut self) {
-        for n in 0..self.drafts.len() {
+        for n in 0..self.outbox.len() {
             self.drain_again(n);
         }
         let wall = self.holder_wall();
@@ -203,14 +210,14 @@ impl World {
                 continue;
             }
             group.sleeps_until = self.now;
-            if group.heir.is_some() {
+            if group.successor.is_some() {
                 // From now on it looks often.
-                self.at(self.now, Happening::World(Happened::GiveAway(n)));
+                self.schedule(self.now, SimEvent::World(WorldEvent::DrainStep(n)));
             }
             for member in 0..self.groups[n].members.len() {
-                let life = self.groups[n].members[member].life;
-                let to = Sender { group: n, member, life, ticket: Ticket(0) };
-                self.at(self.now, Happening::Desk { to, event: HomeEvent::Tick });
+                let generation = self.groups[n].members[member].generation;
+                let to = Sender { group: n, member, generation, ticket: Ticket(0) };
+                self.schedule(self.now, SimEvent::Coordinator { to, event: HomeEvent::Tick });
             }
         }
     }
@@ -230,23 +237,26 @@ impl World {
         let n = old[self.rng.random_range(0..old.len())];
         self.holders[n] = Holder { is_new: true, ..Holder::default() };
         let at = self.now + self.rng.random_range(S / 10..30 * S);
-        self.at(at, Happening::World(Happened::HandedOver(n)));
+        self.schedule(at, SimEvent::World(WorldEvent::HandoffDone(n)));
     }
 
-    fn hand_over(&mut self, n: usize) {
+    fn handoff(&mut self, n: usize) {
         let now = self.holder_wall();
-        let pages = |holder: &Holder| holder.pages.clone().into_iter().collect::<Vec<_>>();
+        let locations = |holder: &Holder| holder.locations.clone().into_iter().collect::<Vec<_>>();
         let others = (0..HOLDERS).filter(|other| *other != n);
-        let all: Vec<_> = others.flat_map(|other| pages(&self.holders[other])).collect();
-        for (id, page) in all {
-            let HolderPage { entries, record } = page.aged(now).unwrap_or(page);
-            let request = HolderRequest::HandOver { entries, record };
+        let all: Vec<_> = others.flat_map(|other| locations(&self.holders[other])).collect();
+        for (id, location) in all {
+            let LocationRecord { claims, record } =
+                location.without_expired(now).unwrap_or(location);
+            let request = HolderRequest::Handoff { claims, record };
             if request.id().is_none() {
                 continue;
             }
-            let page = self.holders[n].pages.entry(id).or_default();
-            if let Some(next) = answer_with(self.mistakes.core, now, page, &request, &[]).1 {
-                *page = next;
+            let location = self.holders[n].locations.entry(id).or_default();
+            if let Some(next) =
+                handle_request_with_faults(self.bugs.faults, now, location, &request, &[]).1
+            {
+                *location = next;
                 self.holders[n].since.insert(request.id().unwrap().clone(), self.now);
             }
         }
@@ -264,10 +274,10 @@ impl World {
             .holders
             .iter()
             .filter_map(|holder| {
-                let record = &holder.pages.get(id)?.record.as_deref()?.word;
-                let is_valid = record.at.0 + RECORD_MS >= lost.0;
+                let record = &holder.locations.get(id)?.record.as_deref()?.payload;
+                let is_valid = record.at.0 + RECORD_TTL_MS >= lost.0;
                 (is_valid && *holder.since.get(id)? < before)
-                    .then_some((record.entry.epoch, record.version))
+                    .then_some((record.claim.epoch, record.version))
             })
             .collect();
         known.sort_unstable();
@@ -275,11 +285,12 @@ impl World {
     }
 
     /// Tells how many holders have a record of this version of a home, or a later one.
-    fn published_at(&self, id: &ObjectId, epoch: HomeEpoch, value: &Value) -> usize {
+    fn holders_with_version(&self, id: &ObjectId, epoch: HomeEpoch, value: &Value) -> usize {
         let has = |holder: &&Holder| {
-            let record = holder.pages.get(id).and_then(|page| page.record.as_deref());
+            let record = holder.locations.get(id).and_then(|location| location.record.as_deref());
             record.is_some_and(|record| {
-                (record.word.entry.epoch, Some(record.word.version)) >= (epoch, value.version())
+                (record.payload.claim.epoch, Some(record.payload.version))
+                    >= (epoch, value.version())
             })
         };
         self.holders.iter().filter(has).count()
@@ -289,38 +300,39 @@ impl World {
     pub fn orphans(&self, n: usize, among: usize) -> Vec<ObjectId> {
         let mut lost = LostGroups::default();
         let gone = self.groups.iter().filter_map(|group| Some((group, group.declared_lost?)));
-        let words = gone.map(|(group, at)| {
+        let declarations = gone.map(|(group, at)| {
             let (lost, by) = (group.name.clone(), "somebody".into());
-            Signed::unsigned(LossWord { lost, by, node: holder_id(n), at })
+            Signed::unsigned(LossDeclaration { lost, by, node: holder_id(n), at })
         });
-        lost.hear(words.collect());
+        lost.merge(declarations.collect());
         let (me, all) = (holder_id(n), (0..HOLDERS).map(holder_id));
-        let roster = Roster::new(me, all);
-        let pages = self.holders[n].pages.iter();
-        let orphans = pages.filter(|page| lost.is_orphan(*page, (me, among), &roster));
+        let known_peers = KnownPeers::new(me, all);
+        let locations = self.holders[n].locations.iter();
+        let orphans =
+            locations.filter(|location| lost.is_orphan(*location, (me, among), &known_peers));
         orphans.map(|(id, _)| id.clone()).collect()
     }
 
-    fn look_for_orphans(&mut self, looks: usize) {
-        if self.mistakes.leaves_orphans {
+    fn scan_orphans(&mut self, scans: usize) {
+        if self.bugs.leaves_orphans {
             return;
         }
         let up: Vec<_> = (0..self.groups.len())
-            .filter(|n| self.groups[*n].is_up(self.now) && self.groups[*n].is_open)
+            .filter(|n| self.groups[*n].is_up(self.now) && self.groups[*n].is_federated)
             .collect();
         let mut is_done = true;
         for n in 0..HOLDERS {
-            for id in self.orphans(n, looks.min(HOLDERS)) {
+            for id in self.orphans(n, scans.min(HOLDERS)) {
                 is_done = false;
                 if !up.is_empty() {
                     // Whoever reads it safely takes it over.
-                    self.begin(up[n % up.len()], id, HomeOrder::Read, Purpose::Move);
+                    self.begin(up[n % up.len()], id, ObjectOp::Read, PendingRequest::Transfer);
                 }
             }
         }
-        let pause = if is_done && looks >= HOLDERS { HOUR } else { 60 * S };
+        let delay = if is_done && scans >= HOLDERS { HOUR } else { 60 * S };
         if self.now < self.length() || self.is_healed {
-            self.at(self.now + pause, Happening::World(Happened::Orphans(looks + 1)));
+            self.schedule(self.now + delay, SimEvent::World(WorldEvent::ScanOrphans(scans + 1)));
         }
     }
 
@@ -329,37 +341,43 @@ impl World {
     pub fn publish_soon(&mut self, group: usize, id: &ObjectId) {
         let at = self.now + self.rng.random_range(S / 100..5 * S);
         let id = id.clone();
-        self.at(at, Happening::World(Happened::Publish { group, id, is_regular: false }));
+        self.schedule(at, SimEvent::World(WorldEvent::Publish { group, id, is_regular: false }));
     }
 
     fn publish(&mut self, n: usize, id: &ObjectId, is_regular: bool) {
         if is_regular {
             // Within a third of the time for which it counts.
             let (at, id) = (self.now + 8 * HOUR, id.clone());
-            self.at(at, Happening::World(Happened::Publish { group: n, id, is_regular }));
+            self.schedule(at, SimEvent::World(WorldEvent::Publish { group: n, id, is_regular }));
         }
         let group = &self.groups[n];
         let Some(register) = group.registers.get(id).filter(|register| register.is_home()) else {
             return;
         };
-        if group.is_gone || !group.is_open {
+        if group.is_gone || !group.is_federated {
             return;
         }
         if !group.is_up(self.now) {
             let (at, id) = (group.sleeps_until, id.clone());
-            let later = Happened::Publish { group: n, id, is_regular: false };
-            return self.at(at, Happening::World(later));
+            let later = WorldEvent::Publish { group: n, id, is_regular: false };
+            return self.schedule(at, SimEvent::World(later));
         }
         let version = register.value.version().unwrap_or_default();
         let copy = match &register.value {
-            Value::Live(object) => RecordCopy::Whole(object.clone()),
-            _ => RecordCopy::Tombstone,
+            Value::Live(object) => PublishedValue::Whole(object.clone()),
+            _ => PublishedValue::Tombstone,
         };
-        let entry = Entry { epoch: register.tenure(group.floor).epoch, group: group.name.clone() };
-        let record =
-            Record { id: id.clone(), entry: entry.clone(), version, copy, at: self.wall(n) };
+        let claim =
+            HomeClaim { epoch: register.ownership(group.floor).epoch, group: group.name.clone() };
+        let record = PublishedObject {
+            id: id.clone(),
+            claim: claim.clone(),
+            version,
+            copy,
+            at: self.wall(n),
+        };
         let request = HolderRequest::Publish {
-            entry: Signed::unsigned(ObjectEntry { id: id.clone(), entry }),
+            claim: Signed::unsigned(ObjectClaim { id: id.clone(), claim }),
             record: Box::new(Signed::unsigned(record)),
         };
         for holder in 0..HOLDERS {
@@ -371,105 +389,107 @@ impl World {
         let loss = if self.is_healed { 0.0 } else { self.plan.loss };
         if !self.rng.random_bool(loss) {
             let at = self.now + self.delay();
-            self.at(at, Happening::Holder { n, request: request.clone(), by: None });
+            self.schedule(at, SimEvent::Holder { n, request: request.clone(), by: None });
         }
-        if !self.is_healed && self.rng.random_bool(self.plan.doubles) {
+        if !self.is_healed && self.rng.random_bool(self.plan.duplicates) {
             let at = self.now + self.rng.random_range(0..self.length());
-            self.at(at, Happening::Holder { n, request: request.clone(), by: None });
+            self.schedule(at, SimEvent::Holder { n, request: request.clone(), by: None });
         }
     }
 
     // ---- a group that ends (home rule 19) ----
 
-    fn close_group(&mut self) {
+    fn begin_drain(&mut self) {
         let n = self.rng.random_range(0..self.groups.len());
-        let heir = (n + 1) % self.groups.len();
-        let is_open = |n: usize| self.groups[n].is_open && self.groups[n].is_published;
-        if !is_open(n) || !is_open(heir) {
+        let successor = (n + 1) % self.groups.len();
+        let is_federated = |n: usize| self.groups[n].is_federated && self.groups[n].is_published;
+        if !is_federated(n) || !is_federated(successor) {
             return;
         }
-        self.groups[n].heir = Some(heir);
-        if !self.mistakes.bears_at_end {
+        self.groups[n].successor = Some(successor);
+        if !self.bugs.creates_while_draining {
             self.groups[n].floor = HomeEpoch::LAST;
         }
-        self.give_away(n);
+        self.drain_step(n);
     }
 
     /// Members give away what they find. What they have told of that takes a while to be known.
-    fn give_away(&mut self, n: usize) {
-        let Group { registers, members, heir, name, has_ended, floor, .. } = &self.groups[n];
+    fn drain_step(&mut self, n: usize) {
+        let Group { registers, members, successor, name, has_ended, floor, .. } = &self.groups[n];
         if *has_ended {
             return;
         }
-        let to = self.groups[heir.unwrap()].name.clone();
-        let (from, life) = (name.clone(), members[0].life);
-        let farewell = |register: &AtomicRegister| Farewell::of(&register.standing(*floor));
-        let is_over = registers.values().all(|register| farewell(register).is_over());
-        let left = registers.iter().filter(|(_, register)| farewell(register).is_here);
+        let to = self.groups[successor.unwrap()].name.clone();
+        let (from, generation) = (name.clone(), members[0].generation);
+        let drain_task = |register: &AtomicRegister| DrainTask::from_state(&register.state(*floor));
+        let is_over = registers.values().all(|register| drain_task(register).is_done());
+        let left = registers.iter().filter(|(_, register)| drain_task(register).needs_transfer);
         let left: Vec<_> = left.map(|(id, _)| id.clone()).collect();
-        let most = if self.plan.is_long && !self.is_healed { 600 * S } else { 5 * S };
-        let later = self.now + self.rng.random_range(S / 10..most);
-        if is_over || self.mistakes.ends_early {
-            return self.at(later, Happening::World(Happened::Ended(n)));
+        let max = if self.plan.is_long && !self.is_healed { 600 * S } else { 5 * S };
+        let later = self.now + self.rng.random_range(S / 10..max);
+        if is_over || self.bugs.ends_early {
+            return self.schedule(later, SimEvent::World(WorldEvent::Ended(n)));
         }
-        self.at(later, Happening::World(Happened::GiveAway(n)));
+        self.schedule(later, SimEvent::World(WorldEvent::DrainStep(n)));
         if !self.groups[n].is_up(self.now) {
             return;
         }
-        self.settle();
+        self.resume_transfers();
         for id in left {
             self.next_op += 1;
-            let order = HomeOrder::Move { to: to.clone() };
-            let request = Box::new(GroupRequest::Run { id, order, name: None });
+            let operation = ObjectOp::Transfer { to: to.clone() };
+            let request = Box::new(GroupRequest::Execute { id, operation, idempotency_key: None });
             let deadline = MonotonicUs(self.now + 30 * S);
             let event =
-                HomeEvent::Asked { op: self.next_op, from: from.clone(), request, deadline };
-            self.tell(Sender { group: n, member: 0, life, ticket: Ticket(0) }, event);
+                HomeEvent::GroupRequest { op: self.next_op, from: from.clone(), request, deadline };
+            self.tell(Sender { group: n, member: 0, generation, ticket: Ticket(0) }, event);
         }
     }
 
     /// Its members go to the other group, with the fast writes that wait at them.
     fn end_group(&mut self, n: usize) {
-        let heir = self.groups[n].heir.unwrap();
+        let successor = self.groups[n].successor.unwrap();
         (self.groups[n].is_gone, self.groups[n].has_ended) = (true, true);
-        self.drafts
+        self.outbox
             .iter_mut()
-            .filter(|draft| draft.group == n)
-            .for_each(|draft| draft.group = heir);
+            .filter(|outbox_entry| outbox_entry.group == n)
+            .for_each(|outbox_entry| outbox_entry.group = successor);
     }
 
     /// Members look which objects other groups have still to hear of, and see to them.
-    fn settle(&mut self) {
+    fn resume_transfers(&mut self) {
         for n in 0..self.groups.len() {
             let group = &self.groups[n];
-            let unsettled = group.registers.iter().filter(|(_, register)| !register.is_settled());
-            let ids: Vec<_> = unsettled.map(|(id, _)| id.clone()).collect();
-            if !ids.is_empty() && group.is_open && group.is_up(self.now) {
-                let life = group.members[0].life;
-                let to = Sender { group: n, member: 0, life, ticket: Ticket(0) };
-                self.tell(to, HomeEvent::Unsettled { ids });
+            let unfinished =
+                group.registers.iter().filter(|(_, register)| !register.has_no_transfer());
+            let ids: Vec<_> = unfinished.map(|(id, _)| id.clone()).collect();
+            if !ids.is_empty() && group.is_federated && group.is_up(self.now) {
+                let generation = group.members[0].generation;
+                let to = Sender { group: n, member: 0, generation, ticket: Ticket(0) };
+                self.tell(to, HomeEvent::UnfinishedTransfers { ids });
             }
         }
     }
 
     /// Groups forget what is not needed any more. The floor keeps what it was about from coming back (home rule 9).
-    fn drop_registers(&mut self) {
-        if !self.mistakes.leaves_unsettled {
-            self.settle();
+    fn collect_garbage(&mut self) {
+        if !self.bugs.abandons_transfers {
+            self.resume_transfers();
         }
         for n in 0..self.groups.len() {
             for id in objects() {
-                let shelf = self.shelf(n);
-                let is_lost = |group: &str| shelf.lost.contains_key(group);
+                let env = self.env(n);
+                let is_lost = |group: &str| env.lost.contains_key(group);
                 let group = &self.groups[n];
                 let Some(register) = group.registers.get(&id) else { continue };
-                let tenure = register.tenure(group.floor);
+                let ownership = register.ownership(group.floor);
                 let is_tombstone = matches!(register.value, Value::Tombstone(_));
                 let is_published = !is_tombstone
-                    || self.published_at(&id, tenure.epoch, &register.value) >= GRANTS
-                    || self.mistakes.drops_unpublished;
-                let may = register.may_be_dropped(is_lost, self.mistakes.forgets_receipts);
-                if !group.is_open || !group.is_up(self.now) {
+                    || self.holders_with_version(&id, ownership.epoch, &register.value)
+                        >= GRANT_QUORUM
+                    || self.bugs.drops_unpublished;
+                let may = register.may_be_dropped(is_lost, self.bugs.forgets_receipts);
+                if !group.is_federated || !group.is_up(self.now) {
                     continue;
                 }
                 if !may || !is_published {
@@ -478,13 +498,13 @@ impl World {
                 let name = group.name.clone();
                 let group = &mut self.groups[n];
                 group.registers.remove(&id);
-                if !self.mistakes.no_floor {
-                    group.floor = group.floor.max(tenure.top);
+                if !self.bugs.no_floor {
+                    group.floor = group.floor.max(ownership.top);
                 }
                 if is_tombstone && self.rng.random_bool(0.5) {
-                    let entry = Entry { epoch: tenure.epoch, group: name };
-                    let refusal = Signed::unsigned(EntryRefusal { id, entry });
-                    let request = HolderRequest::Strike(refusal);
+                    let claim = HomeClaim { epoch: ownership.epoch, group: name };
+                    let refusal = Signed::unsigned(ClaimRefusal { id, claim });
+                    let request = HolderRequest::Revoke(refusal);
                     (0..HOLDERS).for_each(|holder| self.send_to_holder(holder, &request));
                 }
             }
@@ -492,24 +512,24 @@ impl World {
     }
 
     /// A group that was alone has published all that it has, if its holders have it.
-    fn look_whether_published(&mut self, n: usize) {
-        let Group { registers, floor, is_open, .. } = &self.groups[n];
+    fn check_published(&mut self, n: usize) {
+        let Group { registers, floor, is_federated, .. } = &self.groups[n];
         // What is on its way from here may be known to nobody else.
-        let is_there = registers.iter().all(|(id, register)| {
-            let tenure = register.tenure(*floor);
+        let is_all_published = registers.iter().all(|(id, register)| {
+            let ownership = register.ownership(*floor);
             register.value == Value::Absent
-                || self.published_at(id, tenure.epoch, &register.value) >= GRANTS
+                || self.holders_with_version(id, ownership.epoch, &register.value) >= GRANT_QUORUM
         });
-        if *is_open && is_there {
+        if *is_federated && is_all_published {
             self.groups[n].is_published = true;
             return;
         }
-        if *is_open {
+        if *is_federated {
             for id in objects() {
                 self.publish_soon(n, &id);
             }
         }
         let again = if self.plan.is_long { 600 * S } else { 7 * S };
-        self.at(self.now + again, Happening::World(Happened::Published(n)));
+        self.schedule(self.now + again, SimEvent::World(WorldEvent::Published(n)));
     }
 }

@@ -18,13 +18,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use crate::{
-    group::{clocks::ClockStanding, deed::GroupDeed},
+    group::{clocks::ClockStatus, deed::GroupCredentials},
     home::{
         GroupName, HomeEpoch, HomeFaults,
-        desk::HomeDesk,
-        event::{HomeOptions, HomeShelf},
-        holder::HolderPage,
-        message::{Entry, EntryRefusal, HOLDERS, ObjectEntry, Signed},
+        desk::HomeCoordinator,
+        event::{HomeEnv, HomeOptions},
+        holder::LocationRecord,
+        message::{ClaimRefusal, HOLDERS, HomeClaim, ObjectClaim, Signed},
     },
     machine::Now,
     model::{
@@ -36,9 +36,9 @@ use crate::{
     register::OpId,
     world::Position,
 };
-use clients::{Draft, Purpose};
-use events::{Happening, Sender};
-use faults::Happened;
+use clients::{OutboxEntry, PendingRequest};
+use events::{Sender, SimEvent};
+use faults::WorldEvent;
 use oracle::Oracle;
 use register::AtomicRegister;
 
@@ -52,12 +52,12 @@ const MEMBERS: usize = 2;
 
 /// Mistakes put in on purpose: in the cores, and in what this simulation stands in for.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Mistakes {
-    pub core: HomeFaults,
+pub struct PlantedBugs {
+    pub faults: HomeFaults,
     /// Home rule 3: a register takes what arrives, whatever number it has seen.
     pub takes_any_epoch: bool,
     /// Home rule 4: nobody looks for moves that were interrupted.
-    pub leaves_unsettled: bool,
+    pub abandons_transfers: bool,
     /// Home rule 8: a group forgets whence an object came before the other one has heard that it is there.
     pub forgets_receipts: bool,
     /// Home rule 9: what is dropped leaves no floor.
@@ -67,7 +67,7 @@ pub struct Mistakes {
     /// Home rule 5: a holder forgets what it has granted when it starts again.
     pub holders_forget: bool,
     /// Home rule 12: a group that does not answer is taken for lost.
-    pub adopts_silent: bool,
+    pub adopts_unreachable: bool,
     /// Home rule 12: nobody sees to the objects of a lost group.
     pub leaves_orphans: bool,
     /// Home rule 14: what comes back from a lost group wins over what others have changed since.
@@ -77,41 +77,41 @@ pub struct Mistakes {
     /// Home rule 19: a group ends before all that it has is gone.
     pub ends_early: bool,
     /// Home rule 19: objects are born in a group that ends.
-    pub bears_at_end: bool,
+    pub creates_while_draining: bool,
     /// Nobody counts with the objects of a group that is announcing.
     pub ignores_unpublished: bool,
 }
 
-impl Mistakes {
+impl PlantedBugs {
     /// No mistake.
     pub const NONE: Self = Self {
-        core: HomeFaults::NONE,
+        faults: HomeFaults::NONE,
         takes_any_epoch: false,
-        leaves_unsettled: false,
+        abandons_transfers: false,
         forgets_receipts: false,
         no_floor: false,
         drops_unpublished: false,
         holders_forget: false,
-        adopts_silent: false,
+        adopts_unreachable: false,
         leaves_orphans: false,
         returns_win: false,
         returns_serving: false,
         ends_early: false,
-        bears_at_end: false,
+        creates_while_draining: false,
         ignores_unpublished: false,
     };
 }
 
 /// What a run is about.
 #[derive(Debug)]
-struct Plan {
+struct Scenario {
     /// Whether it takes days.
     is_long: bool,
     operations: usize,
-    moves: usize,
+    transfers: usize,
     /// How many messages get lost, and come twice.
     loss: f64,
-    doubles: f64,
+    duplicates: f64,
     crashes: usize,
     sleeps: usize,
     /// The longest time that a group sleeps.
@@ -123,10 +123,10 @@ struct Plan {
     /// How often a holder is replaced.
     replacements: usize,
     /// Whether the first group is alone at the begin.
-    begins_alone: bool,
+    begins_standalone: bool,
     fast: f64,
     /// A holder that gets no records.
-    deaf: Option<usize>,
+    deaf_holder: Option<usize>,
     /// Whether objects may have two homes: several groups are alone at the begin, or more holders are replaced at once than claims
     /// bear. Then it counts only that one of the two ends, and that nothing is lost in silence (home rule 18).
     has_forks: bool,
@@ -135,18 +135,18 @@ struct Plan {
 pub struct World {
     pub seed: u64,
     rng: SmallRng,
-    plan: Plan,
-    mistakes: Mistakes,
+    plan: Scenario,
+    bugs: PlantedBugs,
     now: u64,
     sequence: u64,
-    queue: BTreeMap<(u64, u64), Happening>,
+    queue: BTreeMap<(u64, u64), SimEvent>,
     groups: Vec<Group>,
     holders: Vec<Holder>,
-    requests: BTreeMap<OpId, Purpose>,
+    requests: BTreeMap<OpId, PendingRequest>,
     /// Who waits for the answer to a question between groups.
-    questions: BTreeMap<OpId, Sender>,
+    group_requests: BTreeMap<OpId, Sender>,
     next_op: OpId,
-    drafts: Vec<Draft>,
+    outbox: Vec<OutboxEntry>,
     pub oracle: Oracle,
     pub steps: u64,
     is_healed: bool,
@@ -162,7 +162,7 @@ struct Group {
     clock: HybridClock,
     /// How far its wall clock is ahead or behind.
     skew_ms: i64,
-    is_open: bool,
+    is_federated: bool,
     /// Whether its holders have all that it has.
     is_published: bool,
     /// Whether anybody else knows of it.
@@ -171,22 +171,22 @@ struct Group {
     is_gone: bool,
     declared_lost: Option<UnixMs>,
     /// The group that takes its objects, if it ends.
-    heir: Option<usize>,
+    successor: Option<usize>,
     /// Whether it has ended, and everybody knows.
     has_ended: bool,
 }
 
 struct Member {
-    desk: HomeDesk,
+    coordinator: HomeCoordinator,
     /// How often it has started.
-    life: u64,
+    generation: u64,
     /// When it is woken.
     alarm: Option<u64>,
 }
 
 #[derive(Default)]
 struct Holder {
-    pages: BTreeMap<ObjectId, HolderPage>,
+    locations: BTreeMap<ObjectId, LocationRecord>,
     /// Since when it has the record of an object.
     since: BTreeMap<ObjectId, u64>,
     /// Whether it has taken the place of another one that had more.
@@ -194,17 +194,17 @@ struct Holder {
 }
 
 /// What the desk of a member sees of the world.
-struct Shelf {
+struct SimEnv {
     lost: BTreeMap<String, UnixMs>,
     ended: BTreeSet<GroupName>,
-    heir: Option<GroupName>,
+    successor: Option<GroupName>,
     /// Whose cells the objects stand in, by their places.
     cells: Vec<GroupName>,
-    implied: Vec<Entry>,
+    implied: Vec<HomeClaim>,
 }
 
-impl HomeShelf for Shelf {
-    fn lost(&self, group: &str) -> Option<UnixMs> {
+impl HomeEnv for SimEnv {
+    fn lost_at(&self, group: &str) -> Option<UnixMs> {
         self.lost.get(group).copied()
     }
 
@@ -212,27 +212,27 @@ impl HomeShelf for Shelf {
         self.ended.contains(group)
     }
 
-    fn heir(&self) -> Option<GroupName> {
-        self.heir.clone()
+    fn successor(&self) -> Option<GroupName> {
+        self.successor.clone()
     }
 
-    fn cell_of(&self, place: Position) -> Option<GroupName> {
-        self.cells.get(place.x as usize).cloned()
+    fn cell_owner(&self, index: Position) -> Option<GroupName> {
+        self.cells.get(index.x as usize).cloned()
     }
 
-    fn implied(&self) -> Vec<Entry> {
+    fn implied_claims(&self) -> Vec<HomeClaim> {
         self.implied.clone()
     }
 
-    fn deed(&self) -> Option<&GroupDeed> {
+    fn credentials(&self) -> Option<&GroupCredentials> {
         None
     }
 
-    fn sign_entry(&self, entry: ObjectEntry) -> Option<Signed<ObjectEntry>> {
-        Some(Signed::unsigned(entry))
+    fn sign_claim(&self, claim: ObjectClaim) -> Option<Signed<ObjectClaim>> {
+        Some(Signed::unsigned(claim))
     }
 
-    fn sign_refusal(&self, refusal: EntryRefusal) -> Option<Signed<EntryRefusal>> {
+    fn sign_refusal(&self, refusal: ClaimRefusal) -> Option<Signed<ClaimRefusal>> {
         Some(Signed::unsigned(refusal))
     }
 }
@@ -247,113 +247,113 @@ fn holder_id(n: usize) -> NodeId {
 }
 
 impl World {
-    pub fn new(seed: u64, mistakes: Mistakes) -> Self {
+    pub fn new(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_long = rng.random_bool(0.4);
         let has_losses = rng.random_bool(0.5);
-        let few = |rng: &mut SmallRng, most: usize| rng.random_range(0..=most);
-        let mut plan = Plan {
+        let few = |rng: &mut SmallRng, max: usize| rng.random_range(0..=max);
+        let mut plan = Scenario {
             is_long,
             operations: rng.random_range(4..24),
-            moves: if rng.random_bool(0.7) { few(&mut rng, 6) } else { 0 },
+            transfers: if rng.random_bool(0.7) { few(&mut rng, 6) } else { 0 },
             loss: [0.0, 0.02, 0.1][rng.random_range(0..3)],
-            doubles: [0.0, 0.05, 0.2][rng.random_range(0..3)],
+            duplicates: [0.0, 0.05, 0.2][rng.random_range(0..3)],
             crashes: few(&mut rng, 3),
             sleeps: few(&mut rng, 2),
             sleep: if is_long { [6, 30, 110][rng.random_range(0..3)] * HOUR } else { 6 * S },
             losses: usize::from(has_losses && rng.random_bool(0.6)),
             ends: 0,
             replacements: few(&mut rng, 4),
-            begins_alone: rng.random_bool(0.2),
+            begins_standalone: rng.random_bool(0.2),
             fast: if rng.random_bool(0.4) { 0.3 } else { 0.0 },
-            deaf: rng.random_bool(0.3).then(|| rng.random_range(0..HOLDERS)),
+            deaf_holder: rng.random_bool(0.3).then(|| rng.random_range(0..HOLDERS)),
             has_forks: false,
         };
         let count = if rng.random_bool(0.7) { 3 } else { 2 };
         plan.ends = usize::from(plan.losses == 0 && rng.random_bool(0.3));
-        let mut world = Self::with_plan(seed, rng, plan, count, mistakes);
+        let mut world = Self::with_plan(seed, rng, plan, count, bugs);
         world.schedule_faults();
         world.schedule_clients();
         world
     }
 
     /// A world in which objects get two homes.
-    pub fn forked(seed: u64, mistakes: Mistakes) -> Self {
+    pub fn forked(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_long = rng.random_bool(0.3);
-        let plan = Plan {
+        let plan = Scenario {
             is_long,
             operations: rng.random_range(4..24),
-            moves: rng.random_range(0..=3),
+            transfers: rng.random_range(0..=3),
             loss: [0.0, 0.02, 0.1][rng.random_range(0..3)],
-            doubles: [0.0, 0.05][rng.random_range(0..2)],
+            duplicates: [0.0, 0.05][rng.random_range(0..2)],
             crashes: rng.random_range(0..=3),
             sleeps: rng.random_range(0..=2),
             sleep: if is_long { 6 * HOUR } else { 6 * S },
             losses: 0,
             ends: usize::from(rng.random_bool(0.3)),
             replacements: if rng.random_bool(0.5) { rng.random_range(3..12) } else { 0 },
-            begins_alone: rng.random_bool(0.8),
+            begins_standalone: rng.random_bool(0.8),
             fast: if rng.random_bool(0.4) { 0.3 } else { 0.0 },
-            deaf: None,
+            deaf_holder: None,
             has_forks: true,
         };
         let count = rng.random_range(2..=3);
-        let mut world = Self::with_plan(seed, rng, plan, count, mistakes);
+        let mut world = Self::with_plan(seed, rng, plan, count, bugs);
         world.schedule_faults();
         world.schedule_clients();
         world
     }
 
     /// Three groups in a world without faults. Nothing happens but what a test lets happen.
-    fn quiet(mistakes: Mistakes) -> Self {
-        Self::calm(mistakes, false)
+    fn quiet(bugs: PlantedBugs) -> Self {
+        Self::fault_free(bugs, false)
     }
 
-    fn calm(mistakes: Mistakes, has_forks: bool) -> Self {
-        let plan = Plan {
+    fn fault_free(bugs: PlantedBugs, has_forks: bool) -> Self {
+        let plan = Scenario {
             is_long: true,
             operations: 0,
-            moves: 0,
+            transfers: 0,
             loss: 0.0,
-            doubles: 0.0,
+            duplicates: 0.0,
             crashes: 0,
             sleeps: 0,
             sleep: 0,
             losses: 0,
             ends: 0,
             replacements: 0,
-            begins_alone: false,
+            begins_standalone: false,
             fast: 0.0,
-            deaf: None,
+            deaf_holder: None,
             has_forks,
         };
-        Self::with_plan(0, SmallRng::seed_from_u64(0), plan, 3, mistakes)
+        Self::with_plan(0, SmallRng::seed_from_u64(0), plan, 3, bugs)
     }
 
     fn with_plan(
         seed: u64,
         mut rng: SmallRng,
-        plan: Plan,
+        plan: Scenario,
         count: usize,
-        mistakes: Mistakes,
+        bugs: PlantedBugs,
     ) -> Self {
-        let groups = (0..count).map(|n| Group::new(n, &plan, mistakes, &mut rng)).collect();
+        let groups = (0..count).map(|n| Group::new(n, &plan, bugs, &mut rng)).collect();
         let has_forks = plan.has_forks;
         Self {
             seed,
             rng,
             plan,
-            mistakes,
+            bugs,
             now: S,
             sequence: 0,
             queue: BTreeMap::new(),
             groups,
             holders: (0..HOLDERS).map(|_| Holder::default()).collect(),
             requests: BTreeMap::new(),
-            questions: BTreeMap::new(),
+            group_requests: BTreeMap::new(),
             next_op: 0,
-            drafts: Vec::new(),
+            outbox: Vec::new(),
             oracle: Oracle::new(has_forks),
             steps: 0,
             is_healed: false,
@@ -371,42 +371,44 @@ impl World {
         UnixMs((wall + self.groups[group].skew_ms) as u64)
     }
 
-    fn moment(&mut self, group: usize) -> Now {
+    fn clock_reading(&mut self, group: usize) -> Now {
         Now {
             monotonic: MonotonicUs(self.now),
             wall: self.wall(group),
-            clock: ClockStanding::Alone,
+            clock: ClockStatus::Standalone,
             skew: Skew::default(),
             entropy: self.rng.random(),
         }
     }
 
     /// The entries that stand for every object, as a group or a holder knows them.
-    fn implied(&self, but: Option<usize>) -> Vec<Entry> {
+    fn implied(&self, except: Option<usize>) -> Vec<HomeClaim> {
         let groups = self
             .groups
             .iter()
             .enumerate()
-            .filter(|(n, group)| Some(*n) != but && group.is_known && !group.is_published);
-        let entry = |(_, group): (usize, &Group)| Entry {
+            .filter(|(n, group)| Some(*n) != except && group.is_known && !group.is_published);
+        let claim = |(_, group): (usize, &Group)| HomeClaim {
             epoch: HomeEpoch::FIRST,
             group: group.name.clone(),
         };
-        if self.mistakes.ignores_unpublished { Vec::new() } else { groups.map(entry).collect() }
+        if self.bugs.ignores_unpublished { Vec::new() } else { groups.map(claim).collect() }
     }
 
-    fn shelf(&self, of: usize) -> Shelf {
+    fn env(&self, of: usize) -> SimEnv {
         let lost = |group: &Group| {
-            let is_silent = self.mistakes.adopts_silent && group.sleeps_until > self.now;
+            let is_silent = self.bugs.adopts_unreachable && group.sleeps_until > self.now;
             let at = group.declared_lost.or(is_silent.then(|| self.wall(of)));
             at.map(|at| (group.name.to_string(), at))
         };
         let ended = self.groups.iter().filter(|group| group.has_ended);
         let names = self.groups.iter().map(|group| group.name.clone());
-        Shelf {
+        SimEnv {
             lost: self.groups.iter().filter_map(lost).collect(),
             ended: ended.map(|group| group.name.clone()).collect(),
-            heir: self.groups[of].heir.map(|heir| self.groups[heir].name.clone()),
+            successor: self.groups[of]
+                .successor
+                .map(|successor| self.groups[successor].name.clone()),
             cells: if self.has_cells() { names.collect() } else { Vec::new() },
             implied: self.implied(Some(of)),
         }
@@ -417,9 +419,9 @@ impl World {
         self.seed % 5 == 4
     }
 
-    fn at(&mut self, time: u64, happening: Happening) {
+    fn schedule(&mut self, time: u64, sim_event: SimEvent) {
         self.sequence += 1;
-        self.queue.insert((time.max(self.now), self.sequence), happening);
+        self.queue.insert((time.max(self.now), self.sequence), sim_event);
     }
 
     /// The time that a message takes.
@@ -436,11 +438,11 @@ impl World {
         while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end) {
             super::count_step(&mut self.steps);
             self.now = next.key().0;
-            let happening = next.remove();
+            let sim_event = next.remove();
             if self.is_traced {
-                println!("{:>9} ms {happening:?}", self.now / MS);
+                println!("{:>9} ms {sim_event:?}", self.now / MS);
             }
-            self.happen(happening);
+            self.dispatch(sim_event);
             if !self.plan.has_forks {
                 self.check_homes();
             }
@@ -461,12 +463,16 @@ impl World {
     }
 
     /// No object is on its way for ever, though nobody has asked for it.
-    fn check_settled(&self) {
+    fn check_transfers_finished(&self) {
         for group in self.groups.iter().filter(|group| !group.is_gone) {
-            assert!(group.heir.is_none(), "{} gives its objects away, and has no end", group.name);
+            assert!(
+                group.successor.is_none(),
+                "{} gives its objects away, and has no end",
+                group.name
+            );
             for (id, register) in &group.registers {
-                let is_settled = register.is_settled();
-                assert!(is_settled, "{id}: its move from or to {} has no end", group.name);
+                let is_finished = register.has_no_transfer();
+                assert!(is_finished, "{id}: its move from or to {} has no end", group.name);
             }
         }
     }
@@ -487,9 +493,9 @@ impl World {
     fn heal_and_check(&mut self) {
         self.is_healed = true;
         self.wake_all();
-        self.at(self.now + 10 * S, Happening::World(Happened::Orphans(1)));
+        self.schedule(self.now + 10 * S, SimEvent::World(WorldEvent::ScanOrphans(1)));
         for pass in 1..=3 {
-            self.at(self.now + pass * 100 * S, Happening::World(Happened::Drop));
+            self.schedule(self.now + pass * 100 * S, SimEvent::World(WorldEvent::CollectGarbage));
         }
         self.run_until(self.now + 400 * S);
         if self.plan.has_forks {
@@ -497,11 +503,14 @@ impl World {
             self.run_until(self.now + 17 * HOUR);
             self.check_homes();
         }
-        self.check_settled();
+        self.check_transfers_finished();
         self.check_orphans();
-        for (n, draft) in self.drafts.iter().enumerate() {
-            let is_lost = self.groups[draft.group].is_gone;
-            assert!(draft.is_done || is_lost, "the fast write {n} is stuck: {draft:?}");
+        for (n, outbox_entry) in self.outbox.iter().enumerate() {
+            let is_lost = self.groups[outbox_entry.group].is_gone;
+            assert!(
+                outbox_entry.is_done || is_lost,
+                "the fast write {n} is stuck: {outbox_entry:?}"
+            );
         }
         let objects: BTreeSet<_> = objects().into_iter().collect();
         for _ in 0..2 {
@@ -523,23 +532,23 @@ impl World {
 }
 
 impl Group {
-    fn new(n: usize, plan: &Plan, mistakes: Mistakes, rng: &mut SmallRng) -> Self {
+    fn new(n: usize, plan: &Scenario, bugs: PlantedBugs, rng: &mut SmallRng) -> Self {
         let name: GroupName = format!("g{n}").into();
-        let is_alone = plan.begins_alone && (n == 0 || plan.has_forks);
-        let member = |member| Member::new(&name, (n, member), (mistakes, plan.has_forks), 0);
+        let is_standalone = plan.begins_standalone && (n == 0 || plan.has_forks);
+        let member = |member| Member::new(&name, (n, member), (bugs, plan.has_forks), 0);
         Self {
             members: (0..MEMBERS).map(member).collect(),
             registers: BTreeMap::new(),
             floor: HomeEpoch::NONE,
             clock: HybridClock::new(1_000 + n as u64, None),
             skew_ms: rng.random_range(-1_500..1_500),
-            is_open: !is_alone,
-            is_published: !is_alone,
-            is_known: !is_alone,
+            is_federated: !is_standalone,
+            is_published: !is_standalone,
+            is_known: !is_standalone,
             sleeps_until: 0,
             is_gone: false,
             declared_lost: None,
-            heir: None,
+            successor: None,
             has_ended: false,
             name,
         }
@@ -550,16 +559,16 @@ impl Member {
     fn new(
         group: &GroupName,
         (n, member): (usize, usize),
-        (mistakes, has_forks): (Mistakes, bool),
-        life: u64,
+        (bugs, has_forks): (PlantedBugs, bool),
+        generation: u64,
     ) -> Self {
         // Numbers are never given twice, also if a clock was set back.
-        let tag = (n * 1_000 + member * 100) as u64 + life;
+        let tag = (n * 1_000 + member * 100) as u64 + generation;
         let mut options = HomeOptions::new(group.clone(), tag);
-        options.faults = mistakes.core;
+        options.faults = bugs.faults;
         if !has_forks {
-            options.patience_us = u64::MAX;
+            options.skip_unreachable_after_us = u64::MAX;
         }
-        Self { desk: HomeDesk::new(options), life, alarm: None }
+        Self { coordinator: HomeCoordinator::new(options), generation, alarm: None }
     }
 }

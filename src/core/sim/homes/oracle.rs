@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    home::{HomeStep, event::HomeEnd},
+    home::{OwnershipChange, event::HomeOutcome},
     model::{
         change::WriteRefusal,
         object::{ObjectId, Version},
     },
-    register::{RegisterOrder, RegisterOutcome, Value},
+    register::{RegisterOp, RegisterOutcome, Value},
     sim::linearizability::{Action, Condition, History, Operation, Outcome, Seen, Token, Verdict},
 };
 
@@ -24,7 +24,7 @@ pub struct Oracle {
     /// Set where objects may have two homes: then it counts only that nothing is lost in silence when one of them ends.
     counts_forks: bool,
     /// What has gone into the lost-and-found then, or was known at the other home.
-    kept: BTreeSet<(ObjectId, Version)>,
+    retained: BTreeSet<(ObjectId, Version)>,
     pub forks: u64,
     histories: BTreeMap<ObjectId, History>,
     /// The write of each version.
@@ -37,22 +37,22 @@ pub struct Oracle {
     pub observed: BTreeMap<ObjectId, Vec<(Version, Token)>>,
     clock: u64,
     next_token: Token,
-    pub told: u64,
+    pub completed: u64,
     pub unknown: u64,
-    pub not_done: u64,
-    pub births: u64,
-    pub moves: u64,
-    pub returns: u64,
+    pub failed: u64,
+    pub creates: u64,
+    pub transfers: u64,
+    pub unseals: u64,
     pub adoptions: u64,
     pub merges: u64,
     pub returned: u64,
-    pub parted: u64,
+    pub concurrent: u64,
     /// The objects that were changed since they were taken over from a lost group.
     touched: BTreeSet<ObjectId>,
     pub gave_up: u64,
 }
 
-pub fn token_of(value: &[u8]) -> Token {
+pub fn decode_token(value: &[u8]) -> Token {
     Token::from_le_bytes(value.try_into().unwrap())
 }
 
@@ -75,35 +75,35 @@ impl Oracle {
         let began = self.tick();
         let ended = ended.map(|outcome| (self.tick(), outcome));
         let history = self.histories.entry(id.clone()).or_default();
-        history.operations.push(Operation { action, began, ended, wall: (0, 0), by });
+        history.operations.push(Operation { action, began, ended, wall: (0, 0), client: by });
         history.operations.len() - 1
     }
 
     /// A client sends a request. Returns the place in the object's history.
-    pub fn began(&mut self, id: &ObjectId, by: usize, action: Action) -> usize {
+    pub fn on_invoke(&mut self, id: &ObjectId, by: usize, action: Action) -> usize {
         self.push(id, action, None, by)
     }
 
     /// A value is kept, or its object's home knows it.
-    pub fn keep(&mut self, id: &ObjectId, value: &Value) {
-        self.kept.extend(value.version().map(|version| (id.clone(), version)));
+    pub fn record_retained(&mut self, id: &ObjectId, value: &Value) {
+        self.retained.extend(value.version().map(|version| (id.clone(), version)));
     }
 
     /// A client gets an answer.
-    pub fn ended(&mut self, id: &ObjectId, place: usize, end: &HomeEnd) {
+    pub fn on_complete(&mut self, id: &ObjectId, index: usize, end: &HomeOutcome) {
         if self.counts_forks {
             return;
         }
-        let outcome = match &end.ended {
+        let outcome = match &end.result {
             Ok(RegisterOutcome::Written { version, created }) => {
-                let action = self.histories[id].operations[place].action;
+                let action = self.histories[id].operations[index].action;
                 if let (Some(version), Action::Write { token, .. }) = (*version, action) {
                     self.observed.entry(id.clone()).or_default().push((version, token));
                 }
                 Some(Outcome::Done { created: version.map(|_| *created) })
             }
             Ok(RegisterOutcome::Read(object)) => {
-                let token = object.as_ref().map(|object| token_of(&object.value));
+                let token = object.as_ref().map(|object| decode_token(&object.value));
                 if let (Some(object), Some(token)) = (object, token) {
                     self.observed.entry(id.clone()).or_default().push((object.version, token));
                 }
@@ -130,58 +130,58 @@ impl Oracle {
         let operations = &mut self.histories.get_mut(id).unwrap().operations;
         match outcome {
             Some(outcome) => {
-                self.told += 1;
-                operations[place].ended = Some((ended, outcome));
+                self.completed += 1;
+                operations[index].ended = Some((ended, outcome));
             }
             None => {
                 // It has not happened, and will not.
-                self.not_done += 1;
-                operations[place].action = Action::Read;
+                self.failed += 1;
+                operations[index].action = Action::Read;
             }
         }
     }
 
     /// A read has ended.
-    pub fn read(&mut self, id: &ObjectId, place: usize, found: Option<Token>) {
+    pub fn read(&mut self, id: &ObjectId, index: usize, found: Option<Token>) {
         let ended = Some((self.tick(), Outcome::Read(found)));
-        self.histories.get_mut(id).unwrap().operations[place].ended = ended;
+        self.histories.get_mut(id).unwrap().operations[index].ended = ended;
     }
 
     /// A register has changed.
-    pub fn changed(
+    pub fn on_register_changed(
         &mut self,
         id: &ObjectId,
-        order: &RegisterOrder,
+        operation: &RegisterOp,
         before: &AtomicRegister,
         after: &AtomicRegister,
     ) {
         if self.counts_forks {
-            if let RegisterOrder::Home(HomeStep::Yield { version, .. }) = order
+            if let RegisterOp::ChangeOwnership(OwnershipChange::Yield { version, .. }) = operation
                 && before.is_home()
                 && !after.is_home()
                 && before.value.object().is_some()
             {
-                let is_kept = self.kept.contains(&(id.clone(), *version));
-                assert!(is_kept, "{id}: what one of two homes had was lost in silence");
+                let is_retained = self.retained.contains(&(id.clone(), *version));
+                assert!(is_retained, "{id}: what one of two homes had was lost in silence");
             }
             return;
         }
-        let order = match order {
-            RegisterOrder::Born { order, .. } => {
-                self.births += u64::from(after.is_home() && !before.is_home());
-                &**order
+        let operation = match operation {
+            RegisterOp::Create { operation, .. } => {
+                self.creates += u64::from(after.is_home() && !before.is_home());
+                &**operation
             }
-            order => order,
+            operation => operation,
         };
         let is_new = before.value != after.value;
         let version = after.value.version().unwrap_or_default();
-        if is_new && matches!(order, RegisterOrder::Change(_) | RegisterOrder::Merge(_)) {
+        if is_new && matches!(operation, RegisterOp::Change(_) | RegisterOp::Merge(_)) {
             self.touched.insert(id.clone());
         }
-        match order {
-            RegisterOrder::Change(_) if is_new => match &after.value {
+        match operation {
+            RegisterOp::Change(_) if is_new => match &after.value {
                 Value::Live(object) => {
-                    let token = token_of(&object.value);
+                    let token = decode_token(&object.value);
                     let known = *self.tokens.entry((id.clone(), version)).or_insert(token);
                     assert_eq!(known, token, "{id} has two writes of version {version}");
                 }
@@ -190,14 +190,14 @@ impl Oracle {
                     *deleted = version.max(*deleted);
                 }
             },
-            RegisterOrder::Merge(_) if is_new => {
+            RegisterOp::Merge(_) if is_new => {
                 let deleted = self.deleted.get(id).copied().unwrap_or_default();
                 assert!(version > deleted, "{id}: a fast write came back over a later deletion");
                 self.merges += 1;
-                self.set(id, &after.value);
+                self.system_write(id, &after.value);
             }
             // An older copy may still say that there was no position then.
-            RegisterOrder::Carry(_) if before.value.version() != after.value.version() => {
+            RegisterOp::Salvage(_) if before.value.version() != after.value.version() => {
                 let deleted = self.deleted.get(id).copied().unwrap_or_default();
                 let is_late = before.is_home() && self.touched.contains(id);
                 // The deletion itself may come back.
@@ -210,25 +210,27 @@ impl Oracle {
                 if after.value.object().is_none() {
                     self.deleted.insert(id.clone(), version);
                 }
-                self.set(id, &after.value);
+                self.system_write(id, &after.value);
             }
-            RegisterOrder::Home(HomeStep::Adopt { .. }) if after.is_home() && !before.is_home() => {
+            RegisterOp::ChangeOwnership(OwnershipChange::Adopt { .. })
+                if after.is_home() && !before.is_home() =>
+            {
                 self.adoptions += 1;
                 self.touched.remove(id);
                 // Deletions that nobody has any more were lost with their group.
-                let kept =
+                let retained =
                     if after.value.object().is_none() { version } else { Version::default() };
                 let deleted = self.deleted.entry(id.clone()).or_default();
                 if *deleted > version {
-                    *deleted = kept;
+                    *deleted = retained;
                 }
-                self.set(id, &after.value);
+                self.system_write(id, &after.value);
             }
-            RegisterOrder::Home(HomeStep::Arrive { .. }) => {
-                self.moves += u64::from(after.is_home() && !before.is_home());
+            RegisterOp::ChangeOwnership(OwnershipChange::Arrive { .. }) => {
+                self.transfers += u64::from(after.is_home() && !before.is_home());
             }
-            RegisterOrder::Home(HomeStep::Unseal { .. }) => {
-                self.returns += u64::from(after.is_home() && !before.is_home());
+            RegisterOp::ChangeOwnership(OwnershipChange::Unseal { .. }) => {
+                self.unseals += u64::from(after.is_home() && !before.is_home());
             }
             _ => {}
         }
@@ -248,10 +250,10 @@ impl Oracle {
     }
 
     /// The system writes something by itself.
-    fn set(&mut self, id: &ObjectId, value: &Value) {
+    fn system_write(&mut self, id: &ObjectId, value: &Value) {
         let done = Some(Outcome::Done { created: None });
         let token = match value.object() {
-            Some(object) => token_of(&object.value),
+            Some(object) => decode_token(&object.value),
             None => self.token(),
         };
         if let Some(object) = value.object() {

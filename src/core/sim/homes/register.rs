@@ -1,33 +1,34 @@
 //! The register of an object in one group, as one atomic thing. What goes on inside a group is simulated in `sim/registers`.
 
 use crate::{
-    home::{HomeEpoch, HomeStep, Stance, Standing, Tenure},
+    home::{HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState},
     machine::Now,
     model::{
         change::{Change, WriteDecision},
         hlc::HybridClock,
         object::ObjectId,
-        trace::RequestName,
+        trace::IdempotencyKey,
     },
     register::{
-        Ancestry, Carried, CarriedEnd, Named, RegisterOrder, RegisterOutcome, Tombstone, Value,
+        GroupVersionVector, IdempotencyRecord, RegisterOp, RegisterOutcome, SalvageOutcome,
+        SalvagedValue, Tombstone, Value,
     },
 };
 
 #[derive(Debug, Clone, Default)]
 pub struct AtomicRegister {
     pub value: Value,
-    /// `None` = as [`Tenure::of`] its value.
-    pub tenure: Option<Tenure>,
-    pub named: Vec<Named>,
+    /// `None` = as [`Ownership::implicit`] its value.
+    pub ownership: Option<Ownership>,
+    pub idempotency_records: Vec<IdempotencyRecord>,
     /// What other groups had of the object that its line has in it.
-    pub ancestry: Ancestry,
+    pub version_vector: GroupVersionVector,
 }
 
 /// What its group says of all registers.
-pub struct Rules<'a> {
+pub struct GroupRules<'a> {
     pub group: &'a str,
-    pub is_open: bool,
+    pub is_federated: bool,
     pub floor: HomeEpoch,
     pub clock: &'a mut HybridClock,
     /// Home rule 3: a register takes what arrives, whatever number it has seen.
@@ -37,52 +38,57 @@ pub struct Rules<'a> {
 }
 
 impl AtomicRegister {
-    pub fn tenure(&self, floor: HomeEpoch) -> Tenure {
-        let mut tenure = self.tenure.clone().unwrap_or_else(|| Tenure::of(&self.value));
+    pub fn ownership(&self, floor: HomeEpoch) -> Ownership {
+        let mut ownership =
+            self.ownership.clone().unwrap_or_else(|| Ownership::implicit(&self.value));
         if self.value == Value::Absent {
-            tenure.top = tenure.top.max(floor);
+            ownership.top = ownership.top.max(floor);
         }
-        tenure
+        ownership
     }
 
     pub fn is_home(&self) -> bool {
-        self.tenure
+        self.ownership
             .as_ref()
-            .map_or(self.value != Value::Absent, |tenure| tenure.is_home(&self.value))
+            .map_or(self.value != Value::Absent, |ownership| ownership.is_home(&self.value))
     }
 
-    pub fn run(
+    pub fn execute(
         &mut self,
         now: Now,
         id: &ObjectId,
-        order: &RegisterOrder,
-        name: Option<RequestName>,
-        rules: &mut Rules<'_>,
+        operation: &RegisterOp,
+        idempotency_key: Option<IdempotencyKey>,
+        rules: &mut GroupRules<'_>,
     ) -> RegisterOutcome {
-        let (birth, order) = match order {
-            RegisterOrder::Home(step) => return self.take_step(step, rules),
-            RegisterOrder::Born { epoch, order } => (Some(*epoch), &**order),
-            order => (None, order),
+        let (create_epoch, operation) = match operation {
+            RegisterOp::ChangeOwnership(ownership_change) => {
+                return self.apply_change(ownership_change, rules);
+            }
+            RegisterOp::Create { epoch, operation } => (Some(*epoch), &**operation),
+            operation => (None, operation),
         };
-        let tenure = self.tenure(rules.floor);
-        let may_begin = !rules.is_open && self.tenure.is_none();
-        let is_born =
-            !self.is_home() && birth.is_some_and(|epoch| tenure.takes(&self.value, epoch));
-        if !self.is_home() && !may_begin && !is_born {
-            return RegisterOutcome::Elsewhere(Box::new(tenure));
+        let ownership = self.ownership(rules.floor);
+        let may_begin = !rules.is_federated && self.ownership.is_none();
+        let is_created = !self.is_home()
+            && create_epoch.is_some_and(|epoch| ownership.can_become_home(&self.value, epoch));
+        if !self.is_home() && !may_begin && !is_created {
+            return RegisterOutcome::NotHome(Box::new(ownership));
         }
-        let begun = birth.filter(|_| is_born).map(|epoch| tenure.begun(epoch));
-        match order {
-            RegisterOrder::Read => RegisterOutcome::Read(self.value.object().cloned()),
-            RegisterOrder::Merge(value) => {
+        let begun = create_epoch.filter(|_| is_created).map(|epoch| ownership.as_home(epoch));
+        match operation {
+            RegisterOp::Read => RegisterOutcome::Read(self.value.object().cloned()),
+            RegisterOp::Merge(value) => {
                 if value.version() > self.value.version() {
                     self.write(value.clone(), begun);
                 }
                 RegisterOutcome::Done
             }
-            RegisterOrder::Carry(carried) => self.carry(now, carried, begun, rules),
-            RegisterOrder::Change(change) => self.change(now, id, change, name, begun, rules),
-            order => panic!("no such order in this simulation: {order:?}"),
+            RegisterOp::Salvage(salvaged) => self.salvage(now, salvaged, begun, rules),
+            RegisterOp::Change(change) => {
+                self.change(now, id, change, idempotency_key, begun, rules)
+            }
+            operation => panic!("no such order in this simulation: {operation:?}"),
         }
     }
 
@@ -91,11 +97,13 @@ impl AtomicRegister {
         now: Now,
         id: &ObjectId,
         change: &Change,
-        name: Option<RequestName>,
-        begun: Option<Tenure>,
-        rules: &mut Rules<'_>,
+        idempotency_key: Option<IdempotencyKey>,
+        begun: Option<Ownership>,
+        rules: &mut GroupRules<'_>,
     ) -> RegisterOutcome {
-        if let Some(done) = self.named.iter().find(|named| Some(named.name) == name) {
+        if let Some(done) =
+            self.idempotency_records.iter().find(|record| Some(record.key) == idempotency_key)
+        {
             let version = done.version.filter(|_| !change.is_delete());
             return RegisterOutcome::Written { version, created: done.created };
         }
@@ -103,90 +111,98 @@ impl AtomicRegister {
         if let Err(refusal) = change.check(current) {
             return RegisterOutcome::Refused(refusal);
         }
-        let least = self.value.version().max(begun.as_ref().map(|tenure| tenure.epoch.0));
+        let least = self.value.version().max(begun.as_ref().map(|ownership| ownership.epoch.0));
         let version = rules.clock.tick_above(now.wall, least, now.skew);
         let decision = change.clone().apply(id, current, now.wall.secs(), version);
-        let (value, kept, created) = match decision {
-            WriteDecision::Keep { object, created } => {
+        let (value, live_version, created) = match decision {
+            WriteDecision::Store { object, created } => {
                 (Value::Live(object), Some(version), created)
             }
             WriteDecision::Remove => (Value::Tombstone(Tombstone { version }), None, false),
         };
         self.write(value, begun);
-        self.named.extend(name.map(|name| Named { name, version: Some(version), created }));
-        RegisterOutcome::Written { version: kept, created }
+        self.idempotency_records.extend(idempotency_key.map(|idempotency_key| IdempotencyRecord {
+            key: idempotency_key,
+            version: Some(version),
+            created,
+        }));
+        RegisterOutcome::Written { version: live_version, created }
     }
 
-    fn carry(
+    fn salvage(
         &mut self,
         now: Now,
-        carried: &Carried,
-        begun: Option<Tenure>,
-        rules: &Rules<'_>,
+        salvaged: &SalvagedValue,
+        begun: Option<Ownership>,
+        rules: &GroupRules<'_>,
     ) -> RegisterOutcome {
-        let mut here = self.ancestry.clone();
+        let mut here = self.version_vector.clone();
         if let Some(version) = self.value.version() {
-            here.take_in(rules.group, version);
+            here.observe(rules.group, version);
         }
-        let adopted = self.tenure.as_ref().and_then(|tenure| tenure.adopted.as_ref());
-        let met = match carried.meet(&self.value, &here, adopted, now.wall) {
-            _ if rules.returns_win => CarriedEnd::Is(carried.value.clone()),
+        let adopted = self.ownership.as_ref().and_then(|ownership| ownership.adopted.as_ref());
+        let met = match salvaged.reconcile(&self.value, &here, adopted, now.wall) {
+            _ if rules.returns_win => SalvageOutcome::Merged(salvaged.value.clone()),
             met => met,
         };
         match met {
-            CarriedEnd::Parted => return RegisterOutcome::Parted(self.value.clone()),
-            CarriedEnd::Is(value) => {
+            SalvageOutcome::Concurrent => return RegisterOutcome::Concurrent(self.value.clone()),
+            SalvageOutcome::Merged(value) => {
                 self.write(value, begun);
-                self.ancestry.join(&carried.ancestry);
+                self.version_vector.merge(&salvaged.version_vector);
             }
-            CarriedEnd::Known => {}
+            SalvageOutcome::Unchanged => {}
         }
         RegisterOutcome::Done
     }
 
-    fn write(&mut self, value: Value, begun: Option<Tenure>) {
+    fn write(&mut self, value: Value, begun: Option<Ownership>) {
         self.value = value;
-        self.tenure = begun.or_else(|| self.tenure.take());
-        if let Some(tenure) = &mut self.tenure {
-            tenure.adopted = None;
+        self.ownership = begun.or_else(|| self.ownership.take());
+        if let Some(ownership) = &mut self.ownership {
+            ownership.adopted = None;
         }
     }
 
-    fn take_step(&mut self, step: &HomeStep, rules: &Rules<'_>) -> RegisterOutcome {
-        let mut tenure = self.tenure(rules.floor);
-        if let (true, HomeStep::Arrive { .. }) = (rules.takes_any_epoch, step) {
-            tenure = Tenure { receipts: tenure.receipts, ..Tenure::default() };
+    fn apply_change(
+        &mut self,
+        change: &OwnershipChange,
+        rules: &GroupRules<'_>,
+    ) -> RegisterOutcome {
+        let mut ownership = self.ownership(rules.floor);
+        if let (true, OwnershipChange::Arrive { .. }) = (rules.takes_any_epoch, change) {
+            ownership = Ownership { receipts: ownership.receipts, ..Ownership::default() };
             self.value = Value::Absent;
         }
-        if let Some((value, tenure)) = tenure.step(&self.value, step) {
-            if let Some((group, version)) = step.whence() {
-                self.ancestry.take_in(group, version);
+        if let Some((value, ownership)) = ownership.apply(&self.value, change) {
+            if let Some((group, version)) = change.source() {
+                self.version_vector.observe(group, version);
             }
-            if let HomeStep::Arrive { named, .. } = step {
-                self.named.clone_from(named);
+            if let OwnershipChange::Arrive { idempotency_records, .. } = change {
+                self.idempotency_records.clone_from(idempotency_records);
             } else if value == Value::Absent {
-                self.named.clear();
+                self.idempotency_records.clear();
             }
-            (self.value, self.tenure) = (value, Some(tenure));
+            (self.value, self.ownership) = (value, Some(ownership));
         }
-        RegisterOutcome::Stands(Box::new(self.standing(rules.floor)))
+        RegisterOutcome::Ownership(Box::new(self.state(rules.floor)))
     }
 
-    pub fn standing(&self, floor: HomeEpoch) -> Standing {
-        let (value, tenure) = (self.value.clone(), self.tenure(floor));
-        Standing { value, tenure, named: self.named.clone() }
+    pub fn state(&self, floor: HomeEpoch) -> OwnershipState {
+        let (value, ownership) = (self.value.clone(), self.ownership(floor));
+        OwnershipState { value, ownership, idempotency_records: self.idempotency_records.clone() }
     }
 
     /// Tells whether no other group has still to hear of it.
-    pub fn is_settled(&self) -> bool {
-        self.tenure.as_ref().is_none_or(|tenure| tenure.forgotten_from().is_some())
+    pub fn has_no_transfer(&self) -> bool {
+        self.ownership.as_ref().is_none_or(|ownership| ownership.gc_floor().is_some())
     }
 
     /// Tells whether the group may forget it, but for a tombstone that its holders do not have yet.
-    pub fn may_be_dropped(&self, is_lost: impl Fn(&str) -> bool, is_owed_forgotten: bool) -> bool {
-        let Some(tenure) = &self.tenure else { return !matches!(self.value, Value::Live(_)) };
-        let is_owed = tenure.receipts.iter().any(|receipt| !is_lost(&receipt.from));
-        let is_sealed = matches!(tenure.stance, Stance::Sealed { .. });
-        !is_sealed && (!is_owed || is_owed_forgotten) && !matches!(self.value, Value::Live(_))
+    pub fn may_be_dropped(&self, is_lost: impl Fn(&str) -> bool, forgets_receipts: bool) -> bool {
+        let Some(ownership) = &self.ownership else { return !matches!(self.value, Value::Live(_)) };
+        let has_receipts = ownership.receipts.iter().any(|receipt| !is_lost(&receipt.from));
+        let is_sealed = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
+        !is_sealed && (!has_receipts || forgets_receipts) && !matches!(self.value, Value::Live(_))
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::group::{
     SettingChange,
-    membership::{MembershipEvent, MembershipOrder, RequestId},
+    membership::{AdminCommand, MembershipEvent, RequestId},
     table::TableCommand,
 };
 use rand::Rng;
@@ -23,11 +23,11 @@ impl Sim {
     /// Injects faults until a time.
     pub fn inject_faults_until(&mut self, end: u64) {
         while self.now < end {
-            let pause = self.rng.random_range(300 * MS..6 * S);
-            self.run_until((self.now + pause).min(end));
+            let gap_us = self.rng.random_range(300 * MS..6 * S);
+            self.run_until((self.now + gap_us).min(end));
             self.inject_one();
             for _ in 0..3 {
-                self.use_again();
+                self.inject_state_reuse();
             }
         }
     }
@@ -50,7 +50,7 @@ impl Sim {
             17..20 => {
                 if let Some(n) = self.running() {
                     let long = self.rng.random_range(S..20 * S);
-                    self.stop_for(n, long);
+                    self.pause_for(n, long);
                 }
             }
             20..22 => {
@@ -90,10 +90,10 @@ impl Sim {
                 self.network_changed();
             }
             85..90 => {
-                let leap = self.rng.random_range(S..900 * S);
-                self.nodes[n].clock_offset += leap;
+                let jump_us = self.rng.random_range(S..900 * S);
+                self.nodes[n].clock_offset += jump_us;
             }
-            _ => self.draw_order(),
+            _ => self.inject_admin_command(),
         }
     }
 
@@ -109,55 +109,55 @@ impl Sim {
 
     /// Gives a node another address for its next start.
     pub fn change_address(&mut self, n: usize) {
-        let life = self.nodes[n].life;
-        self.nodes[n].address = format!("n{n}:{life}");
+        let generation = self.nodes[n].generation;
+        self.nodes[n].address = format!("n{n}:{generation}");
     }
 
-    fn draw_order(&mut self) {
+    fn inject_admin_command(&mut self) {
         let Some(n) = self.running() else { return };
         let other = self.rng.random_range(0..self.nodes.len());
         let (id, address) = (self.nodes[other].id, self.nodes[other].address.clone());
         let to = self.nodes[self.rng.random_range(0..self.nodes.len())].id;
-        let order = match self.rng.random_range(0..6) {
+        let command = match self.rng.random_range(0..6) {
             0 => {
-                self.nodes[n].ordered_to_leave = true;
-                MembershipOrder::Leave
+                self.nodes[n].leave_requested = true;
+                AdminCommand::Leave
             }
             1 => {
-                self.nodes[other].ordered_to_leave = true;
-                MembershipOrder::Migrate { node: id, to }
+                self.nodes[other].leave_requested = true;
+                AdminCommand::Migrate { node: id, to }
             }
             2 => {
-                self.nodes[other].ordered_to_leave = true;
-                MembershipOrder::AddPeer { address }
+                self.nodes[other].leave_requested = true;
+                AdminCommand::AddPeer { address }
             }
             3 => {
-                self.nodes[other].ordered_to_leave = true;
+                self.nodes[other].leave_requested = true;
                 if self.now.is_multiple_of(2) {
                     // The order may take a while until it is carried out. It names a node and its copies alike.
                     for node in self.nodes.iter_mut().filter(|node| node.id == id) {
-                        node.rests_until = self.now + 2 * self.config.rest_us;
+                        node.banned_until = self.now + 2 * self.config.rejoin_ban_us;
                     }
-                    MembershipOrder::RemovePeer(id)
+                    AdminCommand::RemovePeer(id)
                 } else {
-                    MembershipOrder::PeerLeaves(id)
+                    AdminCommand::PeerLeaves(id)
                 }
             }
-            4 => MembershipOrder::SuperPeerLeave,
+            4 => AdminCommand::SuperPeerLeave,
             _ => {
                 let factor = self.rng.random_range(1..5);
-                MembershipOrder::Write(TableCommand::Set(SettingChange::ReplicationFactor(factor)))
+                AdminCommand::Write(TableCommand::Set(SettingChange::ReplicationFactor(factor)))
             }
         };
-        self.order(n, order);
+        self.admin(n, command);
     }
 
-    pub fn order(&mut self, n: usize, order: MembershipOrder) {
+    pub fn admin(&mut self, n: usize, command: AdminCommand) {
         let Some(process) = &mut self.nodes[n].process else { return };
         process.next_request += 1;
-        let request = RequestId(process.next_request);
-        process.ordered.insert(request);
-        self.step(n, MembershipEvent::Ordered { request, order });
+        let request_id = RequestId(process.next_request);
+        process.admin_requests.insert(request_id);
+        self.step(n, MembershipEvent::Admin { request_id, command });
     }
 
     /// Stops all faults, and starts all nodes.
@@ -179,10 +179,10 @@ impl Sim {
     pub fn restart_nodes_that_left(&mut self) {
         for n in 0..self.nodes.len() {
             let node = &self.nodes[n];
-            let rests = node.process.as_ref().is_some_and(|process| {
+            let is_idle = node.process.as_ref().is_some_and(|process| {
                 process.membership.state() == crate::group::view::RoleState::Leaving
             });
-            if rests && node.durable.home.is_none() && node.up_since != self.now {
+            if is_idle && node.hard_state.group.is_none() && node.up_since != self.now {
                 self.crash(n);
                 self.start(n);
             }

@@ -4,7 +4,7 @@
 use super::{MS, S, Sim, config, pair, raft::Raft, tests::outcome_of};
 use crate::group::{
     SettingChange,
-    membership::{MembershipFaults, MembershipOrder},
+    membership::{AdminCommand, MembershipFaults},
     table::TableCommand,
 };
 
@@ -19,7 +19,7 @@ impl Sim {
     }
 
     /// Cuts these nodes off from all others, and heals everything else.
-    fn part(&mut self, away: &[usize]) {
+    fn partition(&mut self, away: &[usize]) {
         let others = (0..self.nodes.len()).filter(|n| !away.contains(n));
         self.cut = others.flat_map(|n| away.iter().map(move |m| pair(n, *m))).collect();
         self.network_changed();
@@ -39,10 +39,10 @@ fn in_a_change(seed: u64, voters: u32, faults: MembershipFaults) -> (Sim, usize,
     for n in 0..5 {
         sim.start(n);
     }
-    sim.run_until_settled(60 * S);
+    sim.run_until_converged(60 * S);
     let leader = sim.leader();
     let other = TableCommand::Set(SettingChange::ReplicationFactor(2));
-    sim.order(leader, MembershipOrder::Write(other));
+    sim.admin(leader, AdminCommand::Write(other));
     let is_joint =
         |sim: &Sim| sim.table_of(leader).is_some_and(|table| table.configuration().is_joint());
     while !is_joint(&sim) {
@@ -53,24 +53,24 @@ fn in_a_change(seed: u64, voters: u32, faults: MembershipFaults) -> (Sim, usize,
 }
 
 /// Runs a schedule with a mistake, which has to show in one of the seeds, and without it.
-fn shows(mistake: MembershipFaults, schedule: impl Fn(u64, MembershipFaults) -> Sim) {
+fn assert_bug_is_caught(bug: MembershipFaults, schedule: impl Fn(u64, MembershipFaults) -> Sim) {
     for seed in 0..SEEDS {
         let sim = schedule(seed, MembershipFaults::NONE);
         assert!(sim.oracle.forced > 0, "seed {seed}: the change is not forced");
     }
-    let said = (0..SEEDS).filter_map(|seed| outcome_of(|| schedule(seed, mistake)).err());
-    let said: Vec<_> = said.collect();
-    assert!(said.iter().any(|why| why.contains("and takes part")), "{mistake:?}: {said:?}");
+    let failures = (0..SEEDS).filter_map(|seed| outcome_of(|| schedule(seed, bug)).err());
+    let failures: Vec<_> = failures.collect();
+    assert!(failures.iter().any(|why| why.contains("and takes part")), "{bug:?}: {failures:?}");
 }
 
 /// The super-peer is cut off with a member, and lets it take part until it notices that it has no majority any more. The next
 /// super-peer knows nothing of that.
 #[test]
-fn lost_ones_that_take_part_are_caught() {
-    let mistake = MembershipFaults { lost_take_part: true, ..MembershipFaults::NONE };
-    shows(mistake, |seed, faults| {
+fn catches_forcing_out_lease_holders() {
+    let bug = MembershipFaults { force_out_lease_holders: true, ..MembershipFaults::NONE };
+    assert_bug_is_caught(bug, |seed, faults| {
         let (mut sim, leader, [other, ..]) = in_a_change(seed, 5, faults);
-        sim.part(&[leader, other]);
+        sim.partition(&[leader, other]);
         sim.run_for(60 * S);
         sim
     });
@@ -78,9 +78,9 @@ fn lost_ones_that_take_part_are_caught() {
 
 /// One that is marked is heard of again, by a super-peer that is cut off with it at that moment. The next super-peer goes by the mark.
 #[test]
-fn a_lease_in_spite_of_a_mark_is_caught() {
-    let mistake = MembershipFaults { lease_in_spite_of_mark: true, ..MembershipFaults::NONE };
-    shows(mistake, |seed, faults| {
+fn catches_lease_despite_unreachable_mark() {
+    let bug = MembershipFaults { lease_despite_mark: true, ..MembershipFaults::NONE };
+    assert_bug_is_caught(bug, |seed, faults| {
         let (mut sim, leader, others) = in_a_change(seed, 3, faults);
         let votes = |n: &usize| {
             let log = sim.nodes[leader].process.as_ref().unwrap().raft.as_ref().unwrap();
@@ -88,9 +88,9 @@ fn a_lease_in_spite_of_a_mark_is_caught() {
         };
         let (voters, away): (Vec<_>, Vec<_>) = others.into_iter().partition(votes);
         assert_eq!((voters.len(), away.len()), (2, 2));
-        sim.part(&away);
+        sim.partition(&away);
         sim.run_for(19 * S);
-        sim.part(&[leader, away[0]]);
+        sim.partition(&[leader, away[0]]);
         sim.cut.extend(voters.iter().map(|n| pair(*n, away[1])));
         sim.network_changed();
         sim.run_for(40 * S);
@@ -101,7 +101,7 @@ fn a_lease_in_spite_of_a_mark_is_caught() {
 /// Goal: a change is forced though no super-peer leads for as long as those that are lost may take part. Method: each is cut off for a
 /// moment after nine seconds.
 #[test]
-fn a_change_is_forced_by_super_peers_that_lead_for_a_moment() {
+fn change_is_forced_despite_frequent_leader_changes() {
     for seed in 0..SEEDS {
         let (mut sim, leader, others) = in_a_change(seed, 3, MembershipFaults::NONE);
         let id = |n: usize| sim.nodes[n].id;
@@ -110,7 +110,7 @@ fn a_change_is_forced_by_super_peers_that_lead_for_a_moment() {
         let mut leaders = Vec::new();
         while sim.oracle.forced == 0 {
             assert!(leaders.len() < 6, "NOMAD_SEED={seed}: the change is not forced");
-            sim.part(&away);
+            sim.partition(&away);
             sim.run_for(9 * S);
             let leader = sim.leader();
             assert_ne!(leaders.last(), Some(&leader), "NOMAD_SEED={seed}: it leads for long");
@@ -120,6 +120,6 @@ fn a_change_is_forced_by_super_peers_that_lead_for_a_moment() {
             sim.run_for(4 * S);
         }
         sim.heal();
-        sim.run_until_settled(120 * S);
+        sim.run_until_converged(120 * S);
     }
 }

@@ -24,11 +24,11 @@ use crate::{
         directory::Directory,
         log_state::LogState,
         membership::{
-            AskFailure, Durable, Membership, MembershipAnswer, MembershipConfig, MembershipEvent,
-            MembershipFaults, MembershipRequest, RequestId, SearchGoal,
+            AskFailure, Membership, MembershipConfig, MembershipEvent, MembershipFaults,
+            MembershipHardState, MembershipRequest, MembershipResponse, RequestId, SearchGoal,
         },
-        offer::{Offer, Seeker, Whereabouts},
-        starts::Starts,
+        offer::{GroupAdvert, Seeker, Whereabouts},
+        starts::BootRegistry,
         table::GroupTable,
     },
     machine::Ticket,
@@ -38,7 +38,7 @@ use crate::{
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-use copies::{Stamp, StartRecords, VoterCopies};
+use copies::{BootRecords, BootStamp, VoterClones};
 use oracle::Oracle;
 use raft::{Disk, Raft, RaftMsg};
 
@@ -50,70 +50,70 @@ pub struct Node {
     pub id: NodeId,
     pub permanent: bool,
     pub address: String,
-    pub durable: Durable,
+    pub hard_state: MembershipHardState,
     pub disk: Option<Disk>,
     /// The number of the log at this node: a node may have several, one after the other.
     pub log_number: u64,
     pub epoch_seen: (u64, u64),
     pub process: Option<Process>,
-    pub life: u64,
+    pub generation: u64,
     pub clock_offset: u64,
     pub up_since: u64,
     /// Set while an order to leave is on its way.
-    pub ordered_to_leave: bool,
+    pub leave_requested: bool,
     /// The claim under which that was so before the last start: its super-peer may still have it on its list.
-    pub told_claim: Option<u64>,
+    pub leaving_incarnation: Option<u64>,
     /// Until when its process stands still.
-    pub stopped_until: u64,
+    pub paused_until: u64,
     /// Until when it may stay away from a group that it was taken out of by order.
-    pub rests_until: u64,
+    pub banned_until: u64,
     /// How far its wall clock is ahead.
     pub wall_offset_ms: i64,
-    pub starts: Option<StartRecords>,
+    pub boots: Option<BootRecords>,
 }
 
 impl Node {
-    pub fn new(id: NodeId, address: String, durable: Durable) -> Self {
+    pub fn new(id: NodeId, address: String, hard_state: MembershipHardState) -> Self {
         Self {
             id,
             permanent: false,
             address,
-            durable,
+            hard_state,
             disk: None,
             log_number: 0,
             epoch_seen: (0, 0),
             process: None,
-            life: 0,
+            generation: 0,
             clock_offset: 0,
             up_since: 0,
-            ordered_to_leave: false,
-            told_claim: None,
-            stopped_until: 0,
-            rests_until: 0,
+            leave_requested: false,
+            leaving_incarnation: None,
+            paused_until: 0,
+            banned_until: 0,
             wall_offset_ms: 0,
-            starts: None,
+            boots: None,
         }
     }
 }
 
 /// Who has asked, in which run of its, with which ticket; of a question about a claim, which one.
-pub type Question = (usize, u64, Ticket, Option<(String, u64)>);
+pub type InboundRequest = (usize, u64, Ticket, Option<(String, u64)>);
 
 /// A running process.
 pub struct Process {
     pub membership: Membership,
     pub raft: Option<Raft>,
-    pub starts: Option<Starts>,
-    pub open: BTreeSet<Ticket>,
+    pub boots: Option<BootRegistry>,
+    pub open_tickets: BTreeSet<Ticket>,
     /// What others have asked.
-    pub asked: BTreeMap<RequestId, Question>,
-    pub ordered: BTreeSet<RequestId>,
+    pub inbound: BTreeMap<RequestId, InboundRequest>,
+    pub admin_requests: BTreeSet<RequestId>,
     pub next_request: u64,
     pub wake: u64,
-    pub keep: BTreeMap<NodeId, String>,
+    pub link_targets: BTreeMap<NodeId, String>,
     /// Whether each link is up, and since when.
     pub links: BTreeMap<NodeId, (bool, u64)>,
-    pub offer: Option<Offer>,
+    pub advert: Option<GroupAdvert>,
     /// What it has heard from super-peers themselves. A dead one stays in it for a while.
     pub directory: Directory,
     pub seeker: Option<Seeker>,
@@ -127,38 +127,38 @@ pub enum SimEvent {
     /// A process that stood still runs again.
     Resumed,
     /// A message, with what it says of its sender.
-    Stamped(usize, Box<Stamp>, Box<SimEvent>),
+    Stamped(usize, Box<BootStamp>, Box<SimEvent>),
     Step(Box<MembershipEvent>),
     /// A rescan is tried: it is done once all its objects have their quorums.
     Rescan {
         group: String,
         epoch: u64,
     },
-    Persist(Ticket, Durable),
+    Persist(Ticket, MembershipHardState),
     LogTask(Ticket, LogTask),
     Find {
         ticket: Ticket,
         near: Position,
         until: u64,
-        enough: SearchGoal,
+        goal: SearchGoal,
     },
-    Ask {
+    Request {
         from: usize,
-        life: u64,
+        generation: u64,
         ticket: Ticket,
-        question: Box<MembershipRequest>,
+        request: Box<MembershipRequest>,
     },
-    Answer {
+    Response {
         ticket: Ticket,
         by: NodeId,
-        answer: Box<MembershipAnswer>,
+        response: Box<MembershipResponse>,
     },
     TimedOut(Ticket, TicketKind),
     /// For one claim of the receiver; an answer is for any claim.
     Raft {
         from: usize,
         group: String,
-        claim: Option<u64>,
+        incarnation: Option<u64>,
         message: RaftMsg,
     },
 }
@@ -167,7 +167,7 @@ pub enum SimEvent {
 pub enum TicketKind {
     Ask,
     Propose,
-    Arrange,
+    ChangeMembership,
 }
 
 pub enum LogTask {
@@ -176,27 +176,27 @@ pub enum LogTask {
     Leave,
 }
 
-struct Item {
+struct ScheduledEvent {
     at: u64,
     seq: u64,
     node: usize,
     /// Which start of the process it is for; `None` = whichever runs then.
-    life: Option<u64>,
-    what: SimEvent,
+    generation: Option<u64>,
+    event: SimEvent,
 }
 
-impl PartialEq for Item {
+impl PartialEq for ScheduledEvent {
     fn eq(&self, other: &Self) -> bool {
         (self.at, self.seq) == (other.at, other.seq)
     }
 }
-impl Eq for Item {}
-impl PartialOrd for Item {
+impl Eq for ScheduledEvent {}
+impl PartialOrd for ScheduledEvent {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
-impl Ord for Item {
+impl Ord for ScheduledEvent {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.seq).cmp(&(other.at, other.seq))
     }
@@ -214,16 +214,16 @@ pub struct Sim {
     pub delay_us: u64,
     pub cut: BTreeSet<(usize, usize)>,
     /// Since when each pair of nodes can talk without a break.
-    pub joined_since: BTreeMap<(usize, usize), u64>,
+    pub connected_since: BTreeMap<(usize, usize), u64>,
     /// For each group its epoch, and since when it has had a place for one more.
-    pub places: BTreeMap<String, (u64, Option<u64>)>,
+    pub free_slots: BTreeMap<String, (u64, Option<u64>)>,
     /// How many objects each group has.
     pub objects: u32,
-    pub copies: Option<VoterCopies>,
+    pub clones: Option<VoterClones>,
     pub steps: u64,
     pub proposals: u64,
     pub trace: bool,
-    queue: BinaryHeap<Reverse<Item>>,
+    queue: BinaryHeap<Reverse<ScheduledEvent>>,
     seq: u64,
 }
 
@@ -235,7 +235,7 @@ pub fn config(faults: MembershipFaults) -> MembershipConfig {
         migration: false,
         replication_factor: 3,
     };
-    let mut config = MembershipConfig::with(5, settings);
+    let mut config = MembershipConfig::new(5, settings);
     config.discovery_window_us = 2 * S;
     config.provisional_poll_us = 6 * S;
     config.election_timeout_us = 5 * S;
@@ -243,7 +243,7 @@ pub fn config(faults: MembershipFaults) -> MembershipConfig {
     config.remove_after_us = 15 * S;
     config.quorum_loss_grace_us = 20 * S;
     config.suspect_after_us = 3 * S;
-    config.rest_us = 20 * S;
+    config.rejoin_ban_us = 20 * S;
     config.faults = faults;
     config
 }
@@ -261,7 +261,11 @@ impl Sim {
                 key[0] = rng.random();
                 Node {
                     clock_offset: rng.random_range(0..1_000 * S),
-                    ..Node::new(NodeId::from_key(key), format!("n{n}:0"), Durable::default())
+                    ..Node::new(
+                        NodeId::from_key(key),
+                        format!("n{n}:0"),
+                        MembershipHardState::default(),
+                    )
                 }
             })
             .collect();
@@ -269,16 +273,16 @@ impl Sim {
             now: S,
             rng,
             nodes,
-            oracle: Oracle::of(config.voters),
+            oracle: Oracle::new(config.voters),
             config,
             loss: 0.0,
             dup: 0.0,
             delay_us: 20 * MS,
             cut: BTreeSet::new(),
-            joined_since: BTreeMap::new(),
-            places: BTreeMap::new(),
+            connected_since: BTreeMap::new(),
+            free_slots: BTreeMap::new(),
             objects: 0,
-            copies: None,
+            clones: None,
             steps: 0,
             proposals: 0,
             trace: std::env::var("NOMAD_TRACE").is_ok(),
@@ -287,10 +291,10 @@ impl Sim {
         }
     }
 
-    pub fn at(&mut self, in_us: u64, node: usize, life: Option<u64>, what: SimEvent) {
+    pub fn schedule(&mut self, in_us: u64, node: usize, generation: Option<u64>, event: SimEvent) {
         self.seq += 1;
         let at = self.now + in_us;
-        self.queue.push(Reverse(Item { at, seq: self.seq, node, life, what }));
+        self.queue.push(Reverse(ScheduledEvent { at, seq: self.seq, node, generation, event }));
     }
 
     pub fn delay(&mut self) -> u64 {
@@ -301,8 +305,8 @@ impl Sim {
     pub fn index_of(&self, node: NodeId) -> Option<usize> {
         let mut those = (0..self.nodes.len()).filter(|n| self.nodes[*n].id == node);
         let first = those.next()?;
-        let answers = |n: &usize| self.nodes[*n].process.is_some() && !self.stands_still(*n);
-        Some(if answers(&first) { first } else { those.find(answers).unwrap_or(first) })
+        let is_running = |n: &usize| self.nodes[*n].process.is_some() && !self.is_paused(*n);
+        Some(if is_running(&first) { first } else { those.find(is_running).unwrap_or(first) })
     }
 
     pub fn index_at(&self, address: &str) -> Option<usize> {
@@ -310,13 +314,13 @@ impl Sim {
     }
 
     pub fn can_talk(&self, a: usize, b: usize) -> bool {
-        let runs = |n: usize| self.nodes[n].process.is_some() && !self.stands_still(n);
+        let runs = |n: usize| self.nodes[n].process.is_some() && !self.is_paused(n);
         runs(a) && runs(b) && !self.cut.contains(&pair(a, b))
     }
 
     /// Tells whether a node's process is stopped, as by `SIGSTOP`: its peers are not told, it does not answer.
-    pub fn stands_still(&self, n: usize) -> bool {
-        self.now < self.nodes[n].stopped_until
+    pub fn is_paused(&self, n: usize) -> bool {
+        self.now < self.nodes[n].paused_until
     }
 
     pub fn member(&self, n: usize) -> Member {
@@ -336,51 +340,51 @@ impl Sim {
         let seed = self.rng.random();
         let now = self.now;
         let jitter = self.rng.random_range(0..S);
-        let starts = self.begin_start(n);
+        let boots = self.begin_boot(n);
         let node = &mut self.nodes[n];
-        node.life += 1;
+        node.generation += 1;
         node.up_since = now;
-        node.stopped_until = 0;
-        if std::mem::take(&mut node.ordered_to_leave) {
-            node.told_claim = Some(node.durable.claim);
+        node.paused_until = 0;
+        if std::mem::take(&mut node.leave_requested) {
+            node.leaving_incarnation = Some(node.hard_state.incarnation);
         }
         let membership = Membership::new(
             self.config.clone(),
             member,
             node.permanent,
-            node.durable.clone(),
+            node.hard_state.clone(),
             seed,
         );
         let raft = node.disk.clone().map(|disk| Raft::open(node.id, disk, now, jitter));
         let log = raft.as_ref().map_or_else(LogState::default, |raft| raft.state(now));
-        let gives_away = log.table.as_ref().and_then(|table| self.given_away(table));
+        let drain_event = log.table.as_ref().and_then(|table| self.drain_event(table));
         // One that is held back is shown as it was kept.
-        let raft = raft.filter(|raft| self.is_admitted(n, starts.as_ref(), &raft.disk));
+        let raft = raft.filter(|raft| self.is_eligible(n, boots.as_ref(), &raft.disk));
         let node = &mut self.nodes[n];
         node.process = Some(Process {
             membership,
             raft,
-            starts,
-            open: BTreeSet::new(),
-            asked: BTreeMap::new(),
-            ordered: BTreeSet::new(),
+            boots,
+            open_tickets: BTreeSet::new(),
+            inbound: BTreeMap::new(),
+            admin_requests: BTreeSet::new(),
             next_request: 0,
             wake: u64::MAX,
-            keep: BTreeMap::new(),
+            link_targets: BTreeMap::new(),
             links: BTreeMap::new(),
-            offer: None,
+            advert: None,
             directory: Directory::default(),
             seeker: None,
             whereabouts: None,
         });
-        let life = Some(node.life);
+        let generation = Some(node.generation);
         self.print_trace(n, "starts");
-        self.at(0, n, life, SimEvent::Step(Box::new(MembershipEvent::Started { log })));
-        if let Some(event) = gives_away {
-            self.at(S, n, life, SimEvent::Step(Box::new(event)));
+        self.schedule(0, n, generation, SimEvent::Step(Box::new(MembershipEvent::Started { log })));
+        if let Some(event) = drain_event {
+            self.schedule(S, n, generation, SimEvent::Step(Box::new(event)));
         }
         let first = self.rng.random_range(0..raft::HEARTBEAT_US);
-        self.at(first, n, life, SimEvent::RaftTick);
+        self.schedule(first, n, generation, SimEvent::RaftTick);
         self.network_changed();
     }
 
@@ -393,21 +397,24 @@ impl Sim {
     }
 
     /// Lets a node's process stand still for a while.
-    pub fn stop_for(&mut self, n: usize, us: u64) {
+    pub fn pause_for(&mut self, n: usize, us: u64) {
         self.print_trace(n, "stands still");
-        self.nodes[n].stopped_until = self.now + us;
+        self.nodes[n].paused_until = self.now + us;
         self.network_changed();
-        let life = Some(self.nodes[n].life);
-        self.at(us, n, life, SimEvent::Resumed);
+        let generation = Some(self.nodes[n].generation);
+        self.schedule(us, n, generation, SimEvent::Resumed);
     }
 
     /// Lets a process that stands still run again. What waits for it, it finds now.
     pub fn resume(&mut self, n: usize) {
-        let (now, until) = (self.now, std::mem::take(&mut self.nodes[n].stopped_until));
+        let (now, until) = (self.now, std::mem::take(&mut self.nodes[n].paused_until));
         if until > now {
-            let waits = |item: &Item| item.node == n && item.at == until;
+            let waits = |item: &ScheduledEvent| item.node == n && item.at == until;
             let all = std::mem::take(&mut self.queue).into_iter().map(|Reverse(item)| item);
-            let all = all.map(|item| Item { at: if waits(&item) { now } else { item.at }, ..item });
+            let all = all.map(|item| ScheduledEvent {
+                at: if waits(&item) { now } else { item.at },
+                ..item
+            });
             self.queue = all.map(Reverse).collect();
         }
     }
@@ -420,10 +427,10 @@ impl Sim {
         key[24..].copy_from_slice(&self.rng.random::<u64>().to_le_bytes());
         let node = &mut self.nodes[n];
         node.id = NodeId::from_key(key);
-        (node.durable, node.disk) = (Durable::default(), None);
-        (node.ordered_to_leave, node.told_claim, node.rests_until) = (false, None, 0);
+        (node.hard_state, node.disk) = (MembershipHardState::default(), None);
+        (node.leave_requested, node.leaving_incarnation, node.banned_until) = (false, None, 0);
         node.log_number += 1;
-        self.forget_copies(n);
+        self.forget_backups(n);
         self.change_address(n);
         self.print_trace(n, "has lost its disk");
     }
@@ -440,15 +447,15 @@ impl Sim {
         for a in 0..self.nodes.len() {
             for b in a + 1..self.nodes.len() {
                 if !self.can_talk(a, b) {
-                    self.joined_since.remove(&(a, b));
+                    self.connected_since.remove(&(a, b));
                 } else {
-                    self.joined_since.entry((a, b)).or_insert(self.now);
+                    self.connected_since.entry((a, b)).or_insert(self.now);
                 }
             }
             if self.nodes[a].process.is_some() {
                 let soon = self.rng.random_range(5 * MS..300 * MS);
-                let life = Some(self.nodes[a].life);
-                self.at(soon, a, life, SimEvent::CheckLinks);
+                let generation = Some(self.nodes[a].generation);
+                self.schedule(soon, a, generation, SimEvent::CheckLinks);
             }
         }
     }
@@ -460,23 +467,23 @@ impl Sim {
             self.now = item.at;
             count_step(&mut self.steps);
             let node = &self.nodes[item.node];
-            let is_for_it = item.life.is_none_or(|life| life == node.life);
-            let resumes_at = node.stopped_until;
+            let is_for_it = item.generation.is_none_or(|generation| generation == node.generation);
+            let resumes_at = node.paused_until;
             if node.process.is_none() || !is_for_it {
                 continue;
             } else if resumes_at > self.now {
                 // It finds this when it runs again.
-                self.queue.push(Reverse(Item { at: resumes_at, ..item }));
+                self.queue.push(Reverse(ScheduledEvent { at: resumes_at, ..item }));
             } else {
-                self.handle(item.node, item.what);
+                self.handle(item.node, item.event);
             }
         }
         self.now = end;
     }
 
-    pub fn print_trace(&self, n: usize, what: &str) {
+    pub fn print_trace(&self, n: usize, text: &str) {
         if self.trace {
-            eprintln!("{:>10.3} n{n} {what}", self.now as f64 / S as f64);
+            eprintln!("{:>10.3} n{n} {text}", self.now as f64 / S as f64);
         }
     }
 
@@ -485,7 +492,7 @@ impl Sim {
     }
 
     /// Sends something from one node to another: it may be lost, doubled or late.
-    pub fn send(&mut self, from: usize, to: usize, what: impl Fn() -> SimEvent) {
+    pub fn send(&mut self, from: usize, to: usize, event: impl Fn() -> SimEvent) {
         if !self.can_talk(from, to) || self.rng.random_bool(self.loss) {
             return;
         }
@@ -493,17 +500,17 @@ impl Sim {
         let stamp = self.stamp(from);
         for _ in 0..copies {
             let delay = self.delay();
-            let what = match &stamp {
-                Some(stamp) => SimEvent::Stamped(from, stamp.clone(), Box::new(what())),
-                None => what(),
+            let event = match &stamp {
+                Some(stamp) => SimEvent::Stamped(from, stamp.clone(), Box::new(event())),
+                None => event(),
             };
-            self.at(delay, to, None, what);
+            self.schedule(delay, to, None, event);
         }
     }
 
-    pub fn failed(&mut self, n: usize, ticket: Ticket, failure: AskFailure) {
-        let life = Some(self.nodes[n].life);
-        let event = MembershipEvent::Answered { ticket, by: None, answer: Err(failure) };
-        self.at(MS, n, life, SimEvent::Step(Box::new(event)));
+    pub fn fail_request(&mut self, n: usize, ticket: Ticket, failure: AskFailure) {
+        let generation = Some(self.nodes[n].generation);
+        let event = MembershipEvent::Response { ticket, by: None, response: Err(failure) };
+        self.schedule(MS, n, generation, SimEvent::Step(Box::new(event)));
     }
 }

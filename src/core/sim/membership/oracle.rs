@@ -21,11 +21,11 @@ pub struct Oracle {
     leaders: BTreeMap<(String, u64), NodeId>,
     history: BTreeMap<String, Vec<(u64, Arc<Entry>)>>,
     tables: BTreeMap<String, Arc<GroupTable>>,
-    claims: BTreeMap<(NodeId, u64), String>,
+    incarnations: BTreeMap<(NodeId, u64), String>,
     rescans: BTreeSet<(NodeId, String, u64)>,
     was_member: BTreeSet<(String, NodeId, u64)>,
     gone: BTreeSet<(String, NodeId, u64)>,
-    asked_back: BTreeSet<(String, NodeId, u64)>,
+    confirmations: BTreeSet<(String, NodeId, u64)>,
     /// The most voters that a group may have.
     voters: u32,
     /// How many changes were forced.
@@ -36,36 +36,36 @@ pub struct Oracle {
 pub trait Reachability {
     /// Tells whether the node still holds the claim, did not ask to go, and was reached by the super-peer, directly or
     /// through a third member, all through the time after which the dead are removed.
-    fn was_reached(&self, table: &GroupTable, node: NodeId, claim: u64) -> bool;
+    fn was_reached(&self, table: &GroupTable, node: NodeId, incarnation: u64) -> bool;
 
     /// Tells whether the node still takes part in what the members of the group decide under this claim.
-    fn takes_part(&self, group: &str, node: NodeId, claim: u64) -> bool;
+    fn holds_lease(&self, group: &str, node: NodeId, incarnation: u64) -> bool;
 }
 
 impl Oracle {
     /// For groups that may have at most so many voters.
-    pub fn of(voters: u32) -> Self {
+    pub fn new(voters: u32) -> Self {
         Self { voters, ..Self::default() }
     }
 
     /// One leader per term and group.
-    pub fn led(&mut self, group: &str, term: u64, node: NodeId) {
+    pub fn record_leader(&mut self, group: &str, term: u64, node: NodeId) {
         let first = *self.leaders.entry((group.to_owned(), term)).or_insert(node);
         assert_eq!(first, node, "two leaders of {group} in term {term}");
     }
 
-    pub fn rescanned(&mut self, node: NodeId, group: &str, epoch: u64) {
+    pub fn record_rescan(&mut self, node: NodeId, group: &str, epoch: u64) {
         self.rescans.insert((node, group.to_owned(), epoch));
     }
 
     /// A node was asked back whether a claim is bound to a group.
-    pub fn asked_back(&mut self, group: &str, node: NodeId, claim: u64) {
-        self.asked_back.insert((group.to_owned(), node, claim));
+    pub fn confirmations(&mut self, group: &str, node: NodeId, incarnation: u64) {
+        self.confirmations.insert((group.to_owned(), node, incarnation));
     }
 
     /// A node acts as a member of a group under a claim.
-    pub fn acts(&mut self, group: &str, node: NodeId, claim: u64) {
-        self.was_member.insert((group.to_owned(), node, claim));
+    pub fn record_member(&mut self, group: &str, node: NodeId, incarnation: u64) {
+        self.was_member.insert((group.to_owned(), node, incarnation));
     }
 
     /// An entry was applied by some node: the histories of a group are prefixes of one another.
@@ -99,7 +99,7 @@ impl Oracle {
             }
             _ => {}
         }
-        self.check_claims(table);
+        self.check_incarnations(table);
     }
 
     fn check_voters(&self, table: &GroupTable, sets: &[BTreeSet<NodeId>]) {
@@ -115,11 +115,15 @@ impl Oracle {
         }
     }
 
-    fn check_claims(&mut self, table: &GroupTable) {
-        for (node, seat) in &table.seats {
-            let key = (*node, seat.claim);
-            let first = self.claims.entry(key).or_insert_with(|| table.name.clone());
-            assert_eq!(*first, table.name, "two groups have {node} under the claim {}", seat.claim);
+    fn check_incarnations(&mut self, table: &GroupTable) {
+        for (node, entry) in &table.entries {
+            let key = (*node, entry.incarnation);
+            let first = self.incarnations.entry(key).or_insert_with(|| table.name.clone());
+            assert_eq!(
+                *first, table.name,
+                "two groups have {node} under the claim {}",
+                entry.incarnation
+            );
         }
     }
 
@@ -127,14 +131,14 @@ impl Oracle {
         assert!(after.epoch() >= before.epoch(), "{} went back", after.name);
         assert!(after.configuration().members.contains(&after.super_peer), "a stranger leads");
         assert!(after.count() <= after.capacity, "{} has too many members", after.name);
-        for (node, seat) in &before.seats {
-            if after.seats.get(node).is_none_or(|now| now.claim != seat.claim) {
-                self.gone.insert((after.name.clone(), *node, seat.claim));
+        for (node, entry) in &before.entries {
+            if after.entries.get(node).is_none_or(|now| now.incarnation != entry.incarnation) {
+                self.gone.insert((after.name.clone(), *node, entry.incarnation));
             }
         }
-        for (node, seat) in &after.seats {
-            let key = (after.name.clone(), *node, seat.claim);
-            if !before.seats.contains_key(node) && self.gone.contains(&key) {
+        for (node, entry) in &after.entries {
+            let key = (after.name.clone(), *node, entry.incarnation);
+            if !before.entries.contains_key(node) && self.gone.contains(&key) {
                 assert!(
                     !self.was_member.contains(&key),
                     "{node} came back under a claim that had ended"
@@ -159,18 +163,18 @@ impl Oracle {
             }
         }
         if after.epoch() > before.epoch() && !after.configuration().is_joint() {
-            self.check_settled(&chain, after);
+            self.check_left_joint(&chain, after);
         }
     }
 
     /// A change ends only when enough old members have really done their rescan.
-    fn check_settled(&self, chain: &[&crate::group::table::Configuration], after: &GroupTable) {
+    fn check_left_joint(&self, chain: &[&crate::group::table::Configuration], after: &GroupTable) {
         let [.., joint, _] = chain else { return };
         let Some(old) = &joint.old else { return };
         let done =
             |node: &&NodeId| self.rescans.contains(&(**node, after.name.clone(), joint.epoch));
         let (missing, allowed) = if joint.is_forced() {
-            let left = joint.everybody();
+            let left = joint.participants();
             (left.len() - left.iter().filter(done).count(), 0)
         } else {
             let replicas = old.members.len().min(old.replication_factor as usize);
@@ -188,17 +192,20 @@ impl Oracle {
     ) {
         match command {
             TableCommand::Change { remove, add } if after.epoch() > before.epoch() => {
-                for seat in add {
-                    let node = seat.member.node;
+                for entry in add {
+                    let node = entry.member.node;
                     let is_asked =
-                        self.asked_back.contains(&(after.name.clone(), node, seat.claim));
+                        self.confirmations.contains(&(after.name.clone(), node, entry.incarnation));
                     assert!(is_asked, "{node} was taken in and was not asked back");
                 }
-                for (node, claim) in remove {
+                for (node, incarnation) in remove {
                     let is_out = !after.configuration().members.contains(node)
-                        && before.seats.get(node).is_some_and(|seat| seat.claim == *claim);
+                        && before
+                            .entries
+                            .get(node)
+                            .is_some_and(|entry| entry.incarnation == *incarnation);
                     assert!(
-                        !is_out || !reachability.was_reached(after, *node, *claim),
+                        !is_out || !reachability.was_reached(after, *node, *incarnation),
                         "{node} was taken out of {} though others reached it",
                         after.name
                     );
@@ -212,10 +219,10 @@ impl Oracle {
             TableCommand::Force { lost, .. } if after.epoch() > before.epoch() => {
                 self.forced += after.forced - before.forced;
                 for node in lost {
-                    let takes_part = before.seats.get(node).is_some_and(|seat| {
-                        reachability.takes_part(&after.name, *node, seat.claim)
+                    let holds_lease = before.entries.get(node).is_some_and(|entry| {
+                        reachability.holds_lease(&after.name, *node, entry.incarnation)
                     });
-                    assert!(!takes_part, "{node} is taken for lost, and takes part");
+                    assert!(!holds_lease, "{node} is taken for lost, and takes part");
                 }
             }
             _ => {}

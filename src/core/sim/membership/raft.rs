@@ -36,7 +36,7 @@ pub enum Entry {
 pub struct Disk {
     pub group: String,
     /// The claim under which this node keeps the log.
-    pub claim: u64,
+    pub incarnation: u64,
     pub term: u64,
     pub voted: Option<NodeId>,
     pub log: Vec<(u64, Arc<Entry>)>,
@@ -56,21 +56,21 @@ pub enum RaftOut {
     /// Sent over a link that the sender keeps.
     Send(NodeId, u64, RaftMsg),
     /// Sent back on the connection that the question came from.
-    Back(NodeId, RaftMsg),
+    Reply(NodeId, RaftMsg),
     Proposed(Ticket, Option<Applied>),
-    Arranged(Ticket, bool),
+    MembershipChanged(Ticket, bool),
     /// An entry was applied: its index, its term, itself, and the table after it.
     Applied(usize, u64, Arc<Entry>, Arc<GroupTable>),
-    Led(u64),
+    Elected(u64),
 }
 
 #[derive(Debug)]
-struct Leading {
+struct LeaderState {
     next: BTreeMap<NodeId, usize>,
     matched: BTreeMap<NodeId, usize>,
     acked_at: BTreeMap<NodeId, u64>,
     proposals: BTreeMap<usize, Ticket>,
-    arranging: Option<(Ticket, BTreeSet<NodeId>, BTreeSet<NodeId>)>,
+    membership_change: Option<(Ticket, BTreeSet<NodeId>, BTreeSet<NodeId>)>,
 }
 
 /// One node's part in a group's log.
@@ -79,29 +79,29 @@ pub struct Raft {
     pub this: NodeId,
     pub disk: Disk,
     leader: Option<NodeId>,
-    leading: Option<Leading>,
+    leading: Option<LeaderState>,
     votes: Option<BTreeSet<NodeId>>,
-    heard_at: Option<u64>,
+    leader_seen_at: Option<u64>,
     election_at: u64,
     paused: bool,
     applied: usize,
     table: Option<Arc<GroupTable>>,
     /// The last claim of every node that was ever in the table. The voters of the configuration are voters under these claims.
-    claims: BTreeMap<NodeId, u64>,
+    incarnations: BTreeMap<NodeId, u64>,
     config: (BTreeSet<NodeId>, BTreeSet<NodeId>),
     pub out: Vec<RaftOut>,
     pub changed: bool,
 }
 
 impl Disk {
-    pub fn empty(group: String, claim: u64) -> Self {
-        Self { group, claim, term: 0, voted: None, log: Vec::new(), commit: 0 }
+    pub fn empty(group: String, incarnation: u64) -> Self {
+        Self { group, incarnation, term: 0, voted: None, log: Vec::new(), commit: 0 }
     }
 
     pub fn founded(table: GroupTable) -> Self {
         let founder = BTreeSet::from([table.super_peer]);
-        let claim = table.seats[&table.super_peer].claim;
-        let mut disk = Self::empty(table.name.clone(), claim);
+        let incarnation = table.entries[&table.super_peer].incarnation;
+        let mut disk = Self::empty(table.name.clone(), incarnation);
         let config = Entry::Config { sets: vec![founder], learners: BTreeSet::new() };
         disk.log = vec![(1, Arc::new(Entry::Found(table))), (1, Arc::new(config))];
         disk.commit = 2;
@@ -134,12 +134,12 @@ impl Raft {
             leader: None,
             leading: None,
             votes: None,
-            heard_at: None,
+            leader_seen_at: None,
             election_at: now + LEASE_US + jitter,
             paused: false,
             applied: 0,
             table: None,
-            claims: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             config: Default::default(),
             out: Vec::new(),
             changed: true,
@@ -150,7 +150,7 @@ impl Raft {
 
     pub fn state(&self, now: u64) -> LogState {
         let (voters, learners) = self.config.clone();
-        let settled_voters = voters.clone();
+        let stable_voters = voters.clone();
         let silent = self.leading.as_ref().map(|leading| {
             let (sets, _) = self.disk.effective();
             let at = |node: &NodeId| {
@@ -175,14 +175,14 @@ impl Raft {
             term: self.disk.term,
             leader: self.leader,
             voters,
-            settled_voters,
+            stable_voters,
             learners,
             quorum_silent_ms: silent,
             lags: self.leads()
                 && self.disk.log.get(self.applied.wrapping_sub(1)).map(|(term, _)| *term)
                     != Some(self.disk.term),
             caught_up,
-            deed: None,
+            credentials: None,
             failed: None,
         }
     }
@@ -215,8 +215,8 @@ impl Raft {
         self.votes = Some(BTreeSet::from([self.this]));
         let (term, last) = (self.disk.term, self.disk.last());
         for node in sets.iter().flatten().filter(|node| **node != self.this) {
-            let claim = self.claims.get(node).copied().unwrap_or(0);
-            self.out.push(RaftOut::Send(*node, claim, RaftMsg::RequestVote { term, last }));
+            let incarnation = self.incarnations.get(node).copied().unwrap_or(0);
+            self.out.push(RaftOut::Send(*node, incarnation, RaftMsg::RequestVote { term, last }));
         }
         self.count_votes(now);
     }
@@ -231,14 +231,14 @@ impl Raft {
         self.leader = Some(self.this);
         let len = self.disk.log.len();
         let others = || sets.iter().flatten().chain(&learners).filter(|n| **n != self.this);
-        self.leading = Some(Leading {
+        self.leading = Some(LeaderState {
             next: others().map(|node| (*node, len)).collect(),
             matched: BTreeMap::new(),
             acked_at: others().map(|node| (*node, now)).collect(),
             proposals: BTreeMap::new(),
-            arranging: None,
+            membership_change: None,
         });
-        self.out.push(RaftOut::Led(self.disk.term));
+        self.out.push(RaftOut::Elected(self.disk.term));
         self.append(Entry::Blank);
     }
 
@@ -261,7 +261,7 @@ impl Raft {
         true
     }
 
-    pub fn arrange(
+    pub fn change_membership(
         &mut self,
         ticket: Ticket,
         voters: BTreeSet<NodeId>,
@@ -276,10 +276,10 @@ impl Raft {
             .any(|(_, entry)| matches!(&**entry, Entry::Config { .. }))
             || sets.len() > 1;
         let Some(leading) = self.leading.as_mut().filter(|_| !is_busy) else {
-            self.out.push(RaftOut::Arranged(ticket, false));
+            self.out.push(RaftOut::MembershipChanged(ticket, false));
             return;
         };
-        leading.arranging = Some((ticket, voters.clone(), learners.clone()));
+        leading.membership_change = Some((ticket, voters.clone(), learners.clone()));
         let old = sets.into_iter().next().unwrap_or_default();
         if old == voters {
             self.append(Entry::Config { sets: vec![voters], learners });
@@ -310,9 +310,9 @@ impl Raft {
         let prev = (next, if next == 0 { 0 } else { self.disk.log[next - 1].0 });
         let entries = self.disk.log[next..].to_vec();
         let (term, commit) = (self.disk.term, self.disk.commit);
-        let claim = self.claims.get(&node).copied().unwrap_or(0);
+        let incarnation = self.incarnations.get(&node).copied().unwrap_or(0);
         let message = RaftMsg::Append { term, prev, entries, commit };
-        self.out.push(RaftOut::Send(node, claim, message));
+        self.out.push(RaftOut::Send(node, incarnation, message));
     }
 
     fn advance_commit(&mut self) {
@@ -332,11 +332,11 @@ impl Raft {
         if commit > self.disk.commit {
             self.disk.commit = commit;
             self.apply();
-            self.finish_arrangement();
+            self.finish_membership_change();
         }
     }
 
-    fn finish_arrangement(&mut self) {
+    fn finish_membership_change(&mut self) {
         let (sets, _) = self.disk.effective();
         let is_committed = self
             .disk
@@ -346,15 +346,15 @@ impl Raft {
             .all(|(_, entry)| !matches!(&**entry, Entry::Config { .. }));
         let Some(leading) = self.leading.as_mut().filter(|_| is_committed) else { return };
         if sets.len() == 2 {
-            let arranged = leading.arranging.clone();
-            let (voters, learners) = match arranged {
+            let change = leading.membership_change.clone();
+            let (voters, learners) = match change {
                 Some((_, voters, learners)) => (voters, learners),
                 // Left by an earlier leader.
                 None => (sets[1].clone(), sets[0].difference(&sets[1]).copied().collect()),
             };
             self.append(Entry::Config { sets: vec![voters], learners });
-        } else if let Some((ticket, ..)) = leading.arranging.take() {
-            self.out.push(RaftOut::Arranged(ticket, true));
+        } else if let Some((ticket, ..)) = leading.membership_change.take() {
+            self.out.push(RaftOut::MembershipChanged(ticket, true));
         }
     }
 
@@ -362,25 +362,26 @@ impl Raft {
         while self.applied < self.disk.commit {
             let (term, entry) = self.disk.log[self.applied].clone();
             self.applied += 1;
-            let mut answer = None;
+            let mut outcome = None;
             match &*entry {
                 Entry::Found(table) => self.table = Some(Arc::new(table.clone())),
                 Entry::Blank => {}
                 Entry::Command(command) => {
                     let table = Arc::make_mut(self.table.as_mut().expect("the log starts with it"));
-                    answer = Some(table.apply(command));
+                    outcome = Some(table.apply(command));
                 }
                 Entry::Config { sets, learners } => {
                     self.config = (sets.iter().flatten().copied().collect(), learners.clone());
                 }
             }
             let ticket = self.leading.as_mut().and_then(|l| l.proposals.remove(&self.applied));
-            if let (Some(ticket), Some(answer)) = (ticket, answer) {
-                self.out.push(RaftOut::Proposed(ticket, Some(answer)));
+            if let (Some(ticket), Some(outcome)) = (ticket, outcome) {
+                self.out.push(RaftOut::Proposed(ticket, Some(outcome)));
             }
             if let Some(table) = &self.table {
                 let table = Arc::clone(table);
-                self.claims.extend(table.seats.iter().map(|(node, seat)| (*node, seat.claim)));
+                self.incarnations
+                    .extend(table.entries.iter().map(|(node, member)| (*node, member.incarnation)));
                 self.out.push(RaftOut::Applied(self.applied, term, entry, table));
             }
             self.changed = true;
@@ -401,8 +402,8 @@ impl Raft {
             for ticket in leading.proposals.into_values() {
                 self.out.push(RaftOut::Proposed(ticket, None));
             }
-            if let Some((ticket, ..)) = leading.arranging {
-                self.out.push(RaftOut::Arranged(ticket, false));
+            if let Some((ticket, ..)) = leading.membership_change {
+                self.out.push(RaftOut::MembershipChanged(ticket, false));
             }
         }
     }
@@ -423,7 +424,7 @@ impl Raft {
             RaftMsg::Append { term, prev, entries, commit } => {
                 let matched = self.on_append(from, term, prev, entries, commit, now, jitter);
                 let term = self.disk.term;
-                self.out.push(RaftOut::Back(from, RaftMsg::Ack { term, matched }));
+                self.out.push(RaftOut::Reply(from, RaftMsg::Ack { term, matched }));
             }
             RaftMsg::Ack { term, matched } => self.on_ack(from, term, matched, now),
         }
@@ -431,7 +432,7 @@ impl Raft {
 
     fn on_request(&mut self, from: NodeId, term: u64, last: (u64, usize), now: u64, jitter: u64) {
         let in_lease = self.leads()
-            || (self.leader.is_some() && self.heard_at.is_some_and(|at| now < at + LEASE_US));
+            || (self.leader.is_some() && self.leader_seen_at.is_some_and(|at| now < at + LEASE_US));
         if in_lease && !self.paused {
             return;
         }
@@ -446,7 +447,7 @@ impl Raft {
             self.election_at = now + LEASE_US + jitter;
         }
         let term = self.disk.term;
-        self.out.push(RaftOut::Back(from, RaftMsg::Vote { term, granted }));
+        self.out.push(RaftOut::Reply(from, RaftMsg::Vote { term, granted }));
     }
 
     #[allow(clippy::too_many_arguments, reason = "the fields of one message")]
@@ -471,7 +472,7 @@ impl Raft {
             self.leader = Some(from);
             self.changed = true;
         }
-        self.heard_at = Some(now);
+        self.leader_seen_at = Some(now);
         self.election_at = now + LEASE_US + jitter;
         let (at, prev_term) = prev;
         if at > self.disk.log.len() || (at > 0 && self.disk.log[at - 1].0 != prev_term) {

@@ -6,20 +6,20 @@ use crate::{
     group::{
         directory::merged,
         membership::{
-            AskFailure, Durable, MembershipAnswer, MembershipEffect, MembershipEvent,
-            MembershipRequest, ProposeFailure, RequestId,
+            AskFailure, MembershipEffect, MembershipEvent, MembershipHardState, MembershipRequest,
+            MembershipResponse, ProposeFailure, RequestId,
         },
-        offer::{Announcement, FoundGroups, OFFERS_MAX, Offer},
+        offer::{ADVERTS_MAX, Announcement, FoundGroups, GroupAdvert},
         table::GroupTable,
         view::RoleState,
     },
-    machine::{Core, Now, Ticket},
+    machine::{Now, StateMachine, Ticket},
     model::{
         node_id::NodeId,
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
     },
-    register::{Places, ReplicaSet, is_rescanned},
+    register::{ReplicaMask, ReplicaSet, is_rescanned},
     world::Position,
 };
 use rand::Rng;
@@ -39,20 +39,21 @@ const ANNOUNCE_TICKS: u64 = 10;
 impl Sim {
     /// Returns what a member of a group that ends hears: that it has given its objects away, which itself is simulated in `sim/homes`, or
     /// that the group which should take them is not there.
-    pub fn given_away(&self, table: &GroupTable) -> Option<MembershipEvent> {
-        let into = table.closing.as_ref().filter(|_| !table.configuration().is_joint())?;
-        let offers = self.nodes.iter().filter_map(|node| node.process.as_ref()?.offer.clone());
-        let offers: Vec<_> = offers.collect();
-        let is_there = offers.iter().any(|offer| offer.group == *into && !offer.is_ending());
+    pub fn drain_event(&self, table: &GroupTable) -> Option<MembershipEvent> {
+        let into = table.draining_into.as_ref().filter(|_| !table.configuration().is_joint())?;
+        let adverts = self.nodes.iter().filter_map(|node| node.process.as_ref()?.advert.clone());
+        let adverts: Vec<_> = adverts.collect();
+        let is_present =
+            adverts.iter().any(|advert| advert.group == *into && !advert.is_draining());
         let (group, epoch) = (table.name.clone(), table.epoch());
-        Some(match is_there {
+        Some(match is_present {
             true => MembershipEvent::PublishedSince { group, epoch },
-            false => MembershipEvent::Heard(offers),
+            false => MembershipEvent::AdvertsReceived(adverts),
         })
     }
 
-    pub fn handle(&mut self, n: usize, what: SimEvent) {
-        match what {
+    pub fn handle(&mut self, n: usize, sim_event: SimEvent) {
+        match sim_event {
             SimEvent::Wake => {
                 let is_due = self.nodes[n].process.as_ref().is_some_and(|p| p.wake <= self.now);
                 if is_due {
@@ -62,40 +63,40 @@ impl Sim {
             SimEvent::RaftTick => self.raft_tick(n),
             SimEvent::CheckLinks => self.check_links(n),
             SimEvent::Resumed => self.network_changed(),
-            SimEvent::Stamped(from, stamp, what) => {
-                if self.counts(n, from, &stamp) {
-                    self.handle(n, *what);
+            SimEvent::Stamped(from, stamp, sim_event) => {
+                if self.accepts_sender(n, from, &stamp) {
+                    self.handle(n, *sim_event);
                 }
             }
             SimEvent::Step(event) => self.step(n, *event),
             SimEvent::Rescan { group, epoch } => self.rescan(n, group, epoch),
-            SimEvent::Persist(ticket, durable) => {
-                self.nodes[n].durable = durable;
-                self.move_starts(n);
+            SimEvent::Persist(ticket, hard_state) => {
+                self.nodes[n].hard_state = hard_state;
+                self.update_incarnation(n);
                 self.step(n, MembershipEvent::Persisted(ticket));
             }
             SimEvent::LogTask(ticket, task) => self.log_task(n, ticket, task),
-            SimEvent::Find { .. } => self.find(n, what),
-            SimEvent::Ask { from, life, ticket, question } => {
+            SimEvent::Find { .. } => self.find(n, sim_event),
+            SimEvent::Request { from, generation, ticket, request } => {
                 if self.can_talk(from, n) {
-                    self.asked(n, from, life, ticket, *question);
+                    self.on_request(n, from, generation, ticket, *request);
                 }
             }
-            SimEvent::Answer { ticket, by, answer } => {
+            SimEvent::Response { ticket, by, response } => {
                 if self.close(n, ticket) {
-                    let answer = Ok(*answer);
-                    self.step(n, MembershipEvent::Answered { ticket, by: Some(by), answer });
+                    let response = Ok(*response);
+                    self.step(n, MembershipEvent::Response { ticket, by: Some(by), response });
                 }
             }
             SimEvent::TimedOut(ticket, kind) => self.timed_out(n, ticket, kind),
-            SimEvent::Raft { from, group, claim, message } => {
-                self.raft_message(n, from, &group, claim, message);
+            SimEvent::Raft { from, group, incarnation, message } => {
+                self.raft_message(n, from, &group, incarnation, message);
             }
         }
     }
 
     fn close(&mut self, n: usize, ticket: Ticket) -> bool {
-        self.nodes[n].process.as_mut().is_some_and(|process| process.open.remove(&ticket))
+        self.nodes[n].process.as_mut().is_some_and(|process| process.open_tickets.remove(&ticket))
     }
 
     fn timed_out(&mut self, n: usize, ticket: Ticket, kind: TicketKind) {
@@ -105,22 +106,26 @@ impl Sim {
         self.step(
             n,
             match kind {
-                TicketKind::Ask => {
-                    MembershipEvent::Answered { ticket, by: None, answer: Err(AskFailure::Unknown) }
-                }
+                TicketKind::Ask => MembershipEvent::Response {
+                    ticket,
+                    by: None,
+                    response: Err(AskFailure::Unknown),
+                },
                 TicketKind::Propose => {
                     MembershipEvent::Proposed { ticket, outcome: Err(ProposeFailure::Unknown) }
                 }
-                TicketKind::Arrange => MembershipEvent::Arranged { ticket, done: false },
+                TicketKind::ChangeMembership => {
+                    MembershipEvent::MembershipChanged { ticket, done: false }
+                }
             },
         );
     }
 
     fn open(&mut self, n: usize, ticket: Ticket, kind: TicketKind, limit_us: u64) {
         let Some(process) = &mut self.nodes[n].process else { return };
-        assert!(process.open.insert(ticket), "a ticket was used twice");
-        let life = Some(self.nodes[n].life);
-        self.at(limit_us, n, life, SimEvent::TimedOut(ticket, kind));
+        assert!(process.open_tickets.insert(ticket), "a ticket was used twice");
+        let generation = Some(self.nodes[n].generation);
+        self.schedule(limit_us, n, generation, SimEvent::TimedOut(ticket, kind));
     }
 
     /// Gives an event to a membership, and carries out its effects.
@@ -135,7 +140,7 @@ impl Sim {
         let effects = process.membership.step(now, event, &());
         let due = process.membership.next_due();
         for effect in effects {
-            self.carry_out(n, effect);
+            self.execute(n, effect);
         }
         self.wake_at(n, due);
         self.check_step(n);
@@ -145,11 +150,11 @@ impl Sim {
     fn wake_at(&mut self, n: usize, due: Option<MonotonicUs>) {
         let Some(due) = due else { return };
         let at = due.0.saturating_sub(self.nodes[n].clock_offset).max(self.now + 1);
-        let (in_us, life) = (at - self.now, Some(self.nodes[n].life));
+        let (in_us, generation) = (at - self.now, Some(self.nodes[n].generation));
         let process = self.nodes[n].process.as_mut().unwrap();
         if process.wake <= self.now || at < process.wake {
             process.wake = at;
-            self.at(in_us, n, life, SimEvent::Wake);
+            self.schedule(in_us, n, generation, SimEvent::Wake);
         }
     }
 
@@ -160,131 +165,139 @@ impl Sim {
         let state = process.membership.state();
         let acts = state.leads() || matches!(state, RoleState::Peer | RoleState::Electing);
         if let (true, Some(raft)) = (acts, &process.raft) {
-            let home = node.durable.home.as_ref();
-            assert_eq!(Some(&raft.disk.group), home, "{state:?} in a group that is not its own");
-            let (group, id, claim) = (raft.disk.group.clone(), node.id, node.durable.claim);
-            self.oracle.acts(&group, id, claim);
+            let own_group = node.hard_state.group.as_ref();
+            assert_eq!(
+                Some(&raft.disk.group),
+                own_group,
+                "{state:?} in a group that is not its own"
+            );
+            let (group, id, incarnation) =
+                (raft.disk.group.clone(), node.id, node.hard_state.incarnation);
+            self.oracle.record_member(&group, id, incarnation);
         }
     }
 
-    fn carry_out(&mut self, n: usize, effect: MembershipEffect) {
+    fn execute(&mut self, n: usize, effect: MembershipEffect) {
         if self.trace {
             self.print_trace(n, &format!("-> {effect:?}"));
         }
-        let life = Some(self.nodes[n].life);
+        let generation = Some(self.nodes[n].generation);
         match effect {
-            MembershipEffect::Persist { ticket, durable } => {
+            MembershipEffect::Persist { ticket, hard_state } => {
                 let took = self.rng.random_range(MS..30 * MS);
-                self.at(took, n, life, SimEvent::Persist(ticket, durable));
+                self.schedule(took, n, generation, SimEvent::Persist(ticket, hard_state));
             }
-            MembershipEffect::Find { ticket, near, window_us, enough } => {
+            MembershipEffect::Find { ticket, near, window_us, goal } => {
                 let until = self.now + window_us;
-                self.at(50 * MS, n, life, SimEvent::Find { ticket, near, until, enough });
+                self.schedule(50 * MS, n, generation, SimEvent::Find { ticket, near, until, goal });
             }
-            MembershipEffect::AskAddress { ticket, address, question } => {
-                self.check_question(n, &question);
+            MembershipEffect::AskAddress { ticket, address, request } => {
+                self.check_request(n, &request);
                 self.open(n, ticket, TicketKind::Ask, ASK_TIMEOUT_US);
                 match self.index_at(&address) {
-                    Some(to) if to != n => self.ask(n, to, ticket, question),
+                    Some(to) if to != n => self.ask(n, to, ticket, request),
                     _ => self.unreachable(n, ticket),
                 }
             }
-            MembershipEffect::AskNode { ticket, node, question } => {
-                self.check_question(n, &question);
+            MembershipEffect::AskNode { ticket, node, request } => {
+                self.check_request(n, &request);
                 self.open(n, ticket, TicketKind::Ask, ASK_TIMEOUT_US);
                 let process = self.nodes[n].process.as_ref().unwrap();
                 let is_up = process.links.get(&node).is_some_and(|(is_up, _)| *is_up);
                 match self.index_of(node) {
-                    Some(to) if is_up => self.ask(n, to, ticket, question),
+                    Some(to) if is_up => self.ask(n, to, ticket, request),
                     _ => self.unreachable(n, ticket),
                 }
             }
-            MembershipEffect::Reply { request, answer } => {
+            MembershipEffect::Reply { request_id, response } => {
                 let process = self.nodes[n].process.as_mut().unwrap();
-                let (to, life, ticket, about) =
-                    process.asked.remove(&request).expect("a question was answered twice");
-                let kept = &self.nodes[n].durable;
-                let is_kept = about == kept.home.clone().map(|group| (group, kept.claim));
+                let (to, generation, ticket, about) =
+                    process.inbound.remove(&request_id).expect("a question was answered twice");
+                let persisted = &self.nodes[n].hard_state;
+                let is_persisted =
+                    about == persisted.group.clone().map(|group| (group, persisted.incarnation));
                 assert!(
-                    answer != MembershipAnswer::Void || !is_kept,
+                    response != MembershipResponse::Void || !is_persisted,
                     "a claim is said to be void, and on the disk it is not"
                 );
                 let by = self.nodes[n].id;
-                if self.nodes[to].life == life {
-                    self.send(n, to, || SimEvent::Answer {
+                if self.nodes[to].generation == generation {
+                    self.send(n, to, || SimEvent::Response {
                         ticket,
                         by,
-                        answer: Box::new(answer.clone()),
+                        response: Box::new(response.clone()),
                     });
                 }
             }
-            MembershipEffect::Done { request, .. } => {
+            MembershipEffect::Done { request_id, .. } => {
                 let process = self.nodes[n].process.as_mut().unwrap();
-                assert!(process.ordered.remove(&request), "an order was answered twice");
+                assert!(process.admin_requests.remove(&request_id), "an order was answered twice");
             }
             MembershipEffect::Propose { ticket, command } => {
                 // A node does not retry in a loop without a pause.
                 self.proposals += 1;
-                let most = 200 + 4 * (self.now / S) * self.nodes.len() as u64;
-                assert!(self.proposals < most, "too many proposals");
+                let limit = 200 + 4 * (self.now / S) * self.nodes.len() as u64;
+                assert!(self.proposals < limit, "too many proposals");
                 self.open(n, ticket, TicketKind::Propose, PROPOSE_TIMEOUT_US);
                 let raft = self.raft(n);
                 if !raft.is_some_and(|raft| raft.propose(ticket, command)) {
                     self.close(n, ticket);
                     let outcome = Err(ProposeFailure::NotLeader);
-                    self.at(
+                    self.schedule(
                         0,
                         n,
-                        life,
+                        generation,
                         SimEvent::Step(Box::new(MembershipEvent::Proposed { ticket, outcome })),
                     );
                 }
             }
-            MembershipEffect::Arrange { ticket, voters, learners } => {
-                self.open(n, ticket, TicketKind::Arrange, PROPOSE_TIMEOUT_US);
+            MembershipEffect::ChangeMembership { ticket, voters, learners } => {
+                self.open(n, ticket, TicketKind::ChangeMembership, PROPOSE_TIMEOUT_US);
                 if let Some(raft) = self.raft(n) {
-                    raft.arrange(ticket, voters, learners);
+                    raft.change_membership(ticket, voters, learners);
                 }
             }
             MembershipEffect::FoundLog { ticket, table } => {
                 self.check_founding(n);
-                self.later(n, ticket, LogTask::Found(table))
+                self.schedule_log_task(n, ticket, LogTask::Found(table))
             }
-            MembershipEffect::FollowLog { ticket, group, claim, .. } => {
-                self.later(n, ticket, LogTask::Follow(group, claim));
+            MembershipEffect::FollowLog { ticket, group, incarnation, .. } => {
+                self.schedule_log_task(n, ticket, LogTask::Follow(group, incarnation));
             }
-            MembershipEffect::LeaveLog { ticket } => self.later(n, ticket, LogTask::Leave),
+            MembershipEffect::LeaveLog { ticket } => {
+                self.schedule_log_task(n, ticket, LogTask::Leave)
+            }
             MembershipEffect::Campaign => {
                 let now = self.now;
                 if let Some(raft) = self.raft(n) {
                     raft.campaign(now);
                 }
             }
-            MembershipEffect::PauseHeartbeats(heir) => {
+            MembershipEffect::PauseHeartbeats(transfer_target) => {
                 if let Some(raft) = self.raft(n) {
-                    raft.pause(heir.is_some());
+                    raft.pause(transfer_target.is_some());
                 }
             }
-            MembershipEffect::Announce(offer) => {
+            MembershipEffect::Announce(advert) => {
                 let process = self.nodes[n].process.as_mut().unwrap();
-                process.offer = offer;
+                process.advert = advert;
                 self.gossip(n);
             }
             MembershipEffect::Seek(seeker) => {
                 self.nodes[n].process.as_mut().unwrap().seeker = seeker
             }
-            MembershipEffect::TellWhereabouts(place) => {
-                self.nodes[n].process.as_mut().unwrap().whereabouts = place;
+            MembershipEffect::AnnounceWhereabouts(whereabouts) => {
+                self.nodes[n].process.as_mut().unwrap().whereabouts = whereabouts;
             }
-            MembershipEffect::KeepLinks(keep) => {
-                self.nodes[n].process.as_mut().unwrap().keep = keep;
+            MembershipEffect::MaintainLinks(link_targets) => {
+                self.nodes[n].process.as_mut().unwrap().link_targets = link_targets;
                 let soon = self.rng.random_range(MS..50 * MS);
-                self.at(soon, n, life, SimEvent::CheckLinks);
+                self.schedule(soon, n, generation, SimEvent::CheckLinks);
             }
             MembershipEffect::Rescan { epoch } => {
                 let took = self.rng.random_range(0..200 * MS);
-                let group = self.nodes[n].durable.home.clone().unwrap_or_default();
-                self.at(took, n, life, SimEvent::Rescan { group, epoch });
+                let group = self.nodes[n].hard_state.group.clone().unwrap_or_default();
+                self.schedule(took, n, generation, SimEvent::Rescan { group, epoch });
             }
             MembershipEffect::Report(_) => {}
         }
@@ -296,36 +309,38 @@ impl Sim {
         let is_held_back = self.nodes[n].disk.is_some() && self.raft(n).is_none();
         if is_held_back {
             // Until its log is open, the node takes part in nothing.
-            let life = Some(self.nodes[n].life);
-            return self.at(200 * MS, n, life, SimEvent::Rescan { group, epoch });
+            let generation = Some(self.nodes[n].generation);
+            return self.schedule(200 * MS, n, generation, SimEvent::Rescan { group, epoch });
         }
         let table = self.table_of(n).filter(|table| table.name == group && table.epoch() == epoch);
         let Some(table) = table.filter(|table| table.configuration().is_joint()) else { return };
         let configuration = table.configuration();
-        let keeps = |node: &NodeId| {
+        let is_available = |node: &NodeId| {
             let other = self.index_of(*node)?;
-            let Durable { claim, home, .. } = &self.nodes[other].durable;
-            let seat = table.seats.get(node)?;
-            let is_it = home.as_ref() == Some(&group) && *claim == seat.claim;
-            (is_it && (other == n || self.can_talk(n, other))).then_some(())
+            let MembershipHardState { incarnation, group: own_group, .. } =
+                &self.nodes[other].hard_state;
+            let member = table.entries.get(node)?;
+            let is_match = own_group.as_ref() == Some(&group) && *incarnation == member.incarnation;
+            (is_match && (other == n || self.can_talk(n, other))).then_some(())
         };
         let id = self.nodes[n].id;
-        let is_settled = |number: u32| {
+        let has_quorums = |number: u32| {
             let object = ObjectId::parse(&format!("o{number}")).unwrap();
             let set = ReplicaSet::of(&object, configuration);
-            if set.place_of(id).is_none() || !is_rescanned(&object, configuration) {
+            if set.index_of(id).is_none() || !is_rescanned(&object, configuration) {
                 return true;
             }
-            let there = set.nodes().filter(|(_, node)| keeps(node).is_some());
-            let there = there.fold(Places::default(), |places, (place, _)| places.with(place));
-            set.sees(there) && set.decides(there)
+            let available = set.nodes().filter(|(_, node)| is_available(node).is_some());
+            let available =
+                available.fold(ReplicaMask::default(), |mask, (index, _)| mask.with(index));
+            set.is_read_quorum(available) && set.is_write_quorum(available)
         };
-        if (0..self.objects).all(is_settled) {
-            self.oracle.rescanned(id, &group, epoch);
+        if (0..self.objects).all(has_quorums) {
+            self.oracle.record_rescan(id, &group, epoch);
             self.step(n, MembershipEvent::Rescanned { epoch });
         } else {
-            let life = Some(self.nodes[n].life);
-            self.at(200 * MS, n, life, SimEvent::Rescan { group, epoch });
+            let generation = Some(self.nodes[n].generation);
+            self.schedule(200 * MS, n, generation, SimEvent::Rescan { group, epoch });
         }
     }
 
@@ -335,11 +350,12 @@ impl Sim {
     }
 
     /// A claim is used only once it is durable.
-    fn check_question(&self, n: usize, question: &MembershipRequest) {
-        if let MembershipRequest::Join { group, seat, .. } = question {
-            let durable = &self.nodes[n].durable;
-            let is_durable = durable.home.as_ref() == Some(group) && durable.claim == seat.claim;
-            assert!(is_durable, "the claim {} is used before it is durable", seat.claim);
+    fn check_request(&self, n: usize, request: &MembershipRequest) {
+        if let MembershipRequest::Join { group, entry: member, .. } = request {
+            let hard_state = &self.nodes[n].hard_state;
+            let is_durable = hard_state.group.as_ref() == Some(group)
+                && hard_state.incarnation == member.incarnation;
+            assert!(is_durable, "the claim {} is used before it is durable", member.incarnation);
         }
     }
 
@@ -347,10 +363,10 @@ impl Sim {
         self.nodes[n].process.as_mut()?.raft.as_mut()
     }
 
-    fn later(&mut self, n: usize, ticket: Ticket, task: LogTask) {
+    fn schedule_log_task(&mut self, n: usize, ticket: Ticket, task: LogTask) {
         let took = self.rng.random_range(MS..30 * MS);
-        let life = Some(self.nodes[n].life);
-        self.at(took, n, life, SimEvent::LogTask(ticket, task));
+        let generation = Some(self.nodes[n].generation);
+        self.schedule(took, n, generation, SimEvent::LogTask(ticket, task));
     }
 
     fn log_task(&mut self, n: usize, ticket: Ticket, task: LogTask) {
@@ -359,18 +375,18 @@ impl Sim {
         let node = &mut self.nodes[n];
         let disk = match task {
             LogTask::Found(table) => Some(Disk::founded(*table)),
-            LogTask::Follow(group, claim) => {
-                let is_it = |disk: &Disk| disk.group == group && disk.claim == claim;
-                let kept = node.disk.take().filter(is_it);
-                Some(kept.unwrap_or_else(|| Disk::empty(group, claim)))
+            LogTask::Follow(group, incarnation) => {
+                let is_match = |disk: &Disk| disk.group == group && disk.incarnation == incarnation;
+                let persisted = node.disk.take().filter(is_match);
+                Some(persisted.unwrap_or_else(|| Disk::empty(group, incarnation)))
             }
             LogTask::Leave => None,
         };
         node.log_number += 1;
         node.disk = disk.clone();
         let mut raft = disk.map(|disk| Raft::open(node.id, disk, now, jitter));
-        let starts = self.nodes[n].process.as_ref().and_then(|process| process.starts.as_ref());
-        raft = raft.filter(|raft| self.is_admitted(n, starts, &raft.disk));
+        let boots = self.nodes[n].process.as_ref().and_then(|process| process.boots.as_ref());
+        raft = raft.filter(|raft| self.is_eligible(n, boots, &raft.disk));
         if let Some(raft) = raft.as_mut().filter(|raft| raft.disk.log.len() == 2) {
             // A founder leads at once.
             raft.campaign(now);
@@ -379,9 +395,9 @@ impl Sim {
         self.step(n, MembershipEvent::LogReady { ticket, done: true });
     }
 
-    fn ask(&mut self, n: usize, to: usize, ticket: Ticket, question: MembershipRequest) {
-        let life = self.nodes[n].life;
-        if self.nodes[to].process.is_some() && self.stands_still(to) {
+    fn ask(&mut self, n: usize, to: usize, ticket: Ticket, request: MembershipRequest) {
+        let generation = self.nodes[n].generation;
+        if self.nodes[to].process.is_some() && self.is_paused(to) {
             // The connection is taken, and nothing comes.
             return;
         }
@@ -390,52 +406,52 @@ impl Sim {
             return;
         }
         self.send(n, to, || {
-            let question = Box::new(question.clone());
-            SimEvent::Ask { from: n, life, ticket, question }
+            let request = Box::new(request.clone());
+            SimEvent::Request { from: n, generation, ticket, request }
         });
     }
 
     fn unreachable(&mut self, n: usize, ticket: Ticket) {
         self.close(n, ticket);
-        self.failed(n, ticket, AskFailure::Unreachable);
+        self.fail_request(n, ticket, AskFailure::Unreachable);
     }
 
-    fn asked(
+    fn on_request(
         &mut self,
         n: usize,
         from: usize,
-        life: u64,
+        generation: u64,
         ticket: Ticket,
-        question: MembershipRequest,
+        request: MembershipRequest,
     ) {
         let id = self.nodes[from].id;
-        let about = match &question {
-            MembershipRequest::Confirm { group, claim } => {
+        let about = match &request {
+            MembershipRequest::Confirm { group, incarnation } => {
                 let it = self.nodes[n].id;
-                self.oracle.asked_back(group, it, *claim);
-                Some((group.clone(), *claim))
+                self.oracle.confirmations(group, it, *incarnation);
+                Some((group.clone(), *incarnation))
             }
             _ => None,
         };
         let process = self.nodes[n].process.as_mut().unwrap();
         process.next_request += 1;
-        let request = RequestId(process.next_request);
-        process.asked.insert(request, (from, life, ticket, about));
-        self.step(n, MembershipEvent::Asked { from: id, request, question });
+        let request_id = RequestId(process.next_request);
+        process.inbound.insert(request_id, (from, generation, ticket, about));
+        self.step(n, MembershipEvent::Request { from: id, request_id, request });
     }
 
     fn check_links(&mut self, n: usize) {
         let process = self.nodes[n].process.as_ref().unwrap();
-        let stands = |node: &NodeId, address: &String| {
+        let is_connected = |node: &NodeId, address: &String| {
             self.index_at(address)
                 .is_some_and(|to| self.nodes[to].id == *node && self.can_talk(n, to))
         };
         let link = |(node, at): (&NodeId, &String)| {
-            let is_up = stands(node, at);
+            let is_up = is_connected(node, at);
             let before = process.links.get(node).filter(|(was_up, _)| *was_up == is_up);
             (*node, *before.unwrap_or(&(is_up, self.now)))
         };
-        let now: BTreeMap<_, _> = process.keep.iter().map(link).collect();
+        let now: BTreeMap<_, _> = process.link_targets.iter().map(link).collect();
         let before =
             std::mem::replace(&mut self.nodes[n].process.as_mut().unwrap().links, now.clone());
         for (node, (was_up, _)) in &before {
@@ -458,15 +474,15 @@ impl Sim {
     }
 
     /// Answers a search when it has enough, or at the end of its window.
-    fn find(&mut self, n: usize, what: SimEvent) {
-        let SimEvent::Find { ticket, near, until, enough } = what else { return };
+    fn find(&mut self, n: usize, event: SimEvent) {
+        let SimEvent::Find { ticket, near, until, goal } = event else { return };
         let found = self.found_groups(n, near);
-        if self.now >= until || enough.is_met(&found) {
+        if self.now >= until || goal.is_met(&found) {
             self.step(n, MembershipEvent::Found { ticket, found });
         } else {
-            let pause = (until - self.now).min(250 * MS);
-            let life = Some(self.nodes[n].life);
-            self.at(pause, n, life, SimEvent::Find { ticket, near, until, enough });
+            let delay_us = (until - self.now).min(250 * MS);
+            let generation = Some(self.nodes[n].generation);
+            self.schedule(delay_us, n, generation, SimEvent::Find { ticket, near, until, goal });
         }
     }
 
@@ -474,9 +490,9 @@ impl Sim {
     fn gossip(&mut self, n: usize) {
         let node = &self.nodes[n];
         let (super_peer, seq) = (node.id, self.now);
-        let offer = node.process.as_ref().and_then(|process| process.offer.clone());
-        let announcement = match offer {
-            Some(offer) => Announcement::Offer(Offer { seq, ..offer }),
+        let advert = node.process.as_ref().and_then(|process| process.advert.clone());
+        let announcement = match advert {
+            Some(advert) => Announcement::Advert(GroupAdvert { seq, ..advert }),
             None => Announcement::Withdrawn { super_peer, seq },
         };
         for to in 0..self.nodes.len() {
@@ -484,7 +500,7 @@ impl Sim {
                 continue;
             }
             let process = self.nodes[to].process.as_mut().unwrap();
-            process.directory.hear(MonotonicUs(seq), announcement.clone());
+            process.directory.receive(MonotonicUs(seq), announcement.clone());
         }
     }
 
@@ -493,51 +509,52 @@ impl Sim {
     fn found_groups(&mut self, n: usize, near: Position) -> FoundGroups {
         let (now, id) = (MonotonicUs(self.now), self.nodes[n].id);
         let mut found = FoundGroups::default();
-        let mut said = Vec::new();
+        let mut reported = Vec::new();
         for to in 0..self.nodes.len() {
             if to == n || !self.can_talk(n, to) || self.rng.random_bool(self.loss) {
                 continue;
             }
             let process = self.nodes[to].process.as_ref().unwrap();
-            let own = process.offer.clone().map(|offer| Offer { seq: now.0, ..offer });
-            found.answered += 1;
+            let own = process.advert.clone().map(|advert| GroupAdvert { seq: now.0, ..advert });
+            found.responders += 1;
             found.seekers.extend(process.seeker);
             found.whereabouts.extend(process.whereabouts.clone());
-            said.extend(process.directory.known(now, near, |_| false, OFFERS_MAX));
+            reported.extend(process.directory.known(now, near, |_| false, ADVERTS_MAX));
             if let Some(own) = own {
                 let process = self.nodes[n].process.as_mut().unwrap();
-                process.directory.hear(now, Announcement::Offer(own));
+                process.directory.receive(now, Announcement::Advert(own));
             }
         }
         let known = &self.nodes[n].process.as_ref().unwrap().directory;
-        let known = known.known(now, near, |_| false, OFFERS_MAX);
-        said.retain(|said| {
-            said.super_peer != id && known.iter().all(|known| known.super_peer != said.super_peer)
+        let known = known.known(now, near, |_| false, ADVERTS_MAX);
+        reported.retain(|reported| {
+            reported.super_peer != id
+                && known.iter().all(|known| known.super_peer != reported.super_peer)
         });
-        let is_there = |offer: &Offer| found.is_there(&offer.group);
-        let offers = merged(near, known.into_iter().chain(said), is_there, OFFERS_MAX);
-        found.offers = offers;
+        let is_present = |advert: &GroupAdvert| found.has_live_member(&advert.group);
+        let adverts = merged(near, known.into_iter().chain(reported), is_present, ADVERTS_MAX);
+        found.adverts = adverts;
         found
     }
 
     fn raft_tick(&mut self, n: usize) {
         let (now, jitter) = (self.now, self.rng.random_range(0..S));
-        let life = self.nodes[n].life;
-        self.at(HEARTBEAT_US, n, Some(life), SimEvent::RaftTick);
+        let generation = self.nodes[n].generation;
+        self.schedule(HEARTBEAT_US, n, Some(generation), SimEvent::RaftTick);
         if (now / HEARTBEAT_US).is_multiple_of(ANNOUNCE_TICKS)
-            && self.nodes[n].process.as_ref().is_some_and(|process| process.offer.is_some())
+            && self.nodes[n].process.as_ref().is_some_and(|process| process.advert.is_some())
         {
             self.gossip(n);
         }
-        let gives_away = self.table_of(n).is_some_and(|table| table.closing.is_some());
+        let is_draining = self.table_of(n).is_some_and(|table| table.draining_into.is_some());
         if let Some(raft) = self.raft(n) {
             raft.tick(now, jitter);
             // The time without a quorum grows without any other event. And that a member has given its objects away is said again, since
             // an older word of it may come later than a newer one.
-            raft.changed |= (raft.leads() || gives_away) && (now / HEARTBEAT_US).is_multiple_of(2);
+            raft.changed |= (raft.leads() || is_draining) && (now / HEARTBEAT_US).is_multiple_of(2);
             self.after_raft(n);
         }
-        self.beat(n);
+        self.heartbeat(n);
     }
 
     fn raft_message(
@@ -545,7 +562,7 @@ impl Sim {
         n: usize,
         from: usize,
         group: &str,
-        claim: Option<u64>,
+        incarnation: Option<u64>,
         message: RaftMsg,
     ) {
         let (now, jitter) = (self.now, self.rng.random_range(0..S));
@@ -554,7 +571,8 @@ impl Sim {
         }
         let id = self.nodes[from].id;
         if let Some(raft) = self.raft(n).filter(|raft| {
-            raft.disk.group == group && claim.is_none_or(|claim| raft.disk.claim == claim)
+            raft.disk.group == group
+                && incarnation.is_none_or(|incarnation| raft.disk.incarnation == incarnation)
         }) {
             raft.receive(id, message, now, jitter);
             self.after_raft(n);
@@ -563,20 +581,20 @@ impl Sim {
 
     /// Sends the log's messages, gives what it applied to the oracle, and tells the membership what has changed.
     pub fn after_raft(&mut self, n: usize) {
-        self.keep_starts(n);
-        let life = Some(self.nodes[n].life);
+        self.persist_boots(n);
+        let generation = Some(self.nodes[n].generation);
         let Some(raft) = self.raft(n) else { return };
         let (out, group) = (std::mem::take(&mut raft.out), raft.disk.group.clone());
         for out in out {
             match out {
-                RaftOut::Send(node, claim, message) => {
-                    let keep = &self.nodes[n].process.as_ref().unwrap().keep;
-                    let to = keep.get(&node).and_then(|address| self.index_at(address));
+                RaftOut::Send(node, incarnation, message) => {
+                    let link_targets = &self.nodes[n].process.as_ref().unwrap().link_targets;
+                    let to = link_targets.get(&node).and_then(|address| self.index_at(address));
                     if let Some(to) = to.filter(|to| self.nodes[*to].id == node) {
-                        self.send_raft(n, to, &group, Some(claim), message);
+                        self.send_raft(n, to, &group, Some(incarnation), message);
                     }
                 }
-                RaftOut::Back(node, message) => {
+                RaftOut::Reply(node, message) => {
                     if let Some(to) = self.index_of(node) {
                         self.send_raft(n, to, &group, None, message);
                     }
@@ -585,13 +603,13 @@ impl Sim {
                     if self.close(n, ticket) {
                         let outcome = applied.ok_or(ProposeFailure::Unknown);
                         let event = MembershipEvent::Proposed { ticket, outcome };
-                        self.at(0, n, life, SimEvent::Step(Box::new(event)));
+                        self.schedule(0, n, generation, SimEvent::Step(Box::new(event)));
                     }
                 }
-                RaftOut::Arranged(ticket, done) => {
+                RaftOut::MembershipChanged(ticket, done) => {
                     if self.close(n, ticket) {
-                        let event = MembershipEvent::Arranged { ticket, done };
-                        self.at(0, n, life, SimEvent::Step(Box::new(event)));
+                        let event = MembershipEvent::MembershipChanged { ticket, done };
+                        self.schedule(0, n, generation, SimEvent::Step(Box::new(event)));
                     }
                 }
                 RaftOut::Applied(index, term, entry, table) => {
@@ -599,13 +617,13 @@ impl Sim {
                     oracle.applied(index, term, &entry, &table, self);
                     self.oracle = oracle;
                     self.check_epoch(n, &table);
-                    self.seat_starts(n, &table);
-                    self.note_places(&table);
+                    self.update_members(n, &table);
+                    self.record_free_slots(&table);
                 }
-                RaftOut::Led(term) => {
+                RaftOut::Elected(term) => {
                     let id = self.nodes[n].id;
                     self.print_trace(n, &format!("leads {group} in term {term}"));
-                    self.oracle.led(&group, term, id);
+                    self.oracle.record_leader(&group, term, id);
                 }
             }
         }
@@ -613,11 +631,16 @@ impl Sim {
         if let Some(raft) = self.raft(n).filter(|raft| raft.changed) {
             raft.changed = false;
             let state = raft.state(now);
-            if let Some(event) = state.table.as_ref().and_then(|table| self.given_away(table)) {
+            if let Some(event) = state.table.as_ref().and_then(|table| self.drain_event(table)) {
                 let took = self.rng.random_range(MS..2 * S);
-                self.at(took, n, life, SimEvent::Step(Box::new(event)));
+                self.schedule(took, n, generation, SimEvent::Step(Box::new(event)));
             }
-            self.at(0, n, life, SimEvent::Step(Box::new(MembershipEvent::LogChanged(state))));
+            self.schedule(
+                0,
+                n,
+                generation,
+                SimEvent::Step(Box::new(MembershipEvent::LogChanged(state))),
+            );
         }
     }
 
@@ -637,30 +660,31 @@ impl Sim {
         n: usize,
         to: usize,
         group: &str,
-        claim: Option<u64>,
+        incarnation: Option<u64>,
         message: RaftMsg,
     ) {
         self.send(n, to, || SimEvent::Raft {
             from: n,
             group: group.to_owned(),
-            claim,
+            incarnation,
             message: message.clone(),
         });
     }
 }
 
 impl oracle::Reachability for Sim {
-    fn was_reached(&self, table: &GroupTable, node: NodeId, claim: u64) -> bool {
+    fn was_reached(&self, table: &GroupTable, node: NodeId, incarnation: u64) -> bool {
         let group = table.name.as_str();
         let Some(n) = self.index_of(node) else { return false };
         let it = &self.nodes[n];
-        let holds = it.durable.claim == claim && it.durable.home.as_deref() == Some(group);
-        if !holds || it.ordered_to_leave || it.told_claim == Some(claim) {
+        let holds = it.hard_state.incarnation == incarnation
+            && it.hard_state.group.as_deref() == Some(group);
+        if !holds || it.leave_requested || it.leaving_incarnation == Some(incarnation) {
             return false;
         }
         let long = self.config.remove_after_us + 5 * self.config.health_check_us;
-        let joined = |from: usize, to: usize| {
-            let since = self.joined_since.get(&super::pair(from, to));
+        let connected = |from: usize, to: usize| {
+            let since = self.connected_since.get(&super::pair(from, to));
             let process = self.nodes[from].process.as_ref();
             let link = process.and_then(|process| process.links.get(&self.nodes[to].id));
             since.is_some_and(|since| self.now - since > long)
@@ -670,7 +694,7 @@ impl oracle::Reachability for Sim {
         };
         let in_group = |other: usize| {
             let node = &self.nodes[other];
-            node.durable.home.as_deref() == Some(group)
+            node.hard_state.group.as_deref() == Some(group)
                 && node.process.as_ref().is_some_and(|p| {
                     let leads = p.raft.as_ref().is_some_and(Raft::leads);
                     leads || p.membership.state() == RoleState::Peer
@@ -678,15 +702,17 @@ impl oracle::Reachability for Sim {
         };
         let Some(l) = self.index_of(table.super_peer) else { return false };
         let mut others = (0..self.nodes.len()).filter(|r| *r != n && *r != l && in_group(*r));
-        joined(l, n) || others.any(|r| joined(r, n) && joined(r, l))
+        connected(l, n) || others.any(|r| connected(r, n) && connected(r, l))
     }
 
-    fn takes_part(&self, group: &str, node: NodeId, claim: u64) -> bool {
-        let is_it = |n: &usize| {
-            let Node { id, durable, .. } = &self.nodes[*n];
-            *id == node && durable.claim == claim && durable.home.as_deref() == Some(group)
+    fn holds_lease(&self, group: &str, node: NodeId, incarnation: u64) -> bool {
+        let is_match = |n: &usize| {
+            let Node { id, hard_state, .. } = &self.nodes[*n];
+            *id == node
+                && hard_state.incarnation == incarnation
+                && hard_state.group.as_deref() == Some(group)
         };
-        (0..self.nodes.len()).filter(is_it).any(|n| {
+        (0..self.nodes.len()).filter(is_match).any(|n| {
             let process = self.nodes[n].process.as_ref();
             let lease = process.map(|process| process.membership.lease());
             lease.is_some_and(|until| until.is_none_or(|until| self.clock(n) < until))

@@ -1,15 +1,15 @@
 //! Bytes that change: of values on their way to another node, and of registers on a disk. They draw from numbers of their own, so that
 //! the seeds of other faults stay what they are.
 
-use crate::register::{Ballot, Body, RegisterMessage, Value, replicas};
+use crate::register::{Ballot, PaxosMessage, RegisterMessage, Value, replicas};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use super::{
-    Mistakes, World,
+    PlantedBugs, World,
     clients::{fast_objects, safe_objects},
 };
 
-pub struct ChangedBytes {
+pub struct Corruption {
     rng: SmallRng,
     /// How many of a hundred values change on their way.
     share: u32,
@@ -17,26 +17,26 @@ pub struct ChangedBytes {
     damage: u32,
 }
 
-impl Default for ChangedBytes {
+impl Default for Corruption {
     fn default() -> Self {
         Self { rng: SmallRng::seed_from_u64(0), share: 0, damage: 0 }
     }
 }
 
-impl ChangedBytes {
+impl Corruption {
     /// One run of three has them.
-    pub fn draw(seed: u64, mistakes: Mistakes) -> Self {
+    pub fn draw(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed.rotate_left(32));
         let share = [0, 0, 0, 0, 2, 10][rng.random_range(0..6)];
-        let share = match mistakes {
-            mistakes if mistakes.is_about_changed_bytes() => 10,
-            mistakes if mistakes == Mistakes::NONE => share,
+        let share = match bugs {
+            bugs if bugs.needs_transit_corruption() => 10,
+            bugs if bugs == PlantedBugs::NONE => share,
             _ => 0,
         };
         let damage = [0, 0, 0, 0, 2, 10][rng.random_range(0..6)];
-        let damage = match mistakes {
-            mistakes if mistakes.is_about_damage() => 10,
-            mistakes if mistakes == Mistakes::NONE => damage,
+        let damage = match bugs {
+            bugs if bugs.needs_disk_corruption() => 10,
+            bugs if bugs == PlantedBugs::NONE => damage,
             _ => 0,
         };
         Self { rng, share, damage }
@@ -53,7 +53,7 @@ impl World {
     /// Now and then one replica of an object is damaged: its value, or its ballots too. Never two at a time, nor while a disk is lost.
     pub fn damage_disks(&mut self) {
         let count = self.machines.len();
-        let ChangedBytes { rng, damage, .. } = &mut self.changed_bytes;
+        let Corruption { rng, damage, .. } = &mut self.corruption;
         if *damage == 0 || rng.random_range(0..100) >= *damage {
             return;
         }
@@ -80,12 +80,12 @@ impl World {
     }
 
     /// Returns a message as it arrives.
-    pub fn on_the_way(&mut self, message: &RegisterMessage) -> RegisterMessage {
+    pub fn corrupt_in_transit(&mut self, message: &RegisterMessage) -> RegisterMessage {
         let mut message = message.clone();
-        let ChangedBytes { rng, share, .. } = &mut self.changed_bytes;
+        let Corruption { rng, share, .. } = &mut self.corruption;
         let value = match &mut message.body {
-            Body::Promise { value, .. } | Body::Accept { value, .. } => value,
-            Body::Reading { value, .. } => value,
+            PaxosMessage::Promise { value, .. } | PaxosMessage::Accept { value, .. } => value,
+            PaxosMessage::Reading { value, .. } => value,
             _ => return message,
         };
         let Value::Live(object) = value else { return message };

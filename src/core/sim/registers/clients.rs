@@ -7,24 +7,24 @@ use crate::{
         object::{Object, ObjectId, Version},
         time::Expiry,
     },
-    register::{RegisterOrder, Tombstone, Value, replicas},
+    register::{RegisterOp, Tombstone, Value, replicas},
 };
 use bytes::Bytes;
 use rand::Rng;
 
-use super::{MS, S, World, below, machine::Purpose, object};
-use crate::sim::linearizability::{Action, Condition as Told, Token};
+use super::{MS, S, World, below, machine::PendingRequest, object};
+use crate::sim::linearizability::{Action, Condition as ModelCondition, Token};
 
 /// Objects for safe operations; those of the second kind expire.
 pub const SAFE: usize = 3;
-pub const MORTAL: usize = 1;
+pub const EXPIRING: usize = 1;
 /// Objects for fast writes alone, and for both.
 pub const FAST: usize = 2;
 pub const MIXED: usize = 1;
 
 pub fn safe_objects() -> Vec<ObjectId> {
     let safe = (0..SAFE).map(|n| object('s', n));
-    safe.chain((0..MORTAL).map(|n| object('m', n))).collect()
+    safe.chain((0..EXPIRING).map(|n| object('m', n))).collect()
 }
 
 pub fn fast_objects() -> Vec<ObjectId> {
@@ -46,11 +46,13 @@ fn content(token: Token, expires_at: Option<Expiry>) -> Content {
 }
 
 impl World {
-    pub fn running(&mut self) -> Option<usize> {
-        let running: Vec<_> =
+    pub fn random_running_node(&mut self) -> Option<usize> {
+        let random_running_node: Vec<_> =
             (0..self.machines.len()).filter(|n| self.machines[*n].process.is_some()).collect();
-        let running: Vec<_> = running.into_iter().filter(|n| !self.is_frozen(*n)).collect();
-        (!running.is_empty()).then(|| running[self.rng.random_range(0..running.len())])
+        let random_running_node: Vec<_> =
+            random_running_node.into_iter().filter(|n| !self.is_frozen(*n)).collect();
+        (!random_running_node.is_empty())
+            .then(|| random_running_node[self.rng.random_range(0..random_running_node.len())])
     }
 
     fn draw_wait(&mut self) -> u64 {
@@ -59,17 +61,17 @@ impl World {
 
     /// A client sends a safe operation; now and then several at once.
     pub fn client(&mut self) {
-        let Some(n) = self.running() else { return };
+        let Some(n) = self.random_running_node() else { return };
         let objects = safe_objects();
         let is_hot = self.rng.random_bool(self.plan.hot);
-        let place = if is_hot { 0 } else { self.rng.random_range(0..objects.len()) };
-        let id = objects[place].clone();
+        let index = if is_hot { 0 } else { self.rng.random_range(0..objects.len()) };
+        let id = objects[index].clone();
         let count = if self.rng.random_bool(0.15) { self.rng.random_range(2..5) } else { 1 };
         for _ in 0..count {
             let done = self.oracle.histories.get(&id).map_or(0, |held| held.operations.len());
             if done < self.plan.operations_max {
                 let action = self.draw_action(&id);
-                self.operate(n, &id, action);
+                self.client_operation(n, &id, action);
             }
         }
     }
@@ -77,17 +79,17 @@ impl World {
     fn draw_action(&mut self, id: &ObjectId) -> Action {
         let token = self.oracle.token();
         let condition = match self.rng.random_range(0..13) {
-            0 | 1 => Told::Absent,
-            2 | 3 => Told::Any,
-            4 => Told::Present,
+            0 | 1 => ModelCondition::Absent,
+            2 | 3 => ModelCondition::Any,
+            4 => ModelCondition::Present,
             5 | 6 => match self.draw_known(id) {
-                Some(known) => Told::Is(known),
-                None => Told::Absent,
+                Some(known) => ModelCondition::Is(known),
+                None => ModelCondition::Absent,
             },
             7..10 => {
                 let condition = match self.draw_known(id) {
-                    Some(known) if self.rng.random_bool(0.3) => Told::Is(known),
-                    _ => Told::Any,
+                    Some(known) if self.rng.random_bool(0.3) => ModelCondition::Is(known),
+                    _ => ModelCondition::Any,
                 };
                 return Action::Delete { condition };
             }
@@ -104,37 +106,37 @@ impl World {
     }
 
     /// Sends one operation and records it.
-    pub fn operate(&mut self, n: usize, id: &ObjectId, action: Action) {
+    pub fn client_operation(&mut self, n: usize, id: &ObjectId, action: Action) {
         let wait = if self.is_healed { 100 * S } else { self.draw_wait() };
         let wall_s = self.wall_ms(n) / 1_000;
-        let place = self.oracle.began(id, n, action, self.now, self.walls());
+        let index = self.oracle.on_invoked(id, n, action, self.now, self.wall_bounds());
         let ttl_s =
             (can_expire(id) && self.rng.random_bool(0.7)).then(|| self.rng.random_range(1..4));
         let expires_at = ttl_s.map(|ttl_s| Expiry { secs: wall_s + ttl_s, ms: 0 });
         if let (Action::Write { token, .. }, Some(ttl_s)) = (action, ttl_s) {
             // What its client means, whatever the clock of this machine shows (rule 22).
-            let now_s = if self.is_wrong(n) { self.walls().1 } else { wall_s };
+            let now_s = if self.has_wrong_clock(n) { self.wall_bounds().1 } else { wall_s };
             self.oracle.histories.get_mut(id).unwrap().expiries.insert(token, now_s + ttl_s);
         }
-        let condition = |told: Told| match told {
-            Told::Any => Condition::Any,
-            Told::Absent => Condition::Absent,
-            Told::Present => Condition::Present,
-            Told::Is(token) => Condition::Version(self.version_of(id, token)),
+        let condition = |condition_spec: ModelCondition| match condition_spec {
+            ModelCondition::Any => Condition::Any,
+            ModelCondition::Absent => Condition::Absent,
+            ModelCondition::Present => Condition::Present,
+            ModelCondition::Is(token) => Condition::Version(self.version_of(id, token)),
         };
-        let order = match action {
-            Action::Read => RegisterOrder::Read,
-            Action::Write { token, condition: told } => {
+        let operation = match action {
+            Action::Read => RegisterOp::Read,
+            Action::Write { token, condition: condition_spec } => {
                 let content = content(token, expires_at);
-                RegisterOrder::Change(Change::Write { content, condition: condition(told) })
+                RegisterOp::Change(Change::Write { content, condition: condition(condition_spec) })
             }
-            Action::Delete { condition: told } => {
-                RegisterOrder::Change(Change::Delete { condition: condition(told) })
+            Action::Delete { condition: condition_spec } => {
+                RegisterOp::Change(Change::Delete { condition: condition(condition_spec) })
             }
-            Action::Expire => RegisterOrder::Expire,
+            Action::Expire => RegisterOp::Expire,
         };
-        let order = self.granted(id, order);
-        let op = self.begin(n, id, order, wait, Purpose::Client(id.clone(), place));
+        let operation = self.with_create_epoch(id, operation);
+        let op = self.begin(n, id, operation, wait, PendingRequest::Client(id.clone(), index));
         if let Some(op) = op
             && !self.is_healed
             && self.rng.random_bool(0.02)
@@ -157,20 +159,20 @@ impl World {
 
     /// A client writes fast: to this machine's outbox.
     pub fn write_fast(&mut self) {
-        let Some(n) = self.running() else { return };
+        let Some(n) = self.random_running_node() else { return };
         let objects = fast_objects();
         let id = objects[self.rng.random_range(0..objects.len())].clone();
         let wall = self.clocks(n).wall;
         let token = self.oracle.token();
         let is_delete = self.rng.random_bool(0.45);
-        let is_right = !self.is_wrong(n);
+        let is_right = !self.has_wrong_clock(n);
         let can_expire = self.rng.random_bool(0.2) && is_right;
         let seen = self.seen(n, &id);
         let machine = &mut self.machines[n];
         let held = machine.outbox.get(&id).and_then(Value::version);
         machine.fast_clock.observe(machine.watermark.max(held.unwrap_or_default()));
         if is_right {
-            machine.fast_clock.set_right(wall, Skew::default());
+            machine.fast_clock.correct_drift(wall, Skew::default());
         }
         let version = machine.fast_version(wall, held.max(seen));
         let expires_at = can_expire.then(|| Expiry { secs: wall.secs().0 + 1, ms: 0 });
@@ -189,7 +191,7 @@ impl World {
                 checksum: None,
                 position: None,
             };
-            Value::Live(object.sealed())
+            Value::Live(object.with_checksum())
         };
         self.print_trace(n, || format!("writes {id} fast, {value:?}"));
         self.oracle.written_fast(&id, &value);
@@ -204,9 +206,9 @@ impl World {
         let now = self.table.configuration();
         let others = replicas(id, &now.members, now.replication_factor);
         let others = others.into_iter().filter_map(|node| self.index_of(node));
-        let is_there = |m: &usize| *m == n || self.machines[*m].process.is_some();
+        let is_up = |m: &usize| *m == n || self.machines[*m].process.is_some();
         let held = |m: usize| self.machines[m].disk.registers.get(id)?.value.version();
-        std::iter::once(n).chain(others).filter(is_there).find_map(held)
+        std::iter::once(n).chain(others).filter(is_up).find_map(held)
     }
 
     /// A fast write leaves the outbox for its replicas.
@@ -216,25 +218,25 @@ impl World {
         for (id, value) in entries {
             let version = value.version().unwrap();
             let wait = if self.is_healed { 5 * S } else { self.draw_wait() };
-            let purpose = Purpose::Merge(id.clone(), version);
-            self.begin(n, &id, RegisterOrder::Merge(value), wait, purpose);
+            let purpose = PendingRequest::Merge(id.clone(), version);
+            self.begin(n, &id, RegisterOp::Merge(value), wait, purpose);
         }
     }
 
     /// A machine promises to send no fast write of an old version any more.
-    pub fn promise(&mut self, n: usize) {
+    pub fn raise_watermark(&mut self, n: usize) {
         let wall = self.clocks(n).wall;
         let machine = &mut self.machines[n];
         let oldest = machine.outbox.values().filter_map(Value::version).min();
         let clock = machine.fast_clock.tick(wall);
-        let most = oldest.map_or(clock, |oldest| clock.min(below(oldest)));
-        machine.watermark = machine.watermark.max(most);
+        let watermark = oldest.map_or(clock, |oldest| clock.min(below(oldest)));
+        machine.watermark = machine.watermark.max(watermark);
     }
 
     /// Cleans up one object: an expired one, a tombstone, or an empty register that rounds have left.
     pub fn sweep(&mut self, n: usize) {
         let mut objects = fast_objects();
-        if !self.mistakes.is_about_fast_writes() {
+        if !self.bugs.needs_fast_writes() {
             objects.extend(safe_objects());
         }
         let id = objects[self.rng.random_range(0..objects.len())].clone();
@@ -243,42 +245,42 @@ impl World {
         let held = self.machines[n].disk.registers.get(&id);
         match held.map(|held| held.value.clone()) {
             Some(Value::Live(object)) if object.expires_at.is_some() && is_safe => {
-                self.operate(n, &id, Action::Expire);
+                self.client_operation(n, &id, Action::Expire);
             }
             Some(Value::Live(object)) if object.expires_at.is_some() => {
-                self.begin(n, &id, RegisterOrder::Expire, wait, Purpose::Other);
+                self.begin(n, &id, RegisterOp::Expire, wait, PendingRequest::Other);
             }
-            Some(Value::Live(_) | Value::Lost(_) | Value::Damaged(_)) | None => {
-                self.begin(n, &id, RegisterOrder::Repair, wait, Purpose::Other);
+            Some(Value::Live(_) | Value::Unrecoverable(_) | Value::Damaged(_)) | None => {
+                self.begin(n, &id, RegisterOp::Repair, wait, PendingRequest::Other);
             }
-            Some(Value::Tombstone(tombstone)) => self.clear(n, &id, tombstone.version, wait),
-            Some(Value::Absent) => self.clear(n, &id, Version::default(), wait),
+            Some(Value::Tombstone(tombstone)) => self.purge(n, &id, tombstone.version, wait),
+            Some(Value::Absent) => self.purge(n, &id, Version::default(), wait),
         }
     }
 
-    fn clear(&mut self, n: usize, id: &ObjectId, version: Version, wait: u64) {
+    fn purge(&mut self, n: usize, id: &ObjectId, version: Version, wait: u64) {
         let is_safe = id.as_str().starts_with(['s', 'm']);
         let is_passed = self.machines.iter().all(|machine| machine.watermark >= version);
-        if is_safe || is_passed || self.mistakes.no_watermark {
-            let purpose = Purpose::Clear(id.clone(), version);
-            self.begin(n, id, RegisterOrder::Clear(version), wait, purpose);
+        if is_safe || is_passed || self.bugs.no_watermark {
+            let purpose = PendingRequest::Purge(id.clone(), version);
+            self.begin(n, id, RegisterOp::PurgeTombstone(version), wait, purpose);
         }
     }
 
     /// A safe operation on an object that is written fast too.
-    pub fn operate_on_mixed(&mut self) {
-        let Some(n) = self.running() else { return };
+    pub fn client_operation_on_mixed(&mut self) {
+        let Some(n) = self.random_running_node() else { return };
         let id = object('x', 0);
         let token = self.oracle.token();
-        let order = match self.rng.random_range(0..3) {
-            0 => RegisterOrder::Change(Change::Delete { condition: Condition::Any }),
+        let operation = match self.rng.random_range(0..3) {
+            0 => RegisterOp::Change(Change::Delete { condition: Condition::Any }),
             1 => {
                 let content = content(token, None);
-                RegisterOrder::Change(Change::Write { content, condition: Condition::Any })
+                RegisterOp::Change(Change::Write { content, condition: Condition::Any })
             }
-            _ => RegisterOrder::Read,
+            _ => RegisterOp::Read,
         };
         let wait = self.draw_wait();
-        self.begin(n, &id, order, wait, Purpose::Other);
+        self.begin(n, &id, operation, wait, PendingRequest::Other);
     }
 }

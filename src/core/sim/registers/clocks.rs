@@ -11,7 +11,8 @@ use crate::{
         time::UnixSecs,
     },
     register::{
-        Ballot, Body, Past, RegisterFaults, RegisterOrder, RegisterOutcome, Tombstone, Value,
+        Ballot, History, PaxosMessage, RegisterFaults, RegisterOp, RegisterOutcome, Tombstone,
+        Value,
     },
 };
 
@@ -22,7 +23,7 @@ fn scenario() -> Scenario {
     Scenario::new(3, &ALL, RegisterFaults::NONE)
 }
 
-fn write(expires_at: Option<u64>) -> RegisterOrder {
+fn write(expires_at: Option<u64>) -> RegisterOp {
     let content = Content {
         value: "x".into(),
         creation_time: None,
@@ -30,7 +31,7 @@ fn write(expires_at: Option<u64>) -> RegisterOrder {
         content_type: None,
         spot: None,
     };
-    RegisterOrder::Change(Change::Write { content, condition: Condition::Absent })
+    RegisterOp::Change(Change::Write { content, condition: Condition::Absent })
 }
 
 /// A fast write that was given its version at this second.
@@ -49,14 +50,14 @@ fn fast(scenario: &Scenario, text: &'static str, at_s: u64) -> Value {
 }
 
 impl Scenario {
-    pub fn ends(&mut self, n: usize, order: RegisterOrder) -> RegisterOutcome {
-        let op = self.order(n, order);
-        self.flow();
+    pub fn run_to_outcome(&mut self, n: usize, operation: RegisterOp) -> RegisterOutcome {
+        let op = self.submit(n, operation);
+        self.deliver_all();
         self.ended.get(&(n, op)).cloned().unwrap_or_else(|| panic!("n{n} has not ended {op}"))
     }
 
-    fn reads(&mut self, n: usize) -> Option<Object> {
-        match self.ends(n, RegisterOrder::Read) {
+    fn read_object(&mut self, n: usize) -> Option<Object> {
+        match self.run_to_outcome(n, RegisterOp::Read) {
             RegisterOutcome::Read(object) => object,
             other => panic!("{other:?}"),
         }
@@ -65,170 +66,177 @@ impl Scenario {
 
 /// The clock of one member is an hour ahead: it ends nothing, whatever it is asked. When the time has come, all agree, and go on doing so.
 #[test]
-fn an_object_ends_when_a_quorum_holds_it_expired() {
+fn object_expires_only_by_quorum_clocks() {
     let mut scenario = scenario();
-    let written = scenario.ends(1, write(Some(1_600)));
+    let written = scenario.run_to_outcome(1, write(Some(1_600)));
     assert!(matches!(written, RegisterOutcome::Written { created: true, .. }), "{written:?}");
     scenario.ahead_s.insert(0, HOUR);
-    assert_eq!(scenario.ends(0, RegisterOrder::Expire), RegisterOutcome::Done);
-    assert!(matches!(scenario.ends(0, write(None)), RegisterOutcome::Refused(_)), "it exists");
+    assert_eq!(scenario.run_to_outcome(0, RegisterOp::Expire), RegisterOutcome::Done);
+    assert!(
+        matches!(scenario.run_to_outcome(0, write(None)), RegisterOutcome::Refused(_)),
+        "it exists"
+    );
     for n in ALL {
-        assert!(scenario.reads(n).is_some(), "n{n}");
+        assert!(scenario.read_object(n).is_some(), "n{n}");
         assert!(matches!(scenario.held(n), Some(Value::Live(_))), "n{n}");
     }
     scenario.wall_s = 1_600;
-    assert_eq!(scenario.reads(1), None);
+    assert_eq!(scenario.read_object(1), None);
     let is_over = |value: Option<&Value>| matches!(value, Some(Value::Tombstone(_)));
     assert!(ALL.into_iter().filter(|n| is_over(scenario.held(*n))).count() >= 2, "for good");
     // Clocks that are set back do not bring it back.
     scenario.wall_s = 1_000;
-    assert_eq!(scenario.reads(2), None);
+    assert_eq!(scenario.read_object(2), None);
 }
 
 /// Changes that have waited share a round. What one of them writes is there for the next one, unless a quorum holds it expired.
 #[test]
-fn what_a_round_itself_has_written_ends_by_the_clocks_of_a_quorum() {
-    for own_clock_ends in [false, true] {
-        let faults = RegisterFaults { own_clock_ends, ..RegisterFaults::NONE };
+fn batched_write_expires_only_by_quorum_clocks() {
+    for local_clock_expires in [false, true] {
+        let faults = RegisterFaults { local_clock_expires, ..RegisterFaults::NONE };
         let mut scenario = Scenario::new(3, &ALL, faults);
-        let delete = RegisterOrder::Change(Change::Delete { condition: Condition::Any });
-        scenario.order(0, delete);
+        let delete = RegisterOp::Change(Change::Delete { condition: Condition::Any });
+        scenario.submit(0, delete);
         let (first, second) =
-            (scenario.order(0, write(Some(1_001))), scenario.order(0, write(None)));
+            (scenario.submit(0, write(Some(1_001))), scenario.submit(0, write(None)));
         scenario.ahead_s.insert(0, 1);
-        scenario.flow();
+        scenario.deliver_all();
         let is_written =
             |op| matches!(scenario.ended.get(&(0, op)), Some(RegisterOutcome::Written { .. }));
         assert!(is_written(first));
-        assert_eq!(is_written(second), own_clock_ends, "one clock has ended what was just created");
+        assert_eq!(
+            is_written(second),
+            local_clock_expires,
+            "one clock has ended what was just created"
+        );
     }
 }
 
 #[test]
-fn a_wrong_clock_sets_no_deadlines_and_its_other_writes_are_taken() {
+fn skewed_clock_rejects_only_ttl_writes() {
     let mut scenario = scenario();
     for ahead_s in [HOUR, -900] {
         scenario.ahead_s.insert(0, ahead_s);
-        let refused = scenario.ends(0, write(Some(9_000)));
+        let refused = scenario.run_to_outcome(0, write(Some(9_000)));
         assert!(matches!(refused, RegisterOutcome::Declined { .. }), "{refused:?}");
-        let written = scenario.ends(0, write(None));
+        let written = scenario.run_to_outcome(0, write(None));
         let RegisterOutcome::Written { version: Some(version), .. } = written else {
             panic!("{written:?}");
         };
         assert!(version.time >> 16 <= 1_002_100, "{version}");
-        assert!(scenario.reads(1).is_some());
-        let delete = RegisterOrder::Change(Change::Delete { condition: Condition::Any });
-        assert!(matches!(scenario.ends(2, delete), RegisterOutcome::Written { .. }));
+        assert!(scenario.read_object(1).is_some());
+        let delete = RegisterOp::Change(Change::Delete { condition: Condition::Any });
+        assert!(matches!(scenario.run_to_outcome(2, delete), RegisterOutcome::Written { .. }));
     }
 }
 
 /// A fast write from an hour ahead waits, and wins over nothing. A member that sends one all the same is not heard.
 #[test]
-fn a_version_from_the_future_is_as_if_it_had_not_come() {
+fn future_version_is_ignored() {
     let mut scenario = scenario();
     let early = fast(&scenario, "early", 1_000 + HOUR as u64);
     for n in [0, 1] {
         scenario.ahead_s = [(0, HOUR)].into();
-        let ended = scenario.ends(n, RegisterOrder::Merge(early.clone()));
-        assert_eq!(ended, RegisterOutcome::Ahead { here: None });
+        let ended = scenario.run_to_outcome(n, RegisterOp::Merge(early.clone()));
+        assert_eq!(ended, RegisterOutcome::FutureVersion { here: None });
     }
     let now = fast(&scenario, "now", 1_000);
-    assert_eq!(scenario.ends(1, RegisterOrder::Merge(now.clone())), RegisterOutcome::Done);
-    assert_eq!(scenario.reads(2).map(Value::Live), Some(now));
+    assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(now.clone())), RegisterOutcome::Done);
+    assert_eq!(scenario.read_object(2).map(Value::Live), Some(now));
     // By hand, up to the greatest version that there is.
     for time in [(1_000_000 + 7_000) << 16, (1 << 63) - 1] {
         let version = Version { time, node: 7 };
         let ballot = Ballot { epoch: 1, counter: 1 << 40, node: node(1).tag() };
         let value = Value::Tombstone(Tombstone { version });
-        let (id, past) = (scenario.id.clone(), Past::default());
-        scenario.send(1, 2, 1, Body::Accept { id, ballot, value, past });
+        let (id, history) = (scenario.id.clone(), History::default());
+        scenario.send(1, 2, 1, PaxosMessage::Accept { id, ballot, value, history });
         assert!(scenario.net.is_empty(), "no answer");
         assert!(matches!(scenario.held(2), Some(Value::Live(_))));
         assert!(scenario.actors[2].registers.last_version() < version, "it lifts no clock");
     }
-    assert_eq!(scenario.actors[2].registers.status().counts.ahead, 2);
+    assert_eq!(scenario.actors[2].registers.status().counts.future_versions, 2);
     // When its time has come it is a version as any other.
     (scenario.wall_s, scenario.ahead_s) = (1_000 + HOUR as u64, [].into());
-    assert_eq!(scenario.ends(1, RegisterOrder::Merge(early.clone())), RegisterOutcome::Done);
-    assert_eq!(scenario.reads(2).map(Value::Live), Some(early));
+    assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(early.clone())), RegisterOutcome::Done);
+    assert_eq!(scenario.read_object(2).map(Value::Live), Some(early));
 }
 
 /// Without the rule, a fast write of a clock that is ahead wins over one that comes later.
 #[test]
-fn versions_from_the_future_are_caught() {
+fn detects_accepted_future_versions() {
     for (versions_of_any_time, last) in [(false, "now"), (true, "early")] {
         let faults = RegisterFaults { versions_of_any_time, ..RegisterFaults::NONE };
         let mut scenario = Scenario::new(3, &ALL, faults);
         for (text, at_s) in [("early", 1_000 + HOUR as u64), ("now", 1_000)] {
             let value = fast(&scenario, text, at_s);
-            scenario.ends(0, RegisterOrder::Merge(value));
+            scenario.run_to_outcome(0, RegisterOp::Merge(value));
         }
-        assert!(scenario.reads(2).is_some_and(|object| object.value == last), "{last}");
+        assert!(scenario.read_object(2).is_some_and(|object| object.value == last), "{last}");
     }
 }
 
 /// A node that alone keeps an object goes by its own clock. What it has kept from the future stays as it is, also when its clock is set
 /// right before its outbox hears of it, and when others come in. Anything else from there is refused.
 #[test]
-fn what_a_node_alone_has_taken_from_the_future_keeps_its_version() {
+fn sole_replica_retains_accepted_future_version() {
     let mut scenario = Scenario::new(3, &[0], RegisterFaults::NONE);
     let early = fast(&scenario, "early", 1_000 + HOUR as u64);
     scenario.ahead_s = [(0, HOUR)].into();
-    assert_eq!(scenario.ends(0, RegisterOrder::Merge(early.clone())), RegisterOutcome::Done);
+    assert_eq!(scenario.run_to_outcome(0, RegisterOp::Merge(early.clone())), RegisterOutcome::Done);
     scenario.ahead_s.clear();
-    assert_eq!(scenario.ends(0, RegisterOrder::Merge(early.clone())), RegisterOutcome::Done);
+    assert_eq!(scenario.run_to_outcome(0, RegisterOp::Merge(early.clone())), RegisterOutcome::Done);
     let next = fast(&scenario, "next", 1_000 + 2 * HOUR as u64);
-    let refused = RegisterOutcome::Ahead { here: early.version() };
-    assert_eq!(scenario.ends(0, RegisterOrder::Merge(next.clone())), refused);
-    scenario.join(&ALL);
+    let refused = RegisterOutcome::FutureVersion { here: early.version() };
+    assert_eq!(scenario.run_to_outcome(0, RegisterOp::Merge(next.clone())), refused);
+    scenario.enter_joint(&ALL);
     for n in ALL {
         scenario.configure(n);
     }
-    scenario.flow();
-    assert_eq!(scenario.ends(1, RegisterOrder::Merge(early.clone())), RegisterOutcome::Done);
-    assert_eq!(scenario.ends(1, RegisterOrder::Merge(next)), refused);
-    assert_eq!(scenario.reads(2).map(Value::Live), Some(early));
+    scenario.deliver_all();
+    assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(early.clone())), RegisterOutcome::Done);
+    assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(next)), refused);
+    assert_eq!(scenario.read_object(2).map(Value::Live), Some(early));
 }
 
 /// One replica has taken what no other has, since its clock was ahead too. The others go on without it.
 #[test]
-fn what_a_wrong_clock_alone_has_taken_is_not_taken_up() {
+fn future_value_on_one_replica_is_ignored() {
     let mut scenario = scenario();
     scenario.ahead_s = [(0, HOUR)].into();
     let early = fast(&scenario, "early", 1_000 + HOUR as u64);
     let ballot = Ballot { epoch: 1, counter: 5, node: node(1).tag() };
-    let (id, past) = (scenario.id.clone(), Past::default());
-    scenario.send(1, 0, 1, Body::Accept { id, ballot, value: early.clone(), past });
+    let (id, history) = (scenario.id.clone(), History::default());
+    scenario.send(1, 0, 1, PaxosMessage::Accept { id, ballot, value: early.clone(), history });
     scenario.lose_all();
     assert_eq!(scenario.held(0), Some(&early));
-    assert_eq!(scenario.reads(1), None);
-    assert!(matches!(scenario.ends(1, write(None)), RegisterOutcome::Written { .. }));
-    assert!(scenario.reads(2).is_some_and(|object| object.value == "x"));
+    assert_eq!(scenario.read_object(1), None);
+    assert!(matches!(scenario.run_to_outcome(1, write(None)), RegisterOutcome::Written { .. }));
+    assert!(scenario.read_object(2).is_some_and(|object| object.value == "x"));
 }
 
 /// All clocks were an hour ahead and are set right: what was written is there, can be changed, and moves to new members.
 #[test]
-fn clocks_that_are_all_set_back_leave_nothing_standing_still() {
+fn group_progresses_after_all_clocks_step_back() {
     let mut scenario = Scenario::new(5, &ALL, RegisterFaults::NONE);
     scenario.wall_s = 9_000;
-    assert!(matches!(scenario.ends(0, write(None)), RegisterOutcome::Written { .. }));
+    assert!(matches!(scenario.run_to_outcome(0, write(None)), RegisterOutcome::Written { .. }));
     scenario.wall_s = 1_000;
     for n in ALL {
-        assert!(scenario.reads(n).is_some(), "n{n}");
+        assert!(scenario.read_object(n).is_some(), "n{n}");
     }
     let newer = fast(&scenario, "newer", 9_001);
-    assert_eq!(scenario.ends(1, RegisterOrder::Merge(newer.clone())), RegisterOutcome::Done);
-    assert_eq!(scenario.reads(2).map(Value::Live), Some(newer.clone()));
-    scenario.join(&[0, 3, 4]);
+    assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(newer.clone())), RegisterOutcome::Done);
+    assert_eq!(scenario.read_object(2).map(Value::Live), Some(newer.clone()));
+    scenario.enter_joint(&[0, 3, 4]);
     for n in 0..5 {
         scenario.configure(n);
     }
     for _ in 0..5 {
-        scenario.flow();
-        (0..5).for_each(|n| scenario.pass(n, S));
+        scenario.deliver_all();
+        (0..5).for_each(|n| scenario.advance(n, S));
     }
     assert_eq!(scenario.rescanned.len(), 5, "{:?}", scenario.rescanned);
     assert!([3, 4].into_iter().any(|n| scenario.held(n) == Some(&newer)));
-    let delete = RegisterOrder::Change(Change::Delete { condition: Condition::Any });
-    assert!(matches!(scenario.ends(3, delete), RegisterOutcome::Written { .. }));
+    let delete = RegisterOp::Change(Change::Delete { condition: Condition::Any });
+    assert!(matches!(scenario.run_to_outcome(3, delete), RegisterOutcome::Written { .. }));
 }

@@ -1,18 +1,19 @@
 //! What the callers of the registers rely on. One schedule each.
 
 use crate::{
-    machine::Core,
+    machine::StateMachine,
     model::{
         change::{Change, Condition, Content, WriteRefusal},
         hlc,
         object::{Object, ObjectId, Version},
         position::Spot,
         time::{MonotonicUs, UnixMs, UnixSecs},
-        trace::{RequestName, TraceContext},
+        trace::{IdempotencyKey, TraceContext},
     },
     register::{
-        Ancestry, Ballot, Body, Carried, OpId, Past, Register, RegisterEvent, RegisterFaults,
-        RegisterMessage, RegisterOrder, RegisterOutcome, Tombstone, Value,
+        Ballot, GroupVersionVector, History, OpId, PaxosMessage, Register, RegisterEvent,
+        RegisterFaults, RegisterMessage, RegisterOp, RegisterOutcome, SalvagedValue, Tombstone,
+        Value,
     },
     world::Position,
 };
@@ -25,7 +26,7 @@ use super::{
         Scenario, node, object_on,
     },
 };
-use crate::sim::linearizability::{Action, Condition as Told, Verdict};
+use crate::sim::linearizability::{Action, Condition as ModelCondition, Verdict};
 
 const ALL: [usize; 3] = [0, 1, 2];
 
@@ -34,7 +35,7 @@ fn scenario() -> Scenario {
 }
 
 fn put(token: u64) -> Action {
-    Action::Write { token, condition: Told::Any }
+    Action::Write { token, condition: ModelCondition::Any }
 }
 
 fn live(scenario: &Scenario, text: &'static str, time: u64) -> Value {
@@ -56,19 +57,19 @@ impl Scenario {
         self.ended.get(&(n, op)).unwrap_or_else(|| panic!("n{n} has not ended {op}"))
     }
 
-    fn is_open(&self, n: usize, op: OpId) -> bool {
+    fn is_pending(&self, n: usize, op: OpId) -> bool {
         !self.ended.contains_key(&(n, op))
     }
 
-    pub fn send(&mut self, from: usize, to: usize, epoch: u64, body: Body) {
-        self.hear(from, to, RegisterMessage { group: GROUP.into(), epoch, body });
+    pub fn send(&mut self, from: usize, to: usize, epoch: u64, body: PaxosMessage) {
+        self.receive(from, to, RegisterMessage { group: GROUP.into(), epoch, body });
     }
 
     /// Lets a node try again until nothing waits.
     fn retry_until_idle(&mut self, n: usize) {
         for _ in 0..10 {
-            self.pass(n, 2 * S);
-            self.flow();
+            self.advance(n, 2 * S);
+            self.deliver_all();
         }
     }
 
@@ -79,12 +80,12 @@ impl Scenario {
 
 /// A safe write costs a prepare and an accept for each other replica, the next one of the same node only the accept.
 #[test]
-fn a_safe_write_sends_two_messages_per_replica_and_the_next_one_sends_one() {
+fn consecutive_safe_write_skips_prepare() {
     let mut scenario = scenario();
     for (token, messages) in [(1, 2), (2, 1), (3, 1)] {
         let before = scenario.sent;
         let op = scenario.client(0, put(token));
-        scenario.flow();
+        scenario.deliver_all();
         let created = token == 1;
         assert!(
             matches!(scenario.outcome(0, op), RegisterOutcome::Written { created: c, .. } if *c == created)
@@ -96,17 +97,17 @@ fn a_safe_write_sends_two_messages_per_replica_and_the_next_one_sends_one() {
     assert_eq!((counts.prepares, counts.accepts, counts.piggybacks), (1, 3, 2));
     // A write of another node ends that advantage.
     scenario.client(1, put(4));
-    scenario.flow();
+    scenario.deliver_all();
     let before = scenario.sent;
     scenario.client(0, put(5));
-    scenario.flow();
+    scenario.deliver_all();
     assert!(scenario.sent - before > 4);
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
 /// A move of a large object costs as much as that of a small one. Who has missed the object's value gets all of it (rule 24).
 #[test]
-fn a_move_sends_no_value() {
+fn move_sends_no_value() {
     let mut scenario = scenario();
     let write = |byte| {
         let content = Content {
@@ -116,48 +117,48 @@ fn a_move_sends_no_value() {
             content_type: None,
             spot: None,
         };
-        RegisterOrder::Change(Change::Write { content, condition: Condition::Any })
+        RegisterOp::Change(Change::Write { content, condition: Condition::Any })
     };
     let to = |x| {
         let spot = Some(Spot::of(Position { x, y: 0.0 }));
-        RegisterOrder::Change(Change::Move { spot, version: None })
+        RegisterOp::Change(Change::Move { spot, version: None })
     };
-    scenario.order(0, write(1));
-    scenario.flow();
+    scenario.submit(0, write(1));
+    scenario.deliver_all();
     let version = scenario.held(0).and_then(Value::version);
     for x in [1.0, 2.0] {
-        let op = scenario.order(0, to(x));
+        let op = scenario.submit(0, to(x));
         assert_eq!(scenario.net.len(), 2);
         for (_, _, message) in &scenario.net {
             assert!(postcard::to_allocvec(message).unwrap().len() <= 200);
         }
-        scenario.flow();
+        scenario.deliver_all();
         assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Written { created: false, .. }));
         assert_eq!(scenario.held(1).and_then(Value::version), version);
     }
-    scenario.order(0, write(2));
+    scenario.submit(0, write(2));
     scenario.lose(0, 2, Accept);
-    scenario.flow();
-    scenario.order(0, to(3.0));
-    scenario.flow();
-    assert_eq!(scenario.counts(0).baseless, 1);
+    scenario.deliver_all();
+    scenario.submit(0, to(3.0));
+    scenario.deliver_all();
+    assert_eq!(scenario.counts(0).missing_base, 1);
     assert!(ALL.iter().all(|n| scenario.held(*n) == scenario.held(0)));
     // Another node has to ask for promises first: nobody sends back what that node has too.
-    let op = scenario.order(1, to(2.5));
-    let (mut alike, mut moved) = (0, 0);
+    let op = scenario.submit(1, to(2.5));
+    let (mut same_value, mut moved) = (0, 0);
     while let Some((from, to, message)) = scenario.net.pop_front() {
         assert!(postcard::to_allocvec(&message).unwrap().len() <= 300, "from {from} to {to}");
-        alike += usize::from(matches!(message.body, Body::Alike { .. }));
-        moved += usize::from(matches!(message.body, Body::Move { .. }));
-        scenario.hear(from, to, message);
+        same_value += usize::from(matches!(message.body, PaxosMessage::PromiseSameValue { .. }));
+        moved += usize::from(matches!(message.body, PaxosMessage::Move { .. }));
+        scenario.receive(from, to, message);
     }
-    assert_eq!((alike, moved), (2, 2));
+    assert_eq!((same_value, moved), (2, 2));
     assert!(matches!(scenario.outcome(1, op), RegisterOutcome::Written { created: false, .. }));
 }
 
 /// A node that keeps no copy of a large object gets its value once, and moves it in few bytes from then on.
 #[test]
-fn whoever_keeps_no_copy_moves_without_the_value_too() {
+fn move_from_non_replica_sends_no_value() {
     let members = [0, 1, 2, 3];
     let mut scenario = Scenario::new(4, &members, RegisterFaults::NONE);
     scenario.id = object_on(&ALL, &members);
@@ -168,19 +169,19 @@ fn whoever_keeps_no_copy_moves_without_the_value_too() {
         content_type: None,
         spot: None,
     };
-    scenario.order(0, RegisterOrder::Change(Change::Write { content, condition: Condition::Any }));
-    scenario.flow();
+    scenario.submit(0, RegisterOp::Change(Change::Write { content, condition: Condition::Any }));
+    scenario.deliver_all();
     for (x, is_first) in [(1.0, true), (2.0, false), (3.0, false)] {
         let spot = Some(Spot::of(Position { x, y: 0.0 }));
-        let op = scenario.order(3, RegisterOrder::Change(Change::Move { spot, version: None }));
-        while scenario.is_open(3, op) {
+        let op = scenario.submit(3, RegisterOp::Change(Change::Move { spot, version: None }));
+        while scenario.is_pending(3, op) {
             while let Some((from, to, message)) = scenario.net.pop_front() {
                 let len_bytes = postcard::to_allocvec(&message).unwrap().len();
                 assert!(to == 3 && is_first || len_bytes <= 300, "{len_bytes} from {from} to {to}");
-                scenario.hear(from, to, message);
+                scenario.receive(from, to, message);
             }
             // The first time others have promised more to the writer of the value.
-            if scenario.is_open(3, op) {
+            if scenario.is_pending(3, op) {
                 scenario.retry(3);
             }
         }
@@ -191,15 +192,15 @@ fn whoever_keeps_no_copy_moves_without_the_value_too() {
 
 /// A node that does not know that others have written offers too low, is refused, and learns what became of its offer.
 #[test]
-fn an_overtaken_write_is_told_what_became_of_it() {
+fn preempted_write_learns_its_outcome() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     // No other replica has accepted it, and another write was decided first: it is offered again.
     let late = scenario.client(0, put(2));
     scenario.lose_all();
     scenario.client(1, put(3));
-    scenario.flow_among(&[1, 2]);
+    scenario.deliver_among(&[1, 2]);
     scenario.lose_all();
     scenario.retry_until_idle(0);
     assert!(scenario.counts(0).conflicts > 0);
@@ -210,22 +211,22 @@ fn an_overtaken_write_is_told_what_became_of_it() {
     scenario.lose_all();
     scenario.raise_counter(2);
     scenario.client(2, put(5));
-    scenario.flow_among(&[1, 2]);
+    scenario.deliver_among(&[1, 2]);
     scenario.lose_all();
     scenario.retry_until_idle(0);
     assert!(matches!(scenario.outcome(0, seen), RegisterOutcome::Written { .. }));
     let last = scenario.read(1);
-    scenario.flow();
+    scenario.deliver_all();
     let RegisterOutcome::Read(Some(object)) = scenario.outcome(1, last) else { panic!() };
     assert_eq!(token_of(&object.value), 5, "it is not written over what came after it");
     // A condition that does not hold any more is a refusal, not an unknown outcome.
-    let create = Action::Write { token: 6, condition: Told::Absent };
-    scenario.client(0, Action::Delete { condition: Told::Any });
-    scenario.flow();
+    let create = Action::Write { token: 6, condition: ModelCondition::Absent };
+    scenario.client(0, Action::Delete { condition: ModelCondition::Any });
+    scenario.deliver_all();
     let refused = scenario.client(0, create);
     scenario.lose_all();
-    scenario.client(1, Action::Write { token: 7, condition: Told::Absent });
-    scenario.flow_among(&[1, 2]);
+    scenario.client(1, Action::Write { token: 7, condition: ModelCondition::Absent });
+    scenario.deliver_among(&[1, 2]);
     scenario.lose_all();
     scenario.retry_until_idle(0);
     assert!(matches!(
@@ -235,27 +236,31 @@ fn an_overtaken_write_is_told_what_became_of_it() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-const NAME: &str = "0123456789abcdef0123456789abcdef";
+const IDEMPOTENCY_KEY: &str = "0123456789abcdef0123456789abcdef";
 
 /// A request that its client has named is carried out once, whichever member it comes to the second time. Another one under its
 /// name is refused, and told when the first one came.
 #[test]
-fn a_named_request_that_comes_twice_is_carried_out_once() {
+fn idempotent_write_is_applied_once() {
     let mut scenario = scenario();
-    let create = |token| Action::Write { token, condition: Told::Absent };
-    let plain = std::mem::replace(&mut scenario.trace, TraceContext::parse_name(NAME).unwrap());
+    let create = |token| Action::Write { token, condition: ModelCondition::Absent };
+    let plain = std::mem::replace(
+        &mut scenario.trace,
+        TraceContext::parse_request_id(IDEMPOTENCY_KEY).unwrap(),
+    );
     let mut ended = Vec::new();
     for n in ALL {
         let op = scenario.client(n, create(1));
-        scenario.flow();
+        scenario.deliver_all();
         ended.push(scenario.outcome(n, op).clone());
     }
-    scenario.trace.name = Some(RequestName::new(scenario.trace.trace, &[b"something else"]));
-    for action in [create(2), Action::Delete { condition: Told::Any }] {
+    scenario.trace.idempotency_key =
+        Some(IdempotencyKey::new(scenario.trace.trace, &[b"something else"]));
+    for action in [create(2), Action::Delete { condition: ModelCondition::Any }] {
         let op = scenario.client(2, action);
-        scenario.flow();
+        scenario.deliver_all();
         let version = scenario.held(2).unwrap().version().unwrap();
-        let taken = WriteRefusal::NameTaken { first: hlc::at(version) };
+        let taken = WriteRefusal::IdempotencyKeyReused { first: hlc::to_wall(version) };
         assert_eq!(*scenario.outcome(2, op), RegisterOutcome::Refused(taken));
     }
     scenario.trace = plain;
@@ -265,7 +270,7 @@ fn a_named_request_that_comes_twice_is_carried_out_once() {
     );
     assert!(ended.iter().all(|other| *other == ended[0]), "{ended:?}");
     let op = scenario.client(1, create(9));
-    scenario.flow();
+    scenario.deliver_all();
     assert!(matches!(
         scenario.outcome(1, op),
         RegisterOutcome::Refused(WriteRefusal::Exists { .. })
@@ -274,28 +279,30 @@ fn a_named_request_that_comes_twice_is_carried_out_once() {
 
 /// Without a way to a quorum nothing is offered: a write that fails then has certainly not happened.
 #[test]
-fn without_a_way_to_a_quorum_nothing_is_offered() {
+fn unreachable_quorum_gets_no_proposal() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     scenario.cut_off.extend([1, 2]);
-    let order = RegisterOrder::Change(Change::Delete { condition: Condition::Any });
-    let op = scenario.order_for(0, order, S);
+    let operation = RegisterOp::Change(Change::Delete { condition: Condition::Any });
+    let op = scenario.submit_with_timeout(0, operation, S);
     scenario.lose_all();
-    scenario.pass(0, 2 * S);
-    assert_eq!(*scenario.outcome(0, op), RegisterOutcome::NoQuorum { answered: 1, needed: 2 });
+    scenario.advance(0, 2 * S);
+    assert_eq!(*scenario.outcome(0, op), RegisterOutcome::NoQuorum { responded: 1, needed: 2 });
 }
 
 /// A group of one keeps everything with one write each and no message, and reads what it writes.
 #[test]
-fn a_node_alone_writes_once_and_sends_nothing() {
+fn sole_replica_sends_no_messages() {
     let mut scenario = Scenario::new(1, &[0], RegisterFaults::NONE);
-    for action in [put(1), Action::Read, Action::Delete { condition: Told::Any }, Action::Read] {
+    for action in
+        [put(1), Action::Read, Action::Delete { condition: ModelCondition::Any }, Action::Read]
+    {
         let op = scenario.client(0, action);
         scenario.outcome(0, op);
     }
     let version = scenario.held(0).unwrap().version().unwrap();
-    let op = scenario.order(0, RegisterOrder::Clear(version));
+    let op = scenario.submit(0, RegisterOp::PurgeTombstone(version));
     assert_eq!(*scenario.outcome(0, op), RegisterOutcome::Done);
     assert_eq!((scenario.held(0), scenario.sent), (None, 0));
     // What was removed is not written by anything that was promised before.
@@ -305,13 +312,13 @@ fn a_node_alone_writes_once_and_sends_nothing() {
 
 /// Many requests for one object at once share rounds.
 #[test]
-fn a_hot_object_is_served_in_few_rounds() {
+fn hot_object_requests_share_rounds() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
     let ops: Vec<_> = (2..22).map(|token| scenario.client(0, put(token))).collect();
     let reads: Vec<_> = (0..20).map(|_| scenario.read(0)).collect();
     let before = scenario.sent;
-    scenario.flow();
+    scenario.deliver_all();
     for op in ops.iter().chain(&reads) {
         scenario.outcome(0, *op);
     }
@@ -322,13 +329,13 @@ fn a_hot_object_is_served_in_few_rounds() {
 
 /// A read of what all agree on asks once and writes nothing.
 #[test]
-fn a_read_of_settled_objects_asks_once() {
+fn agreed_read_takes_one_round_trip() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     let (before, promised) = (scenario.sent, scenario.counter(1));
     let op = scenario.read(1);
-    scenario.flow();
+    scenario.deliver_all();
     assert!(matches!(scenario.outcome(1, op), RegisterOutcome::Read(Some(_))));
     assert_eq!((scenario.sent - before, scenario.counter(1)), (4, promised));
     assert_eq!(scenario.counts(1).agreed, 1);
@@ -336,13 +343,13 @@ fn a_read_of_settled_objects_asks_once() {
 
 /// A member that keeps no copy writes and reads like any other.
 #[test]
-fn a_node_outside_of_the_replica_set_serves_all_the_same() {
+fn non_replica_serves_reads_and_writes() {
     let members = [0, 1, 2, 3];
     let mut scenario = Scenario::new(4, &members, RegisterFaults::NONE);
     scenario.id = object_on(&[0, 1, 2], &members);
     for action in [put(1), put(2), Action::Read] {
         let op = scenario.client(3, action);
-        scenario.flow();
+        scenario.deliver_all();
         scenario.outcome(3, op);
     }
     assert_eq!(scenario.held(3), None);
@@ -351,7 +358,7 @@ fn a_node_outside_of_the_replica_set_serves_all_the_same() {
 
 /// Before anything was offered a request that is given up did not happen. After that nobody knows.
 #[test]
-fn a_deadline_before_the_second_phase_means_no_quorum_and_after_it_unknown() {
+fn timeout_is_unknown_only_after_proposal() {
     let mut scenario = scenario();
     let change = |token: u64| {
         let content = Content {
@@ -361,44 +368,44 @@ fn a_deadline_before_the_second_phase_means_no_quorum_and_after_it_unknown() {
             content_type: None,
             spot: None,
         };
-        RegisterOrder::Change(Change::Write { content, condition: Condition::Any })
+        RegisterOp::Change(Change::Write { content, condition: Condition::Any })
     };
-    let early = scenario.order_for(0, change(1), 100 * MS);
-    let waits = scenario.order_for(0, change(2), 100 * MS);
-    scenario.pass(0, 150 * MS);
-    assert_eq!(*scenario.outcome(0, early), RegisterOutcome::NoQuorum { answered: 1, needed: 2 });
+    let early = scenario.submit_with_timeout(0, change(1), 100 * MS);
+    let waits = scenario.submit_with_timeout(0, change(2), 100 * MS);
+    scenario.advance(0, 150 * MS);
+    assert_eq!(*scenario.outcome(0, early), RegisterOutcome::NoQuorum { responded: 1, needed: 2 });
     assert!(matches!(scenario.outcome(0, waits), RegisterOutcome::NoQuorum { needed: 2, .. }));
     scenario.lose_all();
-    let late = scenario.order_for(0, change(3), 100 * MS);
-    scenario.ask(0, 1, Prepare);
-    scenario.pass(0, 150 * MS);
+    let late = scenario.submit_with_timeout(0, change(3), 100 * MS);
+    scenario.round_trip(0, 1, Prepare);
+    scenario.advance(0, 150 * MS);
     assert_eq!(*scenario.outcome(0, late), RegisterOutcome::Unknown);
     // Nothing is left behind, and nothing is sent any more.
-    assert_eq!(scenario.actors[0].registers.status().in_hand, 0);
+    assert_eq!(scenario.actors[0].registers.status().in_flight, 0);
     assert_eq!(scenario.actors[0].registers.next_due(), None);
-    let missed = scenario.order_for(0, change(4), 0);
+    let missed = scenario.submit_with_timeout(0, change(4), 0);
     assert!(matches!(scenario.outcome(0, missed), RegisterOutcome::NoQuorum { .. }));
     assert_eq!((scenario.counts(0).no_quorum, scenario.counts(0).unknown), (3, 1));
 }
 
 /// A lost message is sent again under the same ballot.
 #[test]
-fn lost_messages_are_sent_again() {
+fn lost_messages_are_resent() {
     let mut scenario = scenario();
     let op = scenario.client(0, put(1));
     scenario.lose_all();
-    scenario.pass(0, 300 * MS);
-    scenario.ask(0, 1, Prepare);
+    scenario.advance(0, 300 * MS);
+    scenario.round_trip(0, 1, Prepare);
     // The promise is lost this time, and the acceptor gives it again.
     scenario.lose_all();
-    scenario.pass(0, 600 * MS);
-    scenario.flow();
+    scenario.advance(0, 600 * MS);
+    scenario.deliver_all();
     assert!(
-        scenario.is_open(0, op)
+        scenario.is_pending(0, op)
             || matches!(scenario.outcome(0, op), RegisterOutcome::Written { .. })
     );
-    scenario.pass(0, 600 * MS);
-    scenario.flow();
+    scenario.advance(0, 600 * MS);
+    scenario.deliver_all();
     assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Written { created: true, .. }));
     assert_eq!(scenario.counts(0).conflicts, 0);
     assert!(scenario.counts(0).resends > 0);
@@ -406,22 +413,22 @@ fn lost_messages_are_sent_again() {
 
 /// The client has gone: its request is removed from the queue.
 #[test]
-fn an_abandoned_request_is_forgotten() {
+fn abandoned_request_is_dequeued() {
     let mut scenario = scenario();
-    for order in [RegisterOrder::Read, RegisterOrder::Repair, RegisterOrder::Expire] {
-        let op = scenario.order(0, order);
+    for operation in [RegisterOp::Read, RegisterOp::Repair, RegisterOp::Expire] {
+        let op = scenario.submit(0, operation);
         scenario.step(0, RegisterEvent::Abandon { op });
-        assert!(scenario.is_open(0, op));
+        assert!(scenario.is_pending(0, op));
     }
     let status = scenario.actors[0].registers.status();
-    assert_eq!((status.in_hand, status.rounds, status.queries), (0, 0, 0));
+    assert_eq!((status.in_flight, status.rounds, status.queries), (0, 0, 0));
 }
 
 /// Every queue has a limit.
 #[test]
-fn too_many_requests_for_one_object_are_refused() {
+fn full_object_queue_returns_busy() {
     let mut scenario = scenario();
-    let ops: Vec<_> = (0..3_000).map(|_| scenario.order(0, RegisterOrder::Expire)).collect();
+    let ops: Vec<_> = (0..3_000).map(|_| scenario.submit(0, RegisterOp::Expire)).collect();
     let busy = ops
         .iter()
         .filter(|op| scenario.ended.get(&(0, **op)) == Some(&RegisterOutcome::Busy))
@@ -432,31 +439,31 @@ fn too_many_requests_for_one_object_are_refused() {
 
 /// A node that is no member, or has heard of no configuration, takes nothing in hand.
 #[test]
-fn a_node_without_a_configuration_is_not_ready() {
+fn unconfigured_node_returns_not_ready() {
     let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
-    let op = scenario.order(3, RegisterOrder::Read);
+    let op = scenario.submit(3, RegisterOp::Read);
     assert_eq!(*scenario.outcome(3, op), RegisterOutcome::NotReady);
     // A chain that does not name it is not its own.
     scenario.configure(3);
     assert_eq!(scenario.actors[3].registers.epoch(), None);
     // One that leaves ends what it has begun.
-    let op = scenario.order(2, RegisterOrder::Read);
-    scenario.join(&[0, 1, 3]);
-    scenario.settle();
+    let op = scenario.submit(2, RegisterOp::Read);
+    scenario.enter_joint(&[0, 1, 3]);
+    scenario.leave_joint();
     scenario.configure(2);
     assert_eq!(*scenario.outcome(2, op), RegisterOutcome::NotReady);
 }
 
 /// After a restart no ballot comes twice, and rounds go on.
 #[test]
-fn a_restarted_node_uses_no_counter_twice() {
+fn restarted_node_never_reuses_counter() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     let before = scenario.counter(0);
     scenario.restart(0);
     let op = scenario.client(0, put(2));
-    scenario.flow();
+    scenario.deliver_all();
     assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Written { created: false, .. }));
     assert!(scenario.counter(0) > before + 1_000);
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
@@ -464,9 +471,9 @@ fn a_restarted_node_uses_no_counter_twice() {
 
 /// A store that does not read now: the node takes no part, and the others go on without it.
 #[test]
-fn a_node_whose_store_does_not_read_is_silent() {
+fn node_with_unreadable_store_does_not_respond() {
     struct Closed;
-    impl crate::register::RegisterShelf for Closed {
+    impl crate::register::RegisterEnv for Closed {
         fn register(&self, _: &ObjectId) -> Result<Option<Register>, String> {
             Err("the store is being opened again".to_owned())
         }
@@ -477,19 +484,19 @@ fn a_node_whose_store_does_not_read_is_silent() {
     let message = RegisterMessage {
         group: GROUP.into(),
         epoch: 1,
-        body: Body::Prepare { id: id.clone(), ballot, held: Ballot::NONE },
+        body: PaxosMessage::Prepare { id: id.clone(), ballot, held: Ballot::NONE },
     };
     let now = crate::machine::Now {
         monotonic: MonotonicUs(S),
         wall: UnixMs(1),
-        clock: crate::group::clocks::ClockStanding::Alone,
+        clock: crate::group::clocks::ClockStatus::Standalone,
         skew: crate::model::hlc::Skew::default(),
         entropy: 1,
     };
     let trace = TraceContext::default();
-    let event = RegisterEvent::Heard { from: node(1), message, trace };
+    let event = RegisterEvent::Received { from: node(1), message, trace };
     assert_eq!(scenario.actors[0].registers.step(now, event, &Closed), Vec::new());
-    assert_eq!(scenario.counts(0).unread, 1);
+    assert_eq!(scenario.counts(0).read_failures, 1);
 }
 
 impl Scenario {
@@ -505,19 +512,19 @@ impl Scenario {
 
 /// A copy that does not read back is no hindrance to reads, and is written anew by the next round.
 #[test]
-fn a_damaged_copy_is_mended_from_the_others() {
+fn corrupt_copy_is_repaired_from_other_replicas() {
     for is_whole in [false, true] {
         let mut scenario = scenario();
         scenario.client(0, put(1));
-        scenario.flow();
+        scenario.deliver_all();
         let whole = scenario.held(2).cloned();
         scenario.damage(0, is_whole);
         let read = scenario.read(0);
-        scenario.flow();
+        scenario.deliver_all();
         let RegisterOutcome::Read(Some(object)) = scenario.outcome(0, read) else { panic!() };
         assert_eq!(token_of(&object.value), 1);
-        let repair = scenario.order(0, RegisterOrder::Repair);
-        scenario.flow();
+        let repair = scenario.submit(0, RegisterOp::Repair);
+        scenario.deliver_all();
         scenario.retry_until_idle(0);
         assert_eq!(scenario.outcome(0, repair), &RegisterOutcome::Done, "{is_whole}");
         assert_eq!(scenario.held(0).cloned(), whole, "{is_whole}");
@@ -527,20 +534,20 @@ fn a_damaged_copy_is_mended_from_the_others() {
 
 /// Another replica may be the only one that has a write which the damaged copy had too: it is waited for.
 #[test]
-fn what_a_damaged_copy_may_have_had_is_waited_for() {
+fn read_with_corrupt_copy_waits_for_remaining_replica() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     scenario.client(0, put(2));
-    scenario.flow_among(&[0, 1]);
+    scenario.deliver_among(&[0, 1]);
     scenario.lose_all();
     scenario.damage(0, true);
     let read = scenario.read(2);
-    scenario.flow_among(&[0, 2]);
-    scenario.pass(2, 20_000);
-    scenario.flow_among(&[0, 2]);
-    assert!(scenario.is_open(2, read), "node 1 alone may have something newer");
-    scenario.flow();
+    scenario.deliver_among(&[0, 2]);
+    scenario.advance(2, 20_000);
+    scenario.deliver_among(&[0, 2]);
+    assert!(scenario.is_pending(2, read), "node 1 alone may have something newer");
+    scenario.deliver_all();
     scenario.retry_until_idle(2);
     let RegisterOutcome::Read(Some(object)) = scenario.outcome(2, read) else { panic!() };
     assert_eq!(token_of(&object.value), 2);
@@ -548,39 +555,40 @@ fn what_a_damaged_copy_may_have_had_is_waited_for() {
 
 /// What no replica has any more is said to be lost. It is no absent object, and can be written anew.
 #[test]
-fn what_no_replica_has_any_more_is_lost_and_can_be_written_anew() {
+fn unrecoverable_value_is_reported_and_can_be_overwritten() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     for n in ALL {
         scenario.damage(n, false);
     }
-    let create = Action::Write { token: 2, condition: Told::Absent };
+    let create = Action::Write { token: 2, condition: ModelCondition::Absent };
     for action in [Action::Read, create] {
         let op = scenario.client(1, action);
-        scenario.flow();
+        scenario.deliver_all();
         scenario.retry_until_idle(1);
-        assert_eq!(scenario.outcome(1, op), &RegisterOutcome::Lost, "{action:?}");
+        assert_eq!(scenario.outcome(1, op), &RegisterOutcome::Unrecoverable, "{action:?}");
     }
     let op = scenario.client(1, put(3));
-    scenario.flow();
+    scenario.deliver_all();
     scenario.retry_until_idle(1);
     assert!(matches!(scenario.outcome(1, op), RegisterOutcome::Written { created: false, .. }));
     let read = scenario.read(2);
-    scenario.flow();
+    scenario.deliver_all();
     assert!(matches!(scenario.outcome(2, read), RegisterOutcome::Read(Some(_))));
 }
 
 /// Messages that cannot be true change nothing.
 #[test]
-fn nonsense_from_other_nodes_changes_nothing() {
+fn invalid_peer_messages_change_nothing() {
     let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
     let id = scenario.id.clone();
     let of = |n: usize, epoch: u64, counter: u64| Ballot { epoch, counter, node: node(n).tag() };
     let now = UnixMs(scenario.wall_s * 1_000);
-    let prepare = |ballot| Body::Prepare { id: id.clone(), ballot, held: Ballot::NONE };
-    let accept_after = |ballot, value, past| Body::Accept { id: id.clone(), ballot, value, past };
-    let accept = |ballot, value| accept_after(ballot, value, Past::default());
+    let prepare = |ballot| PaxosMessage::Prepare { id: id.clone(), ballot, held: Ballot::NONE };
+    let accept_after =
+        |ballot, value, history| PaxosMessage::Accept { id: id.clone(), ballot, value, history };
+    let accept = |ballot, value| accept_after(ballot, value, History::default());
     let mut other = live(&scenario, "x", 9);
     if let Value::Live(object) = &mut other {
         object.id = ObjectId::parse("another").unwrap();
@@ -597,99 +605,119 @@ fn nonsense_from_other_nodes_changes_nothing() {
     scenario.send(1, 0, 1, accept(of(1, 1, u64::MAX - 1), plain.clone()));
     scenario.send(1, 0, 1, accept(of(1, 1, 5), other));
     scenario.send(1, 0, 1, accept(of(1, 1, 5), late));
-    let ahead = Past::begin(9, Ballot::NONE);
+    let ahead = History::begin(9, Ballot::NONE);
     scenario.send(1, 0, 1, accept_after(of(1, 1, 5), plain.clone(), ahead.clone()));
-    scenario.send(1, 0, 1, Body::Drop { id: id.clone(), ballot: of(2, 1, 5) });
+    scenario.send(1, 0, 1, PaxosMessage::Drop { id: id.clone(), ballot: of(2, 1, 5) });
     let foreign = RegisterMessage { group: "other".into(), epoch: 1, body: prepare(of(1, 1, 5)) };
-    scenario.hear(1, 0, foreign);
+    scenario.receive(1, 0, foreign);
     // Answers to nothing.
     let ballot = of(0, 1, 1);
-    scenario.send(1, 0, 1, Body::Accepted { id: id.clone(), ballot });
-    scenario.send(1, 0, 1, Body::Conflict { id: id.clone(), ballot, promised: of(1, 1, u64::MAX) });
-    let accepted = of(1, 9, 9);
-    let value = plain.clone();
-    let (past, floor) = (Past::default(), accepted);
+    scenario.send(1, 0, 1, PaxosMessage::Accepted { id: id.clone(), ballot });
     scenario.send(
         1,
         0,
         1,
-        Body::Promise { id: id.clone(), ballot, accepted, value, past, floor, now },
+        PaxosMessage::Conflict { id: id.clone(), ballot, promised: of(1, 1, u64::MAX) },
     );
-    scenario.send(1, 0, 1, Body::Reading { id: id.clone(), query: 1, accepted, value: plain });
+    let accepted = of(1, 9, 9);
+    let value = plain.clone();
+    let (history, floor) = (History::default(), accepted);
+    scenario.send(
+        1,
+        0,
+        1,
+        PaxosMessage::Promise { id: id.clone(), ballot, accepted, value, history, floor, now },
+    );
+    scenario.send(
+        1,
+        0,
+        1,
+        PaxosMessage::Reading { id: id.clone(), query: 1, accepted, value: plain },
+    );
     assert!(scenario.actors[0].disk.is_empty() && scenario.net.is_empty());
     assert!(scenario.counts(0).dropped > 0);
 
     // An answer that cannot be true does not end the round that it is about.
     let op = scenario.client(0, put(1));
-    let Body::Prepare { ballot, .. } = scenario.lose(0, 1, Prepare).body else { panic!() };
+    let PaxosMessage::Prepare { ballot, .. } = scenario.lose(0, 1, Prepare).body else { panic!() };
     let value = live(&scenario, "x", 9);
     let high = of(1, 9, 9);
-    let promise = |value, accepted, past| {
+    let promise = |value, accepted, history| {
         let floor = accepted;
-        Body::Promise { id: id.clone(), ballot, accepted, value, past, floor, now }
+        PaxosMessage::Promise { id: id.clone(), ballot, accepted, value, history, floor, now }
     };
-    scenario.send(1, 0, 1, promise(value.clone(), high, Past::default()));
+    scenario.send(1, 0, 1, promise(value.clone(), high, History::default()));
     scenario.send(1, 0, 1, promise(value, of(1, 1, 1), ahead));
-    scenario.send(1, 0, 1, Body::Conflict { id: id.clone(), ballot, promised: of(1, 1, u64::MAX) });
-    scenario.flow();
-    scenario.pass(0, 2 * S);
-    scenario.flow();
+    scenario.send(
+        1,
+        0,
+        1,
+        PaxosMessage::Conflict { id: id.clone(), ballot, promised: of(1, 1, u64::MAX) },
+    );
+    scenario.deliver_all();
+    scenario.advance(0, 2 * S);
+    scenario.deliver_all();
     assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Written { .. }));
     assert!(scenario.counter(0) < 1 << 30);
 }
 
 /// Whatever a member says of a later epoch, this node stays in its own, and keeps what it has, until the table says more.
 #[test]
-fn nothing_that_a_member_says_changes_the_configuration() {
+fn peer_messages_never_change_configuration() {
     let mut scenario = scenario();
     let op = scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     scenario.outcome(0, op);
     let (id, before) = (scenario.id.clone(), scenario.actors[0].disk.clone());
     assert!(!before.is_empty());
     for epoch in [2, 3, u64::MAX] {
         let ballot = Ballot { epoch, counter: 1, node: node(1).tag() };
         let bodies = [
-            Body::Prepare { id: id.clone(), ballot, held: Ballot::NONE },
-            Body::Query { id: id.clone(), query: 1 },
-            Body::Drop { id: id.clone(), ballot },
-            Body::Accept { id: id.clone(), ballot, value: Value::Absent, past: Past::default() },
+            PaxosMessage::Prepare { id: id.clone(), ballot, held: Ballot::NONE },
+            PaxosMessage::Query { id: id.clone(), query: 1 },
+            PaxosMessage::Drop { id: id.clone(), ballot },
+            PaxosMessage::Accept {
+                id: id.clone(),
+                ballot,
+                value: Value::Absent,
+                history: History::default(),
+            },
         ];
         for body in bodies {
             scenario.send(1, 0, epoch, body);
         }
     }
-    scenario.flow();
+    scenario.deliver_all();
     assert_eq!(scenario.actors[0].registers.epoch(), Some(1));
     assert!(scenario.actors[0].disk == before && scenario.net.is_empty());
 }
 
 /// What a member that is ahead asks waits until the table has come here too. One that is behind is not heard before its own has.
 #[test]
-fn a_member_that_is_behind_catches_up_from_its_own_log() {
+fn lagging_member_catches_up_from_own_log() {
     let members = [0, 1, 2, 3];
     let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
-    scenario.join(&members);
+    scenario.enter_joint(&members);
     scenario.configure(0);
     scenario.configure(3);
     scenario.lose_all();
     // It is asked by one that is ahead.
     let op = scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     assert_eq!(scenario.actors[1].registers.epoch(), Some(1));
     scenario.configure(1);
     scenario.configure(2);
-    scenario.flow();
+    scenario.deliver_all();
     scenario.outcome(0, op);
     // It asks, being behind.
-    scenario.settle();
+    scenario.leave_joint();
     scenario.configure(0);
     scenario.configure(1);
     let op = scenario.read(2);
-    scenario.ask(2, 0, Query);
+    scenario.round_trip(2, 0, Query);
     assert_eq!(scenario.actors[2].registers.epoch(), Some(2));
     scenario.configure(2);
-    scenario.flow();
+    scenario.deliver_all();
     assert!(matches!(scenario.outcome(2, op), RegisterOutcome::Read(_)));
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
@@ -698,10 +726,10 @@ fn a_member_that_is_behind_catches_up_from_its_own_log() {
 fn second_read(between: impl FnOnce(&mut Scenario)) -> (Scenario, Vec<usize>, OpId) {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     scenario.read(0);
-    scenario.ask(0, 2, Query);
-    scenario.flow();
+    scenario.round_trip(0, 2, Query);
+    scenario.deliver_all();
     between(&mut scenario);
     let op = scenario.read(0);
     let asked = scenario.net.iter().map(|(_, to, _)| *to).collect();
@@ -709,70 +737,70 @@ fn second_read(between: impl FnOnce(&mut Scenario)) -> (Scenario, Vec<usize>, Op
 }
 
 #[test]
-fn a_read_asks_the_quorum_that_was_quickest_and_after_a_while_all_again() {
+fn thrifty_read_queries_fastest_quorum_until_expiry() {
     let (mut scenario, asked, op) = second_read(|_| {});
     assert_eq!(asked, [2]);
-    scenario.ask(0, 2, Query);
-    assert!(!scenario.is_open(0, op) && scenario.net.is_empty());
-    let (_, asked, _) = second_read(|scenario| scenario.pass(0, S));
+    scenario.round_trip(0, 2, Query);
+    assert!(!scenario.is_pending(0, op) && scenario.net.is_empty());
+    let (_, asked, _) = second_read(|scenario| scenario.advance(0, S));
     assert_eq!(asked.len(), 2);
 }
 
 #[test]
-fn a_read_asks_the_others_when_the_first_are_late() {
+fn thrifty_read_widens_on_timeout() {
     let (mut scenario, _, op) = second_read(|_| {});
     scenario.lose_all();
-    scenario.pass(0, 10 * MS);
-    scenario.ask(0, 1, Query);
-    assert!(!scenario.is_open(0, op));
+    scenario.advance(0, 10 * MS);
+    scenario.round_trip(0, 1, Query);
+    assert!(!scenario.is_pending(0, op));
     let op = scenario.read(0);
-    scenario.ask(0, 1, Query);
-    assert!(!scenario.is_open(0, op), "the next one does not wait for the same node again");
+    scenario.round_trip(0, 1, Query);
+    assert!(!scenario.is_pending(0, op), "the next one does not wait for the same node again");
 }
 
 #[test]
-fn a_read_asks_the_others_at_once_when_the_first_differ() {
+fn thrifty_read_widens_on_disagreement() {
     let (mut scenario, asked, op) = second_read(|scenario| {
         scenario.client(0, put(2));
-        scenario.flow_among(&[0, 1]);
+        scenario.deliver_among(&[0, 1]);
         scenario.lose_all();
     });
     assert_eq!(asked, [2]);
-    scenario.ask(0, 2, Query);
-    assert!(scenario.is_open(0, op));
-    scenario.ask(0, 1, Query);
-    assert!(!scenario.is_open(0, op));
+    scenario.round_trip(0, 2, Query);
+    assert!(scenario.is_pending(0, op));
+    scenario.round_trip(0, 1, Query);
+    assert!(!scenario.is_pending(0, op));
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
 /// A member that is so far behind that no member has the chain any more reports it once, and takes no part any more.
 #[test]
-fn a_member_that_is_too_far_behind_says_so() {
+fn member_with_configuration_gap_reports_left_behind() {
     let mut scenario = scenario();
-    let op = scenario.order(0, RegisterOrder::Repair);
+    let op = scenario.submit(0, RegisterOp::Repair);
     for _ in 0..3 {
-        scenario.join(&[0, 1]);
-        scenario.settle();
+        scenario.enter_joint(&[0, 1]);
+        scenario.leave_joint();
     }
     scenario.chain.drain(..2);
     scenario.configure(0);
     assert!(scenario.left_behind.contains(&0));
     assert_eq!(*scenario.outcome(0, op), RegisterOutcome::NotReady);
-    let (before, op) = (scenario.sent, scenario.order(0, RegisterOrder::Read));
+    let (before, op) = (scenario.sent, scenario.submit(0, RegisterOp::Read));
     assert_eq!(*scenario.outcome(0, op), RegisterOutcome::NotReady);
-    scenario.send(1, 0, 1, Body::Query { id: scenario.id.clone(), query: 1 });
+    scenario.send(1, 0, 1, PaxosMessage::Query { id: scenario.id.clone(), query: 1 });
     scenario.configure(0);
     assert_eq!(scenario.sent, before);
 }
 
 /// After a restart in the middle of a change the rescan comes again.
 #[test]
-fn a_rescan_begins_again_after_a_restart() {
+fn rescan_resumes_after_restart() {
     let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
     scenario.id = object_on(&[0, 1, 3], &[0, 1, 2, 3]);
     scenario.client(0, put(1));
-    scenario.flow();
-    scenario.join(&[0, 1, 2, 3]);
+    scenario.deliver_all();
+    scenario.enter_joint(&[0, 1, 2, 3]);
     for n in [0, 1, 2, 3] {
         scenario.configure(n);
     }
@@ -780,7 +808,7 @@ fn a_rescan_begins_again_after_a_restart() {
     assert!(scenario.rescanned.contains(&(3, 2)) && !scenario.rescanned.contains(&(0, 2)));
     scenario.restart(0);
     assert_eq!(scenario.actors[0].registers.status().rescan_left, Some(1));
-    scenario.flow();
+    scenario.deliver_all();
     assert!(scenario.rescanned.contains(&(0, 2)));
     assert!(scenario.held(3).is_some(), "the newcomer has it");
     assert_eq!(scenario.counts(0).rescans, 1);
@@ -788,45 +816,45 @@ fn a_rescan_begins_again_after_a_restart() {
 
 /// A new member that does not hear the first question of a rescan gets its copy all the same. One that stays silent is not waited for.
 #[test]
-fn a_rescan_asks_a_silent_newcomer_again_and_then_goes_on() {
-    for hears in [true, false] {
+fn rescan_retries_silent_joiner_then_proceeds() {
+    for receives in [true, false] {
         let mut scenario = Scenario::new(3, &[0, 1], RegisterFaults::NONE);
         scenario.client(0, put(1));
-        scenario.flow();
-        scenario.join(&ALL);
+        scenario.deliver_all();
+        scenario.enter_joint(&ALL);
         for n in [1, 2] {
             scenario.configure(n);
         }
         scenario.lose_all();
         scenario.configure(0);
         for _ in 0..2 {
-            scenario.flow_among(&[0, 1]);
+            scenario.deliver_among(&[0, 1]);
             scenario.lose_all();
-            scenario.pass(0, 1_000_000);
+            scenario.advance(0, 1_000_000);
             assert!(!scenario.rescanned.contains(&(0, 2)));
         }
-        if hears {
-            scenario.flow();
+        if receives {
+            scenario.deliver_all();
         } else {
-            scenario.pass(0, 1_000_000);
+            scenario.advance(0, 1_000_000);
         }
         assert!(scenario.rescanned.contains(&(0, 2)));
-        assert_eq!(scenario.held(2).is_some(), hears);
+        assert_eq!(scenario.held(2).is_some(), receives);
     }
 }
 
 /// After a forced change an object is read from its only copy, and no quorum is possible without that copy.
 #[test]
-fn after_a_forced_change_the_last_copy_wins() {
+fn forced_change_preserves_last_copy() {
     let members = [0, 1, 2, 3, 4];
     let mut scenario = Scenario::new(5, &members, RegisterFaults::NONE);
     scenario.id = object_on(&[0, 1, 2], &members);
     scenario.client(0, put(1));
-    scenario.ask(0, 2, Prepare);
-    scenario.ask(0, 2, Accept);
+    scenario.round_trip(0, 2, Prepare);
+    scenario.round_trip(0, 2, Accept);
     scenario.lose_all();
     // 0 and 1 are lost: a majority of the three, and 2 alone has the write.
-    scenario.join(&[2, 3, 4]);
+    scenario.enter_joint(&[2, 3, 4]);
     for n in [2, 3, 4] {
         scenario.configure(n);
     }
@@ -837,16 +865,16 @@ fn after_a_forced_change_the_last_copy_wins() {
     }
     scenario.lose_all();
     scenario.read(3);
-    scenario.flow_among(&[3, 4]);
-    scenario.pass(3, S);
-    scenario.flow_among(&[3, 4]);
+    scenario.deliver_among(&[3, 4]);
+    scenario.advance(3, S);
+    scenario.deliver_among(&[3, 4]);
     scenario.raise_counter(2);
     for _ in 0..20 {
         for n in [2, 3, 4] {
-            scenario.pass(n, S);
+            scenario.advance(n, S);
         }
         scenario.net.retain(|(_, to, _)| *to >= 2);
-        scenario.flow();
+        scenario.deliver_all();
     }
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
     assert!([2, 3, 4].iter().all(|n| scenario.rescanned.contains(&(*n, 3))));
@@ -854,13 +882,13 @@ fn after_a_forced_change_the_last_copy_wins() {
 
 /// What has the majority of its replicas left goes on with that majority in a forced change, whoever else is silent.
 #[test]
-fn what_has_its_majority_left_is_not_forced() {
+fn surviving_majority_proceeds_during_forced_change() {
     let members = [0, 1, 2, 3, 4];
     let mut scenario = Scenario::new(5, &members, RegisterFaults::NONE);
     scenario.id = object_on(&[0, 1, 2], &members);
     scenario.client(0, put(1));
-    scenario.flow();
-    scenario.join(&[0, 1, 4]);
+    scenario.deliver_all();
+    scenario.enter_joint(&[0, 1, 4]);
     scenario.force(&[2, 3]);
     for n in [0, 1, 4] {
         scenario.configure(n);
@@ -869,8 +897,8 @@ fn what_has_its_majority_left_is_not_forced() {
     // 4 is silent, and new for this object. 0 and 1 are two of the three that there were, and two of the three that come.
     let op = scenario.client(0, put(2));
     for _ in 0..10 {
-        scenario.flow_among(&[0, 1]);
-        scenario.pass(0, S);
+        scenario.deliver_among(&[0, 1]);
+        scenario.advance(0, S);
     }
     assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Written { .. }));
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
@@ -878,12 +906,12 @@ fn what_has_its_majority_left_is_not_forced() {
 
 /// Newest wins, whatever comes first and however often.
 #[test]
-fn merges_keep_the_newest() {
+fn merge_retains_newest_version() {
     let mut scenario = scenario();
     for (n, time, newest) in [(0, 50, 50), (1, 40, 50), (2, 60, 60), (0, 50, 60), (1, 60, 60)] {
         let value = live(&scenario, "x", time);
-        let op = scenario.order(n, RegisterOrder::Merge(value));
-        scenario.flow();
+        let op = scenario.submit(n, RegisterOp::Merge(value));
+        scenario.deliver_all();
         assert_eq!(*scenario.outcome(n, op), RegisterOutcome::Done);
         let holding = (0..3).filter(|n| {
             scenario.held(*n).and_then(Value::version).map(|version| version.time) == Some(newest)
@@ -891,158 +919,168 @@ fn merges_keep_the_newest() {
         assert!(holding.count() >= 2, "{time} from {n}");
     }
     let tombstone = Value::Tombstone(Tombstone { version: Version { time: 70, node: 7 } });
-    scenario.order(0, RegisterOrder::Merge(tombstone.clone()));
-    scenario.flow();
+    scenario.submit(0, RegisterOp::Merge(tombstone.clone()));
+    scenario.deliver_all();
     let value = live(&scenario, "old", 65);
-    scenario.order(1, RegisterOrder::Merge(value));
-    scenario.flow();
+    scenario.submit(1, RegisterOp::Merge(value));
+    scenario.deliver_all();
     assert!((0..3).filter(|n| scenario.held(*n) == Some(&tombstone)).count() >= 2);
 }
 
 /// What an earlier group had is merged as any other value, unless both groups have changed the object: that is said first, and
 /// once it is noted nobody says it again.
 #[test]
-fn what_two_groups_have_both_changed_is_not_overwritten_without_a_word() {
+fn salvage_reports_concurrent_changes_once() {
     let mut scenario = scenario();
-    let carry = |scenario: &mut Scenario, n, value: &Value, group: &str, noted: Option<u64>| {
-        let mut ancestry = Ancestry::default();
-        ancestry.take_in(group, value.version().unwrap());
-        let noted = noted.map(|time| Version { time, node: 7 });
-        let carried = Carried { value: value.clone(), ancestry, noted, returns: false };
-        let op = scenario.order(n, RegisterOrder::Carry(Box::new(carried)));
-        scenario.flow();
-        scenario.outcome(n, op).clone()
-    };
+    let salvage =
+        |scenario: &mut Scenario, n, value: &Value, group: &str, recorded_conflict: Option<u64>| {
+            let mut version_vector = GroupVersionVector::default();
+            version_vector.observe(group, value.version().unwrap());
+            let recorded_conflict = recorded_conflict.map(|time| Version { time, node: 7 });
+            let salvaged = SalvagedValue {
+                value: value.clone(),
+                version_vector,
+                recorded_conflict,
+                from_lost_group: false,
+            };
+            let op = scenario.submit(n, RegisterOp::Salvage(Box::new(salvaged)));
+            scenario.deliver_all();
+            scenario.outcome(n, op).clone()
+        };
     let (first, newer) = (live(&scenario, "first", 50), live(&scenario, "newer", 60));
     // Nothing is here yet, and then a lagging copy of the same group comes.
-    assert_eq!(carry(&mut scenario, 0, &first, "a", None), RegisterOutcome::Done);
+    assert_eq!(salvage(&mut scenario, 0, &first, "a", None), RegisterOutcome::Done);
     let lagging = live(&scenario, "lagging", 40);
-    assert_eq!(carry(&mut scenario, 1, &lagging, "a", None), RegisterOutcome::Done);
+    assert_eq!(salvage(&mut scenario, 1, &lagging, "a", None), RegisterOutcome::Done);
     assert_eq!(scenario.held(0), Some(&first));
     // Another group's is newer: it would win.
-    let parted = RegisterOutcome::Parted(first.clone());
-    assert_eq!(carry(&mut scenario, 0, &newer, "b", None), parted);
-    assert_eq!(carry(&mut scenario, 0, &newer, "b", Some(49)), parted, "that is not here any more");
+    let concurrent = RegisterOutcome::Concurrent(first.clone());
+    assert_eq!(salvage(&mut scenario, 0, &newer, "b", None), concurrent);
+    assert_eq!(
+        salvage(&mut scenario, 0, &newer, "b", Some(49)),
+        concurrent,
+        "that is not here any more"
+    );
     assert_eq!(scenario.held(0), Some(&first));
-    assert_eq!(carry(&mut scenario, 0, &newer, "b", Some(50)), RegisterOutcome::Done);
+    assert_eq!(salvage(&mut scenario, 0, &newer, "b", Some(50)), RegisterOutcome::Done);
     assert!((0..3).filter(|n| scenario.held(*n) == Some(&newer)).count() >= 2);
     // A third one's is older: it would lose.
     let older = live(&scenario, "older", 55);
-    let parted = RegisterOutcome::Parted(newer.clone());
-    assert_eq!(carry(&mut scenario, 2, &older, "c", None), parted);
-    assert_eq!(carry(&mut scenario, 2, &older, "c", Some(60)), RegisterOutcome::Done);
+    let concurrent = RegisterOutcome::Concurrent(newer.clone());
+    assert_eq!(salvage(&mut scenario, 2, &older, "c", None), concurrent);
+    assert_eq!(salvage(&mut scenario, 2, &older, "c", Some(60)), RegisterOutcome::Done);
     // Whoever else brings one of these says nothing, also after the next write.
     scenario.client(1, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     let last = scenario.held(1).cloned();
     for (n, value, group) in [(0, &older, "c"), (1, &newer, "b"), (2, &first, "a")] {
-        assert_eq!(carry(&mut scenario, n, value, group, None), RegisterOutcome::Done, "{group}");
+        assert_eq!(salvage(&mut scenario, n, value, group, None), RegisterOutcome::Done, "{group}");
         assert_eq!(scenario.held(1), last.as_ref());
     }
 }
 
 /// An expired object becomes a tombstone of its own version: what is newer wins over it, and the object itself does not.
 #[test]
-fn an_expiry_does_not_win_over_a_newer_write() {
+fn expiry_loses_to_newer_write() {
     let mut scenario = scenario();
     let mut mortal = live(&scenario, "mortal", 50);
     if let Value::Live(object) = &mut mortal {
         object.expires_at = Some(UnixSecs(1_005).into());
     }
-    scenario.order(0, RegisterOrder::Merge(mortal.clone()));
-    scenario.flow();
-    let op = scenario.order(0, RegisterOrder::Expire);
-    scenario.flow();
+    scenario.submit(0, RegisterOp::Merge(mortal.clone()));
+    scenario.deliver_all();
+    let op = scenario.submit(0, RegisterOp::Expire);
+    scenario.deliver_all();
     assert_eq!(
         (scenario.outcome(0, op), scenario.held(0)),
         (&RegisterOutcome::Done, Some(&mortal)),
         "too early"
     );
     scenario.wall_s = 1_005;
-    let op = scenario.order(0, RegisterOrder::Expire);
-    scenario.flow();
+    let op = scenario.submit(0, RegisterOp::Expire);
+    scenario.deliver_all();
     let version = mortal.version().unwrap();
     let tombstone = Value::Tombstone(Tombstone { version });
     assert_eq!(
         (scenario.outcome(0, op), scenario.held(0)),
         (&RegisterOutcome::Done, Some(&tombstone))
     );
-    scenario.order(1, RegisterOrder::Merge(mortal));
-    scenario.flow();
+    scenario.submit(1, RegisterOp::Merge(mortal));
+    scenario.deliver_all();
     assert_eq!(scenario.held(0), Some(&tombstone));
     let newer = live(&scenario, "newer", 51);
-    scenario.order(2, RegisterOrder::Merge(newer.clone()));
-    scenario.flow();
+    scenario.submit(2, RegisterOp::Merge(newer.clone()));
+    scenario.deliver_all();
     // It has no position of what it takes the place of.
-    assert_eq!(scenario.held(0), Some(&tombstone.joined(newer)));
+    assert_eq!(scenario.held(0), Some(&tombstone.merged(newer)));
 }
 
 /// A repair also reaches the replica that a quorum does not need. It stops when a client uses the object.
 #[test]
-fn a_repair_reaches_laggards() {
+fn repair_reaches_lagging_replicas() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.flow_among(&[0, 1]);
+    scenario.deliver_among(&[0, 1]);
     scenario.lose_all();
     assert_eq!(scenario.held(2), None);
-    let op = scenario.order(1, RegisterOrder::Repair);
-    scenario.flow();
+    let op = scenario.submit(1, RegisterOp::Repair);
+    scenario.deliver_all();
     assert_eq!(*scenario.outcome(1, op), RegisterOutcome::Done);
     assert_eq!(scenario.held(2), scenario.held(0));
     // With one replica away it ends in time, or at once if the object is wanted.
-    let op = scenario.order(1, RegisterOrder::Repair);
-    scenario.flow_among(&[0, 1]);
-    assert!(scenario.is_open(1, op));
+    let op = scenario.submit(1, RegisterOp::Repair);
+    scenario.deliver_among(&[0, 1]);
+    assert!(scenario.is_pending(1, op));
     let read = scenario.client(1, put(2));
-    scenario.flow_among(&[0, 1]);
+    scenario.deliver_among(&[0, 1]);
     scenario.outcome(1, op);
     scenario.outcome(1, read);
-    let op = scenario.order(1, RegisterOrder::Repair);
+    let op = scenario.submit(1, RegisterOp::Repair);
     for _ in 0..10 {
-        scenario.flow_among(&[0, 1]);
-        scenario.pass(1, 500 * MS);
+        scenario.deliver_among(&[0, 1]);
+        scenario.advance(1, 500 * MS);
     }
     assert_eq!(*scenario.outcome(1, op), RegisterOutcome::Done);
 }
 
 /// A tombstone is removed when all replicas have it, and only then.
 #[test]
-fn a_tombstone_stays_while_a_replica_is_away() {
+fn tombstone_stays_while_replica_is_unreachable() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
-    scenario.flow();
+    scenario.deliver_all();
     scenario.delete(0);
-    scenario.flow();
-    let op = scenario.clear(1);
+    scenario.deliver_all();
+    let op = scenario.purge(1);
     for _ in 0..10 {
-        scenario.flow_among(&[0, 1]);
-        scenario.pass(1, 500 * MS);
+        scenario.deliver_among(&[0, 1]);
+        scenario.advance(1, 500 * MS);
     }
     assert!(matches!(scenario.outcome(1, op), RegisterOutcome::NoQuorum { needed: 3, .. }));
     assert!((0..3).all(|n| matches!(scenario.held(n), Some(Value::Tombstone(_)))));
     // It stops when a client uses the object, and it does not touch any other version.
     scenario.lose_all();
-    let op = scenario.clear(1);
+    let op = scenario.purge(1);
     let write = scenario.client(1, put(2));
-    scenario.flow();
+    scenario.deliver_all();
     assert_eq!(*scenario.outcome(1, op), RegisterOutcome::Busy);
     assert!(matches!(scenario.outcome(1, write), RegisterOutcome::Written { created: true, .. }));
-    let op = scenario.order(0, RegisterOrder::Clear(Version::default()));
-    scenario.flow();
+    let op = scenario.submit(0, RegisterOp::PurgeTombstone(Version::default()));
+    scenario.deliver_all();
     assert_eq!(*scenario.outcome(0, op), RegisterOutcome::Done);
     assert!((0..3).all(|n| matches!(scenario.held(n), Some(Value::Live(_)))));
 }
 
 /// Refused changes of an object that does not exist leave nothing behind. Removing such an object is no error.
 #[test]
-fn a_refused_change_leaves_nothing() {
+fn refused_change_leaves_no_register() {
     let mut scenario = scenario();
     let op = scenario.delete(0);
-    scenario.flow();
+    scenario.deliver_all();
     assert!(matches!(scenario.outcome(0, op), RegisterOutcome::Refused(_)));
     assert!((0..3).all(|n| scenario.held(n).is_none()));
-    let op = scenario.order(2, RegisterOrder::Clear(Version::default()));
-    scenario.flow();
+    let op = scenario.submit(2, RegisterOp::PurgeTombstone(Version::default()));
+    scenario.deliver_all();
     assert_eq!(*scenario.outcome(2, op), RegisterOutcome::Done);
     assert!((0..3).all(|n| scenario.held(n).is_none()));
 }

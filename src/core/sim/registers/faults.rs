@@ -2,7 +2,7 @@
 
 use rand::Rng;
 
-use super::{MS, RIGHT_MS, S, SimEvent, World};
+use super::{CLOCK_SPREAD_MS, MS, S, SimEvent, World};
 use crate::{
     model::{
         hlc::{self, Skew},
@@ -19,9 +19,9 @@ impl World {
         let first =
             if self.rng.random_bool(0.8) { self.rng.random_range(2..=count.min(5)) } else { 1 };
         let others: Vec<_> = (1..first).collect();
-        self.order(&others, &[]);
-        let settled = self.rng.random_range(0..400 * MS);
-        self.run_until(self.now + settled);
+        self.change_members(&others, &[]);
+        let warmup_us = self.rng.random_range(0..400 * MS);
+        self.run_until(self.now + warmup_us);
         let mut is_busy = true;
         let mut left = 0;
         for _ in 0..self.plan.steps {
@@ -30,12 +30,12 @@ impl World {
                 left = self.rng.random_range(5..40);
             }
             left -= 1;
-            let pause = self.rng.random_range(0..=self.plan.pause_us);
-            self.run_until(self.now + pause);
+            let delay_us = self.rng.random_range(0..=self.plan.step_delay_us);
+            self.run_until(self.now + delay_us);
             self.fill_disks();
-            self.use_again();
+            self.inject_clone_fault();
             self.damage_disks();
-            self.travel();
+            self.inject_transfer();
             self.inject_one(is_busy);
         }
     }
@@ -43,8 +43,8 @@ impl World {
     fn inject_one(&mut self, is_busy: bool) {
         let plan = &self.plan;
         let (fast, drain, sweep) =
-            if self.mistakes.is_about_fast_writes() { (30, 2, 100) } else { (8, 8, 12) };
-        let fast = if plan.has_copies.is_some() || self.journeys.is_some() { 0 } else { fast };
+            if self.bugs.needs_fast_writes() { (30, 2, 100) } else { (8, 8, 12) };
+        let fast = if plan.clone_seed.is_some() || self.transfers.is_some() { 0 } else { fast };
         let kinds = [
             if is_busy { 60 } else { 15 },
             plan.crash,
@@ -80,11 +80,11 @@ impl World {
             Some(7) => self.drain(n),
             Some(8) => {
                 for n in 0..self.machines.len() {
-                    self.promise(n);
+                    self.raise_watermark(n);
                 }
             }
             Some(9) => self.sweep(n),
-            Some(10) => self.operate_on_mixed(),
+            Some(10) => self.client_operation_on_mixed(),
             Some(11) => {
                 self.slow_until[n] = self.now + self.rng.random_range(0..2 * S);
             }
@@ -99,7 +99,7 @@ impl World {
         self.crash(n);
         let away = [10 * MS, 300 * MS, 2 * S][self.rng.random_range(0..3)];
         let away = self.rng.random_range(0..away);
-        self.at(away, n, None, SimEvent::Start);
+        self.schedule(away, n, None, SimEvent::Start);
     }
 
     fn cut_links(&mut self) {
@@ -135,46 +135,46 @@ impl World {
 
     /// The wall clock of a machine leaps, or is set right. One at a time is wrong: a minority of every replica set.
     fn jump_clock(&mut self, n: usize) {
-        if (0..self.machines.len()).any(|m| m != n && self.is_wrong(m)) {
+        if (0..self.machines.len()).any(|m| m != n && self.has_wrong_clock(m)) {
             return;
         }
-        self.look_at_clocks();
-        if self.is_wrong(n) {
-            self.set_right(n);
+        self.record_clocks();
+        if self.has_wrong_clock(n) {
+            self.correct_clock(n);
         } else {
-            let far = [5_000, 60_000, 3_600_000][self.rng.random_range(0..3)];
-            let by = if self.rng.random() { far } else { -far };
+            let jump_ms = [5_000, 60_000, 3_600_000][self.rng.random_range(0..3)];
+            let by = if self.rng.random() { jump_ms } else { -jump_ms };
             self.machines[n].wall_offset_ms += by;
             self.print_trace(n, || format!("has its clock set by {by} ms"));
         }
-        self.look_at_clocks();
+        self.record_clocks();
     }
 
-    fn look_at_clocks(&mut self) {
-        let walls = self.walls();
+    fn record_clocks(&mut self) {
+        let walls = self.wall_bounds();
         for machine in &self.machines {
             let ops = machine.process.iter().flat_map(|process| process.ops.values());
-            self.oracle.seen_wall(ops, walls);
+            self.oracle.observe_clocks(ops, walls);
         }
     }
 
     /// Sets a clock right.
-    pub fn set_right(&mut self, n: usize) {
-        self.machines[n].wall_offset_ms = self.rng.random_range(0..RIGHT_MS as i64);
+    pub fn correct_clock(&mut self, n: usize) {
+        self.machines[n].wall_offset_ms = self.rng.random_range(0..CLOCK_SPREAD_MS as i64);
         self.print_trace(n, || "has its clock set right".into());
         let wall = self.clocks(n).wall;
-        self.machines[n].fast_clock.set_right(wall, Skew::default());
+        self.machines[n].fast_clock.correct_drift(wall, Skew::default());
     }
 
     /// A fast write that no replica has taken, since it is from the future, gets a new version above what is `here`, as the outbox
     /// gives it once the clock is right.
-    pub fn renew(&mut self, n: usize, id: &ObjectId, old: Version, here: Option<Version>) {
+    pub fn reversion(&mut self, n: usize, id: &ObjectId, old: Version, here: Option<Version>) {
         let (wall, skew) = (self.clocks(n).wall, Skew::default());
-        let is_right = !self.is_wrong(n) && hlc::at(old) > skew.after(wall, 5);
+        let is_right = !self.has_wrong_clock(n) && hlc::to_wall(old) > skew.after(wall, 5);
         let machine = &mut self.machines[n];
         let is_it = |value: &&Value| is_right && value.version() == Some(old);
         let Some(value) = machine.outbox.get(id).filter(is_it).cloned() else { return };
-        let value = value.renewed(machine.fast_version(wall, here));
+        let value = value.with_version(machine.fast_version(wall, here));
         self.print_trace(n, || format!("renews {id}, {value:?}"));
         self.oracle.renewed(id, old, &value);
         self.machines[n].outbox.insert(id.clone(), value);

@@ -2,44 +2,44 @@
 
 use crate::{
     model::object::ObjectId,
-    register::{Register, RegisterOrder, Value, replicas},
+    register::{Register, RegisterOp, Value, replicas},
 };
 
 use super::{
     MS, S, World,
     clients::{fast_objects, is_mixed, safe_objects},
-    machine::Purpose,
+    machine::PendingRequest,
 };
 use crate::sim::linearizability::Action;
 
 /// How long it may take until nothing is left to do.
-const REST_US: u64 = 120 * S;
+const QUIESCE_TIMEOUT_US: u64 = 120 * S;
 
 impl World {
     /// Stops all faults and checks what has to hold then.
     pub fn heal_and_check(&mut self) {
-        self.settle_twin();
+        self.resolve_clone();
         self.is_healed = true;
         self.cut.clear();
         self.slow_until.fill(0);
         for n in 0..self.machines.len() {
-            if self.is_wrong(n) {
-                self.set_right(n);
+            if self.has_wrong_clock(n) {
+                self.correct_clock(n);
             }
         }
         for n in 0..self.machines.len() {
             self.start(n);
         }
-        if self.lives.is_some() {
+        if self.clones.is_some() {
             // All meet, and whoever is an old copy is told so.
             self.run_until(self.now + S);
         }
         self.run_until_idle();
-        self.end_journeys();
-        let members = self.seated();
+        self.end_transfers();
+        let members = self.member_indices();
         for id in safe_objects() {
             for n in &members {
-                self.operate(*n, &id, Action::Read);
+                self.client_operation(*n, &id, Action::Read);
             }
         }
         self.run_until_idle();
@@ -49,17 +49,19 @@ impl World {
         }
     }
 
-    pub fn seated(&self) -> Vec<usize> {
+    pub fn member_indices(&self) -> Vec<usize> {
         let members = &self.table.configuration().members;
         (0..self.machines.len()).filter(|n| members.contains(&self.machines[*n].id)).collect()
     }
 
     /// Runs until nothing is left to do.
     pub fn run_until_idle(&mut self) {
-        let end = self.now + REST_US;
+        let end = self.now + QUIESCE_TIMEOUT_US;
         while !self.is_idle() {
             assert!(self.now < end, "no rest: {}", self.busy_nodes());
-            if self.lives.is_some() && self.seated().iter().all(|n| self.machines[*n].is_lost) {
+            if self.clones.is_some()
+                && self.member_indices().iter().all(|n| self.machines[*n].is_lost)
+            {
                 // The last ones were told to go: nothing is left to be checked.
                 return;
             }
@@ -81,13 +83,13 @@ impl World {
             && self.machines.iter().all(|machine| {
                 let Some(process) = &machine.process else { return false };
                 let is_member = configuration.members.contains(&machine.id);
-                let has_adopted = process.registers.epoch() == Some(configuration.epoch);
+                let has_installed = process.registers.epoch() == Some(configuration.epoch);
                 let status = process.registers.status();
                 process.ops.is_empty()
                     && machine.jobs.is_empty()
                     && (!is_member
-                        || (has_adopted && machine.outbox.is_empty() && !machine.is_lost))
-                    && (!is_member || !status.is_adopting)
+                        || (has_installed && machine.outbox.is_empty() && !machine.is_lost))
+                    && (!is_member || !status.is_reconfiguring)
             })
     }
 
@@ -119,7 +121,7 @@ impl World {
         let mut objects = safe_objects();
         objects.extend(fast_objects());
         for id in &objects {
-            self.begin(first, id, RegisterOrder::Repair, 100 * S, Purpose::Other);
+            self.begin(first, id, RegisterOp::Repair, 100 * S, PendingRequest::Other);
         }
         self.run_until_idle();
         for id in &objects {
@@ -146,13 +148,13 @@ impl World {
                 }
             }
         }
-        self.remove_all(first, &objects);
+        self.purge_all(first, &objects);
     }
 
     /// Removes every tombstone, and checks that nothing is left of it.
-    fn remove_all(&mut self, n: usize, objects: &[ObjectId]) {
+    fn purge_all(&mut self, n: usize, objects: &[ObjectId]) {
         for id in objects {
-            if self.journeys.is_some() && self.oracle.broken.contains(id) {
+            if self.transfers.is_some() && self.oracle.broken.contains(id) {
                 // Nobody knows any more where it is.
                 continue;
             }
@@ -162,7 +164,7 @@ impl World {
                 Some(Value::Absent) => Default::default(),
                 _ => continue,
             };
-            self.begin(n, id, RegisterOrder::Clear(version), 100 * S, Purpose::Other);
+            self.begin(n, id, RegisterOp::PurgeTombstone(version), 100 * S, PendingRequest::Other);
             self.run_until_idle();
             // Time for the drop messages to arrive.
             self.run_until(self.now + 300 * MS);

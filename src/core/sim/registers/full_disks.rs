@@ -9,7 +9,7 @@ use crate::{
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-use super::{MS, Mistakes, S, World, machine::Job};
+use super::{MS, PlantedBugs, S, World, machine::Job};
 
 pub struct FullDisks {
     rng: SmallRng,
@@ -27,12 +27,12 @@ impl Default for FullDisks {
 
 impl FullDisks {
     /// One run of three has full disks.
-    pub fn draw(seed: u64, mistakes: Mistakes) -> Self {
+    pub fn draw(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(!seed);
         let share = [0, 0, 0, 0, 5, 25][rng.random_range(0..6)];
-        let share = match mistakes {
-            mistakes if mistakes.is_about_full_disks() => 25,
-            mistakes if mistakes == Mistakes::NONE => share,
+        let share = match bugs {
+            bugs if bugs.needs_full_disks() => 25,
+            bugs if bugs == PlantedBugs::NONE => share,
             _ => 0,
         };
         Self { rng, share, full: BTreeMap::new() }
@@ -58,7 +58,7 @@ impl World {
     }
 
     /// What a process is told of its disk: it may be late.
-    pub fn shown_declines(&mut self, n: usize) -> Option<Declined> {
+    pub fn reported_store_refusal(&mut self, n: usize) -> Option<Declined> {
         let declined = self.declined_by(n)?;
         self.full_disks.rng.random_bool(0.7).then_some(declined)
     }
@@ -72,18 +72,18 @@ impl World {
     pub fn refuses_next(&self, n: usize) -> Option<Ticket> {
         let declined = self.declined_by(n)?;
         let machine = &self.machines[n];
-        let Some(Job::Keep(ticket, _, writes)) = machine.jobs.front() else { return None };
+        let Some(Job::Persist(ticket, _, writes)) = machine.jobs.front() else { return None };
         let brings_object = writes.iter().any(|(id, register)| {
-            let kept = machine.disk.registers.get(id).map(|kept| &kept.value);
+            let stored = machine.disk.registers.get(id).map(|stored| &stored.value);
             let wanted = register.as_ref().map(|register| &register.value);
-            matches!(wanted, Some(Value::Live(_))) && kept != wanted
+            matches!(wanted, Some(Value::Live(_))) && stored != wanted
         });
         (declined == Declined::Writes || brings_object).then_some(*ticket)
     }
 
     /// The disk has refused a job.
-    pub fn refused(&mut self, n: usize, ticket: Ticket) {
+    pub fn on_persist_refused(&mut self, n: usize, ticket: Ticket) {
         self.print_trace(n, || format!("has its disk refuse {ticket:?}"));
-        self.step(n, RegisterEvent::Refused { ticket, reason: "the disk is full".into() });
+        self.step(n, RegisterEvent::PersistRefused { ticket, reason: "the disk is full".into() });
     }
 }

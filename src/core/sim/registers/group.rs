@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{
     group::{
         Member, RetrievalMode, SettingChange, Settings, StorageMode,
-        table::{Applied, Seat, TableCommand},
+        table::{Applied, MemberEntry, TableCommand},
     },
     model::node_id::NodeId,
     register::{RegisterEvent, ReplicaSet, is_forced, replicas},
@@ -28,7 +28,7 @@ pub fn settings(replication_factor: u32) -> Settings {
     }
 }
 
-pub fn seat(machine: &Machine) -> Seat {
+pub fn member_entry(machine: &Machine) -> MemberEntry {
     let member = Member {
         node: machine.id,
         rest: String::new(),
@@ -36,7 +36,7 @@ pub fn seat(machine: &Machine) -> Seat {
         storage: String::new(),
         position: Position { x: 0.0, y: 0.0 },
     };
-    Seat { member, claim: machine.claim, permanent: false }
+    MemberEntry { member, incarnation: machine.incarnation, permanent: false }
 }
 
 impl World {
@@ -45,15 +45,15 @@ impl World {
         let before = self.table.epoch();
         let applied = self.table.apply(command);
         if self.table.epoch() != before {
-            self.tell_all();
+            self.broadcast_configuration();
         }
         applied == Applied::Done
     }
 
     /// Tells the members about a new configuration, after random delays.
-    fn tell_all(&mut self) {
+    fn broadcast_configuration(&mut self) {
         self.oracle.changes += 1;
-        self.print_trace(99, || format!("configuration {:?}", self.shown()));
+        self.print_trace(99, || format!("configuration {:?}", self.format_configuration()));
         for n in 0..self.machines.len() {
             let wait = match self.rng.random_range(0..10) {
                 _ if self.is_healed => self.rng.random_range(0..20 * MS),
@@ -61,21 +61,22 @@ impl World {
                 6..9 => self.rng.random_range(0..500 * MS),
                 _ => self.rng.random_range(0..3_000 * MS),
             };
-            self.at(wait, n, None, SimEvent::Learn);
+            self.schedule(wait, n, None, SimEvent::Learn);
         }
     }
 
-    fn shown(&self) -> String {
+    fn format_configuration(&self) -> String {
         let last = self.table.configuration();
-        let places = |nodes: &BTreeSet<_>| {
-            let mut places: Vec<_> = nodes.iter().filter_map(|node| self.index_of(*node)).collect();
-            places.sort_unstable();
-            format!("{places:?}")
+        let indices = |nodes: &BTreeSet<_>| {
+            let mut indices: Vec<_> =
+                nodes.iter().filter_map(|node| self.index_of(*node)).collect();
+            indices.sort_unstable();
+            format!("{indices:?}")
         };
         let old = last.old.as_ref();
         let old =
-            old.map(|old| format!("{} x{} -> ", places(&old.members), old.replication_factor));
-        let new = places(&last.members);
+            old.map(|old| format!("{} x{} -> ", indices(&old.members), old.replication_factor));
+        let new = indices(&last.members);
         format!("{} {}{new} x{}", last.epoch, old.unwrap_or_default(), last.replication_factor)
     }
 
@@ -83,10 +84,10 @@ impl World {
     pub fn learn(&mut self, n: usize) {
         let machine = &self.machines[n];
         let Some(process) = &machine.process else { return };
-        let seat = self.table.seats.get(&machine.id);
-        let is_seated = seat.is_some_and(|seat| seat.claim == machine.claim);
+        let entry = self.table.entries.get(&machine.id);
+        let is_member = entry.is_some_and(|entry| entry.incarnation == machine.incarnation);
         let epoch = process.registers.epoch();
-        if machine.is_lost || (!is_seated && epoch.is_none()) {
+        if machine.is_lost || (!is_member && epoch.is_none()) {
             return;
         }
         let from = match epoch {
@@ -98,16 +99,16 @@ impl World {
     }
 
     /// The table hears that a member has finished its rescan.
-    pub fn acknowledge(&mut self, n: usize, claim: u64, epoch: u64) {
+    pub fn acknowledge(&mut self, n: usize, incarnation: u64, epoch: u64) {
         let node = self.machines[n].id;
-        if self.table.seats.get(&node).is_some_and(|seat| seat.claim == claim) {
+        if self.table.entries.get(&node).is_some_and(|entry| entry.incarnation == incarnation) {
             self.propose(&TableCommand::Acknowledge { node, epoch });
         }
     }
 
     /// How many machines there are, without a copy of one.
     fn count(&self) -> usize {
-        let has_copy = self.lives.as_ref().is_some_and(|lives| lives.twin_of.is_some());
+        let has_copy = self.clones.as_ref().is_some_and(|clones| clones.clone_of.is_some());
         self.machines.len() - usize::from(has_copy)
     }
 
@@ -127,8 +128,8 @@ impl World {
             return;
         }
         let members = self.members();
-        let seated = |n: &usize| self.table.seats.contains_key(&self.machines[*n].id);
-        let mut outside: Vec<_> = (0..self.count()).filter(|n| !seated(n)).collect();
+        let is_member = |n: &usize| self.table.entries.contains_key(&self.machines[*n].id);
+        let mut outside: Vec<_> = (0..self.count()).filter(|n| !is_member(n)).collect();
         let mut add = Vec::new();
         let mut remove: Vec<_> =
             members.iter().copied().filter(|n| self.machines[*n].is_lost).collect();
@@ -149,14 +150,14 @@ impl World {
                 }
             }
         }
-        self.order(&add, &remove);
+        self.change_members(&add, &remove);
     }
 
     /// Writes a change of members.
-    pub fn order(&mut self, add: &[usize], remove: &[usize]) {
+    pub fn change_members(&mut self, add: &[usize], remove: &[usize]) {
         let staying = self.members().into_iter().find(|n| !remove.contains(n));
         let Some(staying) = staying else { return };
-        self.propose(&TableCommand::Lead { node: self.machines[staying].id });
+        self.propose(&TableCommand::SetSuperPeer { node: self.machines[staying].id });
         for n in add {
             // It joins under a claim that it has not lost a disk under.
             self.machines[*n].is_lost = false;
@@ -165,10 +166,10 @@ impl World {
             .iter()
             .map(|n| {
                 let node = self.machines[*n].id;
-                (node, self.table.seats.get(&node).map_or(0, |seat| seat.claim))
+                (node, self.table.entries.get(&node).map_or(0, |entry| entry.incarnation))
             })
             .collect();
-        let add = add.iter().map(|n| seat(&self.machines[*n])).collect();
+        let add = add.iter().map(|n| member_entry(&self.machines[*n])).collect();
         self.propose(&TableCommand::Change { add, remove });
     }
 
@@ -178,10 +179,10 @@ impl World {
         let last = self.table.configuration().clone();
         let is_lost =
             |node: &NodeId| self.index_of(*node).is_some_and(|n| self.machines[n].is_lost);
-        let lost: BTreeSet<_> = last.everybody().into_iter().filter(is_lost).collect();
+        let lost: BTreeSet<_> = last.participants().into_iter().filter(is_lost).collect();
         let mut rest = &last.members - &lost;
         if rest.is_empty() {
-            rest = &last.everybody() - &lost;
+            rest = &last.participants() - &lost;
         }
         let Some(by) = rest.first().copied().filter(|_| last.is_joint() && !lost.is_empty()) else {
             return;
@@ -206,8 +207,8 @@ impl World {
             let was_there = replicas(&id, &old.members, old.replication_factor);
             let held = |(_, node): (u32, NodeId)| {
                 let machine = &self.machines[self.index_of(node)?];
-                let kept = machine.disk.registers.get(&id)?;
-                let accepted = Some(kept.accepted).filter(|_| !kept.value.is_damaged())?;
+                let stored = machine.disk.registers.get(&id)?;
+                let accepted = Some(stored.accepted).filter(|_| !stored.value.is_damaged())?;
                 // What a new replica has from before this change, it will yet delete.
                 (was_there.contains(&node) || accepted.epoch > stable).then_some(accepted)
             };
@@ -228,7 +229,7 @@ impl World {
         let members = self.members();
         let lost: Vec<_> = members.iter().copied().filter(|n| self.machines[*n].is_lost).collect();
         if !lost.is_empty() {
-            self.order(&[], &lost);
+            self.change_members(&[], &lost);
         }
     }
 
@@ -238,19 +239,19 @@ impl World {
             return false;
         }
         let last = self.table.configuration();
-        if self.steps.is_multiple_of(3) && !self.mistakes.amnesia {
+        if self.steps.is_multiple_of(3) && !self.bugs.amnesia {
             // A second one, perhaps in the middle of the change that the first one has led to.
             let lost = self.machines.iter().filter(|machine| machine.is_lost).count();
             let left = last.members.len().min(last.replication_factor as usize);
             return lost == 1 && left >= 3 && self.machines[n].process.is_some();
         }
-        let is_seated = self.table.seats.contains_key(&self.machines[n].id);
+        let is_member = self.table.entries.contains_key(&self.machines[n].id);
         let replicas = last.members.len().min(last.replication_factor as usize);
         let is_waiting =
-            |machine: &Machine| machine.is_lost && self.table.seats.contains_key(&machine.id);
+            |machine: &Machine| machine.is_lost && self.table.entries.contains_key(&machine.id);
         !last.is_joint()
             && !self.machines.iter().any(is_waiting)
-            && (!is_seated || replicas >= 2)
+            && (!is_member || replicas >= 2)
             && self.machines[n].process.is_some()
     }
 }

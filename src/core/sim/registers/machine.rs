@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    group::{starts::Starts, table::Configuration},
-    home::{HomeEpoch, HomeStep},
-    machine::{Core, Ticket},
+    group::{starts::BootRegistry, table::Configuration},
+    home::{HomeEpoch, OwnershipChange},
+    machine::{StateMachine, Ticket},
     model::{
         hlc::{HybridClock, Skew},
         node_id::NodeId,
@@ -14,20 +14,21 @@ use crate::{
         trace::TraceContext,
     },
     register::{
-        Ballot, Body, Declined, Home, OpId, Register, RegisterEffect, RegisterEvent, RegisterOrder,
-        RegisterOutcome, RegisterShelf, Registers, ShardState, Value, is_rescanned, keeps,
+        Ballot, Declined, OpId, PaxosMessage, Register, RegisterEffect, RegisterEnv, RegisterEvent,
+        RegisterOp, RegisterOutcome, Registers, ShardOwner, ShardState, Value, is_replica,
+        is_rescanned,
     },
 };
 use rand::Rng;
 
 use super::{
     GROUP, MS, SimEvent, World,
-    starts::{StartMistakes, StartRecords},
+    starts::{BootBugs, BootRecords},
 };
 
 pub struct Machine {
     pub id: NodeId,
-    pub claim: u64,
+    pub incarnation: u64,
     /// Its disk is lost, and its old claim is still in the group's table.
     pub is_lost: bool,
     pub disk: Disk,
@@ -35,7 +36,7 @@ pub struct Machine {
     /// When the newest job is done.
     pub busy_until: u64,
     pub process: Option<Box<Process>>,
-    pub life: u64,
+    pub generation: u64,
     pub wall_offset_ms: i64,
     pub monotonic_offset: u64,
     /// Fast writes that are not replicated yet. They are durable at once.
@@ -44,7 +45,7 @@ pub struct Machine {
     /// This machine has promised to send no fast write of this version or an older one.
     pub watermark: Version,
     /// Whether the disk is known to be as the last process left it.
-    pub has_witness: bool,
+    pub has_boot_marker: bool,
 }
 
 #[derive(Default, Clone)]
@@ -53,34 +54,34 @@ pub struct Disk {
     pub registers: BTreeMap<ObjectId, Register>,
     /// The state that a node restarts with if it forgets its configurations.
     pub first: Option<Configuration>,
-    pub starts: Option<StartRecords>,
+    pub boots: Option<BootRecords>,
 }
 
 /// Something that is to become durable. Jobs are done in order.
 pub enum Job {
-    Keep(Ticket, Option<ShardState>, Vec<(ObjectId, Option<Register>)>),
-    Adopt(ShardState),
+    Persist(Ticket, Option<ShardState>, Vec<(ObjectId, Option<Register>)>),
+    InstallConfiguration(ShardState),
 }
 
 pub struct Process {
     pub registers: Registers,
-    pub starts: Option<Starts>,
+    pub boots: Option<BootRegistry>,
     pub tick_at: u64,
-    pub ops: BTreeMap<OpId, Purpose>,
+    pub ops: BTreeMap<OpId, PendingRequest>,
     pub next_op: OpId,
     pub next_ticket: Ticket,
 }
 
 /// What a request was made for.
-pub enum Purpose {
+pub enum PendingRequest {
     /// A client's operation, by its place in the object's history.
     Client(ObjectId, usize),
     /// A fast write on its way to the replicas.
     Merge(ObjectId, Version),
     /// Cleaning up.
-    Clear(ObjectId, Version),
+    Purge(ObjectId, Version),
     /// A step towards another group, or from one: since when it is under way, and the highest number that the register had told then.
-    Step(ObjectId, HomeStep, (u64, HomeEpoch)),
+    ChangeOwnership(ObjectId, OwnershipChange, (u64, HomeEpoch)),
     /// A move.
     Move(ObjectId),
     /// Something that no history records.
@@ -88,23 +89,23 @@ pub enum Purpose {
 }
 
 /// What a process reads from its disk. It never reads what is still on the way to the disk: it has that in memory.
-pub struct DiskShelf<'a> {
+pub struct DiskEnv<'a> {
     disk: &'a Disk,
     jobs: &'a VecDeque<Job>,
     declines: Option<Declined>,
 }
 
-impl RegisterShelf for DiskShelf<'_> {
+impl RegisterEnv for DiskEnv<'_> {
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, String> {
         let is_pending = |job: &Job| match job {
-            Job::Keep(_, _, writes) => writes.iter().any(|(written, _)| written == id),
-            Job::Adopt(_) => true,
+            Job::Persist(_, _, writes) => writes.iter().any(|(written, _)| written == id),
+            Job::InstallConfiguration(_) => true,
         };
         assert!(!self.jobs.iter().any(is_pending), "{id} is read while it is being written");
         Ok(self.disk.registers.get(id).cloned())
     }
 
-    fn declines(&self) -> Option<(Declined, String)> {
+    fn store_refusal(&self) -> Option<(Declined, String)> {
         self.declines.map(|what| (what, "the disk is full".into()))
     }
 }
@@ -114,18 +115,18 @@ impl Machine {
         Self {
             fast_clock: HybridClock::for_outbox(id.tag(), None),
             id,
-            claim: 1,
+            incarnation: 1,
             is_lost: false,
             disk: Disk::default(),
             jobs: VecDeque::new(),
             busy_until: 0,
             process: None,
-            life: 0,
+            generation: 0,
             wall_offset_ms,
             monotonic_offset: wall_offset_ms as u64 * 7_919 * MS,
             outbox: BTreeMap::new(),
             watermark: Version::default(),
-            has_witness: false,
+            has_boot_marker: false,
         }
     }
 
@@ -134,18 +135,18 @@ impl Machine {
         self.fast_clock.tick_above(wall, base, Skew::default())
     }
 
-    pub fn shelf(&self, declines: Option<Declined>) -> DiskShelf<'_> {
-        DiskShelf { disk: &self.disk, jobs: &self.jobs, declines }
+    pub fn env(&self, declines: Option<Declined>) -> DiskEnv<'_> {
+        DiskEnv { disk: &self.disk, jobs: &self.jobs, declines }
     }
 
-    /// Makes a job durable, and with it what was `heard` of the starts of others.
-    fn apply(&mut self, job: &Job, keeps_all: bool, mistakes: StartMistakes) {
-        let heard = self.process.as_ref().and_then(|process| process.starts.as_ref());
-        if let Some(records) = &mut self.disk.starts {
-            records.wrote(heard, mistakes);
+    /// Makes a job durable, and with it what was `registry` of the starts of others.
+    fn apply(&mut self, job: &Job, no_purge: bool, bugs: BootBugs) {
+        let registry = self.process.as_ref().and_then(|process| process.boots.as_ref());
+        if let Some(records) = &mut self.disk.boots {
+            records.on_batch_persisted(registry, bugs);
         }
         match job {
-            Job::Keep(_, state, writes) => {
+            Job::Persist(_, state, writes) => {
                 if let Some(state) = state {
                     self.disk.state = Some(state.clone());
                 }
@@ -160,11 +161,11 @@ impl Machine {
                     }
                 }
             }
-            Job::Adopt(state) => {
+            Job::InstallConfiguration(state) => {
                 let configuration = &state.configuration;
                 self.disk.first.get_or_insert_with(|| configuration.clone());
-                if !configuration.is_joint() && !keeps_all {
-                    self.disk.registers.retain(|id, _| keeps(self.id, id, configuration));
+                if !configuration.is_joint() && !no_purge {
+                    self.disk.registers.retain(|id, _| is_replica(self.id, id, configuration));
                 }
                 self.disk.state = Some(state.clone());
             }
@@ -187,55 +188,56 @@ impl World {
         if machine.process.is_some() {
             return;
         }
-        machine.life += 1;
-        let starts = self.begin_start(n);
+        machine.generation += 1;
+        let boots = self.begin_boot(n);
         let machine = &mut self.machines[n];
-        let home = Home { node: machine.id, group: GROUP.into(), claim: machine.claim };
+        let owner =
+            ShardOwner { node: machine.id, group: GROUP.into(), incarnation: machine.incarnation };
         let state = machine.disk.state.clone();
         let greatest = machine.disk.registers.values().filter_map(|r| r.value.version()).max();
-        let registers = Registers::new(home, state, greatest, self.plan.options.clone());
+        let registers = Registers::new(owner, state, greatest, self.plan.options.clone());
         let due = registers.next_due();
         machine.process = Some(Box::new(Process {
             registers,
-            starts,
+            boots,
             tick_at: u64::MAX,
             ops: BTreeMap::new(),
             next_op: 0,
             next_ticket: Ticket(1),
         }));
         self.print_trace(n, || "starts".into());
-        self.say_who_noted(n);
+        self.report_boot_acks(n);
         if due.is_some() {
-            let life = Some(self.machines[n].life);
-            self.at(0, n, life, SimEvent::Tick);
+            let generation = Some(self.machines[n].generation);
+            self.schedule(0, n, generation, SimEvent::Tick);
         }
         let soon = self.rng.random_range(0..50 * MS);
-        self.at(soon, n, None, SimEvent::Learn);
+        self.schedule(soon, n, None, SimEvent::Learn);
     }
 
     /// Kills a machine's process. Some of its oldest jobs are durable, the others are lost.
     pub fn crash(&mut self, n: usize) {
-        let kept = self.rng.random_range(0..=self.machines[n].jobs.len());
-        self.print_trace(n, || format!("crashes, {kept} more are kept"));
-        let no_purge = self.mistakes.no_purge;
-        let forgets = self.mistakes.epoch_is_not_durable && self.rng.random_bool(0.5);
+        let persisted = self.rng.random_range(0..=self.machines[n].jobs.len());
+        self.print_trace(n, || format!("crashes, {persisted} more are kept"));
+        let no_purge = self.bugs.no_purge;
+        let forgets = self.bugs.epoch_is_not_durable && self.rng.random_bool(0.5);
         let machine = &mut self.machines[n];
         let jobs = std::mem::take(&mut machine.jobs);
-        for job in jobs.iter().take(kept) {
-            self.oracle.keeps(job);
-            machine.apply(job, no_purge, self.mistakes.starts);
+        for job in jobs.iter().take(persisted) {
+            self.oracle.on_persisted(job);
+            machine.apply(job, no_purge, self.bugs.boots);
         }
         if let (true, Some(state), Some(first)) =
             (forgets, &mut machine.disk.state, &machine.disk.first)
         {
             state.configuration = first.clone();
         }
-        machine.life += 1;
+        machine.generation += 1;
         machine.busy_until = 0;
-        let walls = self.walls();
+        let walls = self.wall_bounds();
         if let Some(process) = self.machines[n].process.take() {
             // Their outcomes stay unknown.
-            self.oracle.seen_wall(process.ops.values(), walls);
+            self.oracle.observe_clocks(process.ops.values(), walls);
         }
         self.oracle.crashes += 1;
     }
@@ -248,8 +250,8 @@ impl World {
         self.oracle.lost(lost);
         let machine = &mut self.machines[n];
         machine.disk = Disk::default();
-        if !self.mistakes.amnesia {
-            machine.claim += 1;
+        if !self.bugs.amnesia {
+            machine.incarnation += 1;
             machine.is_lost = true;
         }
         self.oracle.wipes += 1;
@@ -257,15 +259,15 @@ impl World {
     }
 
     /// The oldest job of a machine is done.
-    pub fn stored(&mut self, n: usize) {
+    pub fn on_stored(&mut self, n: usize) {
         if let Some(ticket) = self.refuses_next(n) {
             self.machines[n].jobs.pop_front();
-            return self.refused(n, ticket);
+            return self.on_persist_refused(n, ticket);
         }
-        let no_purge = self.mistakes.no_purge;
+        let no_purge = self.bugs.no_purge;
         let machine = &mut self.machines[n];
         let Some(job) = machine.jobs.pop_front() else { return };
-        if let Job::Keep(_, _, writes) = &job {
+        if let Job::Persist(_, _, writes) = &job {
             for (id, register) in writes {
                 let before = machine.disk.registers.get(id);
                 if let (Some(before), Some(after)) = (before, register) {
@@ -273,13 +275,13 @@ impl World {
                 }
             }
         }
-        self.oracle.keeps(&job);
-        machine.apply(&job, no_purge, self.mistakes.starts);
+        self.oracle.on_persisted(&job);
+        machine.apply(&job, no_purge, self.bugs.boots);
         let event = match job {
-            Job::Keep(ticket, ..) => RegisterEvent::Kept { ticket },
-            Job::Adopt(state) => {
+            Job::Persist(ticket, ..) => RegisterEvent::Persisted { ticket },
+            Job::InstallConfiguration(state) => {
                 let rescan = machine.to_rescan(&state.configuration);
-                RegisterEvent::Adopted { epoch: state.configuration.epoch, rescan }
+                RegisterEvent::ConfigurationInstalled { epoch: state.configuration.epoch, rescan }
             }
         };
         self.step(n, event);
@@ -292,34 +294,35 @@ impl World {
         let done = (self.now + wait).max(machine.busy_until);
         machine.busy_until = done;
         machine.jobs.push_back(job);
-        let life = Some(machine.life);
-        self.at(done - self.now, n, life, SimEvent::Stored);
+        let generation = Some(machine.generation);
+        self.schedule(done - self.now, n, generation, SimEvent::Stored);
     }
 
     /// Carries out one effect of a process.
-    pub fn carry_out(&mut self, n: usize, effect: RegisterEffect) {
+    pub fn execute(&mut self, n: usize, effect: RegisterEffect) {
         match effect {
-            RegisterEffect::Keep { ticket, state, writes, .. } => {
+            RegisterEffect::Persist { ticket, state, writes, .. } => {
                 let machine = &mut self.machines[n];
                 let process = machine.process.as_mut().unwrap();
                 assert_eq!(ticket, process.next_ticket, "tickets are given in order");
-                process.next_ticket.draw();
-                let is_adopting = machine.jobs.iter().any(|job| matches!(job, Job::Adopt(_)));
-                assert!(!is_adopting, "nothing is kept while a configuration is adopted");
+                process.next_ticket.issue();
+                let is_installing =
+                    machine.jobs.iter().any(|job| matches!(job, Job::InstallConfiguration(_)));
+                assert!(!is_installing, "nothing is kept while a configuration is adopted");
                 if self.is_queue_full(n) {
                     // Refused at once, before what is on its way is done.
-                    let life = Some(self.machines[n].life);
-                    return self.at(0, n, life, SimEvent::Refused(ticket));
+                    let generation = Some(self.machines[n].generation);
+                    return self.schedule(0, n, generation, SimEvent::Refused(ticket));
                 }
-                self.enqueue_job(n, Job::Keep(ticket, state, writes));
+                self.enqueue_job(n, Job::Persist(ticket, state, writes));
             }
-            RegisterEffect::Adopt { state } => {
+            RegisterEffect::InstallConfiguration { state } => {
                 self.print_trace(n, || format!("adopts {}", state.configuration.epoch));
                 assert!(self.machines[n].jobs.is_empty(), "all is durable before an adoption");
-                self.enqueue_job(n, Job::Adopt(state));
+                self.enqueue_job(n, Job::InstallConfiguration(state));
             }
             RegisterEffect::Send { to, message, .. } => {
-                if !self.mistakes.blind {
+                if !self.bugs.blind {
                     self.assert_durable(n, &message.body);
                 }
                 self.send(n, to, &message);
@@ -327,11 +330,12 @@ impl World {
             RegisterEffect::End { op, ended } => self.end(n, op, ended),
             RegisterEffect::Rescanned { epoch } => {
                 self.print_trace(n, || format!("has rescanned {epoch}"));
-                if self.is_second(n) {
+                if self.is_unrecognized_clone(n) {
                     return;
                 }
-                let (wait, claim) = (self.rng.random_range(0..30 * MS), self.machines[n].claim);
-                self.at(wait, n, None, SimEvent::Acknowledge { claim, epoch });
+                let (wait, incarnation) =
+                    (self.rng.random_range(0..30 * MS), self.machines[n].incarnation);
+                self.schedule(wait, n, None, SimEvent::Acknowledge { incarnation, epoch });
             }
             RegisterEffect::LeftBehind { epoch, oldest } => {
                 panic!("n{n} is left behind at {epoch}, the oldest is {oldest}")
@@ -340,25 +344,25 @@ impl World {
     }
 
     /// Asserts that what a reply says is on the disk.
-    fn assert_durable(&self, n: usize, body: &Body) {
+    fn assert_durable(&self, n: usize, body: &PaxosMessage) {
         let disk = &self.machines[n].disk;
         let floor = disk.state.as_ref().map_or(Ballot::NONE, |state| state.floor);
         let held = |id: &ObjectId| disk.registers.get(id);
-        let is_there = match body {
-            Body::Promise { id, ballot, .. } => {
+        let is_durable = match body {
+            PaxosMessage::Promise { id, ballot, .. } => {
                 let ceiling = disk.state.as_ref().map_or(Ballot::NONE, |state| state.ceiling);
                 held(id).map_or(floor, |held| held.promised).max(ceiling) >= *ballot
             }
-            Body::Accepted { id, ballot } => {
+            PaxosMessage::Accepted { id, ballot } => {
                 held(id).map_or(floor, |held| held.accepted) >= *ballot
             }
-            Body::Reading { value, .. } if value.is_damaged() => true,
-            Body::Reading { id, accepted, .. } => {
+            PaxosMessage::Reading { value, .. } if value.is_damaged() => true,
+            PaxosMessage::Reading { id, accepted, .. } => {
                 held(id).map_or(floor, |held| held.accepted) >= *accepted
             }
             _ => true,
         };
-        assert!(is_there, "n{n} says what is not durable: {body:?}");
+        assert!(is_durable, "n{n} says what is not durable: {body:?}");
     }
 
     /// Sends a request to a machine's process.
@@ -366,9 +370,9 @@ impl World {
         &mut self,
         n: usize,
         id: &ObjectId,
-        order: RegisterOrder,
+        operation: RegisterOp,
         wait_us: u64,
-        purpose: Purpose,
+        pending: PendingRequest,
     ) -> Option<OpId> {
         if self.is_frozen(n) {
             return None;
@@ -377,21 +381,23 @@ impl World {
         let process = self.machines[n].process.as_mut()?;
         process.next_op += 1;
         let op = process.next_op;
-        process.ops.insert(op, purpose);
-        self.print_trace(n, || format!("begins {op} {id} {order:?}"));
+        process.ops.insert(op, pending);
+        self.print_trace(n, || format!("begins {op} {id} {operation:?}"));
         let trace = TraceContext::default();
-        self.step(n, RegisterEvent::Begin { op, id: id.clone(), order, deadline, trace });
+        self.step(n, RegisterEvent::Begin { op, id: id.clone(), operation, deadline, trace });
         Some(op)
     }
 
     fn end(&mut self, n: usize, op: OpId, ended: RegisterOutcome) {
         self.print_trace(n, || format!("ends {op} {ended:?}"));
         let process = self.machines[n].process.as_mut().unwrap();
-        let Some(purpose) = process.ops.remove(&op) else { panic!("n{n} ends {op} twice") };
-        let (now, walls) = (self.now, self.walls());
-        match purpose {
-            Purpose::Client(id, place) => self.oracle.ended(&id, place, now, walls, &ended),
-            Purpose::Merge(id, version) => {
+        let Some(pending) = process.ops.remove(&op) else { panic!("n{n} ends {op} twice") };
+        let (now, walls) = (self.now, self.wall_bounds());
+        match pending {
+            PendingRequest::Client(id, index) => {
+                self.oracle.on_completed(&id, index, now, walls, &ended)
+            }
+            PendingRequest::Merge(id, version) => {
                 let outbox = &mut self.machines[n].outbox;
                 let is_it = outbox.get(&id).is_some_and(|held| held.version() == Some(version));
                 // Sometimes it is not deleted from the outbox in time. Then it is sent a second time.
@@ -401,18 +407,20 @@ impl World {
                 {
                     outbox.remove(&id);
                 }
-                if let RegisterOutcome::Ahead { here } = ended {
-                    self.renew(n, &id, version, here);
+                if let RegisterOutcome::FutureVersion { here } = ended {
+                    self.reversion(n, &id, version, here);
                 }
             }
-            Purpose::Clear(id, version) => {
+            PendingRequest::Purge(id, version) => {
                 if ended == RegisterOutcome::Done {
-                    self.oracle.cleared(&id, version);
+                    self.oracle.on_purged(&id, version);
                 }
             }
-            Purpose::Step(id, step, before) => self.stepped(&id, &step, before, ended),
-            Purpose::Move(id) => self.moved(id, &ended),
-            Purpose::Other => {}
+            PendingRequest::ChangeOwnership(id, step, before) => {
+                self.on_ownership_changed(&id, &step, before, ended)
+            }
+            PendingRequest::Move(id) => self.on_moved(id, &ended),
+            PendingRequest::Other => {}
         }
     }
 }

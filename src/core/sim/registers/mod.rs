@@ -28,8 +28,8 @@ use std::{
 };
 
 use crate::{
-    group::{clocks::ClockStanding, table::GroupTable},
-    machine::{Core, Now, Ticket},
+    group::{clocks::ClockStatus, table::GroupTable},
+    machine::{Now, StateMachine, Ticket},
     model::{
         hlc::Skew,
         node_id::NodeId,
@@ -42,23 +42,23 @@ use crate::{
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-use changed_bytes::ChangedBytes;
+use changed_bytes::Corruption;
 use full_disks::FullDisks;
-use journeys::Journeys;
-use machine::{Machine, Purpose};
+use journeys::Transfers;
+use machine::{Machine, PendingRequest};
 use moves::Moves;
 use oracle::Oracle;
-use starts::{DiskCopies, Stamp, StartMistakes};
+use starts::{BootBugs, DiskClones, Stamp};
 
 pub const MS: u64 = 1_000;
 pub const S: u64 = 1_000_000;
 pub const GROUP: &str = "group-x";
 /// How far clocks that are right differ.
-pub const RIGHT_MS: u64 = 400;
+pub const CLOCK_SPREAD_MS: u64 = 400;
 
 /// Bugs that a test can switch on: in the core, and in the shell around it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Mistakes {
+pub struct PlantedBugs {
     pub core: RegisterFaults,
     /// A node forgets the configurations that it has adopted.
     pub epoch_is_not_durable: bool,
@@ -70,10 +70,10 @@ pub struct Mistakes {
     pub no_watermark: bool,
     /// The simulation does not check the disk before a reply leaves. So it is the oracle that has to find the mistake.
     pub blind: bool,
-    pub starts: StartMistakes,
+    pub boots: BootBugs,
 }
 
-impl Mistakes {
+impl PlantedBugs {
     pub const NONE: Self = Self {
         core: RegisterFaults::NONE,
         epoch_is_not_durable: false,
@@ -81,23 +81,21 @@ impl Mistakes {
         amnesia: false,
         no_watermark: false,
         blind: false,
-        starts: StartMistakes::NONE,
+        boots: BootBugs::NONE,
     };
 
     /// Whether these mistakes show only where stores refuse. Other mistakes are looked for without that.
-    pub fn is_about_full_disks(&self) -> bool {
+    pub fn needs_full_disks(&self) -> bool {
         self.core.declined_by_some
     }
 
     /// Whether these mistakes show only where state is used again.
-    pub fn is_about_starts(&self) -> bool {
-        self.starts != StartMistakes::NONE
-            || self.core.admitted_at_once
-            || self.core.admitted_by_majority
+    pub fn needs_clones(&self) -> bool {
+        self.boots != BootBugs::NONE || self.core.eligible_at_once || self.core.eligible_by_majority
     }
 
     /// Whether these mistakes show only where objects go to other groups.
-    pub fn is_about_journeys(&self) -> bool {
+    pub fn needs_transfers(&self) -> bool {
         let core = self.core;
         core.sealed_serves
             || core.arrives_any_time
@@ -107,22 +105,22 @@ impl Mistakes {
     }
 
     /// Whether these mistakes show only where objects are moved.
-    pub fn is_about_moves(&self) -> bool {
-        self.core.moves_any_base || self.core.alike_unseen
+    pub fn needs_moves(&self) -> bool {
+        self.core.moves_any_base || self.core.same_value_unchecked
     }
 
     /// Whether these mistakes show only where bytes change on their way. Other mistakes are looked for without that.
-    pub fn is_about_changed_bytes(&self) -> bool {
+    pub fn needs_transit_corruption(&self) -> bool {
         self.core.unchecked_value
     }
 
     /// Whether these mistakes show only where registers do not read back.
-    pub fn is_about_damage(&self) -> bool {
+    pub fn needs_disk_corruption(&self) -> bool {
         self.core.damage_is_absence || self.core.damage_counts
     }
 
     /// Whether these mistakes lose fast writes. Then the run has more fast writes.
-    pub fn is_about_fast_writes(&self) -> bool {
+    pub fn needs_fast_writes(&self) -> bool {
         self.no_watermark || self.core.expire_as_newest
     }
 }
@@ -150,30 +148,30 @@ pub struct Plan {
     pub hot: f64,
     pub operations_max: usize,
     pub steps: usize,
-    pub pause_us: u64,
+    pub step_delay_us: u64,
     /// Disks are put back and copied; these faults draw from this seed.
-    pub has_copies: Option<u64>,
+    pub clone_seed: Option<u64>,
     pub options: RegisterOptions,
 }
 
 impl Plan {
-    pub fn draw(rng: &mut SmallRng, mistakes: Mistakes) -> Self {
+    pub fn draw(rng: &mut SmallRng, bugs: PlantedBugs) -> Self {
         let mut pick = |from: &[u32]| from[rng.random_range(0..from.len())];
         let percent = |n: u32| f64::from(n) / 100.0;
         let mut options = RegisterOptions {
             resend_us: u64::from(pick(&[15, 30, 60])) * MS,
             resend_max_us: 100 * MS,
-            patience_us: u64::from(pick(&[1, 5, 20])) * MS,
-            straggle_us: 300 * MS,
-            back_off_us: MS,
-            back_off_max_us: 400 * MS,
+            hedge_delay_us: u64::from(pick(&[1, 5, 20])) * MS,
+            straggler_timeout_us: 300 * MS,
+            backoff_us: MS,
+            backoff_max_us: 400 * MS,
             rescans_max: pick(&[1, 2, 64]) as usize,
             batch_max: pick(&[1, 2, 128]) as usize,
-            ready_max: pick(&[1, 4_096, 4_096]) as usize,
-            held_max: pick(&[0, 4, 256]) as usize,
+            prepared_max: pick(&[1, 4_096, 4_096]) as usize,
+            buffered_max: pick(&[0, 4, 256]) as usize,
             ..RegisterOptions::default()
         };
-        options.faults = mistakes.core;
+        options.faults = bugs.core;
         Self {
             machines: pick(&[3, 4, 5, 6, 6]) as usize,
             replication_factor: pick(&[2, 3, 3, 3, 3, 4, 5]),
@@ -192,8 +190,8 @@ impl Plan {
             hot: percent(pick(&[0, 50, 80])),
             operations_max: pick(&[8, 14, 20]) as usize,
             steps: pick(&[60, 100, 160]) as usize,
-            pause_us: u64::from(pick(&[5, 15, 40])) * MS,
-            has_copies: None,
+            step_delay_us: u64::from(pick(&[5, 15, 40])) * MS,
+            clone_seed: None,
             options,
         }
     }
@@ -211,34 +209,34 @@ pub enum SimEvent {
     /// A member hears from the group's table.
     Learn,
     /// The group's table hears from a member.
-    Acknowledge { claim: u64, epoch: u64 },
+    Acknowledge { incarnation: u64, epoch: u64 },
     /// A crashed process starts again.
     Start,
     /// A process says to the others how far it is.
-    Beat,
+    Heartbeat,
 }
 
-struct Item {
+struct QueuedEvent {
     at: u64,
     seq: u64,
     node: usize,
     /// Which start of the process it is for; `None` = whichever runs then.
-    life: Option<u64>,
+    generation: Option<u64>,
     what: SimEvent,
 }
 
-impl PartialEq for Item {
+impl PartialEq for QueuedEvent {
     fn eq(&self, other: &Self) -> bool {
         (self.at, self.seq) == (other.at, other.seq)
     }
 }
-impl Eq for Item {}
-impl PartialOrd for Item {
+impl Eq for QueuedEvent {}
+impl PartialOrd for QueuedEvent {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
-impl Ord for Item {
+impl Ord for QueuedEvent {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.seq).cmp(&(other.at, other.seq))
     }
@@ -249,7 +247,7 @@ pub struct World {
     pub now: u64,
     pub rng: SmallRng,
     pub plan: Plan,
-    pub mistakes: Mistakes,
+    pub bugs: PlantedBugs,
     pub machines: Vec<Machine>,
     pub table: GroupTable,
     pub oracle: Oracle,
@@ -260,43 +258,43 @@ pub struct World {
     /// How much later it is on all clocks.
     pub later_ms: i64,
     pub full_disks: FullDisks,
-    pub lives: Option<DiskCopies>,
-    pub journeys: Option<Journeys>,
+    pub clones: Option<DiskClones>,
+    pub transfers: Option<Transfers>,
     pub moves: Option<Moves>,
-    pub changed_bytes: ChangedBytes,
+    pub corruption: Corruption,
     pub steps: u64,
     pub trace: bool,
-    queue: BinaryHeap<Reverse<Item>>,
+    queue: BinaryHeap<Reverse<QueuedEvent>>,
     /// What waits for a machine that stands still.
-    held: Vec<Item>,
+    held: Vec<QueuedEvent>,
     seq: u64,
 }
 
 impl World {
-    pub fn new(seed: u64, mistakes: Mistakes) -> Self {
+    pub fn new(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let plan = Plan::draw(&mut rng, mistakes);
-        let mut world = Self::with(rng, plan, mistakes);
-        world.full_disks = FullDisks::draw(seed, mistakes);
-        world.changed_bytes = ChangedBytes::draw(seed, mistakes);
+        let plan = Plan::draw(&mut rng, bugs);
+        let mut world = Self::with_plan(rng, plan, bugs);
+        world.full_disks = FullDisks::draw(seed, bugs);
+        world.corruption = Corruption::draw(seed, bugs);
         world
     }
 
-    pub fn with(mut rng: SmallRng, plan: Plan, mistakes: Mistakes) -> Self {
+    pub fn with_plan(mut rng: SmallRng, plan: Plan, bugs: PlantedBugs) -> Self {
         let machines: Vec<_> = (0..plan.machines)
             .map(|n| {
                 let mut key: [u8; 32] = rng.random();
                 key[31] = n as u8;
-                Machine::new(NodeId::from_key(key), rng.random_range(0..RIGHT_MS as i64))
+                Machine::new(NodeId::from_key(key), rng.random_range(0..CLOCK_SPREAD_MS as i64))
             })
             .collect();
-        let founder = group::seat(&machines[0]);
+        let founder = group::member_entry(&machines[0]);
         let settings = group::settings(plan.replication_factor);
-        let lives = plan.has_copies.map(|seed| DiskCopies::new(seed, machines.len()));
+        let clones = plan.clone_seed.map(|seed| DiskClones::new(seed, machines.len()));
         let mut world = Self {
             now: S,
             rng,
-            mistakes,
+            bugs,
             table: GroupTable::found(GROUP.into(), founder, settings, 64),
             slow_until: vec![0; machines.len()],
             machines,
@@ -305,10 +303,10 @@ impl World {
             is_healed: false,
             later_ms: 0,
             full_disks: FullDisks::default(),
-            lives,
-            journeys: None,
+            clones,
+            transfers: None,
             moves: None,
-            changed_bytes: ChangedBytes::default(),
+            corruption: Corruption::default(),
             steps: 0,
             trace: std::env::var("NOMAD_TRACE").is_ok(),
             queue: BinaryHeap::new(),
@@ -322,10 +320,10 @@ impl World {
         world
     }
 
-    pub fn at(&mut self, in_us: u64, node: usize, life: Option<u64>, what: SimEvent) {
+    pub fn schedule(&mut self, in_us: u64, node: usize, generation: Option<u64>, what: SimEvent) {
         self.seq += 1;
         let at = self.now + in_us;
-        self.queue.push(Reverse(Item { at, seq: self.seq, node, life, what }));
+        self.queue.push(Reverse(QueuedEvent { at, seq: self.seq, node, generation, what }));
     }
 
     pub fn print_trace(&self, n: usize, what: impl FnOnce() -> String) {
@@ -344,7 +342,11 @@ impl World {
         Now {
             monotonic: MonotonicUs(self.now + machine.monotonic_offset),
             wall: UnixMs(self.wall_ms(n)),
-            clock: if self.is_wrong(n) { ClockStanding::Uncompared } else { ClockStanding::Agrees },
+            clock: if self.has_wrong_clock(n) {
+                ClockStatus::Unchecked
+            } else {
+                ClockStatus::InSync
+            },
             skew: Skew::default(),
             entropy: self.rng.random(),
         }
@@ -359,25 +361,25 @@ impl World {
     const START_MS: i64 = 100_000_000;
 
     /// Whether the clock of a machine is further off the others than is allowed.
-    pub fn is_wrong(&self, n: usize) -> bool {
+    pub fn has_wrong_clock(&self, n: usize) -> bool {
         self.machines[n].wall_offset_ms.unsigned_abs() > Skew::default().max_ms
     }
 
     /// What the clocks of all machines show, for the oracle, in seconds: the least, and the latest that one of those that are right can
     /// show. An object may be there as long as one clock holds it alive, and ends by the right ones alone (rule 21). Only a replica
     /// that is the only one has nobody to ask.
-    pub fn walls(&self) -> (u64, u64) {
+    pub fn wall_bounds(&self) -> (u64, u64) {
         let all = || (0..self.machines.len()).map(|n| self.wall_ms(n) / 1_000);
-        let right = (Self::START_MS as u64 + self.now / MS + RIGHT_MS) / 1_000;
+        let right = (Self::START_MS as u64 + self.now / MS + CLOCK_SPREAD_MS) / 1_000;
         let last = self.table.configuration();
         let is_one =
             |members: &BTreeSet<NodeId>, factor: u32| members.len().min(factor as usize) == 1;
         let old = last.old.as_ref();
-        let is_alone = is_one(&last.members, last.replication_factor)
+        let is_sole_replica = is_one(&last.members, last.replication_factor)
             || old.is_some_and(|old| {
                 is_one(&old.members, old.replication_factor) || !old.lost.is_empty()
             });
-        let latest = if is_alone { all().max().unwrap_or(right).max(right) } else { right };
+        let latest = if is_sole_replica { all().max().unwrap_or(right).max(right) } else { right };
         (all().min().unwrap_or(right), latest)
     }
 
@@ -390,8 +392,10 @@ impl World {
                 self.held.push(item);
                 continue;
             }
-            let is_there = |machine: &Machine| item.life.is_none_or(|life| life == machine.life);
-            if self.machines.get(item.node).is_some_and(is_there) {
+            let is_current = |machine: &Machine| {
+                item.generation.is_none_or(|generation| generation == machine.generation)
+            };
+            if self.machines.get(item.node).is_some_and(is_current) {
                 self.handle(item.node, item.what);
             }
         }
@@ -409,7 +413,7 @@ impl World {
     /// Machines have other places from now on.
     pub fn rename_machines(&mut self, other: impl Fn(usize) -> usize) {
         let queue = std::mem::take(&mut self.queue).into_iter().map(|Reverse(item)| item);
-        let rename = |mut item: Item| {
+        let rename = |mut item: QueuedEvent| {
             item.node = other(item.node);
             if let SimEvent::Deliver { from, .. } = &mut item.what {
                 *from = other(*from);
@@ -423,8 +427,8 @@ impl World {
     fn handle(&mut self, n: usize, what: SimEvent) {
         match what {
             SimEvent::Deliver { from, bytes, stamp } => self.arrive(from, n, &bytes, stamp),
-            SimEvent::Stored => self.stored(n),
-            SimEvent::Refused(ticket) => self.refused(n, ticket),
+            SimEvent::Stored => self.on_stored(n),
+            SimEvent::Refused(ticket) => self.on_persist_refused(n, ticket),
             SimEvent::Tick => {
                 if let Some(process) = &mut self.machines[n].process {
                     process.tick_at = u64::MAX;
@@ -432,9 +436,9 @@ impl World {
                 }
             }
             SimEvent::Learn => self.learn(n),
-            SimEvent::Acknowledge { claim, epoch } => self.acknowledge(n, claim, epoch),
+            SimEvent::Acknowledge { incarnation, epoch } => self.acknowledge(n, incarnation, epoch),
             SimEvent::Start => self.start(n),
-            SimEvent::Beat => self.beat(n),
+            SimEvent::Heartbeat => self.heartbeat(n),
         }
     }
 
@@ -443,16 +447,16 @@ impl World {
         let Some(mut to) = self.index_of(to) else { panic!("a message to nobody") };
         let stamp = self.stamp(from, false);
         if stamp.is_some() {
-            to = self.one_of(to);
+            to = self.original_or_clone(to);
         }
         // A link ends with its processes.
-        let life = stamp.is_some().then(|| self.machines[to].life);
+        let generation = stamp.is_some().then(|| self.machines[to].generation);
         assert_ne!(from, to, "a message to the sender itself");
         self.print_trace(from, || {
-            format!("-> n{to} e{} {}", message.epoch, oracle::shown(&message.body))
+            format!("-> n{to} e{} {}", message.epoch, oracle::format_message(&message.body))
         });
         self.oracle.messages += 1;
-        let bytes = postcard::to_stdvec(&self.on_the_way(message)).unwrap();
+        let bytes = postcard::to_stdvec(&self.corrupt_in_transit(message)).unwrap();
         let is_lost = !self.is_healed && self.rng.random_bool(self.plan.loss);
         if is_lost || self.cut.contains(&(from.min(to), from.max(to))) {
             return;
@@ -461,10 +465,10 @@ impl World {
         if is_doubled {
             let delay = self.delay(from, to);
             let (bytes, stamp) = (bytes.clone(), stamp.clone());
-            self.at(delay, to, life, SimEvent::Deliver { from, bytes, stamp });
+            self.schedule(delay, to, generation, SimEvent::Deliver { from, bytes, stamp });
         }
         let delay = self.delay(from, to);
-        self.at(delay, to, life, SimEvent::Deliver { from, bytes, stamp });
+        self.schedule(delay, to, generation, SimEvent::Deliver { from, bytes, stamp });
     }
 
     fn delay(&mut self, from: usize, to: usize) -> u64 {
@@ -483,26 +487,28 @@ impl World {
         }
         let message: RegisterMessage = postcard::from_bytes(bytes).unwrap();
         let from = match stamp {
-            Some(stamp) if !self.counts(to, stamp.node, &stamp) => return,
+            Some(stamp) if !self.check_stamp(to, stamp.node, &stamp) => return,
             Some(stamp) => stamp.node,
             None => self.machines[from].id,
         };
-        self.print_trace(to, || format!("<- e{} {}", message.epoch, oracle::shown(&message.body)));
-        self.step(to, RegisterEvent::Heard { from, message, trace: TraceContext::default() });
+        self.print_trace(to, || {
+            format!("<- e{} {}", message.epoch, oracle::format_message(&message.body))
+        });
+        self.step(to, RegisterEvent::Received { from, message, trace: TraceContext::default() });
     }
 
     /// Gives an event to the process of a machine, and carries out its effects.
     pub fn step(&mut self, n: usize, event: RegisterEvent) {
         count_step(&mut self.steps);
         let now = self.clocks(n);
-        let declines = self.shown_declines(n);
+        let declines = self.reported_store_refusal(n);
         let machine = &mut self.machines[n];
         let Some(mut process) = machine.process.take() else { return };
-        let effects = process.registers.step(now, event, &machine.shelf(declines));
+        let effects = process.registers.step(now, event, &machine.env(declines));
         let due = process.registers.next_due();
         machine.process = Some(process);
         for effect in effects {
-            self.carry_out(n, effect);
+            self.execute(n, effect);
         }
         self.plan_tick(n, due);
     }
@@ -513,8 +519,8 @@ impl World {
         let at = due.0.saturating_sub(machine.monotonic_offset).max(self.now);
         if at < process.tick_at {
             process.tick_at = at;
-            let life = Some(machine.life);
-            self.at(at - self.now, n, life, SimEvent::Tick);
+            let generation = Some(machine.generation);
+            self.schedule(at - self.now, n, generation, SimEvent::Tick);
         }
     }
 }
@@ -534,4 +540,4 @@ pub fn below(version: Version) -> Version {
 }
 
 #[allow(unused_imports)]
-use Purpose as _;
+use PendingRequest as _;

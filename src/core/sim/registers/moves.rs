@@ -12,15 +12,15 @@ use crate::{
         position::Spot,
     },
     outbox,
-    register::{Register, RegisterOrder, RegisterOutcome, Value},
+    register::{Register, RegisterOp, RegisterOutcome, Value},
     world::Position,
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use super::{
-    Mistakes, S, World,
+    PlantedBugs, S, World,
     clients::{can_expire, safe_objects},
-    machine::Purpose,
+    machine::PendingRequest,
 };
 use crate::sim::linearizability::{Action, Outcome};
 
@@ -34,8 +34,8 @@ pub struct Moves {
 
 impl World {
     /// A run in which objects are moved.
-    pub fn with_moves(seed: u64, mistakes: Mistakes) -> Self {
-        let mut world = Self::new(seed, mistakes);
+    pub fn with_moves(seed: u64, bugs: PlantedBugs) -> Self {
+        let mut world = Self::new(seed, bugs);
         let rng = SmallRng::seed_from_u64(seed.wrapping_mul(41) ^ 0x6d76);
         world.moves = Some(Moves { rng, done: BTreeMap::new(), count: 0 });
         world
@@ -53,21 +53,21 @@ impl World {
         }
         let spot = Some(Spot::of(Position { x: f64::from(x), y: 0.0 }));
         let version = is_fast.then(|| self.fast_move_version(n, &id));
-        let order = RegisterOrder::Change(Change::Move { spot, version });
-        self.begin(n, &id, order, 2 * S, Purpose::Move(id.clone()));
+        let operation = RegisterOp::Change(Change::Move { spot, version });
+        self.begin(n, &id, operation, 2 * S, PendingRequest::Move(id.clone()));
     }
 
     /// The version that an outbox gives a move.
     fn fast_move_version(&mut self, n: usize, id: &ObjectId) -> Version {
         let wall = self.clocks(n).wall;
         let machine = &mut self.machines[n];
-        let seen = machine.disk.registers.get(id).and_then(|held| held.value.latest());
-        machine.fast_clock.set_right(wall, Skew::default());
+        let seen = machine.disk.registers.get(id).and_then(|held| held.value.latest_version());
+        machine.fast_clock.correct_drift(wall, Skew::default());
         machine.fast_version(wall, seen)
     }
 
     /// A move has ended.
-    pub fn moved(&mut self, id: ObjectId, ended: &RegisterOutcome) {
+    pub fn on_moved(&mut self, id: ObjectId, ended: &RegisterOutcome) {
         let now = self.now;
         let Some(moves) = &mut self.moves else { return };
         if let RegisterOutcome::Written { version: Some(version), .. } = ended {
@@ -80,7 +80,8 @@ impl World {
     /// Checks that no acknowledged move is lost.
     pub fn check_moves(&self, id: &ObjectId, held: Option<&Register>) {
         let done = self.moves.as_ref().and_then(|moves| moves.done.get(id));
-        let (Some((done, told)), Some(Value::Live(object))) = (done, held.map(|held| &held.value))
+        let (Some((done, acked_at)), Some(Value::Live(object))) =
+            (done, held.map(|held| &held.value))
         else {
             return;
         };
@@ -92,17 +93,17 @@ impl World {
         };
         // What has expired may be created again by a clock that is behind that of the mover: then the move is the newer one of the two,
         // and was of the object before.
-        let is_anew = || {
+        let is_recreated = || {
             can_expire(id)
                 && history.iter().any(|did| match did.ended {
-                    Some((at, Outcome::Done { created: Some(true) })) => at > *told,
+                    Some((at, Outcome::Done { created: Some(true) })) => at > *acked_at,
                     Some(_) => false,
                     None => matches!(did.action, Action::Write { .. }),
                 })
         };
-        let is_kept = moved >= Some(*done) || (moved.is_none() && was_gone()) || is_anew();
+        let is_retained = moved >= Some(*done) || (moved.is_none() && was_gone()) || is_recreated();
         assert!(
-            is_kept || self.oracle.broken.contains(id),
+            is_retained || self.oracle.broken.contains(id),
             "the move {done} of {id} is lost: {object:?}"
         );
     }
@@ -110,7 +111,7 @@ impl World {
 
 /// An entry of the outbox reads back as the move that it was made of.
 #[test]
-fn a_move_is_an_entry_beside_that_of_the_value() {
+fn outbox_move_entry_decodes_as_move() {
     let id = super::object('s', 0);
     assert!(outbox::as_move(&id, &Value::Absent).is_none());
     let (moved, change) = outbox::as_move(&id.of_move(), &Value::Absent).unwrap();

@@ -8,10 +8,10 @@ use crate::{
         change::WriteRefusal,
         object::{Object, ObjectId, Version},
     },
-    register::{Ballot, Body, Register, RegisterOutcome, Value},
+    register::{Ballot, PaxosMessage, Register, RegisterOutcome, Value},
 };
 
-use super::machine::{Job, Purpose};
+use super::machine::{Job, PendingRequest};
 use crate::sim::linearizability::{Action, History, Operation, Outcome, Seen, Token, Verdict};
 
 /// How many steps the search for an order may take.
@@ -35,7 +35,7 @@ pub struct Oracle {
     pub fast: BTreeMap<ObjectId, BTreeMap<Version, Value>>,
     /// Fast writes whose only disk was lost. They may be there, or not.
     pub maybe_lost: BTreeMap<ObjectId, BTreeMap<Version, Value>>,
-    pub clears: BTreeMap<ObjectId, Version>,
+    pub purges: BTreeMap<ObjectId, Version>,
     /// Objects whose newest value was lost with the majority of their replicas: nothing is promised of them.
     pub broken: BTreeSet<ObjectId>,
     next_token: Token,
@@ -45,7 +45,7 @@ pub struct Oracle {
     pub changes: u64,
     pub forced: u64,
     pub drops: u64,
-    pub told: u64,
+    pub responses: u64,
     pub unknown: u64,
     pub declined: u64,
     pub changed_bytes: u64,
@@ -59,16 +59,16 @@ pub fn token_of(value: &[u8]) -> Token {
 }
 
 /// A message in one short line.
-pub fn shown(body: &Body) -> String {
+pub fn format_message(body: &PaxosMessage) -> String {
     let text = format!("{body:?}");
     match body {
-        Body::Promise { id, ballot, accepted, value, floor, .. } => {
+        PaxosMessage::Promise { id, ballot, accepted, value, floor, .. } => {
             format!("Promise {id} {ballot:?} {accepted:?} {:?} floor {floor:?}", value.version())
         }
-        Body::Accept { id, ballot, value, .. } => {
+        PaxosMessage::Accept { id, ballot, value, .. } => {
             format!("Accept {id} {ballot:?} {:?}", value.version())
         }
-        Body::Reading { id, query, accepted, value } => {
+        PaxosMessage::Reading { id, query, accepted, value } => {
             format!("Reading {id} {query} {accepted:?} {:?}", value.version())
         }
         _ => text.chars().take(200).collect(),
@@ -82,7 +82,7 @@ impl Oracle {
     }
 
     /// A client sends a request. Returns the place in the object's history.
-    pub fn began(
+    pub fn on_invoked(
         &mut self,
         id: &ObjectId,
         by: usize,
@@ -91,23 +91,23 @@ impl Oracle {
         wall: (u64, u64),
     ) -> usize {
         let history = self.histories.entry(id.clone()).or_default();
-        let operation = Operation { action, began: now, ended: None, wall, by };
+        let operation = Operation { action, began: now, ended: None, wall, client: by };
         history.operations.push(operation);
         history.operations.len() - 1
     }
 
     /// A client gets an answer.
-    pub fn ended(
+    pub fn on_completed(
         &mut self,
         id: &ObjectId,
-        place: usize,
+        index: usize,
         now: u64,
         wall: (u64, u64),
         ended: &RegisterOutcome,
     ) {
-        self.told += 1;
+        self.responses += 1;
         let history = self.histories.get_mut(id).unwrap();
-        let operation = &mut history.operations[place];
+        let operation = &mut history.operations[index];
         operation.wall = (operation.wall.0.min(wall.0), operation.wall.1.max(wall.1));
         let outcome = match ended {
             RegisterOutcome::Written { version, created } => {
@@ -124,10 +124,10 @@ impl Oracle {
                 WriteRefusal::Exists { version }
                 | WriteRefusal::VersionMismatch { current: version, .. },
             ) => {
-                self.refusal_versions.push((id.clone(), place, *version));
-                Outcome::Refused(Seen::Unsaid)
+                self.refusal_versions.push((id.clone(), index, *version));
+                Outcome::Refused(Seen::Unspecified)
             }
-            RegisterOutcome::Refused(WriteRefusal::NameTaken { .. }) => {
+            RegisterOutcome::Refused(WriteRefusal::IdempotencyKeyReused { .. }) => {
                 panic!("{id}: no client has named its request")
             }
             RegisterOutcome::Read(object) => {
@@ -144,22 +144,22 @@ impl Oracle {
             }
             RegisterOutcome::Declined { .. } => {
                 self.declined += 1;
-                self.not_done.insert((id.clone(), place));
+                self.not_done.insert((id.clone(), index));
                 return;
             }
-            RegisterOutcome::Lost => {
+            RegisterOutcome::Unrecoverable => {
                 assert!(self.broken.contains(id), "{id} is taken for lost");
-                self.not_done.insert((id.clone(), place));
+                self.not_done.insert((id.clone(), index));
                 return;
             }
-            RegisterOutcome::Ahead { .. }
-            | RegisterOutcome::Stands(_)
-            | RegisterOutcome::Elsewhere(_)
+            RegisterOutcome::FutureVersion { .. }
+            | RegisterOutcome::Ownership(_)
+            | RegisterOutcome::NotHome(_)
             | RegisterOutcome::NoQuorum { .. }
             | RegisterOutcome::NotReady
             | RegisterOutcome::Busy
-            | RegisterOutcome::Parted(_) => {
-                self.not_done.insert((id.clone(), place));
+            | RegisterOutcome::Concurrent(_) => {
+                self.not_done.insert((id.clone(), index));
                 return;
             }
         };
@@ -173,17 +173,21 @@ impl Oracle {
     }
 
     /// The clocks show this while these requests run.
-    pub fn seen_wall<'a>(&mut self, purposes: impl Iterator<Item = &'a Purpose>, wall: (u64, u64)) {
-        for purpose in purposes {
-            let Purpose::Client(id, place) = purpose else { continue };
-            let operation = &mut self.histories.get_mut(id).unwrap().operations[*place];
+    pub fn observe_clocks<'a>(
+        &mut self,
+        requests: impl Iterator<Item = &'a PendingRequest>,
+        wall: (u64, u64),
+    ) {
+        for request in requests {
+            let PendingRequest::Client(id, index) = request else { continue };
+            let operation = &mut self.histories.get_mut(id).unwrap().operations[*index];
             operation.wall = (operation.wall.0.min(wall.0), operation.wall.1.max(wall.1));
         }
     }
 
     /// A job is on the disk now. What never was durable does not count.
-    pub fn keeps(&mut self, job: &Job) {
-        let Job::Keep(_, _, writes) = job else { return };
+    pub fn on_persisted(&mut self, job: &Job) {
+        let Job::Persist(_, _, writes) = job else { return };
         for (id, register) in writes {
             if let Some(register) = register {
                 self.accepts(id, register);
@@ -219,7 +223,7 @@ impl Oracle {
     /// A fast write of a wrong clock gets another version. It comes after all that is there, and so after all that was removed, whatever
     /// version that had.
     pub fn renewed(&mut self, id: &ObjectId, old: Version, value: &Value) {
-        let removed = self.clears.get(id).copied();
+        let removed = self.purges.get(id).copied();
         let fast = self.fast.entry(id.clone()).or_default();
         fast.retain(|version, _| *version != old && Some(*version) > removed);
         self.written_fast(id, value);
@@ -235,9 +239,9 @@ impl Oracle {
     }
 
     /// A tombstone was removed.
-    pub fn cleared(&mut self, id: &ObjectId, version: Version) {
+    pub fn on_purged(&mut self, id: &ObjectId, version: Version) {
         self.drops += 1;
-        let last = self.clears.entry(id.clone()).or_default();
+        let last = self.purges.entry(id.clone()).or_default();
         *last = (*last).max(version);
     }
 
@@ -276,7 +280,7 @@ impl Oracle {
             // A tombstone may have been removed without a report.
             return Ok(());
         }
-        let last = found.version().max(self.clears.get(id).copied());
+        let last = found.version().max(self.purges.get(id).copied());
         if last >= Some(*newest) {
             return Ok(());
         }
@@ -285,17 +289,17 @@ impl Oracle {
 
     /// Checks all histories.
     pub fn check(&mut self) -> Result<(), String> {
-        for (id, place, version) in std::mem::take(&mut self.refusal_versions) {
+        for (id, index, version) in std::mem::take(&mut self.refusal_versions) {
             // An unknown version was never in a register: another change was decided in the same round.
             let Some(token) = self.tokens.get(&(id.clone(), version)) else { continue };
-            let operation = &mut self.histories.get_mut(&id).unwrap().operations[place];
+            let operation = &mut self.histories.get_mut(&id).unwrap().operations[index];
             if let Some((_, outcome)) = &mut operation.ended {
                 *outcome = Outcome::Refused(Seen::Value(*token));
             }
         }
         for (id, history) in self.histories.iter().filter(|(id, _)| !self.broken.contains(*id)) {
-            let happened = |(place, operation): (usize, &Operation)| {
-                (!self.not_done.contains(&(id.clone(), place))).then(|| operation.clone())
+            let happened = |(index, operation): (usize, &Operation)| {
+                (!self.not_done.contains(&(id.clone(), index))).then(|| operation.clone())
             };
             let operations = history.operations.iter().enumerate().filter_map(happened).collect();
             let expiries = history.expiries.clone();

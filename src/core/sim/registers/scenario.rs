@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
     group::{
-        clocks::ClockStanding,
-        table::{Configuration, Old},
+        clocks::ClockStatus,
+        table::{Configuration, OldConfiguration},
     },
-    machine::{Core, Now},
+    machine::{Now, StateMachine},
     model::{
         change::{Change, Condition, Content},
         hlc::Skew,
@@ -18,16 +18,16 @@ use crate::{
         trace::TraceContext,
     },
     register::{
-        Ballot, Body, Declined, Home, OpId, Register, RegisterEffect, RegisterEvent,
-        RegisterFaults, RegisterMessage, RegisterOptions, RegisterOrder, RegisterOutcome,
-        RegisterShelf, Registers, ShardCounts, ShardState, Value, is_rescanned, keeps,
+        Ballot, Declined, OpId, PaxosMessage, Register, RegisterEffect, RegisterEnv, RegisterEvent,
+        RegisterFaults, RegisterMessage, RegisterOp, RegisterOptions, RegisterOutcome, Registers,
+        ShardOwner, ShardState, ShardStats, Value, is_replica, is_rescanned,
     },
 };
 use bytes::Bytes;
 
 use super::{GROUP, S, oracle::token_of};
 use crate::sim::linearizability::{
-    Action, Condition as Told, History, Operation, Outcome, Seen, Token, Verdict,
+    Action, Condition as ModelCondition, History, Operation, Outcome, Seen, Token, Verdict,
 };
 
 /// A kind of message.
@@ -43,22 +43,22 @@ pub enum Kind {
     Drop,
     Declined,
     Move,
-    Baseless,
+    MissingBase,
 }
 
-fn kind_of(body: &Body) -> Kind {
+fn message_kind(body: &PaxosMessage) -> Kind {
     match body {
-        Body::Prepare { .. } => Kind::Prepare,
-        Body::Promise { .. } | Body::Alike { .. } => Kind::Promise,
-        Body::Accept { .. } => Kind::Accept,
-        Body::Accepted { .. } => Kind::Accepted,
-        Body::Conflict { .. } => Kind::Conflict,
-        Body::Query { .. } => Kind::Query,
-        Body::Reading { .. } | Body::Away { .. } => Kind::Reading,
-        Body::Drop { .. } => Kind::Drop,
-        Body::Declined { .. } => Kind::Declined,
-        Body::Move { .. } => Kind::Move,
-        Body::Baseless { .. } => Kind::Baseless,
+        PaxosMessage::Prepare { .. } => Kind::Prepare,
+        PaxosMessage::Promise { .. } | PaxosMessage::PromiseSameValue { .. } => Kind::Promise,
+        PaxosMessage::Accept { .. } => Kind::Accept,
+        PaxosMessage::Accepted { .. } => Kind::Accepted,
+        PaxosMessage::Conflict { .. } => Kind::Conflict,
+        PaxosMessage::Query { .. } => Kind::Query,
+        PaxosMessage::Reading { .. } | PaxosMessage::NotHome { .. } => Kind::Reading,
+        PaxosMessage::Drop { .. } => Kind::Drop,
+        PaxosMessage::Declined { .. } => Kind::Declined,
+        PaxosMessage::Move { .. } => Kind::Move,
+        PaxosMessage::MissingBase { .. } => Kind::MissingBase,
     }
 }
 
@@ -69,22 +69,22 @@ pub struct Actor {
     pub state: Option<ShardState>,
 }
 
-struct ActorShelf<'a> {
+struct ActorEnv<'a> {
     disk: &'a BTreeMap<ObjectId, Register>,
     cut_off: &'a BTreeSet<usize>,
     declines: Option<Declined>,
 }
 
-impl RegisterShelf for ActorShelf<'_> {
+impl RegisterEnv for ActorEnv<'_> {
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, String> {
         Ok(self.disk.get(id).cloned())
     }
 
-    fn declines(&self) -> Option<(Declined, String)> {
+    fn store_refusal(&self) -> Option<(Declined, String)> {
         self.declines.map(|what| (what, "full".into()))
     }
 
-    fn reaches(&self, other: NodeId) -> bool {
+    fn is_reachable(&self, other: NodeId) -> bool {
         self.cut_off.iter().all(|n| node(*n) != other)
     }
 }
@@ -115,7 +115,7 @@ pub struct Scenario {
     options: RegisterOptions,
     next_op: OpId,
     history: History,
-    places: BTreeMap<(usize, OpId), usize>,
+    history_indices: BTreeMap<(usize, OpId), usize>,
     /// The operations that were not done.
     undone: BTreeSet<usize>,
     versions: BTreeMap<Version, Token>,
@@ -147,11 +147,11 @@ impl Scenario {
             members: nodes(members),
             replication_factor: 3,
             old: None,
-            open: None,
+            federated: None,
         };
         let options = RegisterOptions { faults, ..RegisterOptions::default() };
         let actors = (0..count).map(|n| Actor {
-            registers: Registers::new(home(n), None, None, options.clone()),
+            registers: Registers::new(owner(n), None, None, options.clone()),
             disk: BTreeMap::new(),
             state: None,
         });
@@ -174,7 +174,7 @@ impl Scenario {
             options,
             next_op: 0,
             history: History::default(),
-            places: BTreeMap::new(),
+            history_indices: BTreeMap::new(),
             undone: BTreeSet::new(),
             versions: BTreeMap::new(),
             time: 0,
@@ -186,9 +186,9 @@ impl Scenario {
     }
 
     /// The table changes to a joint configuration.
-    pub fn join(&mut self, members: &[usize]) {
+    pub fn enter_joint(&mut self, members: &[usize]) {
         let last = self.chain.last().unwrap();
-        let old = Old {
+        let old = OldConfiguration {
             members: last.members.clone(),
             replication_factor: last.replication_factor,
             lost: BTreeSet::new(),
@@ -198,7 +198,7 @@ impl Scenario {
             members: nodes(members),
             replication_factor: last.replication_factor,
             old: Some(old),
-            open: last.open,
+            federated: last.federated,
         };
         self.chain.push(next);
     }
@@ -216,7 +216,7 @@ impl Scenario {
     }
 
     /// The table changes to a stable configuration.
-    pub fn settle(&mut self) {
+    pub fn leave_joint(&mut self) {
         let last = self.chain.last().unwrap();
         let next = Configuration { epoch: last.epoch + 1, old: None, ..last.clone() };
         self.chain.push(next);
@@ -232,38 +232,38 @@ impl Scenario {
         let now = Now {
             monotonic: MonotonicUs(self.now),
             wall: UnixMs(self.wall_s.saturating_add_signed(ahead_s) * 1_000),
-            clock: if ahead_s == 0 { ClockStanding::Agrees } else { ClockStanding::Uncompared },
+            clock: if ahead_s == 0 { ClockStatus::InSync } else { ClockStatus::Unchecked },
             skew: Skew::default(),
             entropy: self.now ^ n as u64,
         };
         let known = self.full.get(&n).filter(|(_, is_known)| *is_known);
         let declines = known.map(|(what, _)| *what);
         let actor = &mut self.actors[n];
-        let shelf = ActorShelf { disk: &actor.disk, cut_off: &self.cut_off, declines };
-        let effects = actor.registers.step(now, event, &shelf);
+        let env = ActorEnv { disk: &actor.disk, cut_off: &self.cut_off, declines };
+        let effects = actor.registers.step(now, event, &env);
         for effect in effects {
-            self.carry_out(n, effect);
+            self.execute(n, effect);
         }
     }
 
     fn refuses(&self, n: usize, writes: &[(ObjectId, Option<Register>)]) -> bool {
         let disk = &self.actors[n].disk;
         let is_new = |(id, register): &(ObjectId, Option<Register>)| {
-            let kept = disk.get(id).map(|kept| &kept.value);
+            let stored = disk.get(id).map(|stored| &stored.value);
             let wanted = register.as_ref().map(|register| &register.value);
-            matches!(wanted, Some(Value::Live(_))) && kept != wanted
+            matches!(wanted, Some(Value::Live(_))) && stored != wanted
         };
         self.full
             .get(&n)
             .is_some_and(|(what, _)| *what == Declined::Writes || writes.iter().any(is_new))
     }
 
-    fn carry_out(&mut self, n: usize, effect: RegisterEffect) {
+    fn execute(&mut self, n: usize, effect: RegisterEffect) {
         match effect {
-            RegisterEffect::Keep { ticket, writes, .. } if self.refuses(n, &writes) => {
-                self.step(n, RegisterEvent::Refused { ticket, reason: "full".into() });
+            RegisterEffect::Persist { ticket, writes, .. } if self.refuses(n, &writes) => {
+                self.step(n, RegisterEvent::PersistRefused { ticket, reason: "full".into() });
             }
-            RegisterEffect::Keep { ticket, state, writes, .. } => {
+            RegisterEffect::Persist { ticket, state, writes, .. } => {
                 let actor = &mut self.actors[n];
                 if state.is_some() {
                     actor.state = state;
@@ -274,13 +274,13 @@ impl Scenario {
                         None => actor.disk.remove(&id),
                     };
                 }
-                self.step(n, RegisterEvent::Kept { ticket });
+                self.step(n, RegisterEvent::Persisted { ticket });
             }
-            RegisterEffect::Adopt { state } => {
+            RegisterEffect::InstallConfiguration { state } => {
                 let actor = &mut self.actors[n];
                 let configuration = state.configuration.clone();
                 if !configuration.is_joint() && !self.no_purge {
-                    actor.disk.retain(|id, _| keeps(node(n), id, &configuration));
+                    actor.disk.retain(|id, _| is_replica(node(n), id, &configuration));
                 }
                 let held = actor.disk.iter().filter(|(_, held)| held.accepted > Ballot::NONE);
                 let held = held.map(|(id, _)| id.clone());
@@ -288,7 +288,10 @@ impl Scenario {
                 let rescan =
                     held.filter(|id| is_joint && is_rescanned(id, &configuration)).collect();
                 actor.state = Some(state);
-                self.step(n, RegisterEvent::Adopted { epoch: configuration.epoch, rescan });
+                self.step(
+                    n,
+                    RegisterEvent::ConfigurationInstalled { epoch: configuration.epoch, rescan },
+                );
             }
             RegisterEffect::Send { to, message, .. } => {
                 self.sent += 1;
@@ -308,50 +311,50 @@ impl Scenario {
     /// Ends a process and starts it again.
     pub fn restart(&mut self, n: usize) {
         let actor = &mut self.actors[n];
-        actor.registers = Registers::new(home(n), actor.state.clone(), None, self.options.clone());
+        actor.registers = Registers::new(owner(n), actor.state.clone(), None, self.options.clone());
         self.step(n, RegisterEvent::Tick);
     }
 
     /// Sends a request that is not a client's.
-    pub fn order(&mut self, n: usize, order: RegisterOrder) -> OpId {
-        self.order_for(n, order, 1_000 * S)
+    pub fn submit(&mut self, n: usize, operation: RegisterOp) -> OpId {
+        self.submit_with_timeout(n, operation, 1_000 * S)
     }
 
-    pub fn order_for(&mut self, n: usize, order: RegisterOrder, wait_us: u64) -> OpId {
+    pub fn submit_with_timeout(&mut self, n: usize, operation: RegisterOp, wait_us: u64) -> OpId {
         self.next_op += 1;
         let op = self.next_op;
         let deadline = MonotonicUs(self.now + wait_us);
         let (id, trace) = (self.id.clone(), self.trace);
-        self.step(n, RegisterEvent::Begin { op, id, order, deadline, trace });
+        self.step(n, RegisterEvent::Begin { op, id, operation, deadline, trace });
         op
     }
 
     /// A client sends an operation.
     pub fn client(&mut self, n: usize, action: Action) -> OpId {
-        self.client_until(n, action, None)
+        self.client_with_expiry(n, action, None)
     }
 
     /// A client sends an operation. A written object may expire.
-    pub fn client_until(&mut self, n: usize, action: Action, expires: Option<u64>) -> OpId {
+    pub fn client_with_expiry(&mut self, n: usize, action: Action, expires: Option<u64>) -> OpId {
         self.time += 1;
         let wall = (self.wall_s, self.wall_s);
-        let operation = Operation { action, began: self.time, ended: None, wall, by: n };
+        let operation = Operation { action, began: self.time, ended: None, wall, client: n };
         self.history.operations.push(operation);
-        let place = self.history.operations.len() - 1;
-        self.places.insert((n, self.next_op + 1), place);
-        let condition = |told: Told| match told {
-            Told::Any => Condition::Any,
-            Told::Absent => Condition::Absent,
-            Told::Present => Condition::Present,
-            Told::Is(token) => {
+        let index = self.history.operations.len() - 1;
+        self.history_indices.insert((n, self.next_op + 1), index);
+        let condition = |condition_spec: ModelCondition| match condition_spec {
+            ModelCondition::Any => Condition::Any,
+            ModelCondition::Absent => Condition::Absent,
+            ModelCondition::Present => Condition::Present,
+            ModelCondition::Is(token) => {
                 let is_it = |(_, of): &(&Version, &Token)| **of == token;
                 Condition::Version(*self.versions.iter().find(is_it).unwrap().0)
             }
         };
-        let order = match action {
-            Action::Read => RegisterOrder::Read,
-            Action::Expire => RegisterOrder::Expire,
-            Action::Write { token, condition: told } => {
+        let register_op = match action {
+            Action::Read => RegisterOp::Read,
+            Action::Expire => RegisterOp::Expire,
+            Action::Write { token, condition: condition_spec } => {
                 if let Some(at) = expires {
                     self.history.expiries.insert(token, at);
                 }
@@ -362,21 +365,21 @@ impl Scenario {
                     content_type: None,
                     spot: None,
                 };
-                RegisterOrder::Change(Change::Write { content, condition: condition(told) })
+                RegisterOp::Change(Change::Write { content, condition: condition(condition_spec) })
             }
-            Action::Delete { condition: told } => {
-                RegisterOrder::Change(Change::Delete { condition: condition(told) })
+            Action::Delete { condition: condition_spec } => {
+                RegisterOp::Change(Change::Delete { condition: condition(condition_spec) })
             }
         };
-        self.order(n, order)
+        self.submit(n, register_op)
     }
 
     pub fn create(&mut self, n: usize, token: Token) -> OpId {
-        self.client(n, Action::Write { token, condition: Told::Absent })
+        self.client(n, Action::Write { token, condition: ModelCondition::Absent })
     }
 
     pub fn delete(&mut self, n: usize) -> OpId {
-        self.client(n, Action::Delete { condition: Told::Any })
+        self.client(n, Action::Delete { condition: ModelCondition::Any })
     }
 
     pub fn read(&mut self, n: usize) -> OpId {
@@ -384,16 +387,16 @@ impl Scenario {
     }
 
     /// Removes the tombstone that a node holds.
-    pub fn clear(&mut self, n: usize) -> OpId {
+    pub fn purge(&mut self, n: usize) -> OpId {
         let version = self.actors[n].disk[&self.id].value.version().unwrap();
-        self.order(n, RegisterOrder::Clear(version))
+        self.submit(n, RegisterOp::PurgeTombstone(version))
     }
 
     fn end(&mut self, n: usize, op: OpId, ended: RegisterOutcome) {
         self.time += 1;
         self.ended.insert((n, op), ended.clone());
-        let Some(place) = self.places.get(&(n, op)) else { return };
-        let operation = &mut self.history.operations[*place];
+        let Some(index) = self.history_indices.get(&(n, op)) else { return };
+        let operation = &mut self.history.operations[*index];
         operation.wall.1 = self.wall_s;
         let outcome = match ended {
             RegisterOutcome::Written { version: Some(version), created } => {
@@ -405,13 +408,13 @@ impl Scenario {
             RegisterOutcome::Written { version: None, .. } | RegisterOutcome::Done => {
                 Outcome::Done { created: None }
             }
-            RegisterOutcome::Refused(_) => Outcome::Refused(Seen::Unsaid),
+            RegisterOutcome::Refused(_) => Outcome::Refused(Seen::Unspecified),
             RegisterOutcome::Read(object) => {
                 Outcome::Read(object.map(|object| token_of(&object.value)))
             }
             RegisterOutcome::Unknown => return,
-            RegisterOutcome::Declined { .. } | RegisterOutcome::Lost => {
-                self.undone.insert(*place);
+            RegisterOutcome::Declined { .. } | RegisterOutcome::Unrecoverable => {
+                self.undone.insert(*index);
                 return;
             }
             _ => panic!("n{n} has no quorum for {op}"),
@@ -422,34 +425,35 @@ impl Scenario {
     /// Removes the oldest such message from the network, and returns it.
     pub fn lose(&mut self, from: usize, to: usize, kind: Kind) -> RegisterMessage {
         let is_it = |(f, t, message): &(usize, usize, RegisterMessage)| {
-            (*f, *t) == (from, to) && kind_of(&message.body) == kind
+            (*f, *t) == (from, to) && message_kind(&message.body) == kind
         };
-        let place = self.net.iter().position(is_it);
-        let waiting: Vec<_> = self.net.iter().map(|(f, t, m)| (*f, *t, kind_of(&m.body))).collect();
-        let place = place.unwrap_or_else(|| panic!("no {kind:?} {from} to {to} in {waiting:?}"));
-        self.net.remove(place).unwrap().2
+        let index = self.net.iter().position(is_it);
+        let waiting: Vec<_> =
+            self.net.iter().map(|(f, t, m)| (*f, *t, message_kind(&m.body))).collect();
+        let index = index.unwrap_or_else(|| panic!("no {kind:?} {from} to {to} in {waiting:?}"));
+        self.net.remove(index).unwrap().2
     }
 
     /// Delivers the oldest such message.
     pub fn deliver(&mut self, from: usize, to: usize, kind: Kind) {
         let message = self.lose(from, to, kind);
-        self.hear(from, to, message);
+        self.receive(from, to, message);
     }
 
     /// Delivers a message that was removed from the network before.
-    pub fn hear(&mut self, from: usize, to: usize, message: RegisterMessage) {
+    pub fn receive(&mut self, from: usize, to: usize, message: RegisterMessage) {
         let trace = TraceContext::default();
-        self.step(to, RegisterEvent::Heard { from: node(from), message, trace });
+        self.step(to, RegisterEvent::Received { from: node(from), message, trace });
     }
 
     /// Delivers a request and its answer.
-    pub fn ask(&mut self, from: usize, to: usize, kind: Kind) {
+    pub fn round_trip(&mut self, from: usize, to: usize, kind: Kind) {
         let before = self.net.len();
         self.deliver(from, to, kind);
-        let answers: Vec<_> = self.net.drain(before - 1..).collect();
-        for (f, t, message) in answers {
+        let responses: Vec<_> = self.net.drain(before - 1..).collect();
+        for (f, t, message) in responses {
             if (f, t) == (to, from) {
-                self.hear(f, t, message);
+                self.receive(f, t, message);
             } else {
                 self.net.push_back((f, t, message));
             }
@@ -457,20 +461,20 @@ impl Scenario {
     }
 
     /// Delivers all messages, and all that follow from them.
-    pub fn flow(&mut self) {
+    pub fn deliver_all(&mut self) {
         while let Some((from, to, message)) = self.net.pop_front() {
-            self.hear(from, to, message);
+            self.receive(from, to, message);
         }
     }
 
     /// Delivers everything among some nodes; the rest waits.
-    pub fn flow_among(&mut self, which: &[usize]) {
+    pub fn deliver_among(&mut self, which: &[usize]) {
         let is_among = |(from, to, _): &(usize, usize, RegisterMessage)| {
             which.contains(from) && which.contains(to)
         };
-        while let Some(place) = self.net.iter().position(is_among) {
-            let (from, to, message) = self.net.remove(place).unwrap();
-            self.hear(from, to, message);
+        while let Some(index) = self.net.iter().position(is_among) {
+            let (from, to, message) = self.net.remove(index).unwrap();
+            self.receive(from, to, message);
         }
     }
 
@@ -480,7 +484,7 @@ impl Scenario {
     }
 
     /// Lets some time pass at a node.
-    pub fn pass(&mut self, n: usize, us: u64) {
+    pub fn advance(&mut self, n: usize, us: u64) {
         self.now += us;
         self.step(n, RegisterEvent::Tick);
     }
@@ -488,14 +492,14 @@ impl Scenario {
     /// Reads at a node that can talk to one other replica alone. That replica holds something else, so a round has to decide.
     pub fn read_with(&mut self, n: usize, other: usize) {
         self.read(n);
-        self.ask(n, other, Kind::Query);
-        self.pass(n, 20_000);
-        self.lose_but(n, other);
-        self.flow_among(&[n, other]);
+        self.round_trip(n, other, Kind::Query);
+        self.advance(n, 20_000);
+        self.lose_all_except(n, other);
+        self.deliver_among(&[n, other]);
     }
 
     /// Loses all messages but those between two nodes.
-    pub fn lose_but(&mut self, a: usize, b: usize) {
+    pub fn lose_all_except(&mut self, a: usize, b: usize) {
         self.net.retain(|(from, to, _)| (*from, *to) == (a, b) || (*from, *to) == (b, a));
     }
 
@@ -506,14 +510,14 @@ impl Scenario {
             self.now += 2 * S;
             self.step(n, RegisterEvent::Tick);
             let is_new = |(from, _, message): &&(usize, usize, RegisterMessage)| {
-                *from == n && kind_of(&message.body) == Kind::Prepare
+                *from == n && message_kind(&message.body) == Kind::Prepare
             };
-            let ballots: BTreeSet<_> = before.iter().filter(is_new).map(ballot_of).collect();
-            if self.net.iter().filter(is_new).any(|sent| !ballots.contains(&ballot_of(sent))) {
-                let kept = |sent: &(usize, usize, RegisterMessage)| {
-                    before.contains(sent) || !ballots.contains(&ballot_of(sent))
+            let ballots: BTreeSet<_> = before.iter().filter(is_new).map(prepare_ballot).collect();
+            if self.net.iter().filter(is_new).any(|sent| !ballots.contains(&prepare_ballot(sent))) {
+                let should_retain = |sent: &(usize, usize, RegisterMessage)| {
+                    before.contains(sent) || !ballots.contains(&prepare_ballot(sent))
                 };
-                self.net.retain(kept);
+                self.net.retain(should_retain);
                 return;
             }
             self.net = before.into();
@@ -523,13 +527,13 @@ impl Scenario {
 
     /// A node hears, in place of an answer to its oldest question to another one, of a counter that is far ahead. It begins
     /// anew.
-    pub fn leap(&mut self, n: usize, other: usize) {
+    pub fn inject_high_conflict(&mut self, n: usize, other: usize) {
         let mut message = self.lose(n, other, Kind::Prepare);
-        let Body::Prepare { id, ballot, .. } = message.body else { panic!("no question") };
+        let PaxosMessage::Prepare { id, ballot, .. } = message.body else { panic!("no question") };
         let promised = Ballot { counter: 1 << 40, ..ballot };
-        message.body = Body::Conflict { id, ballot, promised };
+        message.body = PaxosMessage::Conflict { id, ballot, promised };
         self.lose_all();
-        self.hear(other, n, message);
+        self.receive(other, n, message);
         self.retry(n);
     }
 
@@ -541,8 +545,11 @@ impl Scenario {
             self.next_op += 1;
             let (op, deadline) = (self.next_op, MonotonicUs(self.now + S));
             let trace = TraceContext::default();
-            let order = RegisterOrder::Repair;
-            self.step(n, RegisterEvent::Begin { op, id: other.clone(), order, deadline, trace });
+            let operation = RegisterOp::Repair;
+            self.step(
+                n,
+                RegisterEvent::Begin { op, id: other.clone(), operation, deadline, trace },
+            );
             self.step(n, RegisterEvent::Abandon { op });
         }
         self.net.truncate(waiting);
@@ -559,7 +566,7 @@ impl Scenario {
     }
 
     /// What a node has counted.
-    pub fn counts(&self, n: usize) -> ShardCounts {
+    pub fn counts(&self, n: usize) -> ShardStats {
         self.actors[n].registers.status().counts
     }
 
@@ -570,8 +577,8 @@ impl Scenario {
 
     pub fn verdict(&self) -> Verdict {
         let mut history = History { operations: Vec::new(), ..self.history.clone() };
-        for (place, operation) in self.history.operations.iter().enumerate() {
-            if !self.undone.contains(&place) {
+        for (index, operation) in self.history.operations.iter().enumerate() {
+            if !self.undone.contains(&index) {
                 history.operations.push(operation.clone());
             }
         }
@@ -580,13 +587,13 @@ impl Scenario {
     }
 }
 
-fn home(n: usize) -> Home {
-    Home { node: node(n), group: GROUP.into(), claim: 1 }
+fn owner(n: usize) -> ShardOwner {
+    ShardOwner { node: node(n), group: GROUP.into(), incarnation: 1 }
 }
 
-fn ballot_of((_, _, message): &(usize, usize, RegisterMessage)) -> Option<Ballot> {
+fn prepare_ballot((_, _, message): &(usize, usize, RegisterMessage)) -> Option<Ballot> {
     match &message.body {
-        Body::Prepare { ballot, .. } => Some(*ballot),
+        PaxosMessage::Prepare { ballot, .. } => Some(*ballot),
         _ => None,
     }
 }

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     group::{
         starts::{
-            ChangesOf, Introduction, KnownStart, Marks, OwnStarts, StartVerdict, Starts,
-            notes_needed,
+            BootHistory, BootIntroduction, BootRecord, BootRegistry, BootVerdict, ChangeFilter,
+            DurableSeq, acks_needed,
         },
         table::Configuration,
     },
@@ -20,192 +20,193 @@ use crate::{
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use super::{
-    MS, Mistakes, SimEvent, World,
+    MS, PlantedBugs, SimEvent, World,
     clients::safe_objects,
     machine::{Disk, Machine},
 };
 
 /// Mistakes between the links and the registers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct StartMistakes {
+pub struct BootBugs {
     /// Rule 16: whoever has the key is the member.
-    pub starts_are_not_compared: bool,
+    pub boots_are_not_compared: bool,
     /// Rule 16: a later start is one with a greater number and greater marks.
-    pub numbers_without_past: bool,
+    pub counts_without_history: bool,
     /// Rule 17: how far a start got is not looked at.
-    pub marks_are_not_compared: bool,
+    pub durable_seq_is_not_compared: bool,
     /// Rule 17: the marks of others are forgotten in a restart.
-    pub marks_are_not_kept: bool,
+    pub durable_seq_is_volatile: bool,
     /// Rule 19: nobody says which starts of others it has on record.
-    pub starts_are_not_said: bool,
+    pub boots_are_not_shared: bool,
     /// Rule 19: what others say takes the place of what a node remembers.
-    pub hearsay_replaces_memory: bool,
+    pub gossip_overwrites_records: bool,
     /// Rule 20: a later start is noted while the one on record runs.
-    pub noted_while_it_runs: bool,
+    pub acked_while_original_runs: bool,
 }
 
-impl StartMistakes {
+impl BootBugs {
     pub const NONE: Self = Self {
-        starts_are_not_compared: false,
-        numbers_without_past: false,
-        marks_are_not_compared: false,
-        marks_are_not_kept: false,
-        starts_are_not_said: false,
-        hearsay_replaces_memory: false,
-        noted_while_it_runs: false,
+        boots_are_not_compared: false,
+        counts_without_history: false,
+        durable_seq_is_not_compared: false,
+        durable_seq_is_volatile: false,
+        boots_are_not_shared: false,
+        gossip_overwrites_records: false,
+        acked_while_original_runs: false,
     };
 }
 
 /// What a machine keeps of starts on its disk.
 #[derive(Clone)]
-pub struct StartRecords {
-    pub own: OwnStarts,
+pub struct BootRecords {
+    pub own: BootHistory,
     /// The number of the last durable batch.
-    pub kept: u64,
-    pub known: BTreeMap<NodeId, KnownStart>,
+    pub store_seq: u64,
+    pub known: BTreeMap<NodeId, BootRecord>,
     /// The same without mistakes: it decides which faults are put in.
-    ideal: BTreeMap<NodeId, KnownStart>,
+    ideal: BTreeMap<NodeId, BootRecord>,
 }
 
 /// What a message says of its sender.
 #[derive(Clone)]
 pub struct Stamp {
     pub node: NodeId,
-    said: Introduction,
-    known: Vec<KnownStart>,
+    introduction: BootIntroduction,
+    known: Vec<BootRecord>,
 }
 
 /// What a run knows of starts.
-pub struct DiskCopies {
+pub struct DiskClones {
     rng: SmallRng,
     /// Nobody says by itself how far it is.
     pub is_silent: bool,
     /// Earlier states of the machines' disks.
     copies: Vec<Vec<Disk>>,
     /// The machine that the last one is a copy of.
-    pub twin_of: Option<usize>,
+    pub clone_of: Option<usize>,
     /// A machine with a state that may be an old one, until it takes part or is refused. There is one at a time.
     unsure: Option<usize>,
     /// A machine that stands still: what happens to it waits.
     pub frozen: Option<usize>,
-    next_name: u64,
+    next_boot_id: u64,
     pub rolled_back: u64,
-    pub twins: u64,
+    pub clones_started: u64,
     pub replaced: u64,
     pub refused: u64,
 }
 
-impl DiskCopies {
+impl DiskClones {
     pub fn new(seed: u64, machines: usize) -> Self {
         Self {
             rng: SmallRng::seed_from_u64(seed.wrapping_mul(31) ^ 0x57a7),
             is_silent: false,
             copies: vec![Vec::new(); machines],
-            twin_of: None,
+            clone_of: None,
             unsure: None,
             frozen: None,
-            next_name: 0,
+            next_boot_id: 0,
             rolled_back: 0,
-            twins: 0,
+            clones_started: 0,
             replaced: 0,
             refused: 0,
         }
     }
 
-    fn name(&mut self) -> u64 {
-        self.next_name += 1;
-        self.next_name
+    fn new_boot_id(&mut self) -> u64 {
+        self.next_boot_id += 1;
+        self.next_boot_id
     }
 }
 
-impl StartRecords {
+impl BootRecords {
     /// A batch is durable, with what was heard meanwhile.
-    pub fn wrote(&mut self, heard: Option<&Starts>, mistakes: StartMistakes) {
-        self.kept += 1;
-        let Some(heard) = heard else { return };
-        for known in heard.changes(0, ChangesOf::All).known {
+    pub fn on_batch_persisted(&mut self, registry: Option<&BootRegistry>, bugs: BootBugs) {
+        self.store_seq += 1;
+        let Some(registry) = registry else { return };
+        for known in registry.changes(0, ChangeFilter::All).known {
             self.ideal.insert(known.node, known);
-            let is_new = self.known.get(&known.node).is_none_or(|old| old.start != known.start);
-            if is_new || !mistakes.marks_are_not_kept {
+            let is_new = self.known.get(&known.node).is_none_or(|old| old.boot != known.boot);
+            if is_new || !bugs.durable_seq_is_volatile {
                 self.known.insert(known.node, known);
             }
         }
     }
 }
 
-fn marks(kept: u64) -> Marks {
-    Marks { kept, logged: 0 }
+fn durable_seq(store_seq: u64) -> DurableSeq {
+    DurableSeq { store: store_seq, log: 0 }
 }
 
 impl World {
     /// A run with copies of disks. Fast writes that only a copy has are lost by intent, so there are none.
-    pub fn with_copies(seed: u64, mistakes: Mistakes) -> Self {
+    pub fn with_clones(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let mut plan = super::Plan::draw(&mut rng, mistakes);
-        plan.has_copies = Some(seed);
+        let mut plan = super::Plan::draw(&mut rng, bugs);
+        plan.clone_seed = Some(seed);
         plan.wipe = 0;
         // What one node alone keeps, nobody else can know of.
         plan.factor = 0;
         plan.replication_factor = plan.replication_factor.max(2);
-        Self::with(rng, plan, mistakes)
+        Self::with_plan(rng, plan, bugs)
     }
 
     /// Decides under which start a machine's process runs.
-    pub fn begin_start(&mut self, n: usize) -> Option<Starts> {
-        let lives = self.lives.as_mut()?;
-        let Machine { id, claim, disk, has_witness, .. } = &mut self.machines[n];
-        let records = disk.starts.take().filter(|records| records.own.claim == *claim);
-        let mut records = records.unwrap_or_else(|| StartRecords {
-            own: OwnStarts::first(*claim, 0, Marks::default()),
-            kept: 0,
+    pub fn begin_boot(&mut self, n: usize) -> Option<BootRegistry> {
+        let clones = self.clones.as_mut()?;
+        let Machine { id, incarnation, disk, has_boot_marker, .. } = &mut self.machines[n];
+        let records = disk.boots.take().filter(|records| records.own.incarnation == *incarnation);
+        let mut records = records.unwrap_or_else(|| BootRecords {
+            own: BootHistory::first(*incarnation, 0, DurableSeq::default()),
+            store_seq: 0,
             known: BTreeMap::new(),
             ideal: BTreeMap::new(),
         });
-        if records.own.start == 0 {
-            records.own.start = lives.name();
-        } else if !*has_witness || lives.rng.random_bool(0.4) {
-            records.own = records.own.anew(lives.name(), marks(records.kept));
+        if records.own.boot == 0 {
+            records.own.boot = clones.new_boot_id();
+        } else if !*has_boot_marker || clones.rng.random_bool(0.4) {
+            records.own =
+                records.own.next_boot(clones.new_boot_id(), durable_seq(records.store_seq));
         }
-        *has_witness = true;
-        let starts = Starts::new(*id, records.own.clone(), records.known.values().copied());
-        disk.starts = Some(records);
-        let life = self.machines[n].life;
-        let soon = lives.rng.random_range(0..30 * MS);
-        self.at(soon, n, Some(life), SimEvent::Beat);
-        Some(starts)
+        *has_boot_marker = true;
+        let boots = BootRegistry::new(*id, records.own.clone(), records.known.values().copied());
+        disk.boots = Some(records);
+        let generation = self.machines[n].generation;
+        let soon = clones.rng.random_range(0..30 * MS);
+        self.schedule(soon, n, Some(generation), SimEvent::Heartbeat);
+        Some(boots)
     }
 
     /// Says to the registers who has taken note of their node's start.
-    pub fn say_who_noted(&mut self, n: usize) {
-        if let Some(nodes) = self.starts(n).and_then(Starts::noted).cloned() {
-            self.step(n, RegisterEvent::Noted { nodes });
+    pub fn report_boot_acks(&mut self, n: usize) {
+        if let Some(nodes) = self.boots(n).and_then(BootRegistry::acknowledgers).cloned() {
+            self.step(n, RegisterEvent::BootAcknowledged { nodes });
         }
     }
 
     /// The machine, or the copy of it that runs too.
-    pub fn one_of(&mut self, n: usize) -> usize {
+    pub fn original_or_clone(&mut self, n: usize) -> usize {
         let last = self.machines.len() - 1;
-        let twin = self.lives.as_mut().filter(|lives| lives.twin_of == Some(n));
-        if twin.is_some_and(|lives| lives.rng.random_bool(0.5)) { last } else { n }
+        let clone = self.clones.as_mut().filter(|clones| clones.clone_of == Some(n));
+        if clone.is_some_and(|clones| clones.rng.random_bool(0.5)) { last } else { n }
     }
 
-    fn starts(&self, n: usize) -> Option<&Starts> {
-        self.machines.get(n)?.process.as_ref()?.starts.as_ref()
+    fn boots(&self, n: usize) -> Option<&BootRegistry> {
+        self.machines.get(n)?.process.as_ref()?.boots.as_ref()
     }
 
     /// What leaves a machine says this of it. How far others are is said in a beat alone.
-    pub fn stamp(&self, n: usize, is_beat: bool) -> Option<Box<Stamp>> {
-        let starts = self.starts(n)?;
-        let kept = self.machines[n].disk.starts.as_ref()?.kept;
-        let mut known = starts.changes(0, ChangesOf::All).known;
-        if self.mistakes.starts.starts_are_not_said {
+    pub fn stamp(&self, n: usize, is_heartbeat: bool) -> Option<Box<Stamp>> {
+        let boots = self.boots(n)?;
+        let store_seq = self.machines[n].disk.boots.as_ref()?.store_seq;
+        let mut known = boots.changes(0, ChangeFilter::All).known;
+        if self.bugs.boots.boots_are_not_shared {
             known.clear();
-        } else if !is_beat {
-            known.iter_mut().for_each(|known| known.marks = Marks::default());
+        } else if !is_heartbeat {
+            known.iter_mut().for_each(|known| known.durable_seq = DurableSeq::default());
         }
         Some(Box::new(Stamp {
             node: self.machines[n].id,
-            said: starts.introduce(marks(kept)),
+            introduction: boots.introduce(durable_seq(store_seq)),
             known,
         }))
     }
@@ -217,155 +218,162 @@ impl World {
     }
 
     /// Tells whether a machine is the one of two that the super-peer does not know, or not any more: it takes no word of it.
-    pub fn is_second(&self, n: usize) -> bool {
-        let has_two = self.lives.as_ref().is_some_and(|lives| lives.twin_of.is_some());
+    pub fn is_unrecognized_clone(&self, n: usize) -> bool {
+        let has_two = self.clones.as_ref().is_some_and(|clones| clones.clone_of.is_some());
         has_two && n + 1 == self.machines.len()
     }
 
     pub fn is_frozen(&self, n: usize) -> bool {
-        self.lives.as_ref().is_some_and(|lives| lives.frozen == Some(n))
+        self.clones.as_ref().is_some_and(|clones| clones.frozen == Some(n))
     }
 
     /// Looks at the other end of a link: true = what it says counts.
-    pub fn counts(&mut self, to: usize, from: NodeId, stamp: &Stamp) -> bool {
-        let mistakes = self.mistakes.starts;
-        let Some(starts) = self.starts(to) else { return false };
-        let on_record = starts.on_record(from);
-        let mut said = stamp.said.clone();
-        if mistakes.marks_are_not_compared {
-            said.past.iter_mut().for_each(|ended| ended.marks = marks(u64::MAX));
+    pub fn check_stamp(&mut self, to: usize, from: NodeId, stamp: &Stamp) -> bool {
+        let bugs = self.bugs.boots;
+        let Some(boots) = self.boots(to) else { return false };
+        let on_record = boots.record(from);
+        let mut introduction = stamp.introduction.clone();
+        if bugs.durable_seq_is_not_compared {
+            introduction
+                .history
+                .iter_mut()
+                .for_each(|ended| ended.durable_seq = durable_seq(u64::MAX));
         }
-        let is_it = |starts: &Starts, start: u64| starts.own().start == start;
-        let runs = |start: u64| {
+        let is_it = |boots: &BootRegistry, boot: u64| boots.own().boot == boot;
+        let runs = |boot: u64| {
             let of_it = |n: &usize| {
-                self.machines[*n].id == from && self.starts(*n).is_some_and(|s| is_it(s, start))
+                self.machines[*n].id == from && self.boots(*n).is_some_and(|s| is_it(s, boot))
             };
             (0..self.machines.len()).find(of_it)
         };
-        let speaker = runs(said.start);
+        let speaker = runs(introduction.boot);
         let verdict = match on_record {
             // To note each of two that run in its turn would be another mistake: whatever is counted then begins anew with every
             // message, and sends more of them, without an end.
-            Some(known) if mistakes.starts_are_not_compared && known.claim == said.claim => {
-                StartVerdict::Same
+            Some(known)
+                if bugs.boots_are_not_compared && known.incarnation == introduction.incarnation =>
+            {
+                BootVerdict::Same
             }
-            Some(known) if mistakes.numbers_without_past && known.start != said.start => {
-                let is_greater = said.count > known.count && said.marks.reach(known.marks);
-                match is_greater || said.claim > known.claim {
-                    true => StartVerdict::Later(Some(known)),
-                    false => starts.judge(from, &said, None),
+            Some(known) if bugs.counts_without_history && known.boot != introduction.boot => {
+                let is_greater = introduction.count > known.count
+                    && introduction.durable_seq.covers(known.durable_seq);
+                match is_greater || introduction.incarnation > known.incarnation {
+                    true => BootVerdict::Later(Some(known)),
+                    false => boots.verify(from, &introduction, None),
                 }
             }
-            _ => starts.judge(from, &said, None),
+            _ => boots.verify(from, &introduction, None),
         };
-        let is_copy = |known: &KnownStart| {
-            runs(known.start).is_some_and(|n| self.is_linked(to, n))
-                && !mistakes.noted_while_it_runs
-                && !mistakes.starts_are_not_compared
+        let is_copy = |known: &BootRecord| {
+            runs(known.boot).is_some_and(|n| self.is_linked(to, n))
+                && !bugs.acked_while_original_runs
+                && !bugs.boots_are_not_compared
         };
         match verdict {
-            StartVerdict::Same => {}
-            StartVerdict::Overtaken => return false,
+            BootVerdict::Same => {}
+            BootVerdict::Overtaken => return false,
             // Nobody is asked to take note of a process that has ended.
-            StartVerdict::Later(_) if speaker.is_none() => return false,
-            StartVerdict::Later(Some(known)) if is_copy(&known) => {
+            BootVerdict::Later(_) if speaker.is_none() => return false,
+            BootVerdict::Later(Some(known)) if is_copy(&known) => {
                 self.refuse(speaker);
                 return false;
             }
-            StartVerdict::Refused(..) => {
+            BootVerdict::Refused(..) => {
                 self.refuse(speaker);
                 return false;
             }
-            StartVerdict::Later(_) => self.note(to, from, &said),
+            BootVerdict::Later(_) => self.acknowledge_boot(to, from, &introduction),
         }
-        self.hear(to, from, stamp);
+        self.receive_stamp(to, from, stamp);
         true
     }
 
-    fn note(&mut self, n: usize, from: NodeId, said: &Introduction) {
-        self.print_trace(n, || format!("notes start {} of {from}", said.start));
-        let mistakes = self.mistakes.starts;
+    fn acknowledge_boot(&mut self, n: usize, from: NodeId, introduction: &BootIntroduction) {
+        self.print_trace(n, || format!("notes start {} of {from}", introduction.boot));
+        let bugs = self.bugs.boots;
         let machine = &mut self.machines[n];
-        let Some(starts) = machine.process.as_mut().and_then(|process| process.starts.as_mut())
+        let Some(boots) = machine.process.as_mut().and_then(|process| process.boots.as_mut())
         else {
             return;
         };
-        let is_other = starts.note(from, said);
-        if let Some(records) = &mut machine.disk.starts {
-            records.wrote(Some(starts), mistakes);
+        let is_other = boots.acknowledge(from, introduction);
+        if let Some(records) = &mut machine.disk.boots {
+            records.on_batch_persisted(Some(boots), bugs);
         }
         if is_other {
-            self.step(n, RegisterEvent::Overtaken { node: from });
+            self.step(n, RegisterEvent::ResponsesInvalidated { node: from });
         }
     }
 
-    fn hear(&mut self, n: usize, from: NodeId, stamp: &Stamp) {
-        let mistakes = self.mistakes.starts;
+    fn receive_stamp(&mut self, n: usize, from: NodeId, stamp: &Stamp) {
+        let bugs = self.bugs.boots;
         let process = self.machines[n].process.as_mut();
-        let Some(starts) = process.and_then(|process| process.starts.as_mut()) else { return };
-        let Introduction { claim, start, marks, .. } = stamp.said;
-        starts.hear(from, claim, start, marks);
-        let overtaken = starts.hear_of(from, &stamp.known);
+        let Some(boots) = process.and_then(|process| process.boots.as_mut()) else { return };
+        let BootIntroduction { incarnation, boot, durable_seq, .. } = stamp.introduction;
+        boots.observe(from, incarnation, boot, durable_seq);
+        let overtaken = boots.observe_reports(from, &stamp.known);
         for known in stamp.known.iter().filter(|known| overtaken.contains(&known.node)) {
-            if mistakes.hearsay_replaces_memory {
-                let KnownStart { node, claim, start, count, marks } = *known;
-                let said = Introduction { claim, start, count, past: Vec::new(), marks };
-                starts.note(node, &said);
+            if bugs.gossip_overwrites_records {
+                let BootRecord { node, incarnation, boot, count, durable_seq } = *known;
+                let introduction =
+                    BootIntroduction { incarnation, boot, count, history: Vec::new(), durable_seq };
+                boots.acknowledge(node, &introduction);
             }
         }
         for node in overtaken {
-            self.step(n, RegisterEvent::Overtaken { node });
+            self.step(n, RegisterEvent::ResponsesInvalidated { node });
         }
     }
 
     /// A process has been told that it is not the one that others have gone on with.
     fn refuse(&mut self, speaker: Option<usize>) {
         if let Some(n) = speaker {
-            self.put_out(n);
+            self.fence(n);
         }
     }
 
-    pub fn put_out(&mut self, n: usize) {
-        let Some(lives) = &mut self.lives else { return };
-        lives.refused += 1;
-        let twin_of = lives.twin_of;
+    pub fn fence(&mut self, n: usize) {
+        let Some(clones) = &mut self.clones else { return };
+        clones.refused += 1;
+        let clone_of = clones.clone_of;
         self.print_trace(n, || "is superseded".into());
         let last = self.machines.len() - 1;
-        match twin_of {
-            Some(_) if n == last => self.remove_twin(),
+        match clone_of {
+            Some(_) if n == last => self.remove_clone(),
             Some(of) if of == n => {
-                self.swap_with_twin();
-                self.remove_twin();
-                if let Some(lives) = &mut self.lives {
-                    lives.unsure = Some(n);
+                self.swap_with_clone();
+                self.remove_clone();
+                if let Some(clones) = &mut self.clones {
+                    clones.unsure = Some(n);
                 }
             }
             _ => {
-                if let Some(lives) = &mut self.lives {
-                    lives.copies[n].clear();
-                    lives.unsure = lives.unsure.filter(|unsure| *unsure != n);
+                if let Some(clones) = &mut self.clones {
+                    clones.copies[n].clear();
+                    clones.unsure = clones.unsure.filter(|unsure| *unsure != n);
                 }
                 self.wipe(n);
             }
         }
     }
 
-    fn remove_twin(&mut self) {
+    fn remove_clone(&mut self) {
         let last = self.machines.len() - 1;
         self.crash(last);
         self.machines.pop();
         self.slow_until.pop();
         self.cut.retain(|(_, b)| *b != last);
-        if let Some(lives) = &mut self.lives {
-            (lives.twin_of, lives.frozen) = (None, None);
+        if let Some(clones) = &mut self.clones {
+            (clones.clone_of, clones.frozen) = (None, None);
         }
         self.thaw();
     }
 
     /// A copy takes the place of its original.
-    fn swap_with_twin(&mut self) {
+    fn swap_with_clone(&mut self) {
         let last = self.machines.len() - 1;
-        let Some(of) = self.lives.as_ref().and_then(|lives| lives.twin_of) else { return };
+        let Some(of) = self.clones.as_ref().and_then(|clones| clones.clone_of) else { return };
         let other = |n: usize| match n {
             n if n == of => last,
             n if n == last => of,
@@ -376,51 +384,53 @@ impl World {
         let ends = self.cut.iter().map(|(a, b)| (other(*a), other(*b)));
         self.cut = ends.map(|(a, b)| (a.min(b), a.max(b))).collect();
         self.rename_machines(other);
-        if let Some(lives) = &mut self.lives {
-            lives.frozen = lives.frozen.map(other);
+        if let Some(clones) = &mut self.clones {
+            clones.frozen = clones.frozen.map(other);
         }
         // The super-peer took no word of it so far. A member says it until the table shows it.
         let status = self.machines[of].process.as_ref().map(|process| process.registers.status());
-        if let Some(status) = status.filter(|status| status.takes_part)
+        if let Some(status) = status.filter(|status| status.is_eligible)
             && let (Some(epoch), Some(0)) = (status.epoch, status.rescan_left)
         {
-            let claim = self.machines[of].claim;
-            self.at(0, of, None, SimEvent::Acknowledge { claim, epoch });
+            let incarnation = self.machines[of].incarnation;
+            self.schedule(0, of, None, SimEvent::Acknowledge { incarnation, epoch });
         }
     }
 
     /// Machines say over their links how far they are, and those that have no link yet make one.
-    pub fn beat(&mut self, n: usize) {
-        let Some(lives) = &mut self.lives else { return };
-        let pause = lives.rng.random_range(50 * MS..300 * MS);
-        let life = self.machines[n].life;
-        self.at(pause, n, Some(life), SimEvent::Beat);
-        if self.lives.as_ref().is_some_and(|lives| lives.is_silent) {
+    pub fn heartbeat(&mut self, n: usize) {
+        let Some(clones) = &mut self.clones else { return };
+        let delay_us = clones.rng.random_range(50 * MS..300 * MS);
+        let generation = self.machines[n].generation;
+        self.schedule(delay_us, n, Some(generation), SimEvent::Heartbeat);
+        if self.clones.as_ref().is_some_and(|clones| clones.is_silent) {
             return;
         }
-        self.end_words(n);
+        self.expire_boot_reports(n);
         for other in 0..self.machines.len() {
-            let is_heard = self.is_healed
-                || self.lives.as_mut().is_some_and(|lives| lives.rng.random_bool(0.7));
-            if is_heard && self.machines.get(n).is_some_and(|machine| machine.life == life) {
-                self.meet(n, other);
+            let is_delivered = self.is_healed
+                || self.clones.as_mut().is_some_and(|clones| clones.rng.random_bool(0.7));
+            if is_delivered
+                && self.machines.get(n).is_some_and(|machine| machine.generation == generation)
+            {
+                self.handshake(n, other);
             }
         }
     }
 
     /// Ends the words of those that a machine has no link to.
-    fn end_words(&mut self, n: usize) {
+    fn expire_boot_reports(&mut self, n: usize) {
         let linked = (0..self.machines.len()).filter(|m| *m != n && self.is_linked(n, *m));
         let linked: BTreeSet<_> = linked.map(|m| self.machines[m].id).collect();
         let members = self.table.configuration().members.clone();
         let process = self.machines[n].process.as_mut();
-        let Some(starts) = process.and_then(|process| process.starts.as_mut()) else { return };
-        for node in starts.end_words(&members, |node| linked.contains(&node)) {
-            self.step(n, RegisterEvent::Overtaken { node });
+        let Some(boots) = process.and_then(|process| process.boots.as_mut()) else { return };
+        for node in boots.expire_reports(&members, |node| linked.contains(&node)) {
+            self.step(n, RegisterEvent::ResponsesInvalidated { node });
         }
     }
 
-    pub fn meet(&mut self, a: usize, b: usize) {
+    pub fn handshake(&mut self, a: usize, b: usize) {
         let count = self.machines.len();
         if a >= count || b >= count || self.machines[a].id == self.machines[b].id {
             return;
@@ -431,23 +441,23 @@ impl World {
             }
             let Some(stamp) = self.stamp(speaker, true) else { return };
             let (node, by) = (self.machines[speaker].id, self.machines[listener].id);
-            if self.counts(listener, node, &stamp) {
-                self.noted(speaker, by, &stamp.said);
+            if self.check_stamp(listener, node, &stamp) {
+                self.on_boot_acknowledged(speaker, by, &stamp.introduction);
             }
         }
     }
 
-    fn noted(&mut self, n: usize, by: NodeId, said: &Introduction) {
+    fn on_boot_acknowledged(&mut self, n: usize, by: NodeId, introduction: &BootIntroduction) {
         let machine = &mut self.machines[n];
         let process = machine.process.as_mut();
-        let Some(starts) = process.and_then(|process| process.starts.as_mut()) else { return };
-        if !starts.noted_by(by, said.claim, said.start) {
+        let Some(boots) = process.and_then(|process| process.boots.as_mut()) else { return };
+        if !boots.acknowledged_by(by, introduction.incarnation, introduction.boot) {
             return;
         }
-        if let Some(records) = &mut machine.disk.starts {
-            records.own = starts.own().clone();
+        if let Some(records) = &mut machine.disk.boots {
+            records.own = boots.own().clone();
         }
-        self.say_who_noted(n);
+        self.report_boot_acks(n);
     }
 
     /// Those that are gone for good count as having taken note.
@@ -456,24 +466,24 @@ impl World {
         let lost: Vec<_> = lost.map(|machine| machine.id).collect();
         for n in 0..self.machines.len() {
             for node in &lost {
-                let own = self.starts(n).map(|starts| starts.introduce(Marks::default()));
+                let own = self.boots(n).map(|boots| boots.introduce(DurableSeq::default()));
                 if let Some(own) = own.filter(|_| *node != self.machines[n].id) {
-                    self.noted(n, *node, &own);
+                    self.on_boot_acknowledged(n, *node, &own);
                 }
             }
         }
     }
 
     /// Would whoever is asked find out that a disk is an old one? At least one of any that are enough knows better.
-    fn is_known_better(&self, n: usize, disk: &Disk) -> bool {
-        let (Some(records), Some(state)) = (&disk.starts, &disk.state) else { return false };
+    fn is_rollback_detectable(&self, n: usize, disk: &Disk) -> bool {
+        let (Some(records), Some(state)) = (&disk.boots, &disk.state) else { return false };
         let this = self.machines[n].id;
         let knows = |machine: &Machine| {
-            let known = machine.disk.starts.as_ref()?.ideal.get(&this)?;
-            let is_it = known.start == records.own.start;
+            let known = machine.disk.boots.as_ref()?.ideal.get(&this)?;
+            let is_it = known.boot == records.own.boot;
             Some(match is_it {
-                true => known.marks.kept > records.kept,
-                false => !records.own.past.iter().any(|ended| ended.start == known.start),
+                true => known.durable_seq.store > records.store_seq,
+                false => !records.own.history.iter().any(|ended| ended.boot == known.boot),
             })
         };
         let others = self.machines.iter().filter(|machine| machine.id != this && !machine.is_lost);
@@ -485,7 +495,7 @@ impl World {
                 let set = replicas(id, members, factor);
                 let others: Vec<_> = set.iter().filter(|node| **node != this).collect();
                 let asked = others.iter().filter(|node| !those.contains(**node)).count();
-                !others.is_empty() && asked < notes_needed(set.len(), others.len())
+                !others.is_empty() && asked < acks_needed(set.len(), others.len())
             })
         };
         let is_found = |now: &Configuration| {
@@ -498,11 +508,11 @@ impl World {
 
     /// Whether somebody has taken note of a copy of this machine. It is refused when they meet, and what it knows goes with its disk.
     fn will_be_refused(&self, machine: &Machine) -> bool {
-        let Some(StartRecords { own, .. }) = &machine.disk.starts else { return false };
-        let is_own = |start| own.start == start || own.past.iter().any(|it| it.start == start);
-        let records = self.machines.iter().filter_map(|other| other.disk.starts.as_ref());
+        let Some(BootRecords { own, .. }) = &machine.disk.boots else { return false };
+        let is_own = |boot| own.boot == boot || own.history.iter().any(|it| it.boot == boot);
+        let records = self.machines.iter().filter_map(|other| other.disk.boots.as_ref());
         let mut known = records.filter_map(|records| records.ideal.get(&machine.id));
-        known.any(|known| known.claim == own.claim && !is_own(known.start))
+        known.any(|known| known.incarnation == own.incarnation && !is_own(known.boot))
     }
 
     /// Whether nothing else of this kind is under way.
@@ -510,119 +520,123 @@ impl World {
         let is_whole = !self.machines.iter().any(|machine| machine.is_lost);
         let is_in = |n: usize| {
             let process = self.machines[n].process.as_ref();
-            process.is_some_and(|process| process.registers.status().takes_part)
+            process.is_some_and(|process| process.registers.status().is_eligible)
         };
         let is_sure = self
-            .lives
+            .clones
             .as_ref()
-            .is_some_and(|lives| lives.twin_of.is_none() && lives.unsure.is_none_or(is_in));
+            .is_some_and(|clones| clones.clone_of.is_none() && clones.unsure.is_none_or(is_in));
         let now = self.table.configuration();
         is_whole && is_sure && !now.is_joint() && now.members.len() > 1
     }
 
     /// One of the faults of this kind, now and then.
-    pub fn use_again(&mut self) {
-        let Some(lives) = &mut self.lives else { return };
+    pub fn inject_clone_fault(&mut self) {
+        let Some(clones) = &mut self.clones else { return };
         let (kind, n) =
-            (lives.rng.random_range(0..100), lives.rng.random_range(0..self.machines.len()));
-        let is_usual = Some(n) != lives.twin_of && !self.machines[n].is_lost;
+            (clones.rng.random_range(0..100), clones.rng.random_range(0..self.machines.len()));
+        let is_usual = Some(n) != clones.clone_of && !self.machines[n].is_lost;
         match kind {
-            0..15 if is_usual && n < lives.copies.len() => {
-                let copies = &mut lives.copies[n];
+            0..15 if is_usual && n < clones.copies.len() => {
+                let copies = &mut clones.copies[n];
                 copies.push(self.machines[n].disk.clone());
                 if copies.len() > 4 {
-                    copies.remove(lives.rng.random_range(0..4));
+                    copies.remove(clones.rng.random_range(0..4));
                 }
             }
             15..19 if is_usual && self.is_quiet() => self.roll_back(n),
             19..23 if is_usual && self.is_quiet() => self.copy(n),
-            23..40 => self.go_on_with_twin(),
+            23..40 => self.advance_clone(),
             _ => {}
         }
     }
 
     fn draw_copy(&mut self, n: usize) -> Option<Disk> {
-        let lives = self.lives.as_mut()?;
-        let copies = &lives.copies[n];
+        let clones = self.clones.as_mut()?;
+        let copies = &clones.copies[n];
         if copies.is_empty() {
             return None;
         }
-        let disk = copies[lives.rng.random_range(0..copies.len())].clone();
-        self.is_known_better(n, &disk).then_some(disk)
+        let disk = copies[clones.rng.random_range(0..copies.len())].clone();
+        self.is_rollback_detectable(n, &disk).then_some(disk)
     }
 
     /// The disk of a machine is put back from an older copy.
     fn roll_back(&mut self, n: usize) {
         let Some(disk) = self.draw_copy(n) else { return };
         self.crash(n);
-        self.put_back(n, disk);
+        self.restore_disk(n, disk);
         let machine = &mut self.machines[n];
         // It may be started some times before it meets anybody.
-        if let (Some(lives), Some(records)) = (&mut self.lives, &mut machine.disk.starts) {
-            lives.rolled_back += 1;
-            lives.unsure = Some(n);
-            let most = if lives.rng.random_bool(0.3) { 60 } else { 3 };
-            for _ in 0..lives.rng.random_range(0..most) {
-                records.own = records.own.clone().anew(lives.name(), marks(records.kept));
-                records.kept += 1;
+        if let (Some(clones), Some(records)) = (&mut self.clones, &mut machine.disk.boots) {
+            clones.rolled_back += 1;
+            clones.unsure = Some(n);
+            let boots_max = if clones.rng.random_bool(0.3) { 60 } else { 3 };
+            for _ in 0..clones.rng.random_range(0..boots_max) {
+                records.own = records
+                    .own
+                    .clone()
+                    .next_boot(clones.new_boot_id(), durable_seq(records.store_seq));
+                records.store_seq += 1;
             }
         }
         self.start(n);
     }
 
-    pub fn put_back(&mut self, n: usize, disk: Disk) {
+    pub fn restore_disk(&mut self, n: usize, disk: Disk) {
         self.print_trace(n, || "has its disk put back".into());
         let machine = &mut self.machines[n];
         machine.disk = disk;
-        machine.has_witness = false;
+        machine.has_boot_marker = false;
     }
 
     /// A copy of a disk is started, while the original runs or stands still.
     fn copy(&mut self, n: usize) {
-        let is_old = self.lives.as_mut().is_some_and(|lives| lives.rng.random_bool(0.4));
+        let is_old = self.clones.as_mut().is_some_and(|clones| clones.rng.random_bool(0.4));
         let old = if is_old { self.draw_copy(n) } else { None };
         let disk = old.unwrap_or_else(|| self.machines[n].disk.clone());
-        let stands_still = self.lives.as_mut().is_some_and(|lives| lives.rng.random_bool(0.6));
-        self.start_copy(n, disk, stands_still);
+        let freezes_original =
+            self.clones.as_mut().is_some_and(|clones| clones.rng.random_bool(0.6));
+        self.start_clone(n, disk, freezes_original);
     }
 
     /// Starts a second machine with this disk.
-    pub fn start_copy(&mut self, n: usize, disk: Disk, stands_still: bool) {
-        let (Some(lives), Some(_)) = (&mut self.lives, &disk.starts) else { return };
-        lives.twins += 1;
-        lives.twin_of = Some(n);
-        lives.frozen = stands_still.then_some(n);
-        let count = lives.twins;
-        self.print_trace(n, || format!("is copied; it stands still: {stands_still}"));
+    pub fn start_clone(&mut self, n: usize, disk: Disk, freezes_original: bool) {
+        let (Some(clones), Some(_)) = (&mut self.clones, &disk.boots) else { return };
+        clones.clones_started += 1;
+        clones.clone_of = Some(n);
+        clones.frozen = freezes_original.then_some(n);
+        let count = clones.clones_started;
+        self.print_trace(n, || format!("is copied; it stands still: {freezes_original}"));
         let original = &self.machines[n];
-        let mut twin = Machine::new(original.id, 0);
-        twin.claim = original.claim;
-        twin.wall_offset_ms = original.wall_offset_ms;
-        twin.monotonic_offset = original.monotonic_offset;
-        twin.life = original.life + 1_000_000 * count;
-        twin.disk = disk;
-        self.machines.push(twin);
+        let mut clone = Machine::new(original.id, 0);
+        clone.incarnation = original.incarnation;
+        clone.wall_offset_ms = original.wall_offset_ms;
+        clone.monotonic_offset = original.monotonic_offset;
+        clone.generation = original.generation + 1_000_000 * count;
+        clone.disk = disk;
+        self.machines.push(clone);
         self.slow_until.push(0);
         self.start(self.machines.len() - 1);
     }
 
     /// A copy that has come in takes the place; its original wakes some time later.
-    fn go_on_with_twin(&mut self) {
-        let Some(lives) = &mut self.lives else { return };
+    fn advance_clone(&mut self) {
+        let Some(clones) = &mut self.clones else { return };
         let last = self.machines.len() - 1;
-        match (lives.twin_of, lives.frozen) {
+        match (clones.clone_of, clones.frozen) {
             (Some(of), Some(frozen)) if frozen == of => {
                 let copy = self.machines[last].process.as_ref();
-                if copy.is_some_and(|copy| copy.registers.status().takes_part) {
+                if copy.is_some_and(|copy| copy.registers.status().is_eligible) {
                     self.print_trace(of, || "is replaced by its copy".into());
-                    if let Some(lives) = &mut self.lives {
-                        lives.replaced += 1;
+                    if let Some(clones) = &mut self.clones {
+                        clones.replaced += 1;
                     }
-                    self.swap_with_twin();
+                    self.swap_with_clone();
                 }
             }
-            (Some(_), Some(_)) if lives.rng.random_bool(0.3) => {
-                lives.frozen = None;
+            (Some(_), Some(_)) if clones.rng.random_bool(0.3) => {
+                clones.frozen = None;
                 self.print_trace(last, || "wakes".into());
                 self.thaw();
             }
@@ -632,26 +646,26 @@ impl World {
 
     /// A machine keeps something, and with it what it has heard.
     pub fn write_batch(&mut self, n: usize) {
-        let mistakes = self.mistakes.starts;
+        let bugs = self.bugs.boots;
         let Machine { process, disk, .. } = &mut self.machines[n];
-        let heard = process.as_ref().and_then(|process| process.starts.as_ref());
-        if let Some(records) = &mut disk.starts {
-            records.wrote(heard, mistakes);
+        let registry = process.as_ref().and_then(|process| process.boots.as_ref());
+        if let Some(records) = &mut disk.boots {
+            records.on_batch_persisted(registry, bugs);
         }
     }
 
     /// Ends what is under way of this kind, so that the run can end.
-    pub fn settle_twin(&mut self) {
-        let Some((of, frozen)) = self.lives.as_ref().and_then(|l| Some((l.twin_of?, l.frozen)))
+    pub fn resolve_clone(&mut self) {
+        let Some((of, frozen)) = self.clones.as_ref().and_then(|l| Some((l.clone_of?, l.frozen)))
         else {
             return;
         };
         let last = self.machines.len() - 1;
         let copy = self.machines[last].process.as_ref();
-        let is_in = copy.is_some_and(|copy| copy.registers.status().takes_part);
+        let is_in = copy.is_some_and(|copy| copy.registers.status().is_eligible);
         if frozen == Some(of) && is_in {
-            self.swap_with_twin();
+            self.swap_with_clone();
         }
-        self.put_out(last);
+        self.fence(last);
     }
 }

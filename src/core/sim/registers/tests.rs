@@ -6,7 +6,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::{Mistakes, World, starts::StartMistakes};
+use super::{PlantedBugs, World, starts::BootBugs};
 use crate::register::RegisterFaults;
 use rand::{TryRngCore, rngs::OsRng};
 
@@ -15,61 +15,61 @@ const SEEDS: u64 = 20_000;
 /// How many broken promises are shown at once.
 const BROKEN_MAX: usize = 5;
 /// How many of them have copies of disks too.
-const COPY_SEEDS: usize = 1_000;
+const CLONE_SEEDS: usize = 1_000;
 /// In how many of them objects travel too.
-const JOURNEY_SEEDS: usize = 1_000;
+const TRANSFER_SEEDS: usize = 1_000;
 /// In how many of them objects are moved.
 const MOVE_SEEDS: usize = 1_000;
 
 /// One run: first with faults, then without.
-fn run(seed: u64, mistakes: Mistakes) -> World {
-    let mut world = World::new(seed, mistakes);
+fn run(seed: u64, bugs: PlantedBugs) -> World {
+    let mut world = World::new(seed, bugs);
     world.inject_faults();
     world.heal_and_check();
     world
 }
 
 /// The same with disks that are put back, or copied.
-fn run_with_copies(seed: u64, mistakes: Mistakes) -> World {
-    let mut world = World::with_copies(seed, mistakes);
+fn run_with_clones(seed: u64, bugs: PlantedBugs) -> World {
+    let mut world = World::with_clones(seed, bugs);
     world.inject_faults();
     world.heal_and_check();
     world
 }
 
 /// The same with objects that go to another group and come back.
-fn run_with_journeys(seed: u64, mistakes: Mistakes) -> World {
-    let mut world = World::with_journeys(seed, mistakes);
+fn run_with_transfers(seed: u64, bugs: PlantedBugs) -> World {
+    let mut world = World::with_transfers(seed, bugs);
     world.inject_faults();
     world.heal_and_check();
     world
 }
 
 /// The same with objects that are moved.
-fn run_with_moves(seed: u64, mistakes: Mistakes) -> World {
-    let mut world = World::with_moves(seed, mistakes);
+fn run_with_moves(seed: u64, bugs: PlantedBugs) -> World {
+    let mut world = World::with_moves(seed, bugs);
     world.inject_faults();
     world.heal_and_check();
     world
 }
 
 /// Runs a seed and says what went wrong.
-fn outcome(seed: u64, mistakes: Mistakes) -> Result<World, String> {
-    let run = match mistakes {
-        _ if mistakes.is_about_starts() => run_with_copies,
-        _ if mistakes.is_about_journeys() => run_with_journeys,
-        _ if mistakes.is_about_moves() => run_with_moves,
+fn outcome(seed: u64, bugs: PlantedBugs) -> Result<World, String> {
+    let run = match bugs {
+        _ if bugs.needs_clones() => run_with_clones,
+        _ if bugs.needs_transfers() => run_with_transfers,
+        _ if bugs.needs_moves() => run_with_moves,
         _ => run,
     };
-    outcome_of(run, seed, mistakes)
+    try_run(run, seed, bugs)
 }
 
-fn outcome_of(
-    run: fn(u64, Mistakes) -> World,
+fn try_run(
+    run: fn(u64, PlantedBugs) -> World,
     seed: u64,
-    mistakes: Mistakes,
+    bugs: PlantedBugs,
 ) -> Result<World, String> {
-    catch_unwind(AssertUnwindSafe(|| run(seed, mistakes))).map_err(|why| {
+    catch_unwind(AssertUnwindSafe(|| run(seed, bugs))).map_err(|why| {
         let text = why.downcast_ref::<String>().cloned();
         text.or_else(|| why.downcast_ref::<&str>().map(|text| (*text).to_owned()))
             .unwrap_or_else(|| "it panicked".to_owned())
@@ -95,7 +95,7 @@ fn seeds(part: u64, parts: u64) -> Vec<u64> {
 
 /// Goal: no combination of crashes, lost, doubled and late messages, cut links, clock jumps, lost disks and changes of the
 /// group breaks a promise. Method: see `sim/registers/mod.rs`.
-fn runs_clean(part: u64, parts: u64) {
+fn assert_seeds_pass(part: u64, parts: u64) {
     let seeds = seeds(part, parts);
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
     let mut sums = [0; 13];
@@ -104,13 +104,13 @@ fn runs_clean(part: u64, parts: u64) {
         if broken.len() == BROKEN_MAX {
             break;
         }
-        match outcome(seed, Mistakes::default()) {
+        match outcome(seed, PlantedBugs::default()) {
             Ok(world) => {
                 let oracle = &world.oracle;
                 let of_run = [
                     world.steps,
                     oracle.messages,
-                    oracle.told,
+                    oracle.responses,
                     oracle.unknown,
                     oracle.changes,
                     oracle.forced,
@@ -131,7 +131,7 @@ fn runs_clean(part: u64, parts: u64) {
     let [
         steps,
         messages,
-        told,
+        responses,
         unknown,
         changes,
         forced,
@@ -144,7 +144,7 @@ fn runs_clean(part: u64, parts: u64) {
         damaged,
     ] = sums;
     println!(
-        "{steps} steps, {messages} messages, {told} operations told, {unknown} unknown, {declined} declined, {changes} configurations, \
+        "{steps} steps, {messages} messages, {responses} operations told, {unknown} unknown, {declined} declined, {changes} configurations, \
          {forced} forced, {crashes} crashes, {wipes} disks lost, {changed} values changed on their way, {damaged} registers damaged, {drops} tombstones removed, {gave_up} searches given up"
     );
 }
@@ -152,34 +152,34 @@ fn runs_clean(part: u64, parts: u64) {
 /// Goal: state that is used again after others have gone on from it is found out, and nothing acknowledged is lost. Method: see
 /// `sim/registers/starts.rs`.
 #[test]
-fn no_copy_and_no_older_state_of_a_member_breaks_a_promise() {
+fn clones_and_rollbacks_preserve_linearizability() {
     let mut seeds = seeds(0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(COPY_SEEDS);
+        seeds.truncate(CLONE_SEEDS);
     }
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
     let mut sums = [0; 7];
     for seed in seeds {
-        match outcome_of(run_with_copies, seed, Mistakes::default()) {
+        match try_run(run_with_clones, seed, PlantedBugs::default()) {
             Ok(world) => {
-                let (oracle, lives) = (&world.oracle, world.lives.as_ref().unwrap());
+                let (oracle, clones) = (&world.oracle, world.clones.as_ref().unwrap());
                 let of_run = [
-                    oracle.told,
+                    oracle.responses,
                     oracle.unknown,
                     oracle.changes,
-                    lives.rolled_back,
-                    lives.twins,
-                    lives.replaced,
-                    lives.refused,
+                    clones.rolled_back,
+                    clones.clones_started,
+                    clones.replaced,
+                    clones.refused,
                 ];
                 sums.iter_mut().zip(of_run).for_each(|(sum, more)| *sum += more);
             }
             Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
         }
     }
-    let [told, unknown, changes, back, twins, replaced, refused] = sums;
+    let [responses, unknown, changes, back, clones_started, replaced, refused] = sums;
     println!(
-        "{told} operations told, {unknown} unknown, {changes} configurations, {back} disks put back, {twins} copies, {replaced} took \
+        "{responses} operations told, {unknown} unknown, {changes} configurations, {back} disks put back, {clones_started} copies, {replaced} took \
          the place, {refused} refused"
     );
 }
@@ -187,54 +187,57 @@ fn no_copy_and_no_older_state_of_a_member_breaks_a_promise() {
 /// Goal: an object that goes to another group and comes back is one object: safe operations in both groups are linearizable, and no
 /// register forgets what it had, promised or refused. Method: see `sim/registers/journeys.rs`.
 #[test]
-fn an_object_that_travels_is_one_object() {
+fn transfers_preserve_linearizability() {
     let mut seeds = seeds(0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
-        seeds.truncate(JOURNEY_SEEDS);
+        seeds.truncate(TRANSFER_SEEDS);
     }
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
     let mut sums = [0; 4];
     for seed in seeds {
-        match outcome_of(run_with_journeys, seed, Mistakes::default()) {
+        match try_run(run_with_transfers, seed, PlantedBugs::default()) {
             Ok(world) => {
-                let moves = world.journeys.as_ref().unwrap().moves;
-                let of_run = [world.oracle.told, world.oracle.unknown, world.oracle.changes, moves];
+                let moves = world.transfers.as_ref().unwrap().completed;
+                let of_run =
+                    [world.oracle.responses, world.oracle.unknown, world.oracle.changes, moves];
                 sums.iter_mut().zip(of_run).for_each(|(sum, more)| *sum += more);
             }
             Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
         }
     }
-    let [told, unknown, changes, moves] = sums;
-    println!("{told} operations told, {unknown} unknown, {changes} configurations, {moves} moves");
+    let [responses, unknown, changes, moves] = sums;
+    println!(
+        "{responses} operations told, {unknown} unknown, {changes} configurations, {moves} moves"
+    );
 }
 
 /// Goal: no acknowledged move is lost, and none changes a value or its version. Method: see `sim/registers/moves.rs`.
 #[test]
-fn a_move_is_not_lost_and_leaves_the_value() {
+fn moves_are_durable_and_preserve_value() {
     let mut seeds = seeds(0, 1);
     if std::env::var_os("NOMAD_SOAK").is_none() {
         seeds.truncate(MOVE_SEEDS);
     }
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
-    let (mut told, mut moves) = (0, 0);
+    let (mut responses, mut moves) = (0, 0);
     for seed in seeds {
-        match outcome_of(run_with_moves, seed, Mistakes::default()) {
+        match try_run(run_with_moves, seed, PlantedBugs::default()) {
             Ok(world) => {
-                told += world.oracle.told;
+                responses += world.oracle.responses;
                 moves += world.moves.as_ref().unwrap().count;
             }
             Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
         }
     }
-    println!("{told} operations told, {moves} moves");
+    println!("{responses} operations told, {moves} moves");
 }
 
 /// A node on its own builds three writes and a deletion on one another. Its store refuses the writes and takes the deletion: then
 /// the writes before it were done, and the one after it was not.
 #[test]
-fn what_a_later_write_has_in_it_is_done_with_it() {
+fn refused_write_commits_with_later_write() {
     for seed in [9_587, 17_425] {
-        run(seed, Mistakes::default());
+        run(seed, PlantedBugs::default());
     }
 }
 
@@ -246,93 +249,93 @@ fn what_a_later_write_has_in_it_is_done_with_it() {
 ///
 /// With moves, 15415762205411138740: while a group grew from one member, an object counted as lost that a new member had (rule 13).
 #[test]
-fn seeds_that_have_found_mistakes_run_clean() {
+fn regression_seeds_pass() {
     for seed in [7_251_859_332_449_502_542, 2_525_256_277_026_807_358, 3_125_987_051_297_807_444] {
-        run_with_copies(seed, Mistakes::default());
+        run_with_clones(seed, PlantedBugs::default());
     }
     for seed in [10_682_151_746_151_551_870, 2_856_325_318_265_504_434, 15_415_762_205_411_138_740]
     {
-        run_with_moves(seed, Mistakes::default());
+        run_with_moves(seed, PlantedBugs::default());
     }
-    run_with_journeys(9_781_440_326_599_336_136, Mistakes::default());
+    run_with_transfers(9_781_440_326_599_336_136, PlantedBugs::default());
 }
 
 #[test]
-fn every_object_is_linearizable_in_the_first_half_of_the_seeds() {
-    runs_clean(0, 2);
+fn linearizable_for_first_half_of_seeds() {
+    assert_seeds_pass(0, 2);
 }
 
 #[test]
-fn every_object_is_linearizable_in_the_second_half_of_the_seeds() {
-    runs_clean(1, 2);
+fn linearizable_for_second_half_of_seeds() {
+    assert_seeds_pass(1, 2);
 }
 
 /// Goal: the checks find a mistake. Method: the same runs with one bug switched on. Within so many seeds a run must fail, and
 /// its message must contain `by`: the promise that the bug breaks.
-fn is_caught(mistakes: Mistakes, within: u64, by: &str) {
+fn assert_detected(bugs: PlantedBugs, within: u64, by: &str) {
     let seeds = number("NOMAD_SEED").map_or(0..within, |seed| seed..seed + 1);
     let caught = seeds.into_iter().find_map(|seed| {
-        let why = outcome(seed, mistakes).err()?;
+        let why = outcome(seed, bugs).err()?;
         println!("NOMAD_SEED={seed}: {}", why.lines().next().unwrap_or_default());
         why.contains(by).then_some(seed)
     });
-    assert!(caught.is_some(), "{mistakes:?} went unseen in {within} seeds");
+    assert!(caught.is_some(), "{bugs:?} went unseen in {within} seeds");
 }
 
-fn core(core: RegisterFaults) -> Mistakes {
-    Mistakes { core, ..Mistakes::default() }
+fn core(core: RegisterFaults) -> PlantedBugs {
+    PlantedBugs { core, ..PlantedBugs::default() }
 }
 
-fn between(starts: StartMistakes) -> Mistakes {
-    Mistakes { starts, ..M }
+fn boot_bugs(boots: BootBugs) -> PlantedBugs {
+    PlantedBugs { boots, ..M }
 }
 
-macro_rules! mistakes {
-    ($(fn $name:ident: $mistakes:expr, $within:expr, $by:expr;)*) => {$(
+macro_rules! bugs {
+    ($(fn $name:ident: $bugs:expr, $within:expr, $by:expr;)*) => {$(
         #[test]
         fn $name() {
-            is_caught($mistakes, $within, $by);
+            assert_detected($bugs, $within, $by);
         }
     )*};
 }
 
 const F: RegisterFaults = RegisterFaults::NONE;
-const M: Mistakes = Mistakes::NONE;
-const S: StartMistakes = StartMistakes::NONE;
-const ORDER: &str = "is not linearizable";
+const M: PlantedBugs = PlantedBugs::NONE;
+const S: BootBugs = BootBugs::NONE;
+const NOT_LINEARIZABLE: &str = "is not linearizable";
 
-mistakes! {
-    fn a_counter_that_is_not_durable_is_caught: core(RegisterFaults { volatile_counter: true, ..F }), 300, "";
-    fn a_reply_before_its_state_is_durable_is_caught: core(RegisterFaults { reply_before_durable: true, ..F }), 20, "what is not durable";
-    fn a_lost_acceptor_write_is_caught: Mistakes { blind: true, ..core(RegisterFaults { reply_before_durable: true, ..F }) }, 1_000, ORDER;
-    fn a_decline_by_some_is_caught: core(RegisterFaults { declined_by_some: true, ..F }), 1_000, ORDER;
-    fn damage_that_is_taken_for_absence_is_caught: core(RegisterFaults { damage_is_absence: true, ..F }), 2_000, ORDER;
-    fn damage_that_counts_as_an_answer_is_caught: core(RegisterFaults { damage_counts: true, ..F }), 2_000, ORDER;
-    fn a_value_that_is_not_checked_is_caught: core(RegisterFaults { unchecked_value: true, ..F }), 100, "has two";
-    fn a_joint_quorum_of_the_new_set_alone_is_caught: core(RegisterFaults { joint_quorum_of_new: true, ..F }), 100, ORDER;
-    fn a_joint_quorum_of_the_old_set_alone_is_caught: core(RegisterFaults { joint_quorum_of_old: true, ..F }), 100, ORDER;
-    fn a_change_that_is_evaluated_again_is_caught: core(RegisterFaults { evaluate_again: true, ..F }), 100, ORDER;
-    fn a_past_that_is_lost_is_caught: core(RegisterFaults { past_is_lost: true, ..F }), 5_000, ORDER;
-    fn an_unconfirmed_refusal_is_caught: core(RegisterFaults { unconfirmed_refusal: true, ..F }), 500, ORDER;
-    fn a_read_of_the_highest_is_caught: core(RegisterFaults { read_highest: true, ..F }), 500, ORDER;
-    fn no_rescan_is_caught: core(RegisterFaults { no_rescan: true, ..F }), 100, ORDER;
-    fn a_rescan_that_is_reported_before_it_is_done_is_caught: core(RegisterFaults { rescanned_at_once: true, ..F }), 100, ORDER;
-    fn a_piggyback_without_a_promise_is_caught: core(RegisterFaults { piggyback_without_promise: true, ..F }), 800, ORDER;
-    fn an_expiry_that_wins_over_newer_writes_is_caught: core(RegisterFaults { expire_as_newest: true, ..F }), 4_000, "the newest fast write";
-    fn a_forced_change_that_hears_a_majority_is_caught: core(RegisterFaults { forced_hears_majority: true, ..F }), 5_000, "";
-    fn starts_that_are_not_compared_are_caught: between(StartMistakes { starts_are_not_compared: true, ..S }), 100, ORDER;
-    fn a_number_in_place_of_a_past_is_caught: between(StartMistakes { numbers_without_past: true, ..S }), 2_000, ORDER;
-    fn marks_that_are_not_compared_are_caught: between(StartMistakes { marks_are_not_compared: true, ..S }), 500, ORDER;
-    fn an_end_by_one_clock_is_caught: core(RegisterFaults { own_clock_ends: true, ..F }), 2_000, ORDER;
-    fn a_deadline_of_a_wrong_clock_is_caught: core(RegisterFaults { any_deadline: true, ..F }), 2_000, ORDER;
-    fn an_epoch_that_is_not_durable_is_caught: Mistakes { epoch_is_not_durable: true, ..M }, 500, ORDER;
-    fn a_sealed_object_that_is_served_is_caught: core(RegisterFaults { sealed_serves: true, ..F }), 200, ORDER;
-    fn an_arrival_at_any_time_is_caught: core(RegisterFaults { arrives_any_time: true, ..F }), 1_000, "";
-    fn a_refusal_that_is_not_written_is_caught: core(RegisterFaults { refusal_is_not_written: true, ..F }), 1_000, "";
-    fn no_home_floor_is_caught: core(RegisterFaults { no_home_floor: true, ..F }), 1_000, "has forgotten";
-    fn homes_that_are_forgotten_too_early_are_caught: core(RegisterFaults { forgets_homes: true, ..F }), 1_000, "has forgotten";
-    fn a_move_of_any_base_is_caught: core(RegisterFaults { moves_any_base: true, ..F }), 500, "has two";
-    fn a_replica_that_claims_to_have_the_same_is_caught: core(RegisterFaults { alike_unseen: true, ..F }), 500, "";
-    fn amnesia_is_caught: Mistakes { amnesia: true, ..M }, 200, ORDER;
-    fn no_watermark_is_caught: Mistakes { no_watermark: true, ..M }, 4_000, "the newest fast write";
+bugs! {
+    fn detects_volatile_counter: core(RegisterFaults { volatile_counter: true, ..F }), 300, "";
+    fn detects_reply_before_durable: core(RegisterFaults { reply_before_durable: true, ..F }), 20, "what is not durable";
+    fn detects_lost_acceptor_write: PlantedBugs { blind: true, ..core(RegisterFaults { reply_before_durable: true, ..F }) }, 1_000, NOT_LINEARIZABLE;
+    fn detects_decline_by_some_replicas: core(RegisterFaults { declined_by_some: true, ..F }), 1_000, NOT_LINEARIZABLE;
+    fn detects_corruption_treated_as_absence: core(RegisterFaults { damage_is_absence: true, ..F }), 2_000, NOT_LINEARIZABLE;
+    fn detects_corrupt_copy_counted_in_quorum: core(RegisterFaults { damage_counts: true, ..F }), 2_000, NOT_LINEARIZABLE;
+    fn detects_unchecked_value: core(RegisterFaults { unchecked_value: true, ..F }), 100, "has two";
+    fn detects_joint_quorum_of_new_set_only: core(RegisterFaults { joint_quorum_of_new: true, ..F }), 100, NOT_LINEARIZABLE;
+    fn detects_joint_quorum_of_old_set_only: core(RegisterFaults { joint_quorum_of_old: true, ..F }), 100, NOT_LINEARIZABLE;
+    fn detects_reevaluated_change: core(RegisterFaults { evaluate_again: true, ..F }), 100, NOT_LINEARIZABLE;
+    fn detects_lost_history: core(RegisterFaults { history_is_lost: true, ..F }), 5_000, NOT_LINEARIZABLE;
+    fn detects_unconfirmed_refusal: core(RegisterFaults { unconfirmed_refusal: true, ..F }), 500, NOT_LINEARIZABLE;
+    fn detects_read_of_highest_ballot: core(RegisterFaults { read_highest: true, ..F }), 500, NOT_LINEARIZABLE;
+    fn detects_missing_rescan: core(RegisterFaults { no_rescan: true, ..F }), 100, NOT_LINEARIZABLE;
+    fn detects_premature_rescan_report: core(RegisterFaults { rescanned_at_once: true, ..F }), 100, NOT_LINEARIZABLE;
+    fn detects_piggyback_without_promise: core(RegisterFaults { piggyback_without_promise: true, ..F }), 800, NOT_LINEARIZABLE;
+    fn detects_expiry_winning_over_newer_writes: core(RegisterFaults { expire_as_newest: true, ..F }), 4_000, "the newest fast write";
+    fn detects_forced_change_with_only_majority: core(RegisterFaults { forced_needs_only_majority: true, ..F }), 5_000, "";
+    fn detects_uncompared_boots: boot_bugs(BootBugs { boots_are_not_compared: true, ..S }), 100, NOT_LINEARIZABLE;
+    fn detects_boot_count_without_history: boot_bugs(BootBugs { counts_without_history: true, ..S }), 2_000, NOT_LINEARIZABLE;
+    fn detects_uncompared_durable_seq: boot_bugs(BootBugs { durable_seq_is_not_compared: true, ..S }), 500, NOT_LINEARIZABLE;
+    fn detects_expiry_by_one_clock: core(RegisterFaults { local_clock_expires: true, ..F }), 2_000, NOT_LINEARIZABLE;
+    fn detects_ttl_from_skewed_clock: core(RegisterFaults { any_deadline: true, ..F }), 2_000, NOT_LINEARIZABLE;
+    fn detects_volatile_epoch: PlantedBugs { epoch_is_not_durable: true, ..M }, 500, NOT_LINEARIZABLE;
+    fn detects_serving_sealed_object: core(RegisterFaults { sealed_serves: true, ..F }), 200, NOT_LINEARIZABLE;
+    fn detects_unfenced_arrival: core(RegisterFaults { arrives_any_time: true, ..F }), 1_000, "";
+    fn detects_unpersisted_refusal: core(RegisterFaults { refusal_is_not_written: true, ..F }), 1_000, "";
+    fn detects_missing_home_floor: core(RegisterFaults { no_home_floor: true, ..F }), 1_000, "has forgotten";
+    fn detects_prematurely_purged_ownership: core(RegisterFaults { forgets_homes: true, ..F }), 1_000, "has forgotten";
+    fn detects_move_on_wrong_base: core(RegisterFaults { moves_any_base: true, ..F }), 500, "has two";
+    fn detects_unchecked_same_value_promise: core(RegisterFaults { same_value_unchecked: true, ..F }), 500, "";
+    fn detects_amnesia: PlantedBugs { amnesia: true, ..M }, 200, NOT_LINEARIZABLE;
+    fn detects_missing_watermark: PlantedBugs { no_watermark: true, ..M }, 4_000, "the newest fast write";
 }

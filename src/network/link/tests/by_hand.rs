@@ -1,43 +1,43 @@
 //! Handshakes that are not in order, and peers that keep to no limit.
 
 use super::{
-    played::{Played, alone, request},
+    played::{FakePeer, request, unbound_links},
     *,
 };
 use crate::link::{
-    checksum::sum_of,
-    handshake::{OPENS, VERSION},
+    checksum::frame_checksum,
+    handshake::{OPENER, VERSION},
 };
 use nomad_proto::link::{Frame, Hello, Proof, frame::Kind};
 
 #[tokio::test(start_paused = true)]
-async fn a_proven_peer_is_answered_and_no_other() {
-    let (links, echo, mut events) = alone(options());
-    let mut peer = Played::new(&links);
+async fn only_authenticated_peer_is_served() {
+    let (links, echo, mut events) = unbound_links(options());
+    let mut peer = FakePeer::new(&links);
     peer.link().await;
     assert!(peer.is_proven.load(SeqCst));
     assert_eq!(events.recv().await, Some(LinkEvent::Up(peer.own.node)));
     peer.frames(vec![request(1, b"a", 1000), request(2, b"later", 1000)]).await;
-    let mut answers = peer.take(2).await;
-    answers.sort_by_key(|frame| frame.id);
-    assert!(answers.iter().all(|frame| frame.kind() == Kind::Answer));
-    assert_eq!((&*answers[0].body, &*answers[1].body), (&b"a"[..], &b"later"[..]));
+    let mut responses = peer.take(2).await;
+    responses.sort_by_key(|frame| frame.id);
+    assert!(responses.iter().all(|frame| frame.kind() == Kind::Answer));
+    assert_eq!((&*responses[0].body, &*responses[1].body), (&b"a"[..], &b"later"[..]));
     // Frames before the proof are no handshake.
-    let mut early = Played::new(&links);
+    let mut early = FakePeer::new(&links);
     early.frames(vec![request(1, b"a", 1000)]).await;
     assert_eq!(early.refused().await.0, Reason::Unknown);
-    let mut early = Played::new(&links);
+    let mut early = FakePeer::new(&links);
     early.greet().await;
     early.frames(vec![request(1, b"a", 1000)]).await;
     assert_eq!(early.refused().await.0, Reason::Unknown);
-    assert_eq!(echo.asked.load(SeqCst), 2);
+    assert_eq!(echo.requests.load(SeqCst), 2);
     assert!(!early.is_proven.load(SeqCst));
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn hellos_that_do_not_fit_are_refused_with_both_values() {
-    let (links, _, mut events) = alone(options());
+async fn mismatched_hello_is_refused_with_both_values() {
+    let (links, _, mut events) = unbound_links(options());
     let here = links.inner.own.node.to_string();
     type Case<'a> = (fn(&mut Hello), &'a str, Reason);
     let cases: [Case<'_>; 5] = [
@@ -48,72 +48,72 @@ async fn hellos_that_do_not_fit_are_refused_with_both_values() {
         (|hello| hello.node = vec![3; 5], "32 bytes", Reason::Stranger),
         (|hello| hello.nonce.clear(), "32 bytes", Reason::Stranger),
     ];
-    for (change, told, why) in cases {
-        let mut peer = Played::new(&links);
+    for (change, expected_text, why) in cases {
+        let mut peer = FakePeer::new(&links);
         let mut hello = peer.own.hello(&OsEntropy, None, 1);
         assert_eq!(hello.version, VERSION);
         change(&mut hello);
         peer.send(Frames { hello: Some(hello), ..Frames::default() }).await;
         let (reason, detail) = peer.refused().await;
         assert_eq!(reason, why);
-        assert!(detail.contains(told), "{detail}");
+        assert!(detail.contains(expected_text), "{detail}");
     }
     assert!(events.try_recv().is_err());
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_proof_of_another_handshake_or_another_key_is_worth_nothing() {
-    let (links, echo, mut events) = alone(options());
+async fn replayed_or_foreign_proof_is_refused() {
+    let (links, echo, mut events) = unbound_links(options());
     let key = Keypair::generate_ed25519();
-    let mut first = Played::with_key(&links, key.clone());
+    let mut first = FakePeer::with_key(&links, key.clone());
     let (ours, theirs) = first.greet().await;
-    let recorded = first.own.prove(OPENS, &ours, &theirs).unwrap();
+    let recorded = first.own.prove(OPENER, &ours, &theirs).unwrap();
     first.prove(recorded.clone()).await;
     assert!(first.next().await.unwrap().welcome.is_some());
     // The same proof again, with the same hello: the answering nonce is another.
-    let mut again = Played::with_key(&links, key.clone());
+    let mut again = FakePeer::with_key(&links, key.clone());
     again.send(Frames { hello: Some(ours.clone()), ..Frames::default() }).await;
-    let answer = again.next().await.unwrap();
-    assert_ne!(answer.hello.unwrap().nonce, theirs.nonce);
+    let response = again.next().await.unwrap();
+    assert_ne!(response.hello.unwrap().nonce, theirs.nonce);
     again.prove(recorded).await;
     assert_eq!(again.refused().await.0, Reason::Stranger);
     // The answer's own proof, sent back.
-    let mut mirror = Played::with_key(&links, key.clone());
+    let mut mirror = FakePeer::with_key(&links, key.clone());
     let hello = mirror.own.hello(&OsEntropy, None, 1);
     mirror.send(Frames { hello: Some(hello), ..Frames::default() }).await;
-    let answer = mirror.next().await.unwrap();
-    mirror.prove(answer.proof.unwrap()).await;
+    let response = mirror.next().await.unwrap();
+    mirror.prove(response.proof.unwrap()).await;
     assert_eq!(mirror.refused().await.0, Reason::Stranger);
     // Somebody else's key behind this node's name.
-    let mut thief = Played::new(&links);
+    let mut thief = FakePeer::new(&links);
     let mut hello = thief.own.hello(&OsEntropy, None, 1);
     hello.node = first.own.node.key().to_vec();
     thief.send(Frames { hello: Some(hello.clone()), ..Frames::default() }).await;
     let theirs = thief.next().await.unwrap().hello.unwrap();
-    let proof = thief.own.prove(OPENS, &hello, &theirs).unwrap();
+    let proof = thief.own.prove(OPENER, &hello, &theirs).unwrap();
     thief.prove(proof).await;
     assert_eq!(thief.refused().await.0, Reason::Stranger);
     for signature in [vec![], vec![0; 64], vec![0; 100_000]] {
-        let mut peer = Played::with_key(&links, key.clone());
+        let mut peer = FakePeer::with_key(&links, key.clone());
         peer.greet().await;
         peer.prove(Proof { signature }).await;
         assert_eq!(peer.refused().await.0, Reason::Stranger);
     }
     first.frames(vec![request(1, b"a", 1000)]).await;
     first.take(1).await;
-    assert_eq!(echo.asked.load(SeqCst), 1);
+    assert_eq!(echo.requests.load(SeqCst), 1);
     assert_eq!(events.recv().await, Some(LinkEvent::Up(first.own.node)));
     assert!(events.try_recv().is_err());
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_says_nothing_is_cut_off_and_only_so_many_may_try_at_once() {
-    let options = LinkOptions { strangers_max: 3, ..options() };
-    let (links, _, _events) = alone(options);
-    let mut silent: Vec<_> = (0..3).map(|_| Played::new(&links)).collect();
-    let mut one_more = Played::new(&links);
+async fn handshakes_are_bounded_and_time_out() {
+    let options = LinkOptions { handshakes_max: 3, ..options() };
+    let (links, _, _events) = unbound_links(options);
+    let mut silent: Vec<_> = (0..3).map(|_| FakePeer::new(&links)).collect();
+    let mut one_more = FakePeer::new(&links);
     assert_eq!(one_more.refused().await.0, Reason::Full);
     silent[1].greet().await;
     for peer in &mut silent {
@@ -121,66 +121,66 @@ async fn who_says_nothing_is_cut_off_and_only_so_many_may_try_at_once() {
         assert_eq!(reason, Reason::Unknown);
         assert!(detail.contains("5s"), "{detail}");
     }
-    Played::new(&links).link().await;
+    FakePeer::new(&links).link().await;
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_listener_that_never_answers_the_hello_is_given_up() {
+async fn dial_times_out_without_hello() {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap().to_string();
-    let (links, _, mut events) = alone(options());
+    let (links, _, mut events) = unbound_links(options());
     let node = NodeId::from_key([3; 32]);
-    links.keep(BTreeMap::from([(node, address)]));
+    links.maintain(BTreeMap::from([(node, address)]));
     let end = links.hold(node).await;
     assert!(
-        matches!(end, LinkEnd { stood: None, error: LinkError::Unreachable { .. } }),
+        matches!(end, LinkEnd { uptime: None, error: LinkError::Unreachable { .. } }),
         "{end:?}"
     );
     assert!(matches!(events.recv().await, Some(LinkEvent::Down { .. })));
-    let ask = links.ask(node, Service::Log, TraceContext::default(), Bytes::new(), PATIENCE);
+    let ask = links.ask(node, Service::Log, TraceContext::default(), Bytes::new(), TIMEOUT);
     let error = ask.await.unwrap_err().to_string();
     assert!(error.contains("8s"), "the reason is told: {error}");
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_has_changed_on_its_way_counts_as_lost() {
-    let (links, echo, _events) = alone(options());
-    let mut peer = Played::new(&links);
+async fn corrupted_frame_is_dropped() {
+    let (links, echo, _events) = unbound_links(options());
+    let mut peer = FakePeer::new(&links);
     peer.link().await;
     let mut whole = request(1, b"a sword", 1000);
-    whole.sum = sum_of(&whole);
+    whole.sum = frame_checksum(&whole);
     let changed = Frame { body: b"a swore"[..].into(), id: 2, ..whole.clone() };
     let misled = Frame { id: 3, ..whole.clone() };
     peer.frames(vec![changed, misled, whole]).await;
-    let answers = peer.take(1).await;
-    assert_eq!((answers[0].id, &*answers[0].body), (1, &b"a sword"[..]));
-    assert_eq!(answers[0].sum, sum_of(&answers[0]));
-    assert_eq!((echo.asked.load(SeqCst), links.readings()[0].changed), (1, 2));
+    let responses = peer.take(1).await;
+    assert_eq!((responses[0].id, &*responses[0].body), (1, &b"a sword"[..]));
+    assert_eq!(responses[0].sum, frame_checksum(&responses[0]));
+    assert_eq!((echo.requests.load(SeqCst), links.link_stats()[0].checksum_failures), (1, 2));
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_asks_too_much_is_refused_and_costs_no_memory() {
-    let options = LinkOptions { work_max: 10, work_bytes_max: 1000, ..options() };
-    let (links, echo, _events) = alone(options);
-    let mut peer = Played::new(&links);
+async fn requests_over_inbound_limit_get_busy() {
+    let options = LinkOptions { inbound_requests_max: 10, inbound_bytes_max: 1000, ..options() };
+    let (links, echo, _events) = unbound_links(options);
+    let mut peer = FakePeer::new(&links);
     peer.link().await;
     peer.frames((1..=30).map(|id| request(id, b"wait", 60_000)).collect()).await;
     let refused = peer.take(20).await;
     assert!(refused.iter().all(|frame| frame.kind() == Kind::Busy && frame.id > 10));
-    assert_eq!(echo.asked.load(SeqCst), 10);
-    let reading = &links.readings()[0];
-    assert_eq!((reading.in_hand, reading.turned_away), (10, 20));
+    assert_eq!(echo.requests.load(SeqCst), 10);
+    let reading = &links.link_stats()[0];
+    assert_eq!((reading.inbound_in_flight, reading.shed), (10, 20));
     // By bytes: the first is always taken.
-    let mut peer = Played::new(&links);
+    let mut peer = FakePeer::new(&links);
     peer.link().await;
     let large = |id| Frame { body: vec![0; 900].into(), ..request(id, b"", 60_000) };
     peer.frames(vec![request(1, b"wait", 60_000), large(2), large(3)]).await;
-    let mut answers = peer.take(2).await;
-    answers.sort_by_key(|frame| frame.id);
-    let kinds: Vec<_> = answers.iter().map(Frame::kind).collect();
+    let mut responses = peer.take(2).await;
+    responses.sort_by_key(|frame| frame.id);
+    let kinds: Vec<_> = responses.iter().map(Frame::kind).collect();
     assert_eq!(
         kinds,
         [Kind::Answer, Kind::Busy],
@@ -190,46 +190,46 @@ async fn a_peer_that_asks_too_much_is_refused_and_costs_no_memory() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_asks_and_never_reads_is_cut_off() {
-    let options = LinkOptions { work_max: 10, ..options() };
-    let (links, _, mut events) = alone(options);
-    let mut peer = Played::new(&links);
+async fn link_closes_when_peer_never_reads() {
+    let options = LinkOptions { inbound_requests_max: 10, ..options() };
+    let (links, _, mut events) = unbound_links(options);
+    let mut peer = FakePeer::new(&links);
     peer.link().await;
     events.recv().await.unwrap();
     for round in 0..10u64 {
         let ids = round * 1000..(round + 1) * 1000;
         peer.frames(ids.map(|id| request(id, b"wait", 60_000)).collect()).await;
     }
-    match soon("the end", events.recv()).await.unwrap() {
+    match with_timeout("the end", events.recv()).await.unwrap() {
         LinkEvent::Down { reason, .. } => assert!(reason.contains("reads no answers"), "{reason}"),
         event => panic!("{event:?}"),
     }
-    assert!(links.readings().is_empty());
+    assert!(links.link_stats().is_empty());
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_nobody_waits_for_is_dropped() {
-    let (links, _, _events) = alone(options());
-    let mut peer = Played::new(&links);
+async fn inbound_request_is_dropped_at_deadline() {
+    let (links, _, _events) = unbound_links(options());
+    let mut peer = FakePeer::new(&links);
     peer.link().await;
     peer.frames(vec![request(1, b"wait", 2_000), request(2, b"wait", 0)]).await;
     let refused = peer.take(1).await;
     assert_eq!((refused[0].id, refused[0].kind()), (2, Kind::Refused));
-    let in_hand = || links.readings()[0].in_hand;
-    assert_eq!(in_hand(), 1);
+    let in_flight = || links.link_stats()[0].inbound_in_flight;
+    assert_eq!(in_flight(), 1);
     tokio::time::sleep(Duration::from_millis(1_900)).await;
-    assert_eq!(in_hand(), 1);
+    assert_eq!(in_flight(), 1);
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(in_hand(), 0);
+    assert_eq!(in_flight(), 0);
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_queue_that_nobody_reads_fills_and_says_so_at_once() {
-    let options = LinkOptions { queue_messages_max: 50, asks_max: 20, ..options() };
-    let (links, _, _events) = alone(options);
-    let mut peer = Played::new(&links);
+async fn full_send_queue_fails_immediately() {
+    let options = LinkOptions { queue_messages_max: 50, outbound_requests_max: 20, ..options() };
+    let (links, _, _events) = unbound_links(options);
+    let mut peer = FakePeer::new(&links);
     peer.link().await;
     let (node, trace) = (peer.own.node, TraceContext::default());
     let ask =
@@ -239,10 +239,10 @@ async fn a_queue_that_nobody_reads_fills_and_says_so_at_once() {
     let tell = || links.tell(node, Service::Log, trace, Bytes::new());
     (0..30).for_each(|_| tell().unwrap());
     assert!(matches!(tell(), Err(LinkError::Full { waiting: 50, .. })));
-    assert_eq!(links.readings()[0].refused, 2);
+    assert_eq!(links.link_stats()[0].refused, 2);
     // The requests are given up in the queue, so only the notices are sent.
-    for answer in futures::future::join_all(asks).await {
-        assert!(matches!(answer, Err(LinkError::TimedOut { .. })), "{answer:?}");
+    for response in futures::future::join_all(asks).await {
+        assert!(matches!(response, Err(LinkError::TimedOut { .. })), "{response:?}");
     }
     let frames = peer.take(30).await;
     assert!(frames.iter().all(|frame| frame.kind() == Kind::Notice));
@@ -251,8 +251,8 @@ async fn a_queue_that_nobody_reads_fills_and_says_so_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_no_part_of_a_link_ends_it() {
-    let (links, _, mut events) = alone(options());
+async fn link_closes_on_unexpected_frame() {
+    let (links, _, mut events) = unbound_links(options());
     let bad: [Frames; 3] = [
         Frames { hello: Some(Hello::default()), ..Frames::default() },
         Frames { frames: vec![Frame { kind: 99, ..Frame::default() }], ..Frames::default() },
@@ -262,7 +262,7 @@ async fn what_is_no_part_of_a_link_ends_it() {
         },
     ];
     for bad in bad {
-        let mut peer = Played::new(&links);
+        let mut peer = FakePeer::new(&links);
         peer.link().await;
         events.recv().await.unwrap();
         peer.send(bad).await;
@@ -270,33 +270,33 @@ async fn what_is_no_part_of_a_link_ends_it() {
         assert!(peer.next().await.is_none());
     }
     // Answers that nobody asked for, and services that nobody knows, do no harm.
-    let mut peer = Played::new(&links);
+    let mut peer = FakePeer::new(&links);
     peer.link().await;
-    let answer = Frame { kind: Kind::Answer.into(), id: 77, ..Frame::default() };
-    let notice = Frame { service: 99, ..Frame::default() };
+    let response = Frame { kind: Kind::Answer.into(), id: 77, ..Frame::default() };
+    let notification = Frame { service: 99, ..Frame::default() };
     let unknown = Frame { service: 99, ..request(1, b"a", 100) };
-    peer.frames(vec![answer, notice, unknown]).await;
+    peer.frames(vec![response, notification, unknown]).await;
     assert_eq!(peer.take(1).await[0].kind(), Kind::Refused);
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn links_to_guests_are_bounded_and_end_when_they_are_idle() {
+async fn guest_links_are_bounded_and_close_when_idle() {
     let options = LinkOptions { guests_max: 2, ..options() };
-    let (links, _, mut events) = alone(options);
-    let mut guests: Vec<_> = (0..2).map(|_| Played::new(&links)).collect();
+    let (links, _, mut events) = unbound_links(options);
+    let mut guests: Vec<_> = (0..2).map(|_| FakePeer::new(&links)).collect();
     for guest in &mut guests {
         guest.link().await;
         events.recv().await.unwrap();
     }
-    let mut third = Played::new(&links);
+    let mut third = FakePeer::new(&links);
     let (ours, theirs) = third.greet().await;
-    let proof = third.own.prove(OPENS, &ours, &theirs).unwrap();
+    let proof = third.own.prove(OPENER, &ours, &theirs).unwrap();
     third.prove(proof).await;
     assert_eq!(third.refused().await.0, Reason::Full);
     // One of them is to be kept now: it stays, and makes room.
-    links.keep(BTreeMap::from([(guests[0].own.node, "127.0.0.1:1".to_owned())]));
-    let mut fourth = Played::new(&links);
+    links.maintain(BTreeMap::from([(guests[0].own.node, "127.0.0.1:1".to_owned())]));
+    let mut fourth = FakePeer::new(&links);
     fourth.link().await;
     events.recv().await.unwrap();
     for _ in 0..10 {
@@ -305,28 +305,28 @@ async fn links_to_guests_are_bounded_and_end_when_they_are_idle() {
         fourth.take(1).await;
     }
     assert!(guests[1].next().await.is_none(), "idle");
-    assert_eq!(links.readings().len(), 2);
+    assert_eq!(links.link_stats().len(), 2);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(fourth.next().await.is_none(), "idle too");
-    assert_eq!(links.readings().len(), 1);
+    assert_eq!(links.link_stats().len(), 1);
     links.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_peer_replaces_its_old_link_at_once() {
-    let (links, _, mut events) = alone(options());
+async fn restarted_peer_replaces_old_link_immediately() {
+    let (links, _, mut events) = unbound_links(options());
     let key = Keypair::generate_ed25519();
-    let mut old = Played::with_key(&links, key.clone());
+    let mut old = FakePeer::with_key(&links, key.clone());
     old.link().await;
-    let mut new = Played::with_key(&links, key);
-    new.own.incarnation = 2;
+    let mut new = FakePeer::with_key(&links, key);
+    new.own.process_nonce = 2;
     new.link().await;
     let asked = links.ask(
         new.own.node,
         Service::Log,
         TraceContext::default(),
         Bytes::from_static(b"which"),
-        PATIENCE,
+        TIMEOUT,
     );
     assert_eq!(new.take(1).await[0].body, "which");
     assert!(old.next().await.is_none(), "the old one is ended");

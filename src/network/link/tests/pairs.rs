@@ -6,7 +6,7 @@ use nomad_core::model::trace::{SpanId, TraceId};
 /// Two nodes with a link that the first has opened.
 async fn linked() -> (Peer, Peer, AbortHandle) {
     let (mut a, mut b) = (Peer::start().await, Peer::start().await);
-    a.keep(&b.address, &b);
+    a.maintain(&b.address, &b);
     let held = a.hold(b.node);
     a.up(b.node).await;
     b.up(a.node).await;
@@ -14,7 +14,7 @@ async fn linked() -> (Peer, Peer, AbortHandle) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_sides_ask_and_tell_over_one_stream() {
+async fn both_sides_send_over_one_stream() {
     let (a, b, _held) = linked().await;
     assert_eq!(a.ask(b.node, b"over").await.unwrap(), "over");
     assert_eq!(b.ask(a.node, b"back").await.unwrap(), "back");
@@ -22,26 +22,29 @@ async fn both_sides_ask_and_tell_over_one_stream() {
         trace: TraceId(u128::MAX - 5),
         span: SpanId(77),
         sampled: true,
-        name: None,
-        asked: true,
+        idempotency_key: None,
+        is_client_request: true,
     };
     a.links.tell(b.node, Service::Replica, trace, Bytes::from_static(b"x")).unwrap();
-    let asked = b.links.ask(a.node, Service::Replica, trace, Bytes::new(), PATIENCE);
+    let asked = b.links.ask(a.node, Service::Replica, trace, Bytes::new(), TIMEOUT);
     asked.await.unwrap();
     assert_eq!(a.echo.traces.lock().unwrap().last(), Some(&trace));
-    until("the notice", || b.echo.heard.load(SeqCst) == 1).await;
+    until("the notice", || b.echo.notifications.load(SeqCst) == 1).await;
     assert_eq!((a.link_count(), b.link_count()), (1, 1));
     let (at_a, at_b) = (a.reading(b.node), b.reading(a.node));
     assert_eq!((at_a.sent.messages, at_b.received.messages), (4, 4));
-    assert_eq!((at_a.asked, at_a.waiting, at_b.in_hand, at_a.reconnects), (0, 0, 0, 0));
-    assert!(at_a.is_ours && !at_b.is_ours && at_a.is_kept && !at_b.is_kept);
+    assert_eq!(
+        (at_a.outbound_in_flight, at_a.waiting, at_b.inbound_in_flight, at_a.reconnects),
+        (0, 0, 0, 0)
+    );
+    assert!(at_a.is_outbound && !at_b.is_outbound && at_a.is_maintained && !at_b.is_maintained);
     assert!(at_a.round_trip_us.is_some() && at_a.up_since.is_some(), "{at_a:?}");
     a.stop().await;
     b.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_sides_learn_at_once_what_the_other_clock_shows() {
+async fn both_sides_sample_peer_clock_on_connect() {
     let (a, b, _held) = linked().await;
     let clock = SystemClock::new();
     for (at, of) in [(&a, &b), (&b, &a)] {
@@ -51,7 +54,7 @@ async fn both_sides_learn_at_once_what_the_other_clock_shows() {
         // Both nodes have this machine's clock. The round trip says how exact the comparison is.
         let error_ms = seen.round_trip_us / 2_000 + 2;
         let (before, shown, after) =
-            (clock.wall().0, seen.shows(own.monotonic()).0, clock.wall().0);
+            (clock.wall().0, seen.wall_at(own.monotonic()).0, clock.wall().0);
         let possible = before - error_ms..=after + error_ms;
         assert!(possible.contains(&shown), "{shown} is not in {possible:?}: {seen:?}");
     }
@@ -61,7 +64,7 @@ async fn both_sides_learn_at_once_what_the_other_clock_shows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_is_refused_says_why() {
+async fn refused_request_returns_reason() {
     let (a, b, _held) = linked().await;
     let refused = |error| match error {
         LinkError::Refused { reason, .. } => reason,
@@ -73,7 +76,7 @@ async fn a_request_that_is_refused_says_why() {
         assert!(reason.contains("broke"), "{reason}");
     }
     let to_nobody =
-        a.links.ask(b.node, Service::Membership, TraceContext::default(), Bytes::new(), PATIENCE);
+        a.links.ask(b.node, Service::Membership, TraceContext::default(), Bytes::new(), TIMEOUT);
     let reason = refused(to_nobody.await.unwrap_err());
     assert!(reason.contains("Membership"), "{reason}");
     assert_eq!(a.ask(b.node, b"later").await.unwrap(), "later", "the link is as it was");
@@ -86,7 +89,7 @@ async fn a_request_that_is_refused_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_messages_pass_and_too_large_ones_are_refused_before_they_are_sent() {
+async fn oversized_message_is_refused_before_sending() {
     let (a, b, _held) = linked().await;
     let max = a.links.inner.options.body_bytes_max;
     let body = Bytes::from(vec![7; max]);
@@ -99,14 +102,14 @@ async fn large_messages_pass_and_too_large_ones_are_refused_before_they_are_sent
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_requests_at_once_are_all_answered() {
+async fn ten_thousand_concurrent_requests_complete() {
     let (a, b, _held) = linked().await;
     let asks = (0..10_000u32).map(|n| {
         let asked = a.ask_with(b.node, Bytes::from(n.to_be_bytes().to_vec()));
         async move { asked.await.is_ok_and(|body| *body == n.to_be_bytes()) }
     });
-    let answered = soon("all answers", futures::future::join_all(asks)).await;
-    assert!(answered.into_iter().all(|is_right| is_right));
+    let responded = with_timeout("all answers", futures::future::join_all(asks)).await;
+    assert!(responded.into_iter().all(|is_right| is_right));
     let sent = a.reading(b.node).sent;
     assert!(sent.batches < sent.messages / 4, "{sent:?}");
     a.stop().await;
@@ -114,24 +117,24 @@ async fn ten_thousand_requests_at_once_are_all_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_waits_learns_at_once_that_the_link_broke() {
+async fn pending_requests_fail_when_link_breaks() {
     let (mut a, mut b) = (Peer::start().await, Peer::start().await);
-    let cable = Cable::to(&b.address).await;
-    a.keep(&cable.address, &b);
+    let proxy = TcpProxy::to(&b.address).await;
+    a.maintain(&proxy.address, &b);
     let _held = a.hold(b.node);
     a.up(b.node).await;
     b.up(a.node).await;
     let asks: Vec<_> = (0..100).map(|_| a.ask(b.node, b"wait")).collect();
     let asks = tokio::spawn(futures::future::join_all(asks));
-    until("all are in hand", || b.echo.asked.load(SeqCst) == 100).await;
-    cable.cut();
+    until("all are in hand", || b.echo.requests.load(SeqCst) == 100).await;
+    proxy.cut();
     let to = b.node.to_string();
-    for answer in soon("the end of the requests", asks).await.unwrap() {
-        assert_eq!(answer, Err(LinkError::Broken { to: to.clone() }));
+    for response in with_timeout("the end of the requests", asks).await.unwrap() {
+        assert_eq!(response, Err(LinkError::Broken { to: to.clone() }));
     }
     a.down(b.node).await;
     b.down(a.node).await;
-    cable.mend();
+    proxy.restore();
     a.up(b.node).await;
     b.up(a.node).await;
     assert_eq!(a.ask(b.node, b"again").await.unwrap(), "again");
@@ -141,11 +144,11 @@ async fn whoever_waits_learns_at_once_that_the_link_broke() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_comes_back_at_another_address_is_found_there() {
+async fn link_reconnects_to_new_address() {
     let mut a = Peer::start().await;
     let key = Keypair::generate_ed25519();
     let b = Peer::start_with(key.clone(), options()).await;
-    a.keep(&b.address, &b);
+    a.maintain(&b.address, &b);
     let _held = a.hold(b.node);
     a.up(b.node).await;
     let (first, node) = (b.address.clone(), b.node);
@@ -153,7 +156,7 @@ async fn a_node_that_comes_back_at_another_address_is_found_there() {
     a.down(node).await;
     let b = Peer::start_with(key, options()).await;
     assert!(b.node == node && b.address != first);
-    a.keep(&b.address, &b);
+    a.maintain(&b.address, &b);
     a.up(node).await;
     assert_eq!(a.ask(node, b"there").await.unwrap(), "there");
     a.stop().await;
@@ -161,12 +164,12 @@ async fn a_node_that_comes_back_at_another_address_is_found_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_answers_at_an_address_is_asked_over_the_link_that_stands() {
+async fn request_by_address_reuses_open_link() {
     let (a, b, _held) = linked().await;
     let c = Peer::start().await;
     let ask = |peer: &Peer, address: &str| {
         let (trace, body) = (TraceContext::default(), Bytes::from_static(b"who"));
-        peer.links.ask_address(address.to_owned(), Service::Log, trace, body, PATIENCE)
+        peer.links.ask_address(address.to_owned(), Service::Log, trace, body, TIMEOUT)
     };
     assert_eq!(ask(&a, &b.address).await.unwrap().0, b.node);
     let other_name = b.address.replace("127.0.0.1", "localhost");
@@ -178,13 +181,13 @@ async fn whoever_answers_at_an_address_is_asked_over_the_link_that_stands() {
     assert_eq!(opened(), before, "it knows by now who is there");
     until("the useless streams are gone", || (a.link_count(), b.link_count()) == (1, 1)).await;
     let asks = (0..20).map(|_| ask(&c, &b.address));
-    for answer in futures::future::join_all(asks).await {
-        assert_eq!(answer.unwrap(), (b.node, Bytes::from_static(b"who")));
+    for response in futures::future::join_all(asks).await {
+        assert_eq!(response.unwrap(), (b.node, Bytes::from_static(b"who")));
     }
     assert_eq!((c.link_count(), b.link_count()), (1, 2), "one link for all");
     assert_eq!(b.ask(c.node, b"back").await.unwrap(), "back", "over the guest's link");
     let itself = ask(&c, &c.address).await.unwrap_err();
-    assert!(matches!(itself, LinkError::Stranger { .. }), "{itself}");
+    assert!(matches!(itself, LinkError::ForeignPeer { .. }), "{itself}");
     let nobody = ask(&c, "127.0.0.1:1").await.unwrap_err();
     assert!(matches!(nobody, LinkError::Unreachable { .. }), "{nobody}");
     for peer in [a, b, c] {
@@ -193,20 +196,20 @@ async fn whoever_answers_at_an_address_is_asked_over_the_link_that_stands() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_do_not_belong_together_say_both_values_and_speak_no_further() {
+async fn wrong_network_or_node_fails_with_both_values() {
     let (mut a, b) = (Peer::start().await, Peer::start().await);
     let other = LinkOptions::new("elsewhere", 4 << 20);
     let mut c = Peer::start_with(Keypair::generate_ed25519(), other).await;
-    let stranger = |end: LinkEnd| match end.error {
-        LinkError::Stranger { reason, .. } => reason,
+    let unknown_peer = |end: LinkEnd| match end.error {
+        LinkError::ForeignPeer { reason, .. } => reason,
         error => panic!("{error:?}"),
     };
-    a.keep(&c.address, &c);
-    let reason = stranger(a.links.hold(c.node).await);
+    a.maintain(&c.address, &c);
+    let reason = unknown_peer(a.links.hold(c.node).await);
     assert!(reason.contains("elsewhere") && reason.contains("\"test\""), "{reason}");
     assert!(a.down(c.node).await.contains("elsewhere"));
     // At the address where one is expected, another answers. That is no stranger: the one that was there may be lost.
-    a.links.keep(BTreeMap::from([(c.node, b.address.clone())]));
+    a.links.maintain(BTreeMap::from([(c.node, b.address.clone())]));
     let end = a.links.hold(c.node).await;
     let LinkError::Unreachable { reason, .. } = end.error else { panic!("{:?}", end.error) };
     assert!(
@@ -215,20 +218,20 @@ async fn nodes_that_do_not_belong_together_say_both_values_and_speak_no_further(
     );
     assert!(c.events.try_recv().is_err() && a.events.try_recv().is_err());
     for peer in [a, b, c] {
-        assert_eq!(peer.echo.asked.load(SeqCst), 0);
+        assert_eq!(peer.echo.requests.load(SeqCst), 0);
         peer.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropping_the_hold_closes_a_kept_link_and_spares_one_that_is_not_kept() {
+async fn dropping_hold_closes_only_maintained_link() {
     let (mut a, mut b, held) = linked().await;
     held.abort();
     assert!(a.down(b.node).await.contains("held"));
     b.down(a.node).await;
     let held = a.hold(b.node);
     a.up(b.node).await;
-    a.links.keep(BTreeMap::new());
+    a.links.maintain(BTreeMap::new());
     held.abort();
     assert_eq!(a.ask(b.node, b"still").await.unwrap(), "still");
     a.stop().await;
@@ -236,7 +239,7 @@ async fn dropping_the_hold_closes_a_kept_link_and_spares_one_that_is_not_kept() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_ends_its_links_and_takes_no_more() {
+async fn stopped_node_closes_links_and_refuses_new() {
     let (mut a, b, held) = linked().await;
     held.abort();
     a.links.close().await;

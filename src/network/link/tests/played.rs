@@ -4,11 +4,13 @@ use super::*;
 use nomad_proto::link::{Frame, Hello, Proof, frame::Kind};
 
 /// A node's links without a listener.
-pub(super) fn alone(options: LinkOptions) -> (Arc<Links>, Arc<Echo>, mpsc::Receiver<LinkEvent>) {
+pub(super) fn unbound_links(
+    options: LinkOptions,
+) -> (Arc<Links>, Arc<Echo>, mpsc::Receiver<LinkEvent>) {
     let (sink, events) = mpsc::channel(4_096);
     let sink: LinkSink = Arc::new(move |event| {
-        let told = sink.try_send(event);
-        assert!(!matches!(told, Err(mpsc::error::TrySendError::Full(_))), "room for events");
+        let sent = sink.try_send(event);
+        assert!(!matches!(sent, Err(mpsc::error::TrySendError::Full(_))), "room for events");
     });
     let clock = GroupClock::new(Arc::new(PausedClock::new()), Skew::default());
     let key = Keypair::generate_ed25519();
@@ -39,14 +41,14 @@ impl Clock for PausedClock {
 }
 
 /// A stream to a node's links, and who is played at its other end.
-pub(super) struct Played {
+pub(super) struct FakePeer {
     pub(super) own: LinkIdentity,
     pub(super) to: mpsc::Sender<Result<Frames, String>>,
     pub(super) from: BoxStream<'static, Frames>,
     pub(super) is_proven: Arc<std::sync::atomic::AtomicBool>,
 }
 
-impl Played {
+impl FakePeer {
     pub(super) fn new(links: &Links) -> Self {
         Self::with_key(links, Keypair::generate_ed25519())
     }
@@ -61,7 +63,7 @@ impl Played {
         let network = "test".to_owned();
         let name = "played".to_owned();
         let own =
-            LinkIdentity { node: NodeId::from_key(public), key, network, name, incarnation: 1 };
+            LinkIdentity { node: NodeId::from_key(public), key, network, name, process_nonce: 1 };
         Self { own, to, from, is_proven }
     }
 
@@ -72,9 +74,10 @@ impl Played {
     /// The next message, `None` at the end of the stream. Beats are passed over.
     pub(super) async fn next(&mut self) -> Option<Frames> {
         loop {
-            let message = soon("a message", self.from.next()).await;
-            let is_beat = |message: &Frames| message.beat.is_some() && message.frames.is_empty();
-            if !message.as_ref().is_some_and(is_beat) {
+            let message = with_timeout("a message", self.from.next()).await;
+            let is_heartbeat =
+                |message: &Frames| message.beat.is_some() && message.frames.is_empty();
+            if !message.as_ref().is_some_and(is_heartbeat) {
                 return message;
             }
         }
@@ -90,8 +93,8 @@ impl Played {
     pub(super) async fn greet(&mut self) -> (Hello, Hello) {
         let hello = self.own.hello(&OsEntropy, None, 1);
         self.send(Frames { hello: Some(hello.clone()), ..Frames::default() }).await;
-        let answer = self.next().await.unwrap();
-        (hello, answer.hello.expect("a hello"))
+        let response = self.next().await.unwrap();
+        (hello, response.hello.expect("a hello"))
     }
 
     pub(super) async fn prove(&mut self, proof: Proof) {
@@ -101,7 +104,7 @@ impl Played {
     /// The whole handshake.
     pub(super) async fn link(&mut self) {
         let (ours, theirs) = self.greet().await;
-        let proof = self.own.prove(handshake::OPENS, &ours, &theirs).unwrap();
+        let proof = self.own.prove(handshake::OPENER, &ours, &theirs).unwrap();
         self.prove(proof).await;
         self.next().await.unwrap().welcome.expect("a welcome");
     }

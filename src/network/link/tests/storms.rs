@@ -7,11 +7,11 @@ use super::*;
 /// Goal: of two links that cross one stays, the same for both sides, and no request is lost without a word. Method: both
 /// nodes open at the same moment, and ask all the time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_links_that_cross_one_stays_and_no_request_is_lost() {
+async fn simultaneous_dial_leaves_one_link_without_loss() {
     for round in 0..25 {
         let (mut a, mut b) = (Peer::start().await, Peer::start().await);
-        a.keep(&b.address, &b);
-        b.keep(&a.address, &a);
+        a.maintain(&b.address, &b);
+        b.maintain(&a.address, &a);
         let held = [a.hold(b.node), b.hold(a.node)];
         a.up(b.node).await;
         b.up(a.node).await;
@@ -23,11 +23,11 @@ async fn of_links_that_cross_one_stays_and_no_request_is_lost() {
                 "{round}"
             );
         }
-        let settled = || {
+        let is_converged = || {
             let (at_a, at_b) = (a.reading(b.node), b.reading(a.node));
-            (a.link_count(), b.link_count()) == (1, 1) && at_a.is_ours != at_b.is_ours
+            (a.link_count(), b.link_count()) == (1, 1) && at_a.is_outbound != at_b.is_outbound
         };
-        until("one link is left", settled).await;
+        until("one link is left", is_converged).await;
         assert!(a.events.try_recv().is_err() && b.events.try_recv().is_err(), "up once");
         held.iter().for_each(AbortHandle::abort);
         a.stop().await;
@@ -38,7 +38,7 @@ async fn of_links_that_cross_one_stays_and_no_request_is_lost() {
 /// Goal: whatever breaks, every request ends, events tell of changes alone, and after healing everybody reaches everybody
 /// over one link per pair. Method: cables are cut and mended, links dropped and addresses changed from a printed seed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_any_storm_every_pair_has_one_link() {
+async fn random_faults_converge_to_one_link_per_pair() {
     let seeds = std::env::var("NOMAD_SEED").map_or(1..=6, |seed| {
         let seed = seed.parse().expect("a number");
         seed..=seed
@@ -52,7 +52,7 @@ async fn after_any_storm_every_pair_has_one_link() {
 struct Storm {
     peers: Vec<Peer>,
     /// From the first to the second, two of each.
-    cables: BTreeMap<(usize, usize), [Cable; 2]>,
+    proxies: BTreeMap<(usize, usize), [TcpProxy; 2]>,
     held: BTreeMap<(usize, usize), AbortHandle>,
 }
 
@@ -64,16 +64,17 @@ impl Storm {
         for _ in 0..COUNT {
             peers.push(Peer::start().await);
         }
-        let mut cables = BTreeMap::new();
+        let mut proxies = BTreeMap::new();
         for from in 0..COUNT {
             for to in (0..COUNT).filter(|&to| to != from) {
                 let address = &peers[to].address;
-                cables.insert((from, to), [Cable::to(address).await, Cable::to(address).await]);
+                proxies
+                    .insert((from, to), [TcpProxy::to(address).await, TcpProxy::to(address).await]);
             }
         }
-        let mut storm = Self { peers, cables, held: BTreeMap::new() };
+        let mut storm = Self { peers, proxies, held: BTreeMap::new() };
         for from in 0..COUNT {
-            storm.keep(from, 0);
+            storm.maintain(from, 0);
             for to in (0..COUNT).filter(|&to| to != from) {
                 storm.hold(from, to);
             }
@@ -81,10 +82,11 @@ impl Storm {
         storm
     }
 
-    fn keep(&self, from: usize, cable: usize) {
+    fn maintain(&self, from: usize, proxy: usize) {
         let all = (0..COUNT).filter(|&to| to != from);
-        let to = |to: usize| (self.peers[to].node, self.cables[&(from, to)][cable].address.clone());
-        self.peers[from].links.keep(all.map(to).collect());
+        let to =
+            |to: usize| (self.peers[to].node, self.proxies[&(from, to)][proxy].address.clone());
+        self.peers[from].links.maintain(all.map(to).collect());
     }
 
     fn hold(&mut self, from: usize, to: usize) {
@@ -95,14 +97,16 @@ impl Storm {
     }
 
     fn pairs(&self) -> Vec<(usize, usize)> {
-        self.cables.keys().copied().collect()
+        self.proxies.keys().copied().collect()
     }
 
-    fn is_settled(&self) -> bool {
+    fn is_converged(&self) -> bool {
         let is_one = |&(from, to): &(usize, usize)| {
-            let (near, far) = (&self.peers[from], &self.peers[to]);
-            let (here, there) = (near.reading(far.node), far.reading(near.node));
-            here.up_since.is_some() && there.up_since.is_some() && here.is_ours != there.is_ours
+            let (near, remote) = (&self.peers[from], &self.peers[to]);
+            let (here, there) = (near.reading(remote.node), remote.reading(near.node));
+            here.up_since.is_some()
+                && there.up_since.is_some()
+                && here.is_outbound != there.is_outbound
         };
         self.pairs().iter().all(is_one)
             && self.peers.iter().all(|peer| peer.link_count() == COUNT - 1)
@@ -116,21 +120,26 @@ async fn storm(seed: u64) {
     let mut asks = JoinSet::new();
     for _ in 0..120 {
         let &(from, to) = pairs.choose(&mut rng).unwrap();
-        let cable = rng.random_range(0..2);
+        let proxy = rng.random_range(0..2);
         match rng.random_range(0..10) {
-            0 | 1 => storm.cables[&(from, to)][cable].cut(),
-            2 | 3 => storm.cables[&(from, to)][cable].mend(),
-            4 => storm.keep(from, cable),
+            0 | 1 => storm.proxies[&(from, to)][proxy].cut(),
+            2 | 3 => storm.proxies[&(from, to)][proxy].restore(),
+            4 => storm.maintain(from, proxy),
             5 => storm.hold(from, to),
             _ => {}
         }
-        let (near, far) = (&storm.peers[from], storm.peers[to].node);
+        let (near, remote) = (&storm.peers[from], storm.peers[to].node);
         let body = Bytes::from(vec![1; rng.random_range(0..100_000)]);
-        let asked =
-            near.links.ask(far, Service::Replica, TraceContext::default(), body.clone(), PATIENCE);
+        let asked = near.links.ask(
+            remote,
+            Service::Replica,
+            TraceContext::default(),
+            body.clone(),
+            TIMEOUT,
+        );
         asks.spawn(async move {
             match asked.await {
-                Ok(answer) => assert_eq!(answer, body, "another's answer"),
+                Ok(response) => assert_eq!(response, body, "another's answer"),
                 Err(LinkError::Unreachable { .. } | LinkError::Broken { .. }) => {}
                 Err(other) => panic!("NOMAD_SEED={seed}: {other}"),
             }
@@ -139,30 +148,30 @@ async fn storm(seed: u64) {
             tokio::task::yield_now().await;
         }
     }
-    storm.cables.values().flatten().for_each(Cable::mend);
+    storm.proxies.values().flatten().for_each(TcpProxy::restore);
     let ends = async {
         while let Some(end) = asks.join_next().await {
             end.unwrap()
         }
     };
-    soon(&format!("NOMAD_SEED={seed}: the end of every request"), ends).await;
-    until(&format!("NOMAD_SEED={seed}: one link per pair"), || storm.is_settled()).await;
+    with_timeout(&format!("NOMAD_SEED={seed}: the end of every request"), ends).await;
+    until(&format!("NOMAD_SEED={seed}: one link per pair"), || storm.is_converged()).await;
     for (from, to) in pairs {
-        let far = storm.peers[to].node;
-        let answer = storm.peers[from].ask(far, b"healed").await;
-        assert_eq!(answer.unwrap(), "healed", "NOMAD_SEED={seed}");
+        let remote = storm.peers[to].node;
+        let response = storm.peers[from].ask(remote, b"healed").await;
+        assert_eq!(response.unwrap(), "healed", "NOMAD_SEED={seed}");
     }
     for peer in &mut storm.peers {
-        let mut said: BTreeMap<NodeId, bool> = BTreeMap::new();
+        let mut reported: BTreeMap<NodeId, bool> = BTreeMap::new();
         while let Ok(event) = peer.events.try_recv() {
             let (node, is_up) = match event {
                 LinkEvent::Up(node) => (node, true),
                 LinkEvent::Down { node, .. } => (node, false),
                 LinkEvent::Clock => continue,
             };
-            assert_ne!(said.insert(node, is_up), Some(is_up), "NOMAD_SEED={seed}: said twice");
+            assert_ne!(reported.insert(node, is_up), Some(is_up), "NOMAD_SEED={seed}: said twice");
         }
-        assert!(said.values().all(|is_up| *is_up), "NOMAD_SEED={seed}: {said:?}");
+        assert!(reported.values().all(|is_up| *is_up), "NOMAD_SEED={seed}: {reported:?}");
     }
     storm.held.values().for_each(AbortHandle::abort);
     for peer in storm.peers {

@@ -10,10 +10,12 @@ use crate::overlay::{desk::HolderCall, packets::PACKET_BYTES_MAX};
 use futures::FutureExt as _;
 use libp2p_identity::ed25519;
 use nomad_core::{
-    group::deed::certificate,
+    group::deed::certificate_payload,
     home::{
         HomeEpoch,
-        message::{Entry, HOLDERS, HolderAnswer, HolderRequest, ObjectEntry, Signed, WordFault},
+        message::{
+            HOLDERS, HolderRequest, HolderResponse, HomeClaim, ObjectClaim, Signed, StatementError,
+        },
     },
     model::{
         hlc::HybridClock,
@@ -25,12 +27,12 @@ use nomad_ports::Holders as _;
 use nomad_storage::MemoryStore;
 
 /// A clock that can be moved on, for all nodes of a test.
-struct MovedClock {
+struct OffsetClock {
     real: SystemClock,
     ahead_us: AtomicU64,
 }
 
-impl Clock for MovedClock {
+impl Clock for OffsetClock {
     fn wall(&self) -> UnixMs {
         UnixMs(self.real.wall().0 + self.ahead_us.load(SeqCst) / 1_000)
     }
@@ -42,19 +44,19 @@ impl Clock for MovedClock {
 
 struct Network {
     nodes: Vec<Running>,
-    clock: Arc<MovedClock>,
+    clock: Arc<OffsetClock>,
 }
 
 impl Network {
     /// Starts nodes that all know the first one, and waits until each knows all.
     async fn start(count: usize) -> Self {
-        let clock = Arc::new(MovedClock { real: SystemClock::new(), ahead_us: AtomicU64::new(0) });
+        let clock = Arc::new(OffsetClock { real: SystemClock::new(), ahead_us: AtomicU64::new(0) });
         let mut network = Self { nodes: Vec::new(), clock };
         for _ in 0..count {
             let peers = network.nodes.first().map(Running::address).into_iter().collect();
             let clock = network.clock.clone();
             let node = Running::start(OverlayOptions { peers, clock, ..options("n") }).await;
-            node.overlay.keep_book(Arc::new(MemoryStore::new(network.clock.clone())));
+            node.overlay.set_location_store(Arc::new(MemoryStore::new(network.clock.clone())));
             network.nodes.push(node);
         }
         network.until_known(count).await;
@@ -64,11 +66,11 @@ impl Network {
     /// Waits until each node knows of so many.
     async fn until_known(&self, count: usize) {
         for node in &self.nodes {
-            let mut roster = node.overlay.roster();
-            let known = roster.wait_for(|roster| roster.count() == count);
-            let found = timeout(LIMIT, known).await.is_ok();
-            let roster = Arc::clone(&node.overlay.roster().borrow());
-            assert!(found, "{} of {count} are known", roster.count());
+            let mut known_peers = node.overlay.known_peers();
+            let known = known_peers.wait_for(|known_peers| known_peers.count() == count);
+            let found = timeout(TIMEOUT, known).await.is_ok();
+            let known_peers = Arc::clone(&node.overlay.known_peers().borrow());
+            assert!(found, "{} of {count} are known", known_peers.count());
         }
     }
 
@@ -80,32 +82,38 @@ impl Network {
     async fn claim(&self, from: usize, request: &HolderRequest) -> usize {
         let overlay = &self.nodes[from].overlay;
         let holders = overlay.closest(request.id().unwrap()).await;
-        let asks = holders.iter().map(|node| overlay.ask(*node, request.clone(), LIMIT));
-        let answers = futures::future::join_all(asks).await;
-        answers.into_iter().filter(|answer| *answer == Ok(HolderAnswer::Granted)).count()
+        let asks = holders.iter().map(|node| overlay.ask(*node, request.clone(), TIMEOUT));
+        let responses = futures::future::join_all(asks).await;
+        responses.into_iter().filter(|response| *response == Ok(HolderResponse::Granted)).count()
     }
 }
 
-fn deed(secret: u8) -> GroupDeed {
+fn credentials(secret: u8) -> GroupCredentials {
     let key =
         |secret| ed25519::Keypair::from(ed25519::SecretKey::try_from_bytes([secret; 32]).unwrap());
     let (founder, group) = (key(secret), key(secret + 1));
     let id = NodeId::from_key(founder.public().to_bytes());
-    let text = certificate(&founded_name(&id), &group.public().to_bytes());
-    GroupDeed { founder: id, claim: 1, secret: [secret + 1; 32], signature: founder.sign(&text) }
+    let text = certificate_payload(&founded_name(&id), &group.public().to_bytes());
+    GroupCredentials {
+        founder: id,
+        incarnation: 1,
+        secret: [secret + 1; 32],
+        signature: founder.sign(&text),
+    }
 }
 
-fn claim(clock: &MovedClock, id: &ObjectId, deed: &GroupDeed) -> HolderRequest {
-    let version = HybridClock::new(deed.founder.tag(), None).tick(clock.wall());
-    let entry = Entry { epoch: HomeEpoch(version), group: deed.group().into() };
-    let entry = Signed::new(ObjectEntry { id: id.clone(), entry }, deed).unwrap();
-    HolderRequest::Claim { entry, base: None, named: Vec::new() }
+fn claim(clock: &OffsetClock, id: &ObjectId, credentials: &GroupCredentials) -> HolderRequest {
+    let version = HybridClock::new(credentials.founder.tag(), None).tick(clock.wall());
+    let home_claim = HomeClaim { epoch: HomeEpoch(version), group: credentials.group().into() };
+    let home_claim =
+        Signed::new(ObjectClaim { id: id.clone(), claim: home_claim }, credentials).unwrap();
+    HolderRequest::Claim { claim: home_claim, base: None, resolved: Vec::new() }
 }
 
 #[tokio::test]
-async fn all_nodes_name_the_same_holders_and_one_that_dies_is_replaced() {
+async fn nodes_agree_on_holders_and_replace_dead_one() {
     let mut network = Network::start(8).await;
-    let (ours, theirs) = (deed(1), deed(3));
+    let (ours, theirs) = (credentials(1), credentials(3));
     let ids = ["item:1", "item:2", "item:3"].map(|id| ObjectId::parse(id).unwrap());
     let mut of_first = Vec::new();
     for id in &ids {
@@ -133,7 +141,7 @@ async fn all_nodes_name_the_same_holders_and_one_that_dies_is_replaced() {
 }
 
 #[tokio::test]
-async fn of_five_nodes_two_can_go_at_once() {
+async fn two_of_five_nodes_can_leave_together() {
     let mut network = Network::start(5).await;
     let gone: Vec<_> = network.nodes.drain(3..).map(|node| node.node()).collect();
     for node in &network.nodes {
@@ -147,72 +155,72 @@ async fn of_five_nodes_two_can_go_at_once() {
 }
 
 #[tokio::test]
-async fn what_nobody_has_signed_is_refused_and_counted() {
+async fn unsigned_claim_is_refused_and_counted() {
     let network = Network::start(2).await;
-    let (asker, holder) = (&network.nodes[0].overlay, &network.nodes[1]);
+    let (client, holder) = (&network.nodes[0].overlay, &network.nodes[1]);
     let id = ObjectId::parse("a").unwrap();
-    let mut forged = claim(&network.clock, &id, &deed(1));
-    if let HolderRequest::Claim { entry, .. } = &mut forged {
-        entry.word.entry.epoch.0.time += 1;
+    let mut forged = claim(&network.clock, &id, &credentials(1));
+    if let HolderRequest::Claim { claim: home_claim, .. } = &mut forged {
+        home_claim.payload.claim.epoch.0.time += 1;
     }
-    let answer = asker.ask(holder.node(), forged, LIMIT).await;
-    assert!(matches!(answer, Ok(HolderAnswer::Refused { .. })), "{answer:?}");
-    let look = HolderRequest::Look { id, with_value: true };
-    let known = asker.ask(holder.node(), look.clone(), LIMIT).await.unwrap();
+    let response = client.ask(holder.node(), forged, TIMEOUT).await;
+    assert!(matches!(response, Ok(HolderResponse::Refused { .. })), "{response:?}");
+    let lookup = HolderRequest::Lookup { id, with_value: true };
+    let known = client.ask(holder.node(), lookup.clone(), TIMEOUT).await.unwrap();
     assert!(
-        matches!(known, HolderAnswer::Known { entries, record: None, .. } if entries.is_empty())
+        matches!(known, HolderResponse::Known { claims, record: None, .. } if claims.is_empty())
     );
     let traffic = holder.overlay.traffic();
     assert_eq!((traffic.served, traffic.refused), (2, 1));
-    assert_eq!(traffic.false_requests, [0, 0, 1, 0, 0]);
+    assert_eq!(traffic.invalid_requests, [0, 0, 1, 0, 0]);
     // Its own answer needs no network, and nobody answers for a node that is not there.
-    assert!(asker.ask(network.nodes[0].node(), look.clone(), LIMIT).await.is_ok());
+    assert!(client.ask(network.nodes[0].node(), lookup.clone(), TIMEOUT).await.is_ok());
     let nobody = NodeId::from_key(
         Keypair::generate_ed25519().public().try_into_ed25519().unwrap().to_bytes(),
     );
-    assert!(asker.ask(nobody, look, LIMIT).await.is_err());
+    assert!(client.ask(nobody, lookup, TIMEOUT).await.is_err());
 }
 
 /// Sends a node bytes that are no request. Returns what it answers.
-async fn send(from: &Running, to: NodeId, packet: Vec<u8>) -> HolderAnswer {
-    let (reply, answer) = tokio::sync::oneshot::channel();
+async fn send(from: &Running, to: NodeId, packet: Vec<u8>) -> HolderResponse {
+    let (reply, response) = tokio::sync::oneshot::channel();
     from.overlay.shared.holders.call(HolderCall::Ask(to, packet, reply));
-    let answer = timeout(LIMIT, answer).await.unwrap().unwrap().unwrap();
-    postcard::from_bytes(&answer).unwrap()
+    let response = timeout(TIMEOUT, response).await.unwrap().unwrap().unwrap();
+    postcard::from_bytes(&response).unwrap()
 }
 
 #[tokio::test]
-async fn what_does_not_count_is_counted_by_its_fault() {
+async fn invalid_messages_are_counted_by_error() {
     let network = Network::start(2).await;
-    let (asker, holder) = (&network.nodes[0], &network.nodes[1]);
+    let (client, holder) = (&network.nodes[0], &network.nodes[1]);
     let id = ObjectId::parse("a").unwrap();
     let clock = |ahead_us| {
         let ahead_us = AtomicU64::new(ahead_us);
-        MovedClock { real: SystemClock::new(), ahead_us }
+        OffsetClock { real: SystemClock::new(), ahead_us }
     };
-    let early = claim(&clock(3_600_000_000), &id, &deed(1));
+    let early = claim(&clock(3_600_000_000), &id, &credentials(1));
     let packets = [
-        (vec![0xff; 9], WordFault::Malformed),
-        (vec![0; PACKET_BYTES_MAX + 1], WordFault::Oversized),
-        (postcard::to_allocvec(&early).unwrap(), WordFault::Early),
+        (vec![0xff; 9], StatementError::Malformed),
+        (vec![0; PACKET_BYTES_MAX + 1], StatementError::Oversized),
+        (postcard::to_allocvec(&early).unwrap(), StatementError::Early),
     ];
     for (packet, fault) in packets {
-        let answer = send(asker, holder.node(), packet).await;
-        assert_eq!(answer, HolderAnswer::refused(fault));
+        let response = send(client, holder.node(), packet).await;
+        assert_eq!(response, HolderResponse::refused(fault));
     }
     // What is wrong with an answer is found by whoever asked.
-    asker.overlay.doubt(holder.node(), WordFault::Unsigned);
-    assert_eq!(holder.overlay.traffic().false_requests, [1, 1, 0, 1, 0]);
-    assert_eq!(asker.overlay.traffic().false_answers, [0, 0, 1, 0, 0]);
+    client.overlay.report_invalid(holder.node(), StatementError::Unsigned);
+    assert_eq!(holder.overlay.traffic().invalid_requests, [1, 1, 0, 1, 0]);
+    assert_eq!(client.overlay.traffic().invalid_responses, [0, 0, 1, 0, 0]);
 }
 
 #[tokio::test]
-async fn a_node_names_no_holders_before_it_has_learnt_who_is_there() {
+async fn holder_lookup_waits_for_bootstrap() {
     let first = Running::start(options("n")).await;
-    let mut named = first.overlay.closest(&ObjectId::parse("a").unwrap());
-    assert!((&mut named).now_or_never().is_none(), "it would name itself alone");
+    let mut holders = first.overlay.closest(&ObjectId::parse("a").unwrap());
+    assert!((&mut holders).now_or_never().is_none(), "it would name itself alone");
     let peers = vec![first.address()];
     let second = Running::start(OverlayOptions { peers, ..options("n") }).await;
-    let named: BTreeSet<_> = named.await.into_iter().collect();
-    assert_eq!(named, BTreeSet::from([first.node(), second.node()]));
+    let holders: BTreeSet<_> = holders.await.into_iter().collect();
+    assert_eq!(holders, BTreeSet::from([first.node(), second.node()]));
 }
