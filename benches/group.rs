@@ -25,9 +25,9 @@ use peers::{
 use serde::Serialize;
 use support::{
     args::{RowArgs, record_failure},
-    figures::{pass_label, short, table},
     processor::Usage,
     server::{Kind, Server},
+    stats::{pass_label, short, table},
 };
 
 const SIZES: [usize; 2] = [100, 1024];

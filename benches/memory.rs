@@ -12,10 +12,10 @@ use nomad::cli::bench::{BenchPlan, BenchReport, Mix, fill, run};
 use serde::Serialize;
 use support::{
     args::{CommonArgs, Output},
-    figures::{Spread, pass_label},
+    baseline::Baseline,
     resident::{Resident, resident},
     server::{Kind, Server},
-    yardstick::Baseline,
+    stats::{Spread, pass_label},
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -66,7 +66,7 @@ struct MemoryReport {
 fn main() -> ExitCode {
     let flags = Flags::parse();
     if let (Some(baseline), Some(dir)) = (flags.common.serve, &flags.common.dir) {
-        return support::yardstick::serve(baseline, dir);
+        return support::baseline::serve(baseline, dir);
     }
     if !flags.common.should_run() {
         return ExitCode::SUCCESS;

@@ -16,11 +16,11 @@ use serde::Serialize;
 use support::{
     allocations,
     args::{CommonArgs, Output},
+    baseline::Baseline,
     counters::Counters,
-    figures::{Spread, pass_label, short, table},
     processor::{Meter, Usage},
     server::{Kind, Server},
-    yardstick::Baseline,
+    stats::{Spread, pass_label, short, table},
 };
 
 /// Rest between two measurements, in which what the last one left (compaction, closing connections) can end.
@@ -159,7 +159,7 @@ struct RatioReport {
 fn main() -> ExitCode {
     let flags = Flags::parse();
     if let (Some(baseline), Some(dir)) = (flags.common.serve, &flags.common.dir) {
-        return support::yardstick::serve(baseline, dir);
+        return support::baseline::serve(baseline, dir);
     }
     if !flags.common.should_run() {
         return ExitCode::SUCCESS;

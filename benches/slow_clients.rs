@@ -21,11 +21,11 @@ use serde::Serialize;
 use slow::{ConnectionStats, HoldArgs, Style};
 use support::{
     args::{CommonArgs, Output},
-    figures::{Spread, pass_label, table},
+    baseline::Baseline,
     process::Process,
     resident::resident,
     server::{Kind, Server},
-    yardstick::Baseline,
+    stats::{Spread, pass_label, table},
 };
 
 const RATIO_MAX: f64 = 2.0;
@@ -117,7 +117,7 @@ struct RowResult {
 fn main() -> ExitCode {
     let flags = Flags::parse();
     if let (Some(baseline), Some(dir)) = (flags.common.serve, &flags.common.dir) {
-        return support::yardstick::serve(baseline, dir);
+        return support::baseline::serve(baseline, dir);
     }
     if let Some(address) = flags.hold.hold {
         return support::run(slow::hold(address, flags.hold.style, flags.connections));

@@ -5,7 +5,7 @@
 
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod peers;
-mod places;
+mod positions;
 #[allow(dead_code, reason = "each bench uses its own part")]
 mod support;
 
@@ -31,7 +31,7 @@ use nomad_core::{
     spatial::{PlacedObject, PositionIndex},
 };
 use peers::{Programs, START_TIMEOUT, now, retry_until_ok};
-use places::{
+use positions::{
     Kind, bare,
     grpc::GrpcClient,
     initial_position,
@@ -43,10 +43,10 @@ use serde::Serialize;
 use support::{
     args::{RowArgs, record_failure},
     counters::Counters,
-    figures::{Spread, pass_label, short, table},
     process::Process,
     resident::resident,
     server::{self, Server},
+    stats::{Spread, pass_label, short, table},
 };
 
 /// The part of the bare yardstick's speed that is wanted of a question.

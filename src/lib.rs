@@ -39,13 +39,13 @@
 pub use nomad_config::Config;
 pub use nomad_core::{
     group::{RetrievalMode, StorageMode},
-    listing::ListingPage,
     model::{
         change::Condition,
         object::{Object, ObjectId, Tier, Version},
         position::{ObjectPosition, Spot},
         time::{Expiry, UnixSecs},
     },
+    read::listing::ListingPage,
     spatial::{PlacedObject, SpatialQuery},
     world::{Area, Bounds, Circle, Position, Shape},
 };

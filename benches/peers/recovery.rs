@@ -14,7 +14,7 @@ use super::{
     nodes::{Mode, NodeClient, Nodes, REMOVE_AFTER},
     now,
 };
-use crate::support::{counters, figures::Spread};
+use crate::support::{counters, stats::Spread};
 
 const SIZE_BYTES: usize = 1024;
 const REPLICAS: usize = 3;

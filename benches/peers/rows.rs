@@ -14,9 +14,9 @@ use super::{
 };
 use crate::support::{
     allocations,
-    figures::Spread,
     processor::{Meter, Usage},
     server::Server,
+    stats::Spread,
 };
 
 /// Rest between two measurements, in which what the last one left can end.

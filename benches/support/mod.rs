@@ -5,13 +5,13 @@
 
 pub mod allocations;
 pub mod args;
+pub mod baseline;
 pub mod counters;
-pub mod figures;
 pub mod process;
 pub mod processor;
 pub mod resident;
 pub mod server;
-pub mod yardstick;
+pub mod stats;
 
 use std::{future::Future, process::ExitCode};
 

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context as _, Result};
 use serde::Serialize;
 
-use super::figures::Spread;
+use super::stats::Spread;
 
 /// What requests have cost.
 #[derive(Debug, Clone, Copy, Default, Serialize)]

@@ -10,9 +10,9 @@ use tempfile::TempDir;
 
 use super::{
     allocations,
+    baseline::{Baseline, Ready},
     counters::{self, Counters},
     process::Process,
-    yardstick::{Baseline, Ready},
 };
 
 /// The node's command line.

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use strum::IntoStaticStr;
 
-use super::{
-    local_store::LocalStoreMsg,
-    recorder::Outcome,
-    shell::{ActorContext, ActorMessage, Address, HandlerResult, Traceable, Worker},
-};
+use super::local_store::LocalStoreMsg;
 use nomad_ports::object_store::{StoreError, SweepResult};
+use nomad_runtime::{
+    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Traceable, Worker,
+};
 
 /// The most objects that one batch removes, so that writes wait little behind it.
 const BATCH_MAX: usize = 500;
@@ -121,8 +120,9 @@ impl Worker for ExpiryActor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{shell::worker, test_kit::TestTree};
+    use crate::test_tree::TestTree;
     use nomad_ports::ObjectStore as _;
+    use nomad_runtime::worker;
 
     async fn tree() -> TestTree {
         TestTree::with(|system, store| {

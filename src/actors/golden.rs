@@ -3,25 +3,23 @@
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    codec,
-    door::PeerMessage,
     ledger::LedgerMsg,
-    local_read::{self, Fetched},
     membership::MembershipMsg,
-    neighbours,
     repair_sweeper::RepairSweeperMsg,
     replica_reader::LISTING_VERSION,
-    replica_writer::wire,
+    replica_writer::codec,
+    rpc::{codec, group_client, handler::PeerMessage},
+    shared::local_read::{self, Fetched},
 };
 use nomad_core::{
-    group::membership::{MembershipRequest, MembershipResponse},
     home::{
-        neighbour::{MemberPosition, NeighbourRequest, NeighbourResponse, ReplicaLocation},
-        request::{GroupRequest, GroupResponse},
+        group_message::{GroupRequest, GroupResponse},
+        remote_groups::{MemberPosition, NeighbourRequest, NeighbourResponse, ReplicaLocation},
     },
     ledger::{LedgerNotification, LedgerRequest, LedgerResponse},
-    listing::{ListingRequest, ListingResponse},
+    membership::{MembershipRequest, MembershipResponse},
     model::object::ObjectId,
+    read::listing::{ListingRequest, ListingResponse},
     register::{RegisterMessage, shard_of},
     repair::{RepairRequest, RepairResponse},
     spatial::{GroupSpatialRequest, GroupSpatialResponse},
@@ -34,8 +32,8 @@ fn check<T: Serialize + DeserializeOwned>(name: &str, version: u8) {
 
 #[test]
 fn register_messages_match() {
-    check_type("register-message", wire::VERSION, |message: RegisterMessage| {
-        wire::encode(shard_of(message.body.object()), &message).unwrap()
+    check_type("register-message", codec::VERSION, |message: RegisterMessage| {
+        codec::encode(shard_of(message.body.object()), &message).unwrap()
     });
 }
 
@@ -73,7 +71,7 @@ fn listing_messages_match() {
 
 #[test]
 fn messages_between_groups_match() {
-    let version = neighbours::VERSION;
+    let version = group_client::VERSION;
     check::<NeighbourRequest<GroupRequest>>("group-home-request", version);
     check::<NeighbourResponse<GroupResponse>>("group-home-response", version);
     check::<NeighbourRequest<GroupSpatialRequest>>("group-spatial-request", version);

@@ -7,22 +7,20 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use strum::IntoStaticStr;
 use tokio::task::JoinSet;
 
-use super::{
-    driver::CompletionGuard,
-    membership::MembershipMsg,
-    recorder::Outcome,
-    shell::{ActorContext, ActorMessage, HandlerResult, Traceable, Worker},
-};
+use super::membership::MembershipMsg;
 use nomad_core::{
     group::{
-        deed::GroupCredentials,
-        membership::{MembershipEvent, ProposeFailure},
+        credentials::GroupCredentials,
         table::{GroupTable, TableCommand},
     },
-    machine::Ticket,
+    membership::{MembershipEvent, ProposeFailure},
     model::node_id::NodeId,
+    state_machine::Ticket,
 };
 use nomad_ports::{Consensus, consensus::ConsensusError};
+use nomad_runtime::{
+    ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker, driver::CompletionGuard,
+};
 
 /// How soon a log whose store has failed is tried again.
 const RESUME_INTERVAL: Duration = Duration::from_secs(5);

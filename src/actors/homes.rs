@@ -10,39 +10,37 @@ use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::{
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
-    gauge::StatusCell,
-    neighbours::{GroupCallError, GroupClient, GroupService, LocalGroup},
-    recorder::Outcome,
     replica_writer::ShardRouter,
+    rpc::group_client::{GroupCallError, GroupClient, GroupService, LocalGroup},
     settler::CellsProvider,
-    shell::{
-        ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Reply, RequestContext,
-        Traceable, Worker,
-    },
 };
 use nomad_core::{
-    group::deed::GroupCredentials,
+    group::credentials::GroupCredentials,
     home::{
         Adopted, GroupName, HomeEpoch, Ownership,
-        desk::{HomeCoordinator, HomeOpStats},
+        coordinator::{HomeCoordinator, HomeOpStats},
         event::{GroupRpcError, HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
-        losses::LostGroups,
-        message::{HolderRequest, HolderResponse, HomeClaim},
-        request::{GroupRequest, GroupResponse, HomeError, ObjectOp},
+        group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
+        holder_message::{HolderRequest, HolderResponse, HomeClaim},
+        lost_groups::LostGroups,
     },
-    machine::{NoResponse, Ticket},
     model::{
+        log_limiter::LogLimiter,
         node_id::NodeId,
         object::ObjectId,
-        sparing::LogLimiter,
         time::{MonotonicUs, UnixMs},
         trace::TraceContext,
     },
     register::{OpId, RegisterOutcome, Value},
+    state_machine::{NoResponse, Ticket},
     world::{Cells, Position},
 };
 use nomad_ports::{Holders, Overlay};
+use nomad_runtime::{
+    ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Outcome, Reply,
+    RequestContext, StatusCell, Traceable, Worker,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+};
 
 /// How long a holder has to answer. It has to write a claim to its disk first.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -95,28 +93,6 @@ pub enum HomesMsg {
     },
     /// Tell: what its own work has brought.
     Driver(DriverMessage<HomeEvent>),
-}
-
-impl Traceable for HomeEvent {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::HoldersFound { .. } => "HoldersFound",
-            Self::HolderResponded { .. } => "HolderAnswered",
-            Self::GroupResponded { .. } => "GroupAnswered",
-            Self::Executed { .. } => "Ran",
-            Self::LoserPersisted { .. } => "ForkKept",
-            _ => "Other",
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::HoldersFound { nodes, .. } => format!("{} nodes", nodes.len()),
-            Self::HolderResponded { response: Err(_), .. } => "no answer".to_owned(),
-            Self::GroupResponded { response: Err(silence), .. } => format!("{silence:?}"),
-            _ => self.kind().to_owned(),
-        }
-    }
 }
 
 impl Traceable for HomesMsg {
@@ -336,7 +312,7 @@ impl Worker for HomesActor {
 
     fn start(args: &HomesArgs, cx: &HomesCx<'_>) -> Result<Self, String> {
         let mut driver = Driver::new(cx, None);
-        driver.watch_view(cx, &args.own.view);
+        driver.watch_view(cx, args.own.view.watch());
         let mut actor = Self {
             args: args.clone(),
             driver,

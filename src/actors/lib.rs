@@ -5,51 +5,32 @@
 //! several of them share and is no actor stands in `shared`; the ways to read and write, which run on the caller's task, are in
 //! the room `service`.
 //!
-//! Decision: every actor is a [`Worker`] run by one generic [`Shell`](shell::Shell), which is the only code
+//! Decision: every actor is a [`Worker`] run by one generic [`Shell`](nomad_runtime::worker::Shell), which is the only code
 //! that implements ractor's trait for a worker. What must hold for every message (deadline, span, record, counters)
 //! then stands once. Handlers are synchronous, so "no handler awaits another actor" is held by the compiler.
 
-mod commit;
-pub mod door;
-pub mod driver;
 pub mod expiry;
-pub mod gate;
-mod gauge;
 pub mod group_table;
 pub mod homes;
 pub mod ledger;
 pub mod local_store;
 pub mod losses;
-mod mailbox;
 pub mod membership;
-pub mod neighbours;
 pub mod outbox;
 pub mod overlay;
 pub mod peer_links;
 pub mod publisher;
-pub mod recorder;
 pub mod repair_sweeper;
 pub mod replica_reader;
 pub mod replica_writer;
-mod restart;
+pub mod rpc;
 pub mod settler;
-mod shared;
-pub mod shell;
+pub mod shared;
 pub mod starts;
-pub mod supervisor;
 #[cfg(test)]
 mod test_group;
 #[cfg(test)]
-mod test_kit;
-pub mod vitals;
-
-pub use gauge::StatusCell;
-pub use recorder::TraceRecorder;
-pub use shared::{codec, group_view, local_read};
-use shared::{own_objects, readings};
-pub use shell::{
-    ActorMessage, ActorSystem, Address, AskError, Reply, RequestContext, Traceable, Worker,
-};
+mod test_tree;
 
 #[cfg(test)]
 mod golden;

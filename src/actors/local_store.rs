@@ -6,12 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{
-    commit::CommitSpan,
-    expiry::ExpiryMsg,
-    recorder::Outcome,
-    shell::{ActorContext, ActorMessage, Address, HandlerResult, Reply, Traceable, Worker},
-};
+use super::expiry::ExpiryMsg;
 use nomad_core::model::{
     change::{Change, Written},
     object::{ObjectId, Tier},
@@ -20,6 +15,10 @@ use nomad_core::model::{
 use nomad_ports::{
     Clock, ObjectStore,
     object_store::{Completion, Receipt, StoreError, StoreHealth, StoreJob, WriteJob, WriteResult},
+};
+use nomad_runtime::{
+    ActorContext, ActorMessage, Address, HandlerResult, Outcome, Reply, Traceable, Worker,
+    commit_span::CommitSpan,
 };
 
 // ---- messages ----
@@ -174,11 +173,8 @@ fn check_health(store: &dyn ObjectStore) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::Written;
-    use crate::{
-        AskError,
-        recorder::{Outcome, TraceFilter},
-        test_kit::TestTree,
-    };
+    use crate::test_tree::TestTree;
+    use nomad_runtime::{AskError, Outcome, trace_recorder::TraceFilter};
 
     #[tokio::test(start_paused = true)]
     async fn write_records_message_and_commit_spans() {
@@ -200,7 +196,7 @@ mod tests {
         let late = {
             let mut cx = tree.context(0);
             cx.deadline = Some(tree.system.clock.monotonic());
-            let id = crate::test_kit::object("late");
+            let id = crate::test_tree::object("late");
             let change = nomad_core::model::change::Change::Delete {
                 condition: nomad_core::model::change::Condition::Any,
             };
@@ -241,7 +237,7 @@ mod tests {
         assert!(acknowledged.len() >= 190, "{}", acknowledged.len());
         let now = tree.system.clock.wall();
         for id in acknowledged {
-            let id = crate::test_kit::object(&id);
+            let id = crate::test_tree::object(&id);
             let stored =
                 super::ObjectStore::get(&*tree.store, super::Tier::Group, &id, now).unwrap();
             assert!(stored.is_some(), "{id}");
@@ -262,5 +258,15 @@ mod tests {
         assert!(tree.put("a", None).await.is_err());
         let cause = tree.root.ended().await;
         assert!(cause.contains("its writer has ended") || cause.contains("storage"), "{cause}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn killed_supervisor_restarts_with_children() {
+        let tree = TestTree::start().await;
+        tree.put("a", None).await.unwrap().unwrap().unwrap();
+        assert!(tree.system.registry.kill("storage"));
+        tree.until_restarted("storage", 1).await;
+        tree.put("b", None).await.unwrap().unwrap().unwrap();
+        tree.root.stop().await;
     }
 }

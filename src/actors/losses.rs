@@ -21,31 +21,30 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
     homes::HomesMsg,
-    neighbours::{GroupClient, LocalGroup},
-    recorder::Outcome,
-    shell::{
-        ActorContext, ActorMessage, Address, HandlerResult, RequestContext, Traceable, Worker,
-    },
+    rpc::group_client::{GroupClient, LocalGroup},
 };
 use nomad_core::{
-    group::deed::GroupCredentials,
+    group::credentials::GroupCredentials,
     home::{
         GroupName, HomeEpoch,
         event::HomeOutcome,
-        losses::{
+        group_message::{GroupRequest, GroupResponse, ObjectOp},
+        holder_message::{HolderRequest, HolderResponse, Signed},
+        known_peers::KnownPeers,
+        lost_groups::{
             BroadcasterEffect, BroadcasterEvent, BroadcasterStatus, DECLARATIONS_PER_MESSAGE_MAX,
             LossBroadcaster, LossDeclaration, LossEvidence, LostGroups,
         },
-        message::{HolderRequest, HolderResponse, Signed},
-        request::{GroupRequest, GroupResponse, ObjectOp},
-        roster::KnownPeers,
     },
-    machine::NoResponse,
-    model::{node_id::NodeId, object::ObjectId, sparing::LogLimiter},
+    model::{log_limiter::LogLimiter, node_id::NodeId, object::ObjectId},
+    state_machine::NoResponse,
 };
 use nomad_ports::{Clock, Holders, LocationStore, LostGroupSink};
+use nomad_runtime::{
+    ActorContext, ActorMessage, Address, HandlerResult, Outcome, RequestContext, Traceable, Worker,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+};
 
 /// How long a node has to answer. It looks whether that is so, and writes to its disk, first.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -290,19 +289,6 @@ pub enum LossesMsg {
     Driver(DriverMessage<BroadcasterEvent>),
 }
 
-impl Traceable for BroadcasterEvent {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Scanned { .. } => "Looked",
-            _ => "NodeTold",
-        }
-    }
-
-    fn detail(&self) -> String {
-        format!("{self:?}")
-    }
-}
-
 impl Traceable for LossesMsg {
     fn kind(&self) -> &'static str {
         match self {
@@ -494,15 +480,13 @@ async fn adopt_orphans(
 mod tests {
     use libp2p_identity::ed25519::{Keypair, SecretKey};
     use nomad_core::{
-        group::{
-            deed::{GroupCredentials, certificate_payload},
-            membership::group_name,
-        },
+        group::credentials::{GroupCredentials, certificate_payload},
+        membership::group_name,
         model::time::UnixMs,
     };
 
     use super::*;
-    use crate::test_kit::test_system;
+    use nomad_runtime::testing::test_system;
 
     fn declaration(lost: &str, at: UnixMs) -> Signed<LossDeclaration> {
         let key = |n: u8| Keypair::from(SecretKey::try_from_bytes([n; 32]).unwrap());

@@ -7,11 +7,8 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    recorder::Outcome,
-    shell::{ActorContext, ActorMessage, HandlerResult, Traceable, Worker},
-};
 use nomad_ports::OverlayRun;
+use nomad_runtime::{ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker};
 
 // ---- messages ----
 
@@ -94,7 +91,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::{shell::worker, supervisor::RootSupervisor, test_kit::test_system};
+    use nomad_runtime::{supervisor::RootSupervisor, testing::test_system, worker};
 
     /// How a run ends.
     #[derive(Debug)]

@@ -13,17 +13,15 @@ use parking_lot::Mutex;
 use strum::IntoStaticStr;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    recorder::Outcome,
-    shell::{
-        ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Traceable, Worker, worker,
-    },
-    supervisor::{ChildSpec, DynamicChildren, dynamic},
-};
 use nomad_core::model::{node_id::NodeId, trace::TraceContext};
 use nomad_ports::{
     LinkConnector, PeerTransport,
     peer_transport::{LinkEnd, LinkError, LinkStats, Service},
+};
+use nomad_runtime::{
+    ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Outcome, Traceable, Worker,
+    supervisor::{ChildSpec, DynamicChildren, dynamic},
+    worker,
 };
 
 /// The name of the supervisor.
@@ -277,9 +275,9 @@ mod tests {
     use tokio::sync::{mpsc, oneshot};
 
     use super::*;
-    use crate::{
+    use nomad_runtime::{
         supervisor::{RootSupervisor, nested},
-        test_kit::test_system,
+        testing::test_system,
     };
 
     /// A holding that a test ends, and sees dropped.

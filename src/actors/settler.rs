@@ -7,60 +7,27 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::{
-    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
-    gauge::StatusCell,
-    group_view::GroupView,
-    own_objects::is_primary,
-    recorder::Outcome,
-    shell::{ActorContext, ActorMessage, HandlerResult, Traceable, Worker},
-};
+use super::shared::{group_view::GroupView, primary_replica::is_primary};
 use nomad_core::{
     home::{
         GroupName,
-        settling::{
-            Settler, SettlerEffect, SettlerEnv, SettlerEvent, SettlerOptions, SettlerStats,
-        },
+        settler::{Settler, SettlerEffect, SettlerEnv, SettlerEvent, SettlerOptions, SettlerStats},
     },
     model::{object::ObjectId, time::UnixMs},
     spatial::{Rank, SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery},
     world::{Cells, Extent, Position},
 };
 use nomad_ports::ObjectStore;
+use nomad_runtime::{
+    ActorContext, ActorMessage, HandlerResult, Outcome, StatusCell, Traceable, Worker,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+};
 
 // ---- messages ----
 
 /// What the settler is told, by its own work alone.
 #[derive(Debug)]
 pub struct SettlerMsg(DriverMessage<SettlerEvent>);
-
-impl Traceable for SettlerEvent {
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Tick => "Tick",
-            Self::Scanned { .. } => "Looked",
-            Self::Measured(_) => "Measured",
-            Self::Transferred { .. } => "Moved",
-        }
-    }
-
-    fn object(&self) -> Option<&ObjectId> {
-        match self {
-            Self::Transferred { id, .. } => Some(id),
-            Self::Tick | Self::Scanned { .. } | Self::Measured(_) => None,
-        }
-    }
-
-    fn detail(&self) -> String {
-        match self {
-            Self::Tick | Self::Measured(_) => self.kind().to_owned(),
-            Self::Scanned { positions: positioned, .. } => {
-                format!("{} objects stand somewhere", positioned.len())
-            }
-            Self::Transferred { to, is_done, .. } => format!("to {to}, done: {is_done}"),
-        }
-    }
-}
 
 impl Traceable for SettlerMsg {
     fn kind(&self) -> &'static str {
@@ -243,11 +210,11 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::{
-        group_view::ViewCell,
-        shell::worker,
+    use crate::shared::group_view::ViewCell;
+    use nomad_runtime::{
         supervisor::{RootSupervisor, nested},
-        test_kit::test_system,
+        testing::test_system,
+        worker,
     };
 
     /// An empty group has nothing to move, and goes on looking. What moves, `tests/it/world.rs` shows.

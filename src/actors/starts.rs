@@ -16,13 +16,9 @@ use strum::IntoStaticStr;
 use tokio::sync::{oneshot, watch};
 use tracing::{error, warn};
 
-use super::{
-    group_view::GroupView,
-    recorder::Outcome,
-    shell::{ActorContext, ActorMessage, HandlerResult, Traceable, Worker},
-};
+use super::shared::group_view::GroupView;
 use nomad_core::{
-    group::starts::{
+    boot::{
         BootChanges, BootHistory, BootIntroduction, BootRecord, BootRegistry, BootRejection,
         BootVerdict, ChangeFilter, DurableSeq, acks_needed,
     },
@@ -30,9 +26,10 @@ use nomad_core::{
 };
 use nomad_ports::{
     BootTracker, ObjectStore, PeerTransport,
+    boot_registry::BootUpdate,
     object_store::{BootChangeSource, StoreJob},
-    start_keeper::BootUpdate,
 };
+use nomad_runtime::{ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker};
 
 /// How often the actor looks who has to be given up, and whether there is something to write down.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

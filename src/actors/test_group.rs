@@ -11,21 +11,17 @@ use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    ActorSystem, Address, RequestContext,
-    group_view::{GroupView, ViewCell},
     ledger::{self, LedgerActor, LedgerMsg, LedgerRpcHandler, LedgerStatusCell},
     repair_sweeper::{self, RepairRpcHandler, RepairStatusCell, RepairSweeper, RepairSweeperMsg},
     replica_reader::{self, ListingRpcHandler, ReplicaReader, ReplicaReaderMsg},
-    shell::worker,
-    supervisor::{RootSupervisor, nested},
-    test_kit::test_system,
+    shared::group_view::{GroupView, ViewCell},
 };
 use nomad_core::{
     group::{
         table::{Configuration, MemberEntry, TableCommand},
         view::{Founder, Liveness, LivenessObservation, View},
     },
-    home::{GroupName, message::HomeClaim},
+    home::{GroupName, holder_message::HomeClaim},
     ledger::{HeldObject, LedgerChange},
     model::{
         node_id::NodeId,
@@ -43,6 +39,12 @@ use nomad_ports::{
     ObjectStore, PeerTransport as _, RegisterClient,
     object_store::{RegisterJob, StoreJob},
     peer_transport::Service,
+};
+use nomad_runtime::{
+    ActorSystem, Address, RequestContext,
+    supervisor::{RootSupervisor, nested},
+    testing::test_system,
+    worker,
 };
 use nomad_storage::MemoryStore;
 

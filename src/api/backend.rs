@@ -12,26 +12,26 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::watch;
 
 use super::{
-    admission::Admission,
     metrics::{Metrics, StoreStatsFn},
-    places::ConnectionSlots,
+    server::{admission::Admission, connection_limit::ConnectionSlots},
 };
-use nomad_actors::{recorder::Outcome, starts::SharedBootRegistry};
+use nomad_actors::starts::SharedBootRegistry;
 use nomad_config::Config;
 use nomad_core::{
-    group::{offer::GroupAdvert, view::View},
+    group::{advert::GroupAdvert, view::View},
     home::HomeEpoch,
     model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
     world::Position,
 };
 use nomad_ports::{overlay::OverlayState, peer_transport::LinkFlow};
+use nomad_runtime::Outcome;
 use nomad_service::{
     DurabilityGuarantee, Frontend, NodeService, Provenance, ServiceCall, ServiceLimits,
     StorageStats,
 };
 
 /// Where a node is between its start and its end. Before its store is open it has no phase: see
-/// [`Starting`](super::starting::Starting).
+/// [`Starting`](super::startup::Starting).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodePhase {
     /// It takes requests.

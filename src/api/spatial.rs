@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
     group::{RetrievalMode, StorageMode},
-    model::{object::ObjectId, text::truncate},
+    model::{object::ObjectId, truncate::truncate},
     spatial::{PlacedObject, Rank, SpatialQuery},
     world::{Area, Position, Shape},
 };

@@ -6,16 +6,16 @@ use serde::Serialize;
 
 use super::{
     backend::{Backend, NodePhase},
-    storage_figures::{LedgerStatus, OutboxStatus, RepairStatusShown},
+    metrics::storage::{LedgerStatus, OutboxStatus, RepairStatusShown},
 };
 use nomad_core::{
     group::{
         Settings,
-        clocks::ClockStatus,
-        membership::ForeignCell,
+        clock_skew::ClockStatus,
         table::{GroupTable, MemberEntry},
         view::{RoleState, View, WRONG_CLOCK},
     },
+    membership::ForeignCell,
     model::node_id::NodeId,
     world::Position,
 };

@@ -11,41 +11,41 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
-    admission::Admission,
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
     metrics::{Metrics, StoreStatsFn},
-    places::ConnectionSlots,
+    server::{admission::Admission, connection_limit::ConnectionSlots},
 };
 use nomad_actors::{
-    ActorSystem, TraceRecorder,
-    group_view::{GroupView, ViewCell},
     membership::MembershipMsg,
-    recorder::Outcome,
-    shell::{ActorContext, Worker, worker},
+    shared::group_view::{GroupView, ViewCell},
     starts::SharedBootRegistry,
-    supervisor::RootSupervisor,
-    vitals::ActorRegistry,
 };
 use nomad_config::Config;
 use nomad_core::{
+    boot::{BootHistory, BootRegistry, DurableSeq},
     group::{
         Member, Settings,
-        control::{ControlError, ControlRequest},
-        decision::{ControlDecision, decide, decide_setting},
+        advert::GroupAdvert,
+        control::{
+            ControlError, ControlRequest,
+            decide::{ControlDecision, decide, decide_setting},
+        },
         directory::ReceivedAdvert,
-        membership::AdminCommand,
-        offer::GroupAdvert,
-        starts::{BootHistory, BootRegistry, DurableSeq},
         table::{GroupTable, MemberEntry, TableCommand},
         view::{Founder, Liveness, LivenessObservation, View},
     },
+    membership::AdminCommand,
     model::{node_id::NodeId, time::UnixMs},
     outbox::OutboxLimits,
     world::World,
 };
 use nomad_doubles::{ManualClock, MemoryNetwork};
 use nomad_ports::{ObjectStore, OsEntropy, PeerProbe};
-use nomad_service::{NodeService, Storage, StorageArgs, WorldMap, durations::OperationLatencies};
+use nomad_runtime::{
+    ActorContext, ActorSystem, Outcome, TraceRecorder, Worker, stats::ActorRegistry,
+    supervisor::RootSupervisor, worker,
+};
+use nomad_service::{NodeService, Storage, StorageArgs, WorldMap, latency::OperationLatencies};
 use nomad_storage::MemoryStore;
 
 /// What the clock of a test node says at first, in seconds.

@@ -7,8 +7,8 @@ use utoipa::ToSchema;
 
 use crate::{backend::Call, status::PositionStatus};
 use nomad_core::{
-    group::{offer::GroupAdvert, view::View},
-    home::{GroupName, neighbour::MemberPosition},
+    group::{advert::GroupAdvert, view::View},
+    home::{GroupName, remote_groups::MemberPosition},
     model::node_id::NodeId,
     world::{Cell, Cells, Site},
 };

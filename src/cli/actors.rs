@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::{
     args::{Output, ShowArgs},
+    client::{ApiClient, CliRequest},
     error::CliError,
+    format::{columns, micros, one_line, time},
     objects::pretty,
-    rest::{ApiClient, CliRequest},
-    shown::{columns, micros, one_line, time},
 };
 
 /// How many causes of restarts are shown per actor, the newest ones.

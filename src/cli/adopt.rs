@@ -7,10 +7,10 @@ use serde::Deserialize;
 
 use super::{
     args::AdoptArgs,
+    client::{ApiClient, CliRequest, encode},
     error::CliError,
-    rest::{ApiClient, CliRequest, encode},
+    format::{bytes, one_line, print_status, time},
     selection::is_confirmed,
-    shown::{bytes, one_line, print_status, time},
 };
 
 #[derive(Debug, Default, Deserialize)]

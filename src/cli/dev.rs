@@ -19,8 +19,8 @@ use futures::future::{join_all, select_all};
 use super::{
     args::DevArgs,
     error::CliError,
+    format::{self, print_status},
     load_config, output,
-    shown::{self, print_status},
     signals::Signals,
     start,
 };
@@ -289,7 +289,7 @@ fn page(nodes: &[Node]) -> String {
         ]);
         groups.extend(view.group().map(|_| group));
     }
-    let mut page = shown::columns(&rows, HEADINGS.len()).concat();
+    let mut page = format::columns(&rows, HEADINGS.len()).concat();
     let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else { return page };
     let (first, last) = (first.addresses(), last.addresses());
     // Writing to a `String` cannot fail.

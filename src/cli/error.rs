@@ -6,7 +6,7 @@ use http::StatusCode;
 
 use super::{
     bench::{BenchError, RestBase},
-    rest::CliRefusal,
+    client::CliRefusal,
 };
 use nomad_config::ConfigErrors;
 

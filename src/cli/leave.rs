@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::{
     args::LeaveArgs,
+    client::{ApiClient, CliRequest, CliResponse},
     error::CliError,
-    rest::{ApiClient, CliRequest, CliResponse},
-    shown::{one_line, print_status},
+    format::{one_line, print_status},
     stateful_set,
     status::{self, StatusPage},
 };

@@ -8,29 +8,28 @@ mod actors;
 mod adopt;
 mod args;
 pub mod bench;
+mod client;
 mod dev;
 mod error;
+mod format;
 mod help;
 mod leave;
 mod list;
-mod load;
 mod location;
 mod log_level;
 mod lost;
-mod manager;
 mod nearby;
 mod node_address;
 mod objects;
 mod output;
 mod repair;
-mod rest;
 mod selection;
-mod shown;
 mod signals;
 mod snapshot;
 mod start;
 mod stateful_set;
 mod status;
+mod systemd;
 mod trace;
 mod world;
 
@@ -48,8 +47,8 @@ use self::{
         Cli, Command, ConfigCommand, ConfigFile, ConnectionArgs, DebugCommand, LostCommand,
         TraceCommand,
     },
+    client::{ApiClient, CliRequest, encode},
     error::CliError,
-    rest::{ApiClient, CliRequest, encode},
 };
 use nomad_config::{self as config, Loaded, ProcessEnv, Sources};
 
@@ -172,7 +171,7 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
         Command::Restore(connection) => {
             run_and_print(&connection, async |client| snapshot::restore(&client).await)?;
         }
-        Command::Bench(args) => load::run(args)?,
+        Command::Bench(args) => bench::entry::run(args)?,
     }
     Ok(ExitCode::SUCCESS)
 }

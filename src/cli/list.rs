@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 
 use super::{
     args::{ListArgs, Output},
+    client::{ApiClient, CliRequest},
     error::CliError,
+    format::{bytes, columns, one_line, print_status, time},
     objects::pretty,
-    rest::{ApiClient, CliRequest},
-    shown::{bytes, columns, one_line, print_status, time},
 };
 
 const HEADINGS: [&str; 6] = ["object", "size", "changed", "expires", "type", "version"];

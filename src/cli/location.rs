@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::{
     args::{LocateArgs, MoveHomeArgs, Output},
+    client::{ApiClient, CliRequest},
     error::CliError,
+    format::{columns, one_line, time},
     objects::{path, pretty},
-    rest::{ApiClient, CliRequest},
-    shown::{columns, one_line, time},
 };
 use nomad_core::{home::HomeEpoch, model::hlc};
 

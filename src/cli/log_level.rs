@@ -6,9 +6,9 @@ use serde_json::json;
 
 use super::{
     args::LogLevelArgs,
+    client::{ApiClient, CliRequest},
     error::CliError,
-    rest::{ApiClient, CliRequest},
-    shown::one_line,
+    format::one_line,
 };
 
 const PATH: &str = "/nomad/v1/log-level";

@@ -7,10 +7,10 @@ use serde::Deserialize;
 
 use super::{
     args::{LostArgs, Output, ShowArgs},
+    client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
+    format::{bytes, columns, one_line, time},
     objects::{MODE, POSITION, POSITION_DETAIL, path, pretty},
-    rest::{ApiClient, CliRequest, CliResponse, encode},
-    shown::{bytes, columns, one_line, time},
 };
 
 const HEADINGS: [&str; 6] = ["object", "found", "lost", "stayed", "cause", "entry"];

@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use super::{
     args::{NearbyArgs, Output, SpatialArgs, WithinArgs},
+    client::{ApiClient, CliRequest},
     error::CliError,
+    format::print_status,
     objects::{MODE, pretty},
-    rest::{ApiClient, CliRequest},
-    shown::print_status,
 };
 
 /// The longest file with a polygon.

@@ -14,7 +14,7 @@ use rustix::{
 };
 use serde::Deserialize;
 
-use super::{args::ConnectionArgs, bench::RestBase, error::CliError, shown::print_status};
+use super::{args::ConnectionArgs, bench::RestBase, error::CliError, format::print_status};
 
 /// Where nodes without a data directory of their own keep theirs.
 const DATA_ROOT: &str = "nomad-data";

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use super::{
     args::{ContentArgs, DeleteArgs, GetArgs, GetOutput, MoveArgs, Output, PutArgs, UpdateArgs},
+    client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
-    rest::{ApiClient, CliRequest, CliResponse, encode},
     selection::Selection,
 };
 

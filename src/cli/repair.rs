@@ -7,9 +7,9 @@ use serde::Deserialize;
 
 use super::{
     args::RepairArgs,
+    client::{ApiClient, CliRequest},
     error::CliError,
-    rest::{ApiClient, CliRequest},
-    shown::print_status,
+    format::print_status,
     status::{self, RepairJson, StatusPage},
 };
 

@@ -5,7 +5,7 @@ use std::io::{BufRead as _, Read as _, Write as _, stderr, stdin};
 use futures::{StreamExt as _, stream};
 use serde::Deserialize;
 
-use super::{args::SelectionArgs, error::CliError, list, rest::ApiClient, shown::print_status};
+use super::{args::SelectionArgs, client::ApiClient, error::CliError, format::print_status, list};
 
 /// The most objects that one prefix may mean.
 const SELECTED_MAX: usize = 1_000_000;

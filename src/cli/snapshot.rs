@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader, stdin};
 
 use super::{
+    client::{ApiClient, CliRequest, CliResponse, encode},
     error::CliError,
+    format::print_status,
     objects::{MODE, POSITION, POSITION_DETAIL},
     output,
-    rest::{ApiClient, CliRequest, CliResponse, encode},
-    shown::print_status,
     status::{self, StatusPage},
 };
 use nomad_core::model::object::Version;

@@ -9,11 +9,10 @@ use tracing::{Level, error, info, warn};
 use super::{
     args::{RoleArg, StartArgs},
     error::CliError,
-    load_config,
-    manager::{self, NotifyState},
-    runtime,
-    shown::print_status,
+    format::print_status,
+    load_config, runtime,
     signals::Signals,
+    systemd::{self, NotifyState},
 };
 use nomad_config::{Config, Loaded};
 use nomad_node::{Node, StartOptions};
@@ -108,8 +107,8 @@ async fn serve_one(options: StartOptions, signals: &mut Signals) -> Option<ExitC
             return Some(ExitCode::FAILURE);
         }
     };
-    manager::notify(NotifyState::Ready);
-    let mut alive = pin!(manager::run_watchdog());
+    systemd::notify(NotifyState::Ready);
+    let mut alive = pin!(systemd::run_watchdog());
     let mut ready = pin!(node.ready().fuse());
     let mut superseded = pin!(node.superseded().fuse());
     let mut is_signalled = false;
@@ -131,7 +130,7 @@ async fn serve_one(options: StartOptions, signals: &mut Signals) -> Option<ExitC
         }
     };
     if code.is_some() {
-        manager::notify(NotifyState::Stopping);
+        systemd::notify(NotifyState::Stopping);
     }
     let stopped = async {
         if is_signalled {

@@ -5,8 +5,8 @@ use serde::Deserialize;
 
 use super::{
     args::LeaveArgs,
+    client::{ApiClient, CliRequest},
     error::CliError,
-    rest::{ApiClient, CliRequest},
 };
 
 /// The name of a pod is that of its machine, as the pod sees it.

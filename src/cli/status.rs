@@ -6,11 +6,11 @@ use serde::Deserialize;
 
 use super::{
     args::{Output, StatusArgs},
+    client::{ApiClient, CliRequest},
     error::CliError,
+    format::{bytes, columns, duration, one_line, pluralize},
     lost::{self, LostPage},
     objects::pretty,
-    rest::{ApiClient, CliRequest},
-    shown::{bytes, columns, duration, one_line, pluralize},
 };
 
 /// What the page shows of the status document. What is absent is shown as empty, so that a node of another version can

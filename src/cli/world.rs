@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::{
     args::{Output, PositionArgs, ShowArgs},
+    client::{ApiClient, CliRequest},
     error::CliError,
+    format::{columns, one_line},
     objects::pretty,
-    rest::{ApiClient, CliRequest},
-    shown::{columns, one_line},
     status::PositionJson,
 };
 

@@ -6,10 +6,10 @@ use config::ValueKind;
 
 use super::{
     Config,
+    error::{ConfigProblem, Origin, Setting},
     keys::{self, ConfigKey},
     load::Layers,
-    nearest,
-    problem::{ConfigProblem, Origin, Setting},
+    suggest,
 };
 
 /// Sections with names so common that their variables are mostly other people's.
@@ -74,7 +74,7 @@ fn warning(name: &str) -> Option<String> {
         upper.strip_prefix(&section).is_some_and(|rest| rest.starts_with('_'))
     };
     let section = keys::sections().into_iter().rfind(|section| is_in(section))?;
-    let (distance, key) = nearest::variable(name, section);
+    let (distance, key) = suggest::variable(name, section);
     if COMMON_SECTIONS.contains(&section) && distance > TYPO_DISTANCE_MAX {
         return None;
     }

@@ -9,10 +9,10 @@ use std::{
 use config::{File, FileFormat, Map, Source as _, Value, ValueKind};
 
 use super::{
-    aliases, keys, lines,
+    error::{ConfigProblem, Origin, Setting, Suggestion},
+    keys,
     load::Layers,
-    nearest,
-    problem::{ConfigProblem, Origin, Setting, Suggestion},
+    suggest, yaml_alias_limit, yaml_lines,
 };
 
 /// Most bytes of a configuration file.
@@ -47,7 +47,7 @@ pub(super) fn read(path: &Path, must_exist: bool, layers: &mut Layers) -> bool {
 fn read_yaml(path: &Path, bytes: Vec<u8>, layers: &mut Layers) {
     let parsed = String::from_utf8(bytes)
         .map_err(|error| format!("not UTF-8 at byte {}", error.utf8_error().valid_up_to()))
-        .and_then(|text| parse(&text).map(|table| (lines::keys_by_line(&text), table)));
+        .and_then(|text| parse(&text).map(|table| (yaml_lines::keys_by_line(&text), table)));
     match parsed {
         Ok((lines, table)) => SectionVisitor { path, lines, layers }.section("", table),
         Err(cause) => {
@@ -62,7 +62,7 @@ fn parse(text: &str) -> Result<Map<String, Value>, String> {
     if text.lines().all(is_blank) {
         return Ok(Map::new());
     }
-    aliases::check(text)?;
+    yaml_alias_limit::check(text)?;
     File::from_str(text, FileFormat::Yaml).collect().map_err(|error| error.to_string())
 }
 
@@ -82,8 +82,9 @@ impl SectionVisitor<'_> {
         let mut entries: Vec<_> =
             table.into_iter().map(|(name, value)| (join(&name), name, value.kind)).collect();
         // The parser's map has no order; a reader goes from top to bottom.
-        entries
-            .sort_by_cached_key(|(path, ..)| (lines::line_number(&self.lines, path), path.clone()));
+        entries.sort_by_cached_key(|(path, ..)| {
+            (yaml_lines::line_number(&self.lines, path), path.clone())
+        });
         for (path, name, value) in entries {
             if name.contains('.') {
                 self.report_unknown(&path, &value, Suggestion::Nest);
@@ -117,13 +118,16 @@ impl SectionVisitor<'_> {
     }
 
     fn origin(&self, path: &str) -> Origin {
-        Origin::File { path: self.path.to_owned(), line: lines::line_number(&self.lines, path) }
+        Origin::File {
+            path: self.path.to_owned(),
+            line: yaml_lines::line_number(&self.lines, path),
+        }
     }
 }
 
 fn suggestion(path: &str) -> Suggestion {
     match path {
         "node.type" => Suggestion::Role,
-        _ => Suggestion::Nearest(nearest::key_or_section(path)),
+        _ => Suggestion::Nearest(suggest::key_or_section(path)),
     }
 }

@@ -8,10 +8,10 @@ use std::{fmt::Write as _, sync::LazyLock, time::Duration};
 use serde_yaml_ng::Value;
 
 use super::{
-    form::Syntax,
-    kind::ValueType,
     model::Config,
+    syntax::Syntax,
     unit::{GIB, KIB, MIB},
+    value_type::ValueType,
 };
 
 /// One key of the configuration.

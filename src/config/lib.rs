@@ -7,26 +7,25 @@
 //! the environment's name, `to_yaml` and the documentation follow from these two. The table and not serde decides what
 //! is allowed, because serde stops at the first problem and `config`'s deserialiser rounds and guesses.
 
-mod aliases;
 mod env;
+mod error;
 mod file;
-mod form;
 mod keys;
-mod kind;
-mod lines;
 mod load;
 mod model;
-mod nearest;
 mod node;
-mod problem;
 mod render;
+mod suggest;
+mod syntax;
 mod unit;
 mod validate;
+mod value_type;
+mod yaml_alias_limit;
+mod yaml_lines;
 
 pub use env::{Env, ProcessEnv};
-pub use form::Syntax;
+pub use error::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestion};
 pub use keys::{ConfigKey, key_table_markdown};
-pub use kind::{LIST_ITEMS_MAX, ValueError, ValueType};
 pub use load::{DEFAULT_FILE, Loaded, Sources, load};
 pub use model::{
     BootstrapConfig, Config, DebugConfig, GroupConfig, LimitsConfig, LogConfig, LogFormat,
@@ -37,5 +36,6 @@ pub use node::{
     GroupingConfig, HostnamesConfig, NodeConfig, PortsConfig, Position, RetrievalMode,
     StorageConfig, StorageMode, WorldConfig,
 };
-pub use problem::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestion};
+pub use syntax::Syntax;
 pub use unit::{Durability, UnitError, format_duration, format_size, parse_duration, parse_size};
+pub use value_type::{LIST_ITEMS_MAX, ValueError, ValueType};

@@ -14,11 +14,11 @@ use config::{Value, ValueKind};
 use super::{
     Config, WorldConfig,
     env::{self, Env},
+    error::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestion},
     file,
     keys::{self, ConfigKey},
-    kind::ValueType,
-    nearest,
-    problem::{ConfigErrors, ConfigProblem, Origin, Origins, Setting, Suggestion},
+    suggest,
+    value_type::ValueType,
 };
 
 /// The file that is read when the user names none, relative to the working directory.
@@ -117,7 +117,7 @@ fn read_flags(flags: Vec<(String, String, &'static str)>, layers: &mut Layers) {
         let origin = Origin::Flag { name };
         let Some(key) = keys::find(&path) else {
             let setting = Setting::new(&path, &ValueKind::String(text), origin);
-            let suggestion = Suggestion::Nearest(nearest::key_or_section(&path));
+            let suggestion = Suggestion::Nearest(suggest::key_or_section(&path));
             layers.problems.push(ConfigProblem::UnknownKey { setting, suggestion });
             continue;
         };

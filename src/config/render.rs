@@ -1,9 +1,10 @@
 //! Writes a configuration as the YAML that loads back to it.
 
 use super::{
-    Config, lines,
+    Config,
+    error::{Origin, Origins},
     load::Loaded,
-    problem::{Origin, Origins},
+    yaml_lines,
 };
 
 impl Config {
@@ -21,7 +22,7 @@ impl Loaded {
 }
 
 fn annotate(yaml: &str, origins: &Origins) -> String {
-    let keys = lines::keys_by_line(yaml);
+    let keys = yaml_lines::keys_by_line(yaml);
     let mut keys = keys.iter().peekable();
     let mut annotated = String::new();
     for (index, line) in yaml.lines().enumerate() {

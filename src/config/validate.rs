@@ -6,8 +6,9 @@ use config::ValueKind;
 use serde_yaml_ng::Value;
 
 use super::{
-    Config, keys,
-    problem::{ConfigErrors, ConfigProblem, Origins, Setting},
+    Config,
+    error::{ConfigErrors, ConfigProblem, Origins, Setting},
+    keys,
     unit::KIB,
 };
 

@@ -4,14 +4,14 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     codec::{self, DISK, WIRE},
-    machine,
     rpc::{RaftRequest, RaftResponse},
+    state_machine,
     store::PersistedSnapshot,
     types::{RaftEntry, RaftLogId, RaftVote},
 };
 use nomad_core::{
     group::{
-        deed::GroupCredentials,
+        credentials::GroupCredentials,
         table::{GroupIncarnation, GroupTable},
     },
     model::node_id::NodeId,
@@ -57,9 +57,9 @@ fn log_metadata_matches_and_decodes() {
 fn snapshots_match_and_decode() {
     check_stored::<PersistedSnapshot>("raft-snapshot");
     check_type("raft-snapshot-table", DISK, |table: Option<GroupTable>| {
-        machine::encode_table(table.as_ref()).unwrap()
+        state_machine::encode_table(table.as_ref()).unwrap()
     });
     for record in all_versions("raft-snapshot-table") {
-        machine::decode_table(&record).unwrap();
+        state_machine::decode_table(&record).unwrap();
     }
 }

@@ -9,10 +9,10 @@ use tracing::warn;
 
 use super::{
     codec::{self, WIRE},
-    incoming::ChunkOutcome,
-    machine,
     raft_consensus::{RaftContext, RaftInner, RaftReading},
     rpc::{self, ChunkResponse, RaftResponse, Rpc, SnapshotChunk},
+    snapshot_receiver::ChunkOutcome,
+    state_machine,
     types::Participant,
 };
 use nomad_core::model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext};
@@ -128,7 +128,7 @@ impl RaftContext {
             ChunkOutcome::Respond(reply) => Ok(reply),
             ChunkOutcome::Complete(bytes) => {
                 if chunk.vote >= reading.vote && chunk.meta.last_log_id > reading.committed {
-                    let table = machine::decode_table(&bytes)?;
+                    let table = state_machine::decode_table(&bytes)?;
                     let checked = self.check_table(table.as_ref());
                     checked.map_err(|reason| self.refuse(from.node, &reason))?;
                 }

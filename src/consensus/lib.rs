@@ -16,33 +16,25 @@
 //! Decision: members know each other by the group's word, and not by their tables alone. A member that was away may know nobody of
 //! those who are left: if it refused them, a group that has a majority would stand still.
 
-mod admission;
-mod arrange;
 mod codec;
-mod elector;
-mod guard;
+mod election;
+mod eligibility;
 mod handler;
-mod heir;
-mod incoming;
+mod leader_transfer;
 mod log_store;
-mod machine;
+mod membership_change;
 mod network;
 mod observer;
 mod options;
 mod raft_consensus;
 mod rpc;
+mod snapshot_receiver;
+mod state_machine;
 mod store;
 #[cfg(test)]
-mod test_claims;
-#[cfg(test)]
-mod test_cluster;
-#[cfg(test)]
-mod test_hostile;
-#[cfg(test)]
-mod test_rpc;
-#[cfg(test)]
-mod test_store;
+mod tests;
 mod types;
+mod validation;
 
 pub use options::{CredentialsFactory, LogOpenError, RaftOptions, RaftTimes};
 pub use raft_consensus::RaftConsensus;

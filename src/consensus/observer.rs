@@ -6,8 +6,8 @@ use openraft::ServerState;
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    machine::AppliedState,
     raft_consensus::RaftContext,
+    state_machine::AppliedState,
     types::{Participant, RaftLogId, RaftMetrics},
 };
 use nomad_core::group::log_state::LogState;

@@ -5,7 +5,7 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 use openraft::{Config, SnapshotPolicy};
 use thiserror::Error;
 
-use nomad_core::{group::deed::GroupCredentials, model::node_id::NodeId};
+use nomad_core::{group::credentials::GroupCredentials, model::node_id::NodeId};
 use nomad_storage::{self as storage, FaultInjector, Sequence};
 
 /// How many entries are applied before the table is written down as a whole.

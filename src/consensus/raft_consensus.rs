@@ -17,27 +17,27 @@ use tokio::{
 use tracing::{info, warn};
 
 use super::{
-    admission::{self, BootAcks},
-    elector,
+    election,
+    eligibility::{self, BootAcks},
     handler::Handler,
-    heir::{self, TransferTarget},
-    incoming::SnapshotReceiver,
+    leader_transfer::{self, TransferTarget},
     log_store::LogStore,
-    machine::{AppliedState, TableStateMachine},
     network::RaftClient,
     observer,
     options::{LogOpenError, RaftOptions, RaftTimes},
+    snapshot_receiver::SnapshotReceiver,
+    state_machine::{AppliedState, TableStateMachine},
     store::RaftStore,
-    types,
     types::{
-        Participant, Raft, RaftEntry, RaftLogId, RaftMembership, RaftMetrics, RaftRecord, RaftVote,
+        self, Participant, Raft, RaftEntry, RaftLogId, RaftMembership, RaftMetrics, RaftRecord,
+        RaftVote,
     },
 };
 use nomad_core::{
     group::{
-        deed::GroupCredentials,
-        intruders::RejectedPeers,
+        credentials::GroupCredentials,
         log_state::LogState,
+        rejected_peers::RejectedPeers,
         table::{Applied, GroupIncarnation, GroupTable, TableCommand},
     },
     model::node_id::NodeId,
@@ -297,11 +297,11 @@ impl RaftInner {
         let handle = store.handle();
         let me = self.options.node;
         let is_held_back = |acknowledgers: &BootAcks| {
-            !store.read(|persisted| admission::is_eligible(persisted, me, acknowledgers))
+            !store.read(|persisted| eligibility::is_eligible(persisted, me, acknowledgers))
         };
         if self.acknowledgers.get().is_some_and(is_held_back) {
             info!(%group, claim = incarnation, "the group's log waits for other voters to take note of this node's start");
-            observer::publish(&self.log_state, admission::held_back_state(handle)?);
+            observer::publish(&self.log_state, eligibility::held_back_state(handle)?);
             return Ok(());
         }
         let (published, applied) = watch::channel(AppliedState::default());
@@ -329,7 +329,7 @@ impl RaftInner {
             paused: watch::Sender::new(false),
             inbound_lock: tokio::sync::Mutex::default(),
             rejected_peers: Arc::clone(&self.rejected_peers),
-            opened: heir::now(),
+            opened: leader_transfer::now(),
             incoming: tokio::sync::Mutex::default(),
             membership_lock: tokio::sync::Mutex::default(),
             last_leader: Mutex::default(),
@@ -343,8 +343,8 @@ impl RaftInner {
         let observer = observer::run(Arc::clone(&context), self.log_state.clone());
         let tasks = vec![
             tokio::spawn(observer).abort_handle(),
-            tokio::spawn(elector::run(Arc::clone(&context))).abort_handle(),
-            tokio::spawn(elector::end_pauses(Arc::clone(&context))).abort_handle(),
+            tokio::spawn(election::run(Arc::clone(&context))).abort_handle(),
+            tokio::spawn(election::end_pauses(Arc::clone(&context))).abort_handle(),
         ];
         self.set_running(Some(RunningLog { context, tasks }));
         Ok(())

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     codec::{self, WIRE},
-    guard,
     types::{
         Participant, RaftEntry, RaftLogId, RaftMembership, RaftRecord, RaftVote, SnapshotMeta,
         Types,
     },
+    validation,
 };
 use nomad_core::model::node_id::NodeId;
 
@@ -232,7 +232,7 @@ pub fn decode_response(me: u64, vote: &RaftVote, bytes: &[u8]) -> Result<RaftRes
         | RaftResponse::TransferLeader => None,
     };
     if let Some(higher) = higher {
-        guard::check_term(vote, higher)?;
+        validation::check_term(vote, higher)?;
         if higher.leader_id.node_id == me && higher.leader_id.term > vote.leader_id.term {
             return Err(format!("the vote {higher} was never asked for"));
         }

@@ -23,7 +23,7 @@ use super::{
     types::{RaftEntry, RaftLogId, RaftVote, SnapshotMeta, Types},
 };
 use nomad_core::{
-    group::{deed::GroupCredentials, table::GroupIncarnation},
+    group::{credentials::GroupCredentials, table::GroupIncarnation},
     model::node_id::NodeId,
 };
 use nomad_storage::{self as storage, Engine, EngineOptions, FaultInjector, FaultPoint};

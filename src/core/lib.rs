@@ -3,17 +3,18 @@
 //! Invariants: nothing here awaits, reads a clock, draws a random number, logs, or does IO. Time and randomness arrive
 //! as arguments; effects leave as data. `core` imports no other room.
 
-pub mod conflict;
+pub mod boot;
 pub mod group;
 pub mod home;
 pub mod ledger;
-pub mod listing;
-pub mod machine;
+pub mod membership;
 pub mod model;
 pub mod outbox;
+pub mod read;
 pub mod register;
 pub mod repair;
 #[cfg(test)]
 mod sim;
 pub mod spatial;
+pub mod state_machine;
 pub mod world;

@@ -5,15 +5,13 @@ use std::fs;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    own_start::Refusal,
-    record_file::{FORMAT, StateFile},
+    boot::Refusal,
+    state_file::{FORMAT, StateFile},
 };
 use nomad_core::{
-    group::{
-        membership::MembershipHardState,
-        starts::{BootHistory, DurableSeq, EndedBoot},
-    },
-    home::losses::LostGroups,
+    boot::{BootHistory, DurableSeq, EndedBoot},
+    home::lost_groups::LostGroups,
+    membership::MembershipHardState,
     model::node_id::NodeId,
 };
 use nomad_doubles::golden::{all_versions, check_json, samples};

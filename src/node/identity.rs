@@ -6,10 +6,8 @@ use libp2p_identity::{Keypair, ed25519};
 
 use super::{DataDirError, data_dir::replace_atomically};
 use nomad_core::{
-    group::{
-        deed::{GroupCredentials, certificate_payload},
-        membership::group_name,
-    },
+    group::credentials::{GroupCredentials, certificate_payload},
+    membership::group_name,
     model::node_id::NodeId,
 };
 

@@ -4,17 +4,17 @@
 //! directory stays locked while any handle lives; sockets are bound once, so that a restarted edge finds them.
 
 mod advertise;
+mod boot;
+mod boot_marker;
+mod client_api;
 mod data_dir;
-mod door;
-mod gates;
+mod fencing;
 mod identity;
-mod member;
+mod limits;
+mod membership_config;
 mod membership_file;
-mod own_start;
-mod record_file;
-mod retirement;
 mod sockets;
-mod witness;
+mod state_file;
 
 use std::{
     io::ErrorKind,
@@ -31,57 +31,56 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, error, info, warn};
 
 use self::{
+    boot::{Boot, IncarnationStore, Sequences},
     data_dir::DataDir,
-    gates::NodeLimits,
+    fencing::Fencing,
     identity::Identity,
+    limits::NodeLimits,
     membership_file::MembershipFile,
-    own_start::{Boot, IncarnationStore, Sequences},
-    record_file::StateFile,
-    retirement::Fencing,
     sockets::NodeSockets,
+    state_file::StateFile,
 };
-pub use self::{data_dir::DataDirError, door::WriteReceipt};
+pub use self::{client_api::WriteReceipt, data_dir::DataDirError};
 use nomad_actors::{
-    ActorSystem, Address, RequestContext, TraceRecorder,
     group_table::{self, GroupTableActor},
-    group_view::{GroupView, ViewCell},
     homes::{HomesActor, HomesArgs, HomesRpcHandler},
     losses::{self, LossesActor, LossesArgs, LostGroupHandle, LostGroupStore},
     membership::{self, MembershipActor, MembershipMsg, MembershipRpcHandler},
-    neighbours::{GroupClient, GroupRpcHandler, LocalGroup},
     overlay::{self, OverlayActor},
     peer_links::PeerLinks,
     publisher::{PublisherActor, PublisherArgs, PublisherStatus},
+    rpc::group_client::{GroupClient, GroupRpcHandler, LocalGroup},
     settler::{CellsProvider, GroupExtent, SettlerActor, SettlerArgs, SettlerStatusCell},
-    shell::worker,
+    shared::group_view::{GroupView, ViewCell},
     starts::{BootsActor, BootsArgs, SharedBootRegistry},
-    supervisor::{ChildSpec, RootSupervisor, nested},
 };
 pub use nomad_api::status::NodeStatus;
-use nomad_api::status::SHUTTING_DOWN;
 use nomad_api::{
     backend::{Backend, Network, NetworkState, NodePhase, service_limits},
-    group_figures::BootCollector,
     grpc,
-    home_figures::{HomesCollector, SettlingCollector},
-    listener::{Listener, ListenerArgs, ListenerMsg},
-    metrics::{Metrics, NodeInfo, StoreStatsFn},
-    overlay_figures::OverlayCollector,
-    places::ConnectionCollector,
+    metrics::{
+        Metrics, NodeInfo, StoreStatsFn,
+        group::BootCollector,
+        homes::{HomesCollector, SettlingCollector},
+        overlay::OverlayCollector,
+        storage::StorageCollector,
+    },
     rest,
-    starting::{StartupGrpcEdge, StartupResponder, StartupRestEdge},
-    storage_figures::StorageCollector,
+    server::{
+        connection_limit::ConnectionCollector,
+        listener::{Listener, ListenerArgs, ListenerMsg},
+    },
+    startup::{StartupGrpcEdge, StartupResponder, StartupRestEdge},
+    status::SHUTTING_DOWN,
 };
 use nomad_config::{Config, SpatialConfig};
 use nomad_consensus::{self as consensus, RaftConsensus, RaftOptions, RaftTimes};
 use nomad_core::{
-    group::{
-        starts::BootRegistry,
-        view::{Founder, View},
-    },
+    boot::BootRegistry,
+    group::view::{Founder, View},
     home::{
-        losses::{BroadcasterStatus, LostGroups},
-        settling::SettlerOptions,
+        lost_groups::{BroadcasterStatus, LostGroups},
+        settler::SettlerOptions,
     },
     model::{hlc::Skew, node_id::NodeId},
     outbox::OutboxLimits,
@@ -97,9 +96,14 @@ use nomad_ports::{
     object_store::StoreError,
     peer_transport::{LinkEvent, LinkFlow, Service},
 };
+use nomad_runtime::{
+    ActorSystem, Address, RequestContext, TraceRecorder,
+    supervisor::{ChildSpec, RootSupervisor, nested},
+    worker,
+};
 use nomad_service::{
     LocationRpcHandler, NodeService, RemoteGroups, SpatialRpcHandler, Storage, StorageArgs,
-    WorldMap, durations::OperationLatencies,
+    WorldMap, latency::OperationLatencies,
 };
 use nomad_storage::{FaultInjector, FjallStore, StoreOpenError, StoreOptions};
 
@@ -286,7 +290,7 @@ impl Node {
         let clock: Arc<dyn Clock> = group_clock.clone();
         let node_limits = NodeLimits::open(&config, &clock);
         let data_dir = DataDir::lock(config.node.data_dir.as_deref())?;
-        if rejoin_as_new && let Some(reason) = own_start::refusal(data_dir.path())? {
+        if rejoin_as_new && let Some(reason) = boot::refusal(data_dir.path())? {
             let aside = data_dir.set_aside()?;
             warn!(reason, aside = %aside.display(), "{SET_ASIDE}");
         }
@@ -315,7 +319,7 @@ impl Node {
             faults,
             ..StoreOptions::new(data_dir.path().join("store"))
         };
-        let founder = member::founder(&config, permanent, &identity, &sockets);
+        let founder = membership_config::founder(&config, permanent, &identity, &sockets);
         let view = ViewCell::new(View::discovering(&founder));
         let acquired = (data_dir, identity, sockets);
         let opening = (store_options, sequences, Arc::clone(&view));
@@ -394,7 +398,7 @@ impl Node {
         let (extent_watch, settler_status_cell) =
             (Arc::<watch::Sender<GroupExtent>>::default(), Arc::<SettlerStatusCell>::default());
         let membership_args = membership::MembershipArgs {
-            config: member::membership_config(
+            config: membership_config::membership_config(
                 &config,
                 founder.settings,
                 overlay.sources(),

@@ -2,8 +2,8 @@
 
 use std::{io, path::Path};
 
-use super::record_file::StateFile;
-use nomad_core::group::membership::MembershipHardState;
+use super::state_file::StateFile;
+use nomad_core::membership::MembershipHardState;
 use nomad_ports::MembershipStore;
 
 /// The file `membership.json` of a data directory.

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use nomad_core::{
-    group::clocks::{ClockComparison, ClockFault, ClockSample, ClockStatus, PeerClocks},
+    group::clock_skew::{ClockComparison, ClockFault, ClockSample, ClockStatus, PeerClocks},
     model::{
         hlc::Skew,
         node_id::NodeId,

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 pub use nomad_core::group::log_state::LogState;
 use nomad_core::{
     group::{
-        deed::GroupCredentials,
+        credentials::GroupCredentials,
         table::{Applied, GroupTable, TableCommand},
     },
     model::node_id::NodeId,

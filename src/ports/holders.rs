@@ -12,12 +12,12 @@ use super::{
 use nomad_core::{
     home::{
         holder::LocationRecord,
-        losses::LossDeclaration,
-        message::{
+        holder_message::{
             HolderRequest, HolderResponse, HomeClaim, PublishedObject, PublishedValue, Signed,
             StatementError,
         },
-        roster::{HolderReadSet, KnownPeers},
+        known_peers::{HolderReadSet, KnownPeers},
+        lost_groups::LossDeclaration,
     },
     model::{node_id::NodeId, object::ObjectId},
 };
@@ -28,7 +28,7 @@ const SIGNED_BYTES: usize = 320;
 /// The holders of all objects.
 pub trait Holders: Send + Sync + 'static {
     /// Returns the holders of an object, nearest first. This node may be one. They are fewer than
-    /// [`HOLDERS`](nomad_core::home::message::HOLDERS) only if the network has fewer nodes. None: this node has met no other one yet.
+    /// [`HOLDERS`](nomad_core::home::holder_message::HOLDERS) only if the network has fewer nodes. None: this node has met no other one yet.
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>>;
 
     /// Tells whether so many holders of an object were replaced a moment ago that their answers decide nothing yet.

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use super::holders::{CleanupJob, HolderJob};
 use nomad_core::{
-    group::starts::BootChanges,
+    boot::BootChanges,
     home::HomeEpoch,
     model::{
         change::{Change, WriteRefusal, Written},
@@ -23,7 +23,7 @@ use nomad_core::{
     world::{Extent, World},
 };
 pub use nomad_core::{
-    listing::{ListingPage, ListingQuery},
+    read::listing::{ListingPage, ListingQuery},
     repair::Expired,
 };
 

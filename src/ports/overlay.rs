@@ -5,14 +5,14 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-pub use nomad_core::group::offer::FoundGroups;
+pub use nomad_core::group::advert::FoundGroups;
 use nomad_core::{
     group::{
-        deed::GroupCredentials,
+        advert::{GroupAdvert, Seeker, Whereabouts},
+        credentials::GroupCredentials,
         directory::ReceivedAdvert,
-        offer::{GroupAdvert, Seeker, Whereabouts},
     },
-    home::message::HomeClaim,
+    home::holder_message::HomeClaim,
     model::{node_id::NodeId, time::MonotonicUs},
     world::Position,
 };

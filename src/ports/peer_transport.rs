@@ -7,7 +7,7 @@ use futures::{future::BoxFuture, stream::BoxStream};
 use thiserror::Error;
 
 use nomad_core::{
-    group::clocks::ClockSample,
+    group::clock_skew::ClockSample,
     model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
 };
 

@@ -11,27 +11,24 @@ use super::{
     writes::WriteOutcome,
 };
 use nomad_actors::{
-    RequestContext,
-    ledger::LedgerMsg,
-    membership::MembershipMsg,
-    recorder::{Outcome, TraceRecord},
-    repair_sweeper::RepairSweeperMsg,
+    ledger::LedgerMsg, membership::MembershipMsg, repair_sweeper::RepairSweeperMsg,
 };
 use nomad_core::{
     group::{
         RetrievalMode, SettingChange, Settings, StorageMode,
         control::{ControlError, ControlRequest},
-        replication,
     },
     ledger::{ENTRIES_MAX, LedgerPage},
-    listing::{ListingPage, ListingQuery},
     model::{
         change::{Change, WriteRefusal, Written},
         object::{Object, ObjectId, Tier},
         time::MonotonicUs,
         trace::{IdempotencyKey, SpanId, TraceContext, TraceId},
     },
+    read::listing::{ListingPage, ListingQuery},
+    register::error,
 };
+use nomad_runtime::{Outcome, RequestContext, trace_recorder::TraceRecord};
 
 /// Behind the names of all that a group keeps for itself, and before those of objects.
 const HIDDEN_END: &str = "\u{1f}";
@@ -226,7 +223,7 @@ impl ServiceCall {
         let service = &self.service;
         let mode = {
             let view = service.view.load();
-            replication::ensure_serving(&view)?;
+            error::ensure_serving(&view)?;
             match tier {
                 Tier::Group => mode.unwrap_or(view.settings.retrieval_mode),
                 Tier::Overlay => RetrievalMode::Fast,
@@ -278,7 +275,7 @@ impl ServiceCall {
         let service = &self.service;
         let mode = {
             let view = service.view.load();
-            replication::ensure_serving(&view)?;
+            error::ensure_serving(&view)?;
             if let Some(spot) = change.spot() {
                 spot.check()?;
                 view.world.position(spot.at.x, spot.at.y)?;
@@ -337,7 +334,7 @@ impl ServiceCall {
         limit: usize,
     ) -> Result<ListingPage, ServiceError> {
         let limit = limit.min(self.service.limits.page_size);
-        replication::ensure_serving(&self.service.view.load())?;
+        error::ensure_serving(&self.service.view.load())?;
         let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
         let query = ListingQuery { prefix, after, limit };
         self.service.reads.list(self.from, self.cx, tier, query).await
@@ -421,7 +418,7 @@ impl ServiceCall {
     /// # Errors
     /// When one of them cannot be repaired in time.
     pub async fn repair(&mut self, ids: Vec<ObjectId>) -> Result<bool, ServiceError> {
-        replication::ensure_serving(&self.service.view.load())?;
+        error::ensure_serving(&self.service.view.load())?;
         let make = |reply| RepairSweeperMsg::Repair { ids, reply };
         Ok(self.service.sweeper.ask(self.from, self.cx, make).await??)
     }
@@ -431,7 +428,7 @@ impl ServiceCall {
     /// # Errors
     /// When there is no group, or the sweeper does not answer in time.
     pub async fn sweep(&self) -> Result<u64, ServiceError> {
-        replication::ensure_serving(&self.service.view.load())?;
+        error::ensure_serving(&self.service.view.load())?;
         let make = |reply| RepairSweeperMsg::Sweep { reply };
         Ok(self.service.sweeper.ask(self.from, self.cx, make).await?)
     }

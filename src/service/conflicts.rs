@@ -17,26 +17,31 @@ use tracing::warn;
 
 use super::{HomePath, ServiceCall, ServiceError};
 use nomad_actors::{
-    ActorSystem, Address, RequestContext, codec,
-    group_view::GroupView,
     homes::{ForkedObject, SaveForkLoser},
-    local_read::{self, Fetched},
     outbox::{MergeSink, OutboxMsg, PendingMerge},
+    rpc::codec,
+    shared::{
+        group_view::GroupView,
+        local_read::{self, Fetched},
+    },
 };
 use nomad_core::{
-    conflict::{Conflict, ConflictCause, ConflictKey, ConflictSide, RETENTION_SECS},
     group::RetrievalMode,
-    home::request::{HomeError, ObjectOp},
-    listing::ListingQuery,
+    home::group_message::{HomeError, ObjectOp},
     model::{
         change::{Change, Condition},
         object::{Object, ObjectId, Tier, Version},
         time::{Expiry, MonotonicUs, UnixMs},
     },
     outbox::MergeOutcome,
+    read::{
+        conflict::{Conflict, ConflictCause, ConflictKey, ConflictSide, RETENTION_SECS},
+        listing::ListingQuery,
+    },
     register::{GroupVersionVector, RegisterOutcome, SalvagedValue, Tombstone, Value},
 };
 use nomad_ports::ObjectStore;
+use nomad_runtime::{ActorSystem, Address, RequestContext};
 
 /// The version of the encoding of what is told of a conflict.
 const VERSION: u8 = 2;

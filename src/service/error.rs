@@ -5,23 +5,22 @@ use std::{net::SocketAddr, time::Duration};
 use thiserror::Error;
 
 use super::LossRefusal;
-use nomad_actors::{AskError, outbox::OutboxError};
+use nomad_actors::outbox::OutboxError;
 use nomad_core::{
-    group::{
-        ReplicationFactorError, clocks::ClockFault, control::ControlError,
-        replication::ReplicationError,
-    },
-    home::request::HomeError,
+    group::{ReplicationFactorError, clock_skew::ClockFault, control::ControlError},
+    home::group_message::HomeError,
     model::{
         change::{ContentError, WriteRefusal},
         object::ObjectIdError,
         position::SpotError,
     },
     outbox::OutboxRefusal,
+    register::error::ReplicationError,
     spatial::FAN_OUT_MAX,
     world::PositionError,
 };
 use nomad_ports::object_store::StoreError;
+use nomad_runtime::AskError;
 
 /// How long to wait before the next try, where that helps.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -7,53 +7,54 @@
 //! Invariants: nothing here knows HTTP or gRPC; nothing here owns state that an actor should own; whoever asks gets one answer
 //! within the deadline, and every failure says whether its outcome is known and whether to try again.
 
-mod assurance;
 mod batch;
 mod call;
 mod conflicts;
-pub mod durations;
-mod earlier_tier;
+mod durability;
 mod error;
 mod homes;
-mod named_writes;
+mod idempotency;
+pub mod latency;
+mod legacy_tier_migration;
 mod options;
-mod places;
-mod read_bounds;
+mod provenance;
 mod reads;
+mod spatial;
 #[cfg(test)]
 mod tests;
-mod whence;
 mod wiring;
-mod world;
 mod writes;
 
 use std::{sync::Arc, time::Duration};
 
 pub use self::{
-    assurance::{DurabilityGuarantee, DurabilityScope},
     batch::{BATCH_MAX, BatchOperation, BatchOutput, BatchResult},
     call::{Frontend, ServiceCall},
     conflicts::{ConflictCounts, ConflictPage},
+    durability::{DurabilityGuarantee, DurabilityScope},
     error::{ErrorKind, RETRY_AFTER, ServiceError},
     homes::{
         GroupLoss, HolderReport, HolderStatus, HomePath, Location, LocationRpcHandler, LossRefusal,
         RemoteGroups,
     },
     options::{ReadOptions, WriteOptions},
-    places::{Densities, SpatialResult, SpatialRpcHandler},
+    provenance::{Provenance, Source},
     reads::ReadPath,
-    whence::{Provenance, Source},
+    spatial::{
+        network_query::{Densities, SpatialResult, SpatialRpcHandler},
+        world_map::{AdvertSource, KnownGroup, KnownWorld, WorldMap},
+    },
     wiring::{Storage, StorageArgs, StorageStats},
-    world::{AdvertSource, KnownGroup, KnownWorld, WorldMap},
     writes::WritePath,
 };
-use durations::OperationLatencies;
+use latency::OperationLatencies;
 use nomad_actors::{
-    ActorSystem, Address, group_view::GroupView, ledger::LedgerMsg, local_store::LocalStoreMsg,
-    membership::MembershipMsg, repair_sweeper::RepairSweeperMsg,
+    ledger::LedgerMsg, local_store::LocalStoreMsg, membership::MembershipMsg,
+    repair_sweeper::RepairSweeperMsg, shared::group_view::GroupView,
 };
 use nomad_core::model::durability::Durability;
 use nomad_ports::PeerProbe;
+use nomad_runtime::{ActorSystem, Address};
 pub use nomad_telemetry::{LogLevelError, log_level, set_log_level};
 
 /// What requests are held to.

@@ -5,15 +5,15 @@ use std::{sync::Arc, time::Duration};
 use super::{HomePath, ReadPath, ServiceError};
 use nomad_actors::replica_writer::ReplicaRpcHandler;
 use nomad_core::{
-    group::{RetrievalMode, replication::ReplicationError, view::Liveness},
-    home::request::HomeError,
-    listing::ListingQuery,
+    group::{RetrievalMode, view::Liveness},
+    home::group_message::HomeError,
     model::{
         change::Written,
         object::{Object, Tier, Version},
         time::UnixSecs,
     },
-    register::{Ballot, Register, Tombstone, Value},
+    read::listing::ListingQuery,
+    register::{Ballot, Register, Tombstone, Value, error::ReplicationError},
 };
 use nomad_ports::{
     ObjectStore as _,
@@ -21,20 +21,17 @@ use nomad_ports::{
     peer_transport::Service,
 };
 use test_group::{TestGroup, TestMember, advance, node, persist};
-use test_kit::object;
+use test_tree::object;
 
 // What these two files take from the room that they stand in.
-use nomad_actors::{
-    ActorSystem, Address, AskError, RequestContext, TraceRecorder, group_view, ledger, local_store,
-    repair_sweeper, replica_reader, shell, supervisor, vitals,
-};
+use nomad_actors::{ledger, local_store, repair_sweeper, replica_reader, shared};
 
 #[path = "../actors/test_group.rs"]
 #[expect(dead_code, reason = "the actors' tests use all of it")]
 mod test_group;
-#[path = "../actors/test_kit.rs"]
+#[path = "../actors/test_tree.rs"]
 #[expect(dead_code, reason = "the actors' tests use all of it")]
-mod test_kit;
+mod test_tree;
 
 /// The way of a member to the homes of objects. There are no workers, and no other groups.
 fn homes(member: &TestMember) -> HomePath {

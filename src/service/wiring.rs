@@ -11,13 +11,10 @@ use futures::{FutureExt as _, future::BoxFuture};
 use super::{
     HomePath, ReadPath, RemoteGroups, WritePath,
     conflicts::{ConflictCounts, ConflictResolver},
-    named_writes::IdempotencyCache,
+    idempotency::IdempotencyCache,
 };
 use nomad_actors::{
-    ActorSystem, Address, RequestContext,
     expiry::{ExpiryActor, ExpiryArgs},
-    gate::MemberFilter,
-    group_view::GroupView,
     homes::{HomesMsg, SaveForkLoser},
     ledger::{self, LedgerActor, LedgerArgs, LedgerMsg, LedgerRpcHandler, LedgerStatusCell},
     local_store::{LocalStore, LocalStoreArgs, LocalStoreMsg},
@@ -31,15 +28,15 @@ use nomad_actors::{
         FormerGroups, ReplicaRpcHandler, ReplicaWriter, ReplicaWriterArgs, ReplicaWriterMsg,
         RescanProgress, RoundStats, ShardRouter,
     },
-    shell::worker,
+    rpc::member_filter::MemberFilter,
+    shared::group_view::GroupView,
     starts::SharedBootRegistry,
-    supervisor::ChildSpec,
 };
 use nomad_core::{
     home::{
         GroupName,
-        message::HomeClaim,
-        request::{GroupRequest, GroupResponse, ObjectOp},
+        group_message::{GroupRequest, GroupResponse, ObjectOp},
+        holder_message::HomeClaim,
     },
     model::{
         object::{ObjectId, Version},
@@ -52,6 +49,7 @@ use nomad_core::{
 use nomad_ports::{
     Clock, ObjectStore, PeerHandler, PeerTransport, RegisterClient, peer_transport::Service,
 };
+use nomad_runtime::{ActorSystem, Address, RequestContext, supervisor::ChildSpec, worker};
 
 /// How long the outbox may take to make its promise durable.
 const WATERMARK_TIMEOUT_US: u64 = 5_000_000;

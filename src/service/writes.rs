@@ -5,25 +5,26 @@ use std::sync::Arc;
 
 use super::{
     HomePath, Provenance, ReadPath, ServiceError, Source,
-    named_writes::{IdempotencyCache, IdempotencyState},
+    idempotency::{IdempotencyCache, IdempotencyState},
 };
 use nomad_actors::{
-    Address, RequestContext, group_view::GroupView, outbox::OutboxMsg,
-    repair_sweeper::RepairStatusCell, settler::TransferFn,
+    outbox::OutboxMsg, repair_sweeper::RepairStatusCell, settler::TransferFn,
+    shared::group_view::GroupView,
 };
 use nomad_core::{
-    group::{
-        StorageMode,
-        replication::{self, ReplicationError},
-    },
-    home::request::ObjectOp,
+    group::StorageMode,
+    home::group_message::ObjectOp,
     model::{
         change::{Change, Condition, WriteRefusal, Written},
         object::ObjectId,
     },
-    register::Value,
+    register::{
+        Value,
+        error::{self, ReplicationError},
+    },
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
+use nomad_runtime::{Address, RequestContext};
 
 /// What a write did, or why it did nothing; and where, if there are several groups.
 pub type WriteOutcome = (Result<Written, WriteRefusal>, Option<Provenance>);
@@ -176,7 +177,7 @@ impl WritePath {
     ) -> Result<Value, ServiceError> {
         let is_federated = {
             let view = self.view.load();
-            replication::ensure_serving(&view)?;
+            error::ensure_serving(&view)?;
             view.is_federated()
         };
         if !is_federated || id.is_hidden() {

@@ -11,9 +11,9 @@ use thiserror::Error;
 
 use super::{
     FaultInjector, FaultPoint, Sequence,
+    batch::StagedBatch,
     format::{self, encode_clock},
     journal_check::journals,
-    stage::StagedBatch,
 };
 use nomad_core::model::{hlc::HybridClock, time::UnixMs};
 

@@ -16,21 +16,21 @@ use tracing::error;
 
 use super::{
     StoreOpenError, StoreOptions,
+    batch::QueuedJob,
+    boots,
     cache::RecordCache,
-    damage::CorruptionTracker,
+    corruption::CorruptionTracker,
+    dir_check::DirIdentity,
     engine::Engine,
-    holders,
-    opened_dir::DirIdentity,
-    places::SpatialIndex,
-    reading::{self, StoreMetadata},
+    location_records,
+    reader::{self, StoreMetadata},
     recovery,
-    stage::QueuedJob,
-    starts,
+    spatial_index::SpatialIndex,
     table::RecordSnapshot,
     writer::{Writer, value_bytes},
 };
 use nomad_core::{
-    group::starts::BootRecord,
+    boot::BootRecord,
     home::holder::LocationRecord,
     model::{
         hlc::HybridClock,
@@ -154,7 +154,7 @@ impl FjallStore {
     /// # Errors
     /// When that does not read back.
     pub fn boot_records(&self) -> Result<Vec<BootRecord>, StoreError> {
-        self.shared.with_engine(starts::read)
+        self.shared.with_engine(boots::read)
     }
 
     /// Forgets that, durably. To be called before [`attach_boot_registry`](Self::keep_starts).
@@ -163,8 +163,8 @@ impl FjallStore {
     /// When the engine does not write.
     pub fn clear_boot_records(&self) -> Result<(), StoreError> {
         self.shared.with_engine(|engine| {
-            let known = starts::read(engine)?;
-            let forgotten = known.into_iter().map(|known| (starts::key(known.node), None));
+            let known = boots::read(engine)?;
+            let forgotten = known.into_iter().map(|known| (boots::key(known.node), None));
             engine.write_unnumbered(forgotten.collect(), true).map_err(StoreError::Engine)
         })
     }
@@ -234,7 +234,7 @@ impl ObjectStore for FjallStore {
         now: UnixMs,
     ) -> Result<ListingPage, StoreError> {
         let now = self.shared.latest_ms(now);
-        self.shared.with_engine(|engine| reading::list(engine, tier, query, now))
+        self.shared.with_engine(|engine| reader::list(engine, tier, query, now))
     }
 
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, StoreError> {
@@ -243,7 +243,7 @@ impl ObjectStore for FjallStore {
         self.shared.with_engine(|engine| {
             // A register names its object: if a batch has come between the two, they do not fit, as if one was damaged.
             if !is_loose
-                && let Ok(register) = reading::register(&cache.table(engine), id, false)
+                && let Ok(register) = reader::register(&cache.table(engine), id, false)
                 && register.as_ref().is_none_or(|register| !register.value.is_damaged())
             {
                 return Ok(register);
@@ -270,12 +270,12 @@ impl ObjectStore for FjallStore {
     ) -> Result<Vec<RegisterHead>, StoreError> {
         let is_loose = self.shared.metadata.lock().is_loose;
         self.shared.with_engine(|engine| {
-            reading::registers(&RecordSnapshot::of(engine), shard, after, limit, is_loose)
+            reader::registers(&RecordSnapshot::of(engine), shard, after, limit, is_loose)
         })
     }
 
     fn shard_state(&self, shard: u8) -> Result<Option<ShardState>, StoreError> {
-        self.shared.with_engine(|engine| reading::shard_state(engine, shard))
+        self.shared.with_engine(|engine| reader::shard_state(engine, shard))
     }
 
     fn expired(
@@ -285,28 +285,28 @@ impl ObjectStore for FjallStore {
         limit: usize,
     ) -> Result<Vec<Expired>, StoreError> {
         let now = self.shared.latest(now);
-        self.shared.with_engine(|engine| reading::expired(engine, now, after, limit))
+        self.shared.with_engine(|engine| reader::expired(engine, now, after, limit))
     }
 
     fn outbox_entry(&self, id: &ObjectId) -> Result<Option<Value>, StoreError> {
         if self.shared.metadata.lock().outbox_entries == 0 {
             return Ok(None);
         }
-        self.shared.with_engine(|engine| reading::outbox_entry(engine, id))
+        self.shared.with_engine(|engine| reader::outbox_entry(engine, id))
     }
 
     fn outbox_move(&self, id: &ObjectId) -> Result<Option<ObjectPosition>, StoreError> {
         if self.shared.metadata.lock().outbox_entries == 0 {
             return Ok(None);
         }
-        self.shared.with_engine(|engine| reading::outbox_move(engine, id))
+        self.shared.with_engine(|engine| reader::outbox_move(engine, id))
     }
 
     fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError> {
         if !self.shared.metadata.lock().has_salvaged {
             return Ok(GroupVersionVector::default());
         }
-        self.shared.with_engine(|engine| reading::outbox_version_vector(engine, id))
+        self.shared.with_engine(|engine| reader::outbox_version_vector(engine, id))
     }
 
     fn outbox(
@@ -314,7 +314,7 @@ impl ObjectStore for FjallStore {
         after: Option<&ObjectId>,
         limit: usize,
     ) -> Result<Vec<(ObjectId, Value)>, StoreError> {
-        self.shared.with_engine(|engine| reading::outbox(engine, after, limit))
+        self.shared.with_engine(|engine| reader::outbox(engine, after, limit))
     }
 
     fn spatial_query(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse {
@@ -365,7 +365,7 @@ impl ObjectStore for FjallStore {
 
 impl LocationStore for FjallStore {
     fn location_record(&self, id: &ObjectId) -> Result<Option<LocationRecord>, StoreError> {
-        self.shared.with_engine(|engine| holders::page(engine, id))
+        self.shared.with_engine(|engine| location_records::page(engine, id))
     }
 
     fn location_records(
@@ -373,7 +373,7 @@ impl LocationStore for FjallStore {
         after: Option<&ObjectId>,
         limit: usize,
     ) -> Result<Vec<(ObjectId, LocationRecord)>, StoreError> {
-        self.shared.with_engine(|engine| holders::pages(engine, after, limit))
+        self.shared.with_engine(|engine| location_records::pages(engine, after, limit))
     }
 
     fn location_usage(&self) -> (LocationUsage, u64) {

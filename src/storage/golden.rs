@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    boots,
     format::{self, FORMAT},
-    holders,
+    location_records,
     records::{self, RegisterRecord},
-    starts,
     table::Map,
 };
 use nomad_core::{
-    group::starts::{BootChanges, BootRecord},
+    boot::{BootChanges, BootRecord},
     home::holder::LocationRecord,
     model::{
         node_id::NodeId,
@@ -41,7 +41,7 @@ fn keys_match() {
         format::KEY_CLOCK.to_vec(),
         format::KEY_LOOSE.to_vec(),
         format::KEY_LIVE.to_vec(),
-        holders::KEY_HELD.to_vec(),
+        location_records::KEY_HELD.to_vec(),
         format::object_key(Tier::Group, id.as_str()),
         format::object_key(Tier::Overlay, id.as_str()),
         format::expiry_key(at, Tier::Group, id.as_str()),
@@ -51,8 +51,8 @@ fn keys_match() {
         records::outbox_key(&id),
         records::outbox_key(&id.of_move()),
         records::expiring_key(at, &id),
-        starts::key(NodeId::from_key([7; 32])),
-        holders::location_key(&id),
+        boots::key(NodeId::from_key([7; 32])),
+        location_records::location_key(&id),
     ];
     check_bytes("store-keys", FORMAT, keys);
 }
@@ -126,20 +126,20 @@ fn outbox_entries_match_and_decode() {
 #[test]
 fn holder_pages_match_and_decode() {
     check_type("store-holder-page", FORMAT, |page: LocationRecord| {
-        holders::encode_location_record(&page).unwrap()
+        location_records::encode_location_record(&page).unwrap()
     });
     for record in all_versions("store-holder-page") {
-        holders::decode_location_record(&id(), &record).unwrap();
+        location_records::decode_location_record(&id(), &record).unwrap();
     }
 }
 
 #[test]
 fn holder_totals_match_and_decode() {
     let totals = LocationUsage { records: 1, bytes: 2 };
-    check_bytes("store-holder-totals", FORMAT, [holders::encode_sum(totals)]);
+    check_bytes("store-holder-totals", FORMAT, [location_records::encode_sum(totals)]);
     for record in all_versions("store-holder-totals") {
-        let table = Map::from([(holders::KEY_HELD.to_vec(), record.into())]);
-        assert_eq!(holders::sum(&table).unwrap(), totals);
+        let table = Map::from([(location_records::KEY_HELD.to_vec(), record.into())]);
+        assert_eq!(location_records::sum(&table).unwrap(), totals);
     }
 }
 
@@ -168,7 +168,7 @@ fn peer_boots_match_and_decode() {
     let encode = |boot: BootRecord| {
         let changes = BootChanges { known: vec![boot], ..BootChanges::default() };
         let mut batch = BTreeMap::new();
-        starts::add(&mut batch, &Fixed(changes));
+        boots::add(&mut batch, &Fixed(changes));
         batch.into_values().flatten().next().unwrap()
     };
     check_type("store-peer-boot", FORMAT, encode);
@@ -177,7 +177,7 @@ fn peer_boots_match_and_decode() {
         BootRecord { incarnation: 1, boot: 2, count: 3, ..samples::<BootRecord>().remove(0) };
     check_bytes("store-peer-boot-numbers", FORMAT, [encode(by_name)]);
     for record in all_versions("store-peer-boot") {
-        let table = Map::from([(starts::key(NodeId::from_key([7; 32])), record.into())]);
-        assert_eq!(starts::read(&table).unwrap().len(), 1);
+        let table = Map::from([(boots::key(NodeId::from_key([7; 32])), record.into())]);
+        assert_eq!(boots::read(&table).unwrap().len(), 1);
     }
 }

@@ -10,38 +10,38 @@
 //! What a batch changes (`stage`) and what a reader finds (`reading`) is decided over a table of records. fjall is such a table,
 //! and so is a map: the store for tests differs from the real one only in durability.
 
+mod batch;
+mod boots;
 mod cache;
-mod damage;
+mod compaction;
+mod corruption;
+mod dir_check;
+mod disk_space;
+mod embedded;
 mod engine;
 mod fjall_store;
 mod format;
-mod holders;
 mod journal_check;
+mod location_records;
 mod memory;
-mod opened_dir;
-mod places;
-mod reading;
+mod reader;
 mod records;
 mod recovery;
-mod room;
 mod sequence;
-mod stage;
-mod starts;
-mod store;
+mod spatial_index;
 mod table;
-mod waste;
 mod writer;
 
 use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
 
+pub use compaction::SPACE_OVERHEAD_BYTES;
+pub use embedded::{Store, StoreWriteError};
 pub use engine::Engine;
 pub use fjall_store::FjallStore;
 pub use memory::MemoryStore;
 pub use recovery::{EngineOptions, open_engine, open_tables_max, renew};
 pub use sequence::{BatchNumber, Sequence};
-pub use store::{Store, StoreWriteError};
 use thiserror::Error;
-pub use waste::SPACE_OVERHEAD_BYTES;
 
 use nomad_core::model::durability::Durability;
 use nomad_ports::{Clock, SystemClock};

@@ -5,12 +5,12 @@ use std::{fmt, sync::Arc};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{
-    damage::CorruptionTracker,
+    batch::{BatchBuilder, QueuedJob, StagedBatch},
+    corruption::CorruptionTracker,
     format::object_key,
-    holders,
-    places::SpatialIndex,
-    reading::{self, StoreMetadata},
-    stage::{BatchBuilder, QueuedJob, StagedBatch},
+    location_records,
+    reader::{self, StoreMetadata},
+    spatial_index::SpatialIndex,
     table::Map,
 };
 use nomad_core::{
@@ -173,7 +173,7 @@ impl ObjectStore for MemoryStore {
     ) -> Result<ListingPage, StoreError> {
         let mut state = self.state();
         let now = state.latest(now);
-        reading::list(&state.records, tier, query, now)
+        reader::list(&state.records, tier, query, now)
     }
 
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, StoreError> {
@@ -193,11 +193,11 @@ impl ObjectStore for MemoryStore {
         limit: usize,
     ) -> Result<Vec<RegisterHead>, StoreError> {
         let state = self.state();
-        reading::registers(&state.records, shard, after, limit, state.metadata.is_loose)
+        reader::registers(&state.records, shard, after, limit, state.metadata.is_loose)
     }
 
     fn shard_state(&self, shard: u8) -> Result<Option<ShardState>, StoreError> {
-        reading::shard_state(&self.state().records, shard)
+        reader::shard_state(&self.state().records, shard)
     }
 
     fn expired(
@@ -208,19 +208,19 @@ impl ObjectStore for MemoryStore {
     ) -> Result<Vec<Expired>, StoreError> {
         let mut state = self.state();
         let now = state.latest_secs(now);
-        reading::expired(&state.records, now, after, limit)
+        reader::expired(&state.records, now, after, limit)
     }
 
     fn outbox_entry(&self, id: &ObjectId) -> Result<Option<Value>, StoreError> {
-        reading::outbox_entry(&self.state().records, id)
+        reader::outbox_entry(&self.state().records, id)
     }
 
     fn outbox_move(&self, id: &ObjectId) -> Result<Option<ObjectPosition>, StoreError> {
-        reading::outbox_move(&self.state().records, id)
+        reader::outbox_move(&self.state().records, id)
     }
 
     fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError> {
-        reading::outbox_version_vector(&self.state().records, id)
+        reader::outbox_version_vector(&self.state().records, id)
     }
 
     fn outbox(
@@ -228,7 +228,7 @@ impl ObjectStore for MemoryStore {
         after: Option<&ObjectId>,
         limit: usize,
     ) -> Result<Vec<(ObjectId, Value)>, StoreError> {
-        reading::outbox(&self.state().records, after, limit)
+        reader::outbox(&self.state().records, after, limit)
     }
 
     fn spatial_query(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse {
@@ -264,7 +264,7 @@ impl ObjectStore for MemoryStore {
 
 impl LocationStore for MemoryStore {
     fn location_record(&self, id: &ObjectId) -> Result<Option<LocationRecord>, StoreError> {
-        holders::page(&self.state().records, id)
+        location_records::page(&self.state().records, id)
     }
 
     fn location_records(
@@ -272,7 +272,7 @@ impl LocationStore for MemoryStore {
         after: Option<&ObjectId>,
         limit: usize,
     ) -> Result<Vec<(ObjectId, LocationRecord)>, StoreError> {
-        holders::pages(&self.state().records, after, limit)
+        location_records::pages(&self.state().records, after, limit)
     }
 
     fn location_usage(&self) -> (LocationUsage, u64) {

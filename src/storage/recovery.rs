@@ -17,7 +17,7 @@ use super::{
     engine::Engine,
     format::{self, FORMAT, FORMAT_MIN, KEY_CLOCK, KEY_FORMAT, KEY_LOOSE, tier_tag},
     journal_check,
-    reading::StoreMetadata,
+    reader::StoreMetadata,
     records::register_key,
     table::RecordTable as _,
 };

@@ -20,19 +20,19 @@ use tracing::{debug, error, info};
 
 use super::{
     FaultPoint,
+    batch::{BatchBuilder, PendingResponse, QueuedJob, StagedBatch},
+    boots,
+    disk_space::DiskSpace,
     engine::{CommitError, Engine},
     fjall_store::{StoreShared, WRITER_FAILED},
     recovery,
-    room::DiskSpace,
-    stage::{BatchBuilder, PendingResponse, QueuedJob, StagedBatch},
-    starts,
     table::RecordSnapshot,
 };
 use nomad_core::{
     model::{
+        backoff,
         durability::Durability,
         hlc::HybridClock,
-        pause,
         time::{MonotonicUs, UnixMs},
     },
     register::Register,
@@ -216,7 +216,7 @@ impl Writer {
         let now = shared.latest_ms(clock.wall());
         let mut staged = self.stage(engine, batch, (start, now), no_space_reason.as_deref());
         let boot_source = shared.boots.get().filter(|_| !staged.is_empty());
-        let piggybacked = boot_source.map(|boots| (boots, starts::add(&mut staged.ops, &**boots)));
+        let piggybacked = boot_source.map(|boots| (boots, boots::add(&mut staged.ops, &**boots)));
         let sync = shared.options.durability == Durability::Always || staged.needs_fsync;
         let faults = shared.options.faults.as_ref();
         let commit = || {
@@ -313,7 +313,7 @@ impl Writer {
         self.boots_persisted_at = shared.options.clock.monotonic();
         let (Some(boots), false) = (shared.boots.get(), self.is_read_only()) else { return };
         let mut changed = BTreeMap::new();
-        let revision = starts::add(&mut changed, &**boots);
+        let revision = boots::add(&mut changed, &**boots);
         let slot = shared.engine.read();
         let (Some(engine), false) = (slot.as_ref(), changed.is_empty()) else { return };
         let sync = shared.options.durability == Durability::Always;
@@ -455,7 +455,7 @@ impl Writer {
         let reason = format!("the disk still fails: {reason}");
         self.shared.set_health(StoreHealth::ReadOnly { reason });
         let backoff_us =
-            pause::exponential(RECOVERY_BACKOFF_US, self.attempts, RECOVERY_BACKOFF_US_MAX);
+            backoff::exponential(RECOVERY_BACKOFF_US, self.attempts, RECOVERY_BACKOFF_US_MAX);
         self.attempt_at = now.plus_us(backoff_us);
         self.attempts += 1;
     }

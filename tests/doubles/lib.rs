@@ -3,11 +3,11 @@
 //!
 //! They are a crate of their own, so that several rooms can test with them and none of them is in the program.
 
+mod boot;
 mod clock;
 pub mod golden;
 mod network;
-mod start;
 
+pub use boot::StubBootRegistry;
 pub use clock::ManualClock;
 pub use network::{MemoryLinks, MemoryNetwork};
-pub use start::StubBootRegistry;

@@ -6,12 +6,13 @@ use std::{
     iter::zip,
 };
 
-use nomad_actors::{codec, door::PeerMessage as _, membership::MembershipMsg};
+use nomad_actors::{
+    membership::MembershipMsg,
+    rpc::{codec, handler::PeerMessage as _},
+};
 use nomad_core::{
-    group::{
-        membership::{MembershipRequest, MembershipResponse},
-        table::{Configuration, OldConfiguration},
-    },
+    group::table::{Configuration, OldConfiguration},
+    membership::{MembershipRequest, MembershipResponse},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},
@@ -34,7 +35,7 @@ use crate::support::{
 
 /// The version of the messages about the log, as `src/consensus/codec.rs` has it.
 const LOG_VERSION: u8 = 4;
-/// The version of the messages about registers, as `src/actors/replica_writer/wire.rs` has it.
+/// The version of the messages about registers, as `src/actors/replica_writer/codec.rs` has it.
 const REGISTERS_VERSION: u8 = 7;
 const OBJECTS: usize = 20;
 

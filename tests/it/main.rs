@@ -6,6 +6,7 @@
 )]
 
 mod actors;
+mod adverts;
 mod api_grpc;
 mod api_grpc_control;
 mod api_grpc_standard;
@@ -16,6 +17,7 @@ mod api_rest_objects;
 mod bad_input;
 mod bad_input_grpc;
 mod bad_input_limits;
+mod boots;
 mod browsers;
 mod clocks;
 mod cluster_harness;
@@ -24,7 +26,6 @@ mod command_line_process;
 mod crash;
 mod crash_actors;
 mod embedded;
-mod figures;
 mod floods;
 mod full_disk;
 mod groups;
@@ -34,17 +35,16 @@ mod groups_control;
 mod groups_dev;
 mod groups_founding;
 mod hostile;
+mod metrics;
 mod network;
 mod network_lies;
 mod network_sizes;
-mod offers;
 mod operating;
 mod otlp;
 mod replicas;
-mod replicas_life;
+mod replicas_lifecycle;
 mod replicas_promises;
 mod snapshots;
-mod starts;
 #[path = "../support/mod.rs"]
 mod support;
 mod world;

@@ -11,10 +11,10 @@ use std::{
 use crate::support::{
     cluster::{CONVERGE_TIMEOUT, Cluster, Role, View, short, wait_for_log},
     dns::NameServer,
+    host::NetNamespace,
     instant_now,
     netns::{Host, Lab},
     node::Builder,
-    place::NetNamespace,
     report, soak,
 };
 

@@ -11,7 +11,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::support::{netns::Lab, place::NetNamespace, report};
+use crate::support::{host::NetNamespace, netns::Lab, report};
 
 /// The sections whose commands are for a machine with nothing but nomad and `curl`.
 const SECTIONS: [&str; 3] =

@@ -5,10 +5,10 @@ use std::sync::mpsc::Receiver;
 use crate::stores::*;
 use bytes::Bytes;
 use nomad_core::{
-    group::deed::GroupCertificate,
+    group::credentials::GroupCertificate,
     home::{
         HomeEpoch,
-        message::{
+        holder_message::{
             HolderRequest, HolderResponse, HomeClaim, ObjectClaim, PublishedObject, PublishedValue,
             Signed,
         },

@@ -5,10 +5,10 @@
     reason = "a failed unwrap here is a failed test"
 )]
 
-mod damage;
+mod corruption;
 mod holders;
 mod objects;
 mod outbox;
 mod registers;
-mod registers_damage;
+mod registers_corruption;
 mod stores;

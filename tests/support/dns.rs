@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use super::place::NetNamespace;
+use super::host::NetNamespace;
 
 const HEADER: usize = 12;
 const TYPE_A: u16 = 1;

@@ -17,8 +17,8 @@ use tonic_types::StatusExt as _;
 
 use super::{
     RESPONSE_TIMEOUT, assert_mentions,
+    host::{Connector, NetNamespace},
     node::Node,
-    place::{Connector, NetNamespace},
 };
 
 /// Messages may be larger than tonic's default, so that the node's limit is the one that is met.

@@ -2,7 +2,7 @@
 //! says on them whatever a test wants.
 //!
 //! The links' own code makes the handshake, so that what is tried here is what a node does with messages of one that has proved
-//! its key. Handshakes that are not in order are tried beside the links, in `src/network/link/tests/by_hand.rs`.
+//! its key. Handshakes that are not in order are tried beside the links, in `src/network/link/tests/raw_frames.rs`.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -14,10 +14,8 @@ use std::{
 use bytes::Bytes;
 use libp2p_identity::Keypair;
 use nomad_core::{
-    group::{
-        offer::GroupAdvert,
-        starts::{BootHistory, DurableSeq},
-    },
+    boot::{BootHistory, DurableSeq},
+    group::advert::GroupAdvert,
     model::{hlc::Skew, node_id::NodeId, trace::TraceContext},
 };
 use nomad_doubles::StubBootRegistry;

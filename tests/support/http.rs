@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{
     RESPONSE_TIMEOUT,
-    place::{Connector, NetNamespace},
+    host::{Connector, NetNamespace},
     within,
 };
 

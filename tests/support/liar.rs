@@ -13,18 +13,16 @@ use libp2p::{
     tcp, yamux,
 };
 use nomad_core::{
-    group::{
-        deed::{GroupCredentials, certificate_payload},
-        membership::group_name,
-    },
+    group::credentials::{GroupCredentials, certificate_payload},
     home::{
         HomeEpoch,
         holder::{self, LocationRecord},
-        message::{
+        holder_message::{
             HolderRequest, HolderResponse, HomeClaim, ObjectClaim, PublishedObject, PublishedValue,
             Signed,
         },
     },
+    membership::group_name,
     model::{
         node_id::NodeId,
         object::{Object, ObjectId, Version},

@@ -13,7 +13,7 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-use super::{place::NetNamespace, report};
+use super::{host::NetNamespace, report};
 
 /// The network of every lab; labs do not see each other.
 const PREFIX: [u8; 3] = [10, 99, 7];

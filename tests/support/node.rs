@@ -19,7 +19,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{RESPONSE_TIMEOUT, eventually, http::Http, place::NetNamespace};
+use super::{RESPONSE_TIMEOUT, eventually, host::NetNamespace, http::Http};
 
 /// Removes all variables from the child's environment that could change a setting, and keeps nodes of different tests apart.
 pub fn clean_env(command: &mut Command) -> &mut Command {

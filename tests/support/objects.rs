@@ -20,10 +20,10 @@ use tonic::{
 };
 
 use super::{
+    host::{Connector, NetNamespace},
     http::{Call, Http, HttpResponse, segment},
     json::{base64, value_of},
     node::Node,
-    place::{Connector, NetNamespace},
 };
 
 /// The longest that a client waits: longer than any node works on a request.

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::{
-    AskError,
     test_group::{CLEANUP, TestGroup, TestMember, advance, node, persist, until},
-    test_kit::{object, until_restarted},
+    test_tree::object,
 };
 use nomad_core::{
     group::view::Liveness,
     model::{object::Version, time::UnixSecs},
 };
 use nomad_ports::PeerHandler as _;
+use nomad_runtime::{AskError, testing::until_restarted};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -308,9 +308,9 @@ async fn rpc_handler_rejects_bad_input_and_sheds_load() {
         handler.handle_notification(node(2), trace, body);
     }
     let unknown_peer = LedgerRequest::Pages { group: "group-x".into(), after: None, limit: 5 };
-    let asked = super::super::codec::encode(1, &unknown_peer).unwrap();
+    let asked = super::super::rpc::codec::encode(1, &unknown_peer).unwrap();
     let response = handler.handle_request(node(9), trace, asked).await.unwrap();
-    assert_eq!(super::super::codec::decode(1, &response), Ok(LedgerResponse::WrongScope));
+    assert_eq!(super::super::rpc::codec::decode(1, &response), Ok(LedgerResponse::WrongScope));
     // More notices than it can take are dropped, and found again by the next comparison.
     let changes = vec![LedgerChange::Dropped(object("a")); 10];
     let mut handled = first.ledger.stats().handled.load(std::sync::atomic::Ordering::Relaxed);
@@ -321,7 +321,7 @@ async fn rpc_handler_rejects_bad_input_and_sheds_load() {
         handler.handle_notification(
             node(2),
             trace,
-            super::super::codec::encode(1, &notification).unwrap(),
+            super::super::rpc::codec::encode(1, &notification).unwrap(),
         );
     }
     advance(SECOND).await;

@@ -8,27 +8,22 @@ use tracing::{info, warn};
 
 use super::{MembershipActor, MembershipCx, MembershipMsg, PendingAdmin};
 use crate::{
-    codec,
-    door::PeerMessage as _,
-    driver::CompletionGuard,
     group_table::{GroupTableMsg, LogTask},
-    shell::{Address, RequestContext, Traceable},
+    rpc::{codec, handler::PeerMessage as _},
 };
 use nomad_core::{
     group::{
-        decision::to_control_error,
-        membership::{
-            AskFailure, MembershipEffect, MembershipEvent, MembershipHardState, MembershipReport,
-            MembershipRequest, MembershipResponse, ProposeFailure, RequestId,
-        },
-        offer::FoundGroups,
-        table::GroupTable,
-        view::Liveness,
+        advert::FoundGroups, control::decide::to_control_error, table::GroupTable, view::Liveness,
     },
-    machine::{NoResponse, Ticket},
+    membership::{
+        AskFailure, MembershipEffect, MembershipEvent, MembershipHardState, MembershipReport,
+        MembershipRequest, MembershipResponse, ProposeFailure, RequestId,
+    },
     model::node_id::NodeId,
+    state_machine::{NoResponse, Ticket},
 };
 use nomad_ports::{MembershipStore, peer_transport::LinkError};
+use nomad_runtime::{Address, RequestContext, driver::CompletionGuard};
 
 /// The most states that wait to be kept. The core waits for each before it goes on, so that more are a defect.
 const PERSIST_QUEUE_MAX: usize = 64;
@@ -152,16 +147,6 @@ impl Persister {
             }
         };
         Self { queue, _task: AbortOnDropHandle::new(tokio::spawn(persist_loop)) }
-    }
-}
-
-impl Traceable for MembershipEvent {
-    fn kind(&self) -> &'static str {
-        self.into()
-    }
-
-    fn detail(&self) -> String {
-        format!("{self:?}")
     }
 }
 

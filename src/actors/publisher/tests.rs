@@ -12,18 +12,20 @@ use parking_lot::Mutex;
 
 use nomad_core::{
     group::{
-        deed::{GroupCredentials, certificate_payload},
+        credentials::{GroupCredentials, certificate_payload},
         log_state::LogState,
-        membership::group_name,
         table::{GroupTable, MemberEntry},
         view::{Founder, View},
     },
     home::{
         GroupName, Ownership, OwnershipState,
         holder::{LocationRecord, handle_request},
-        message::{HolderRequest, HolderResponse, HomeClaim, PublishedValue, StatementError},
-        roster::{HolderReadSet, holders_among},
+        holder_message::{
+            HolderRequest, HolderResponse, HomeClaim, PublishedValue, StatementError,
+        },
+        known_peers::{HolderReadSet, holders_among},
     },
+    membership::group_name,
     model::{
         node_id::NodeId,
         object::{Object, Version},
@@ -36,12 +38,12 @@ use nomad_ports::{Clock, ObjectStore as _, holders::HolderTraffic};
 use nomad_storage::MemoryStore;
 
 use super::*;
-use crate::{
+use crate::shared::group_view::ViewCell;
+use nomad_runtime::{
     ActorSystem,
-    group_view::ViewCell,
-    shell::worker,
     supervisor::{RootSupervisor, nested},
-    test_kit::test_system,
+    testing::test_system,
+    worker,
 };
 
 fn node(n: u8) -> NodeId {

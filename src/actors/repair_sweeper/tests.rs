@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::{
-    RequestContext, codec,
+    rpc::codec,
     test_group::{CLEANUP, TestGroup, advance, node, persist, until},
-    test_kit::{object, until_restarted},
+    test_tree::object,
 };
 use nomad_core::{
     group::view::Liveness,
@@ -15,6 +15,7 @@ use nomad_core::{
     register::Value,
 };
 use nomad_ports::PeerHandler as _;
+use nomad_runtime::{RequestContext, testing::until_restarted};
 
 const SECOND: Duration = Duration::from_secs(1);
 

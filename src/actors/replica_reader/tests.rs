@@ -2,15 +2,16 @@
 
 use super::*;
 use crate::{
-    AskError, codec,
+    rpc::codec,
     test_group::{TestGroup, node},
-    test_kit::{TestTree, object},
+    test_tree::{TestTree, object},
 };
 use nomad_core::{
-    listing::{ListingRequest, ListingResponse},
     model::object::Object,
+    read::listing::{ListingRequest, ListingResponse},
 };
 use nomad_ports::PeerHandler as _;
+use nomad_runtime::AskError;
 
 async fn get(tree: &TestTree, id: &str) -> Result<Option<Object>, AskError> {
     let make = |reply| ReplicaReaderMsg::Get {

@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use super::*;
 use crate::{
-    ActorSystem,
-    group_view::ViewCell,
-    shell::worker,
-    supervisor::{ChildSpec, RootSupervisor, nested},
+    shared::group_view::ViewCell,
     test_group::{advance, member_view, node},
-    test_kit::{object, test_system},
+    test_tree::object,
 };
 use nomad_core::{
     group::view::Founder,
@@ -20,6 +17,12 @@ use nomad_core::{
     register::{Ballot, Tombstone, Value, shard_of},
 };
 use nomad_doubles::MemoryNetwork;
+use nomad_runtime::{
+    ActorSystem,
+    supervisor::{ChildSpec, RootSupervisor, nested},
+    testing::test_system,
+    worker,
+};
 use nomad_storage::MemoryStore;
 
 const SECOND: Duration = Duration::from_secs(1);

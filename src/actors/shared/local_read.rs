@@ -3,15 +3,15 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::codec;
+use crate::rpc::codec;
 use nomad_core::{
     home::{GroupName, OwnershipPhase},
-    listing::{LISTED_MAX, ListingEntry, ListingQuery, QueuedWrites},
     model::{
         object::{Object, ObjectId, Tier, Version},
         position::ObjectPosition,
         time::UnixMs,
     },
+    read::listing::{LISTED_MAX, ListingEntry, ListingQuery, QueuedWrites},
     register::{Tombstone, Value},
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};

@@ -2,8 +2,7 @@
 //! published, what this node has of an object, which objects it looks after,
 //! and how much is read of the store at a time. It stands here and not in the room above, because actors need it.
 
-pub mod codec;
+pub(crate) mod blocking_reads;
 pub mod group_view;
 pub mod local_read;
-pub mod own_objects;
-pub mod readings;
+pub(crate) mod primary_replica;

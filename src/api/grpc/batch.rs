@@ -1,6 +1,6 @@
 //! Batches between the wire and what both edges share of them.
 
-use super::{held::GrpcCall, object};
+use super::{call::GrpcCall, object};
 use crate::{
     batch::{self, BatchItem, OperationResult},
     error::ApiError,

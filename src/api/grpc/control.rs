@@ -10,14 +10,14 @@ use crate::{backend::Call, error::ApiError};
 use nomad_core::{
     group::{
         control::{ControlError, ControlRequest},
-        membership::MembershipRequest,
         view::{self, View},
     },
     ledger::{LedgerReplica, ObjectReplicas},
+    membership::MembershipRequest,
     model::{
         address::{self, HostPort},
         node_id::NodeId,
-        text::truncate,
+        truncate::truncate,
     },
     world::Position,
 };

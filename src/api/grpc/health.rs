@@ -17,13 +17,13 @@ use tonic_health::pb::{
 
 use super::{
     Services,
-    held::{GrpcCall, GrpcResult, MessageStream},
+    call::{GrpcCall, GrpcResult, MessageStream},
 };
 use crate::{
     backend::{Backend, NodePhase},
     error::{ApiError, ErrorCode},
 };
-use nomad_actors::group_view::GroupView;
+use nomad_actors::shared::group_view::GroupView;
 
 #[tonic::async_trait]
 impl pb::health_server::Health for Services {

@@ -8,11 +8,11 @@ use tonic::{Request, Status, Streaming};
 
 use super::{
     Services,
-    held::{GrpcCall, GrpcResult},
+    call::{GrpcCall, GrpcResult},
 };
 use crate::{
-    body::AuthenticatedFlag,
     error::{ApiError, ErrorCode},
+    server::body::AuthenticatedFlag,
 };
 use nomad_proto::link::{Frames, link_server::Link};
 

@@ -7,7 +7,7 @@ use futures::{StreamExt as _, future::ready, stream};
 use tonic::Code;
 
 use super::{
-    held::{self, GrpcCall, GrpcResult, MessageStream},
+    call::{self, GrpcCall, GrpcResult, MessageStream},
     object::to_wire_secs,
 };
 use crate::{
@@ -15,12 +15,12 @@ use crate::{
     error::{ApiError, ErrorCode},
 };
 use nomad_core::{
-    listing::ListingPage,
     model::{
         object::{ObjectMeta, Tier},
         time::UnixSecs,
         trace::TraceContext,
     },
+    read::listing::ListingPage,
 };
 use nomad_proto::groupstorage::{ListObjectsRequest, ListObjectsResponse, ObjectItem};
 use nomad_service::Frontend;
@@ -70,7 +70,7 @@ impl Listing {
         let mut call =
             Call::begin(&self.backend, Frontend::Grpc, self.kind, Some(self.trace), None);
         let page = page(&mut call, &self.request).await;
-        held::finish(call, page.as_ref().map_or_else(|error| error.code.grpc(), |_| Code::Ok));
+        call::finish(call, page.as_ref().map_or_else(|error| error.code.grpc(), |_| Code::Ok));
         page
     }
 }

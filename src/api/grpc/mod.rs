@@ -13,12 +13,12 @@
 //! links, which whoever holds them ends before.
 
 mod batch;
+mod call;
 mod control;
-mod head;
 mod health;
-mod held;
 mod link;
 mod list;
+mod metadata;
 mod object;
 mod peers;
 mod reflection;
@@ -46,16 +46,18 @@ use tonic_reflection::pb::{
 };
 
 use self::{
+    call::CallSlot,
     health::HealthService,
-    held::CallSlot,
     route::{LINK, PEER, Route, STORAGE, Server},
 };
 use super::{
     backend::{Backend, Call, durability_header},
-    body::{BoxError, LimitedBody},
-    brought::{self, REQUEST_ID},
     error::{ApiError, ErrorCode},
-    listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits},
+    request_id::{self, REQUEST_ID},
+    server::{
+        body::{BoxError, LimitedBody},
+        listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits},
+    },
 };
 use nomad_core::model::trace::TraceId;
 use nomad_ports::LinkAcceptor;
@@ -228,18 +230,18 @@ impl GrpcEdge {
     fn begin(&self, parts: &Parts) -> (Call, Result<Accepted, ApiError>) {
         let path = parts.uri.path();
         let route = route::find(self.inner.routes, path);
-        let timeout = head::timeout(&parts.headers);
+        let timeout = metadata::timeout(&parts.headers);
         let call = Call::begin(
             &self.inner.backend,
             Frontend::Grpc,
             route.map_or("unknown", Route::kind),
-            brought::trace(&parts.headers),
+            request_id::trace(&parts.headers),
             timeout.as_ref().ok().copied().flatten(),
         );
         let headers_max = self.inner.backend.config.limits.header_bytes;
-        let accepted = brought::check_size(&parts.headers, headers_max)
-            .and_then(|()| head::check(parts))
-            .and_then(|()| brought::check(&parts.headers))
+        let accepted = request_id::check_size(&parts.headers, headers_max)
+            .and_then(|()| metadata::check(parts))
+            .and_then(|()| request_id::check(&parts.headers))
             .and_then(|()| route.ok_or_else(|| self.no_such_method(path)))
             .and_then(|route| Ok(Accepted { server: route.server, timeout: timeout? }));
         (call, accepted)
@@ -263,7 +265,7 @@ fn reject_call(call: Call, error: &ApiError) -> Response<Body> {
     let id = call.request_id();
     let mut response = status::response(error, id);
     set_common_headers(&mut response, call.backend(), id);
-    held::finish(call, error.code.grpc());
+    call::finish(call, error.code.grpc());
     response
 }
 
@@ -271,9 +273,9 @@ fn reject_call(call: Call, error: &ApiError) -> Response<Body> {
 fn set_common_headers(response: &mut Response<Body>, backend: &Backend, id: TraceId) {
     set_request_id(response, id);
     let headers = response.headers_mut();
-    if !headers.contains_key(held::DURABILITY) {
+    if !headers.contains_key(call::DURABILITY) {
         headers.insert(
-            held::DURABILITY,
+            call::DURABILITY,
             durability_header(backend.service.durability(DurabilityScope::Local)),
         );
     }
@@ -332,7 +334,7 @@ impl Edge for GrpcEdge {
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> Response<Body> {
         let path = request.uri().path();
         let kind = route::find(self.inner.routes, path).map_or("unknown", Route::kind);
-        let trace = brought::trace(request.headers());
+        let trace = request_id::trace(request.headers());
         let call = Call::begin(&self.inner.backend, Frontend::Grpc, kind, trace, None);
         reject_call(call, error)
     }

@@ -3,8 +3,9 @@
 use tonic::Request;
 
 use super::{
-    Services, control,
-    held::{GrpcCall, GrpcResult, unary_service},
+    Services,
+    call::{GrpcCall, GrpcResult, unary_service},
+    control,
 };
 use nomad_proto::{
     peerservice::{

@@ -25,7 +25,7 @@ use tonic_reflection::pb::{
 
 use super::{
     Services,
-    held::{GrpcCall, GrpcResult, MessageStream},
+    call::{GrpcCall, GrpcResult, MessageStream},
     status,
 };
 use crate::{

@@ -4,7 +4,7 @@ use tonic::Request;
 
 use super::{
     Services,
-    held::{GrpcCall, GrpcResult, unary_service},
+    call::{GrpcCall, GrpcResult, unary_service},
     object,
 };
 use crate::{

@@ -4,9 +4,9 @@
 use tonic::Request;
 
 use super::{
-    Services, batch, control,
-    held::{GrpcCall, GrpcResult, MessageStream, unary_service},
-    list, object,
+    Services, batch,
+    call::{GrpcCall, GrpcResult, MessageStream, unary_service},
+    control, list, object,
 };
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::model::{

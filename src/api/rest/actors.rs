@@ -6,14 +6,14 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{BadInput, Forbidden, Missing},
     json::shorten,
-    problem,
-    row::{BodyKind, RestRoute},
+    openapi_parts::{BadInput, Forbidden, Missing},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::error::{ApiError, ErrorCode};
-use nomad_actors::vitals::{ActorFailure, ActorSnapshot};
+use nomad_runtime::stats::{ActorFailure, ActorSnapshot};
 
 pub static ACTORS: RestRoute = RestRoute::get(&["GET /nomad/debug/actors"]);
 pub static KILL: RestRoute =
@@ -114,7 +114,7 @@ pub async fn actors(request: RestRequest) -> Response {
         .into_iter()
         .map(ActorReading::from)
         .collect();
-    request.respond_untraced(Ok(problem::ok(&ActorTree { actors })))
+    request.respond_untraced(Ok(response::ok(&ActorTree { actors })))
 }
 
 /// Kills an actor as a fault would, to see how its supervisor starts it again.
@@ -142,5 +142,5 @@ fn try_kill(request: &RestRequest) -> RestResult {
         let detail = format!("no actor {name:?} is running; GET /nomad/debug/actors names all");
         return Err(ApiError::new(ErrorCode::NotFound, detail));
     }
-    Ok(problem::json(StatusCode::ACCEPTED, &Killed { killed: name.into_owned() }))
+    Ok(response::json(StatusCode::ACCEPTED, &Killed { killed: name.into_owned() }))
 }

@@ -5,14 +5,14 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{BadInput, Missing, PreconditionFailed, Unready},
     json::shorten,
-    problem,
-    row::{BodyKind, RestRoute},
+    openapi_parts::{BadInput, Missing, PreconditionFailed, Unready},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::{backend::Call, error::ApiError};
-use nomad_core::{group::offer::is_group_name, home::survey::HomeInventory};
+use nomad_core::{group::advert::is_group_name, home::inventory::HomeInventory};
 use nomad_service::GroupLoss;
 
 pub static ADOPT: RestRoute =
@@ -109,5 +109,5 @@ async fn declare_lost(call: &mut Call, request: &RestRequest) -> RestResult {
     }
     let dry_run = request.query_flag("dryRun")?.unwrap_or(false);
     let loss = call.adopt_group(&group.as_str().into(), dry_run).await?;
-    Ok(problem::ok(&LostGroup::of(group, &loss)))
+    Ok(response::ok(&LostGroup::of(group, &loss)))
 }

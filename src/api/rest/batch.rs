@@ -16,13 +16,13 @@ use utoipa::{
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
     body::is_ndjson,
-    document::{BadInput, MediaType, RequestIdReused, TooLarge, WriteHeaders},
-    game_object::{AsText, GameObject, RestObject},
     json::Members,
-    problem,
-    row::{BodyKind, RestRoute},
+    object_json::{AsText, GameObject, RestObject},
+    openapi_parts::{BadInput, MediaType, RequestIdReused, TooLarge, WriteHeaders},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -268,7 +268,7 @@ async fn execute_batch(call: &mut Call, request: &RestRequest) -> RestResult {
     let results = batch::run(call, items, mode).await?;
     let shown = results.iter().map(ShownResult::of);
     Ok(match use_ndjson {
-        true => problem::ndjson(shown),
-        false => problem::ok(&BatchResults { results: shown.collect() }),
+        true => response::ndjson(shown),
+        false => response::ok(&BatchResults { results: shown.collect() }),
     })
 }

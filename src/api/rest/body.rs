@@ -4,7 +4,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures::{Stream, StreamExt as _};
 use http::{HeaderMap, header};
 
-use super::row::BodyKind;
+use super::route::BodyKind;
 use crate::error::{ApiError, ErrorCode};
 
 /// The bytes that a JSON body may have beside its value: the other members, escaped.

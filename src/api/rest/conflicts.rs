@@ -7,20 +7,21 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{BadInput, Missing},
-    game_object::{AsText, RawBytes},
     json::shorten,
-    objects, problem,
-    row::{BodyKind, RestRoute},
+    object_json::{AsText, RawBytes},
+    objects,
+    openapi_parts::{BadInput, Missing},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
     error::{ApiError, ErrorCode},
 };
 use nomad_core::{
-    conflict::{Conflict, ConflictKey, ConflictSide},
     model::object::{ObjectId, Version},
+    read::conflict::{Conflict, ConflictKey, ConflictSide},
 };
 
 pub static CONFLICTS: RestRoute =
@@ -132,7 +133,7 @@ async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
     let after = after.map(|text| key("cursor", &text)).transpose()?;
     let page = call.conflicts(after.as_ref(), limit).await?;
     let items = page.items.into_iter().map(ConflictItem::of).collect();
-    Ok(problem::ok(&ConflictList { items, next: page.next.map(|key| key.as_str().to_owned()) }))
+    Ok(response::ok(&ConflictList { items, next: page.next.map(|key| key.as_str().to_owned()) }))
 }
 
 /// Reads a value that had to go. To have it back, put it under the object's id.
@@ -151,7 +152,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     match call.conflict(&key).await? {
         Some((_, Some(object))) => Ok(objects::full_response(&object)),
         Some((Conflict { loser: ConflictSide { size_bytes: None, .. }, .. }, None)) => {
-            Ok(problem::empty(StatusCode::NO_CONTENT))
+            Ok(response::empty(StatusCode::NO_CONTENT))
         }
         _ => Err(missing(&key)),
     }
@@ -166,7 +167,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let key = key("key", &request.name()?)?;
     match call.forget_conflict(&key).await? {
-        true => Ok(problem::empty(StatusCode::NO_CONTENT)),
+        true => Ok(response::empty(StatusCode::NO_CONTENT)),
         false => Err(missing(&key)),
     }
 }

@@ -6,7 +6,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use warp::reply::Response;
 
-use super::problem;
+use super::response;
 
 /// What the API takes.
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE");
@@ -37,7 +37,7 @@ pub fn preflight(origins: &[String], method: &Method, headers: &HeaderMap) -> Op
     if !is_preflight {
         return None;
     }
-    let mut response = problem::empty(StatusCode::NO_CONTENT);
+    let mut response = response::empty(StatusCode::NO_CONTENT);
     let response_headers = response.headers_mut();
     response_headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
     response_headers.insert(header::ACCESS_CONTROL_MAX_AGE, MAX_AGE);

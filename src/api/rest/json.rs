@@ -7,7 +7,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use crate::error::ApiError;
-use nomad_core::model::text;
+use nomad_core::model::truncate;
 
 /// The most members that an object may have, known or not.
 const MEMBERS_MAX: usize = 64;
@@ -239,7 +239,7 @@ pub fn decimal(text: &str) -> Option<i64> {
 
 /// Cuts a refused value to what is worth showing.
 pub fn shorten(text: &str) -> Cow<'_, str> {
-    text::truncate(text, SHOWN_CHARS_MAX)
+    truncate::truncate(text, SHOWN_CHARS_MAX)
 }
 
 impl fmt::Display for JsonValue<'_> {

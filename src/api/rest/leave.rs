@@ -6,10 +6,10 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{NotImplemented, PreconditionFailed, Unready},
-    problem,
-    row::{BodyKind, RestRoute},
+    openapi_parts::{NotImplemented, PreconditionFailed, Unready},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::backend::Call;
 use nomad_core::group::control::ControlRequest;
@@ -42,7 +42,7 @@ pub async fn leave(request: RestRequest) -> Response {
 async fn start_leave(call: &mut Call) -> RestResult {
     let group = call.backend().service.view.load().group().map(|table| table.name.clone());
     call.control(ControlRequest::Leave).await??;
-    let mut response = problem::ok(&Leaving { group });
+    let mut response = response::ok(&Leaving { group });
     *response.status_mut() = StatusCode::ACCEPTED;
     Ok(response)
 }

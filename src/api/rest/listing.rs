@@ -9,12 +9,12 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::BadInput,
-    game_object::AsText,
     json::shorten,
-    problem,
-    row::RestRoute,
+    object_json::AsText,
+    openapi_parts::BadInput,
+    request::{RestRequest, RestResult},
+    response,
+    route::RestRoute,
 };
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
@@ -119,7 +119,7 @@ async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
     let after = cursor(request)?;
     let page = call.list(Tier::Group, &prefix, after.as_deref(), limit).await?;
     let items = page.items.into_iter().map(ObjectItem::from).collect();
-    Ok(problem::ok(&ObjectPage {
+    Ok(response::ok(&ObjectPage {
         items,
         next: page.next.as_ref().map(|id| encode_cursor(id.as_str())),
     }))
@@ -181,7 +181,7 @@ async fn ledger(
         }
     }
     entries.values_mut().for_each(|of| of.sort_unstable_by(|a, b| a.id.cmp(&b.id)));
-    let mut response = problem::ok(&entries);
+    let mut response = response::ok(&entries);
     let next = page.next.and_then(|id| HeaderValue::try_from(encode_cursor(&id)).ok());
     if let Some(next) = next {
         response.headers_mut().insert(NEXT_CURSOR, next);

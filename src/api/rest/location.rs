@@ -8,20 +8,20 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{BadInput, IdPath, MediaType, Missing, Unready},
-    game_object::AsText,
     json::{Members, shorten},
-    problem,
-    row::{BodyKind, RestRoute},
+    object_json::AsText,
+    openapi_parts::{BadInput, IdPath, MediaType, Missing, Unready},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::{backend::Call, error::ApiError};
 use nomad_core::{
-    group::offer::is_group_name,
+    group::advert::is_group_name,
     home::{
         HomeEpoch,
-        message::{HomeClaim, PublishedObject, PublishedValue},
-        neighbour::ReplicaLocation,
+        holder_message::{HomeClaim, PublishedObject, PublishedValue},
+        remote_groups::ReplicaLocation,
     },
     model::{node_id::NodeId, object::Version},
 };
@@ -182,7 +182,7 @@ pub async fn location(request: RestRequest) -> Response {
     request
         .respond(async |call, request| {
             let id = request.id()?;
-            Ok(problem::ok(&ObjectLocation::from(call.locate(&id).await?)))
+            Ok(response::ok(&ObjectLocation::from(call.locate(&id).await?)))
         })
         .await
 }
@@ -215,5 +215,5 @@ async fn transfer_home(call: &mut Call, request: &RestRequest) -> RestResult {
         return Err(ApiError::invalid("group", detail));
     }
     call.move_home(&id, group.into()).await?;
-    Ok(problem::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }

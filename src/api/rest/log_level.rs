@@ -5,11 +5,11 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{BadInput, MediaType, PreconditionFailed},
     json::Members,
-    problem,
-    row::{BodyKind, RestRoute},
+    openapi_parts::{BadInput, MediaType, PreconditionFailed},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::error::ApiError;
 use nomad_service::{log_level, set_log_level};
@@ -66,5 +66,5 @@ pub async fn set(request: RestRequest) -> Response {
 }
 
 fn level_response() -> RestResult {
-    Ok(problem::ok(&LogLevel { level: log_level()? }))
+    Ok(response::ok(&LogLevel { level: log_level()? }))
 }

@@ -7,34 +7,34 @@
 //! Decision: paths are matched whole and not segment by segment, because an id may hold an encoded slash, and because an
 //! empty id is to be refused by name. The most frequent paths stand first and unboxed.
 
-mod about;
 mod actors;
 mod adopt;
-mod ask;
 mod batch;
 mod body;
+mod compat;
 mod conflicts;
 mod cors;
-mod document;
 mod etag;
-mod game_object;
-mod head;
+mod header_check;
 mod json;
 mod leave;
 mod listing;
 mod location;
 mod log_level;
 mod nearby;
+mod object_json;
 mod objects;
 mod openapi;
+mod openapi_parts;
 mod origin;
 mod positions;
-pub(crate) mod problem;
 mod range;
 mod repair;
-mod row;
+mod request;
+pub(crate) mod response;
+mod route;
 mod settings;
-mod storage;
+mod status;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -52,15 +52,17 @@ use warp::{Filter, Rejection, filters::BoxedFilter, reply::Response};
 
 pub use self::openapi::generate as generate_openapi;
 use self::{
-    ask::{RestContext, RestRequest},
-    row::{MatchedPath, MethodNotAllowed, RawQuery, RequestHead, RestRoute, UnknownPath},
+    request::{RestContext, RestRequest},
+    route::{MatchedPath, MethodNotAllowed, RawQuery, RequestHead, RestRoute, UnknownPath},
 };
 use super::{
     backend::{Backend, Call},
-    body::LimitedBody,
-    brought,
     error::{ApiError, ErrorCode},
-    listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits},
+    request_id,
+    server::{
+        body::LimitedBody,
+        listener::{Edge, HttpProtocol, ListenerArgs, ListenerLimits},
+    },
 };
 use nomad_core::model::{
     node_id::NodeId,
@@ -86,13 +88,13 @@ pub fn edge(backend: Arc<Backend>) -> RestEdge {
 
 /// Tells whether a path asks no more than that the process is alive.
 pub fn is_liveness(path: &str) -> bool {
-    about::HEALTHZ.matches_path(path)
+    status::HEALTHZ.matches_path(path)
 }
 
 /// Says that a node is alive.
 pub fn alive(node: NodeId, request: TraceId) -> Response {
-    let mut response = about::alive(node);
-    problem::set_request_id(&mut response, request);
+    let mut response = status::alive(node);
+    response::set_request_id(&mut response, request);
     response
 }
 
@@ -117,22 +119,22 @@ impl Edge for RestEdge {
 
     fn is_exempt(&self, path: &str) -> bool {
         let fixed = [
-            &about::HEALTHZ,
-            &about::READYZ,
-            &about::METRICS,
-            &about::STORAGE_HEALTH,
-            &about::STATUS,
+            &status::HEALTHZ,
+            &status::READYZ,
+            &status::METRICS,
+            &status::STORAGE_HEALTH,
+            &status::STATUS,
         ];
         path.starts_with("/nomad/debug/") || fixed.iter().any(|row| row.matches_path(path))
     }
 
     async fn call(&self, mut request: Request<LimitedBody<Incoming>>) -> Response {
-        head::set_host_from_authority(&mut request);
+        header_check::set_host_from_authority(&mut request);
         let max_bytes = self.shared.backend.config.limits.header_bytes;
-        match head::check(request.version(), request.uri(), request.headers(), max_bytes) {
+        match header_check::check(request.version(), request.uri(), request.headers(), max_bytes) {
             Ok(()) => self.handle_request(request).await,
             Err(error) => {
-                let trace = brought::trace(request.headers());
+                let trace = request_id::trace(request.headers());
                 refuse(&self.shared, "a request that breaks HTTP", trace, error)
             }
         }
@@ -151,7 +153,7 @@ impl Edge for RestEdge {
             }
             _ => return None,
         };
-        let (head, body) = ask::error_response(backend, None, error).into_parts();
+        let (head, body) = request::error_response(backend, None, error).into_parts();
         // A problem is in memory as a whole.
         let body = body.collect().now_or_never()?.ok()?.to_bytes();
         Some(http::Response::from_parts(head, body))
@@ -159,7 +161,8 @@ impl Edge for RestEdge {
 
     fn refuse(&self, request: &Request<Incoming>, error: &ApiError) -> Response {
         let (headers, backend) = (request.headers(), &self.shared.backend);
-        let mut response = ask::error_response(backend, brought::trace(headers), error.clone());
+        let mut response =
+            request::error_response(backend, request_id::trace(headers), error.clone());
         let request_origin = headers.get(header::ORIGIN).cloned();
         cors::set_headers(&backend.config.rest.cors.origins, request_origin, &mut response);
         response
@@ -189,7 +192,7 @@ impl RestEdge {
         let request_origin = headers.get(header::ORIGIN).cloned();
         let mut response = match cors::preflight(origins, request.method(), headers) {
             Some(response) => {
-                record(&self.shared, "a preflight", brought::trace(headers), response)
+                record(&self.shared, "a preflight", request_id::trace(headers), response)
             }
             None => self.dispatch(request).await,
         };
@@ -208,10 +211,10 @@ impl RestEdge {
         let (headers, config) = (request.headers(), &self.shared.backend.config);
         let origins = &config.rest.cors.origins;
         if let Err(error) = origin::check(request.method(), headers, config.node.listen, origins) {
-            let trace = brought::trace(headers);
+            let trace = request_id::trace(headers);
             return refuse(&self.shared, "a request from elsewhere", trace, error);
         }
-        if let Err(error) = brought::check(headers) {
+        if let Err(error) = request_id::check(headers) {
             return refuse(&self.shared, "a request with a broken id", None, error);
         }
         if let Some(query) = request.uri().query().map(str::to_owned) {
@@ -225,7 +228,7 @@ impl RestEdge {
     /// Answers a request that names no path but a host, as CONNECT does. warp would panic on it.
     fn refuse_without_path<B>(&self, request: &Request<B>) -> Response {
         let method = request.method().clone();
-        let trace = brought::trace(request.headers());
+        let trace = request_id::trace(request.headers());
         let allow = "GET, HEAD, PUT, POST, DELETE";
         method_not_allowed(&self.shared, &MethodNotAllowed { method, allow, trace })
     }
@@ -237,7 +240,7 @@ fn routes(shared: &RestContext) -> Routes {
     let recovering = shared.clone();
     // Each `or` around a route is one more future to poll and to carry its answer: the most frequent has two, and no box.
     route_filter(shared, &objects::OBJECT, objects::object)
-        .or(route_filter(shared, &storage::GET, storage::get).or(other_routes(shared)).unify())
+        .or(route_filter(shared, &compat::GET, compat::get).or(other_routes(shared)).unify())
         .unify()
         .recover(move |rejection| {
             std::future::ready(Ok::<_, Infallible>(recover(&recovering, &rejection)))
@@ -262,10 +265,10 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &conflicts::CONFLICT, conflicts::lost_one),
         route(shared, &conflicts::LOST, conflicts::lost),
         route(shared, &conflicts::LOST_ONE, conflicts::lost_one),
-        route(shared, &about::STATUS, about::status),
-        route(shared, &about::GROUPS, about::groups),
+        route(shared, &status::STATUS, status::status),
+        route(shared, &status::GROUPS, status::groups),
         route(shared, &adopt::ADOPT, adopt::adopt),
-        route(shared, &about::GROUP, about::group),
+        route(shared, &status::GROUP, status::group),
         route(shared, &leave::LEAVE, leave::leave),
         route(shared, &log_level::LOG_LEVEL, log_level::level),
         route(shared, &repair::REPAIR, repair::repair),
@@ -274,23 +277,23 @@ fn other_routes(shared: &RestContext) -> Routes {
         route(shared, &world::POSITION, world::position),
     ]);
     let storage = first_of([
-        route(shared, &storage::PUT, storage::put),
-        route(shared, &storage::UPDATE, storage::update),
-        route(shared, &storage::DELETE, storage::delete),
-        route(shared, &about::STORAGE_HEALTH, about::storage_health),
+        route(shared, &compat::PUT, compat::put),
+        route(shared, &compat::UPDATE, compat::update),
+        route(shared, &compat::DELETE, compat::delete),
+        route(shared, &status::STORAGE_HEALTH, status::storage_health),
         route(shared, &listing::PEER_LEDGER, listing::peer_ledger),
         route(shared, &listing::OBJECT_LEDGER, listing::object_ledger),
     ]);
     let group_storage = first_of([
-        route(shared, &storage::FAST_PUT, storage::fast_put),
-        route(shared, &storage::SAFE_PUT, storage::safe_put),
-        route(shared, &storage::FAST_GET, storage::fast_get),
-        route(shared, &storage::PARALLEL_GET, storage::parallel_get),
-        route(shared, &storage::SAFE_GET, storage::safe_get),
+        route(shared, &compat::FAST_PUT, compat::fast_put),
+        route(shared, &compat::SAFE_PUT, compat::safe_put),
+        route(shared, &compat::FAST_GET, compat::fast_get),
+        route(shared, &compat::PARALLEL_GET, compat::parallel_get),
+        route(shared, &compat::SAFE_GET, compat::safe_get),
     ]);
     let overlay_storage = first_of([
-        route(shared, &storage::OVERLAY_PUT, storage::overlay_put),
-        route(shared, &storage::OVERLAY_GET, storage::overlay_get),
+        route(shared, &compat::OVERLAY_PUT, compat::overlay_put),
+        route(shared, &compat::OVERLAY_GET, compat::overlay_get),
     ]);
     let config = first_of([
         route(shared, &settings::STORAGE, settings::storage),
@@ -311,9 +314,9 @@ fn other_routes(shared: &RestContext) -> Routes {
         nested("overlay-storage", overlay_storage),
         nested("config", config),
         nested("debug", debug),
-        route(shared, &about::HEALTHZ, about::healthz),
-        route(shared, &about::READYZ, about::readyz),
-        route(shared, &about::METRICS, about::metrics),
+        route(shared, &status::HEALTHZ, status::healthz),
+        route(shared, &status::READYZ, status::readyz),
+        route(shared, &status::METRICS, status::metrics),
         route(shared, &world::PAGE, world::page),
         route(shared, &openapi::OPENAPI, openapi::document),
         route(shared, &openapi::SWAGGER, openapi::swagger),
@@ -327,7 +330,7 @@ fn other_routes(shared: &RestContext) -> Routes {
 /// The first of these that takes a request; it is unknown where none does.
 fn first_of<const COUNT: usize>(routes: [Routes; COUNT]) -> Routes {
     let later = |later: Routes, route: Routes| route.or(later).unify().boxed();
-    routes.into_iter().rev().fold(row::unknown().boxed(), later)
+    routes.into_iter().rev().fold(route::unknown().boxed(), later)
 }
 
 /// Makes the filter of a row.
@@ -358,15 +361,15 @@ where
     A: Future<Output = Response> + Send + 'static,
 {
     let shared = shared.clone();
-    row::match_path(rest_route)
-        .and(row::match_method(rest_route))
-        .and(row::query())
+    route::match_path(rest_route)
+        .and(route::match_method(rest_route))
+        .and(route::query())
         .and(warp::body::stream())
         .then(move |matched_path: MatchedPath, head: RequestHead, query: String, parts| {
             let (shared, handler) = (shared.clone(), handler.clone());
             let response = async move {
                 if let Err(error) = rest_route.check_query(&query) {
-                    let trace = brought::trace(&head.headers);
+                    let trace = request_id::trace(&head.headers);
                     return refuse(&shared, head.call, trace, error);
                 }
                 let has_body = matches!(head.method, Method::PUT | Method::POST);
@@ -408,7 +411,7 @@ fn refuse(
     error: ApiError,
 ) -> Response {
     let call = Call::begin(&shared.backend, Frontend::Rest, kind, trace, None);
-    let response = ask::finish(call.durability(), call.request_id(), Err(error));
+    let response = request::finish(call.durability(), call.request_id(), Err(error));
     call.finish(response.status().as_u16());
     response
 }
@@ -421,7 +424,7 @@ fn record(
     mut response: Response,
 ) -> Response {
     let call = Call::begin(&shared.backend, Frontend::Rest, kind, trace, None);
-    problem::set_request_id(&mut response, call.request_id());
+    response::set_request_id(&mut response, call.request_id());
     call.finish(response.status().as_u16());
     response
 }

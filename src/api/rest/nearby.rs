@@ -8,12 +8,12 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{BadInput, MediaType, ReadModeHeader, Unready},
-    game_object::{AsText, Base64, PointJson},
     json::shorten,
-    problem,
-    row::{BodyKind, RestRoute},
+    object_json::{AsText, Base64, PointJson},
+    openapi_parts::{BadInput, MediaType, ReadModeHeader, Unready},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -277,7 +277,7 @@ async fn run_query(
         partial,
     };
     let found = spatial::find(call, params, request.retrieval_mode()?).await?;
-    let mut response = problem::json(StatusCode::OK, &PlacePage::of(&found));
+    let mut response = response::json(StatusCode::OK, &PlacePage::of(&found));
     let complete = if found.is_complete { "true" } else { "false" };
     response.headers_mut().insert(COMPLETE, HeaderValue::from_static(complete));
     Ok(response)

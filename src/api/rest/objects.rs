@@ -11,27 +11,27 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{
+    compat::{missing, refused},
+    etag::{self, Tags},
+    json,
+    object_json::{self, RawBytes},
+    openapi_parts::{
         BadInput, IdPath, IfMatch, Missing, PreconditionFailed, RangeNotSatisfiable,
         ReadModeHeader, RequestIdReused, TooLarge, WriteHeaders,
     },
-    etag::{self, Tags},
-    game_object::{self, RawBytes},
-    json, problem,
     range::{self, ResolvedRange},
-    row::{BodyKind, RestRoute},
-    storage::{missing, refused},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
     error::{ApiError, ErrorCode},
 };
-use nomad_core::model::change::Written;
 use nomad_core::{
     group::StorageMode,
     model::{
-        change::{Change, Condition, Content, WriteRefusal},
+        change::{Change, Condition, Content, WriteRefusal, Written},
         object::{Object, ObjectId, Tier, Version},
         position::Spot,
         time::{Expiry, UnixSecs},
@@ -134,7 +134,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
         None => is_unmodified_since(request, object.last_modified),
     };
     let mut response = if known {
-        problem::empty(StatusCode::NOT_MODIFIED)
+        response::empty(StatusCode::NOT_MODIFIED)
     } else {
         content(request, call, &object, modified)
     };
@@ -227,7 +227,7 @@ fn content(
                 field: Some("Range"),
                 ..ApiError::new(ErrorCode::RangeNotSatisfiable, detail)
             };
-            let mut response = problem::problem(&error, call.request_id());
+            let mut response = response::problem(&error, call.request_id());
             response.headers_mut().typed_insert(ContentRange::unsatisfied_bytes(size_bytes));
             response
         }
@@ -343,7 +343,7 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
         return Err(ApiError::invalid("Content-Range", detail));
     }
     let expires_at = expiry(request)?;
-    let content_type = game_object::content_type(request.header("content-type")?)?;
+    let content_type = object_json::content_type(request.header("content-type")?)?;
     let expected = precondition(request)?;
     let spot = spot(request)?;
     let value = request.body()?;
@@ -352,14 +352,14 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(match write(call, &id, expected, mode, make).await? {
         Written::Stored { version, created } => {
             let status = if created { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
-            let mut response = problem::empty(status);
+            let mut response = response::empty(status);
             set(response.headers_mut(), header::ETAG, etag::from_version(version));
             if created {
                 set(response.headers_mut(), header::LOCATION, location(&id));
             }
             response
         }
-        Written::Removed => problem::empty(StatusCode::NO_CONTENT),
+        Written::Removed => response::empty(StatusCode::NO_CONTENT),
     })
 }
 
@@ -398,7 +398,7 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
     let expected = precondition(request)?;
     write(call, &id, expected, mode, |condition| Change::Delete { condition }).await?;
-    Ok(problem::empty(StatusCode::NO_CONTENT))
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
 /// Which state of the object a write wants to meet.

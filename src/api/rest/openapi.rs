@@ -20,15 +20,13 @@ use utoipa_swagger_ui::Config;
 use warp::reply::Response;
 
 use super::{
-    about, actors, adopt,
-    ask::{RestRequest, RestResult},
-    batch, conflicts,
+    actors, adopt, batch, compat, conflicts,
     json::shorten,
-    leave, listing, location, log_level, nearby, objects, positions,
-    problem::{self, Problem},
-    repair,
-    row::RestRoute,
-    settings, storage, trace, world,
+    leave, listing, location, log_level, nearby, objects, positions, repair,
+    request::{RestRequest, RestResult},
+    response::{self, Problem},
+    route::RestRoute,
+    settings, status, trace, world,
 };
 use crate::error::{ApiError, ErrorCode};
 
@@ -54,13 +52,13 @@ pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
         nearby::nearby, nearby::within_box, nearby::within,
         conflicts::conflicts, conflicts::get_conflict, conflicts::delete_conflict,
         conflicts::lost, conflicts::get, conflicts::delete, adopt::adopt,
-        storage::put, storage::get, storage::update, storage::update_by_post, storage::delete,
-        about::storage_health, listing::peer_ledger, listing::object_ledger,
-        storage::fast_put, storage::safe_put, storage::fast_get, storage::parallel_get, storage::safe_get,
-        storage::overlay_put, storage::overlay_get,
+        compat::put, compat::get, compat::update, compat::update_by_post, compat::delete,
+        status::storage_health, listing::peer_ledger, listing::object_ledger,
+        compat::fast_put, compat::safe_put, compat::fast_get, compat::parallel_get, compat::safe_get,
+        compat::overlay_put, compat::overlay_get,
         settings::storage, settings::retrieval, settings::migration, settings::replication_factor,
-        about::status, about::groups, about::group, leave::leave, log_level::get, log_level::set, repair::repair,
-        world::world, world::density, world::get_position, world::set_position, about::healthz, about::readyz, about::metrics,
+        status::status, status::groups, status::group, leave::leave, log_level::get, log_level::set, repair::repair,
+        world::world, world::density, world::get_position, world::set_position, status::healthz, status::readyz, status::metrics,
         actors::actors, actors::kill, trace::find, trace::start, trace::stop, trace::capture,
         document,
     ),
@@ -139,7 +137,7 @@ pub fn json(page_size: usize) -> Value {
 )]
 pub async fn document(request: RestRequest) -> Response {
     let document = json(request.backend().config.limits.page_size);
-    request.respond_untraced(Ok(problem::ok(&document)))
+    request.respond_untraced(Ok(response::ok(&document)))
 }
 
 /// Shows a file of the Swagger UI.
@@ -186,7 +184,7 @@ fn unpack(packed: &[u8]) -> Result<Vec<u8>, ApiError> {
 
 /// Sends a browser to the Swagger UI.
 pub async fn to_swagger(request: RestRequest) -> Response {
-    let mut response = problem::empty(StatusCode::TEMPORARY_REDIRECT);
+    let mut response = response::empty(StatusCode::TEMPORARY_REDIRECT);
     let page = HeaderValue::from_static("/swagger/index.html");
     response.headers_mut().insert(header::LOCATION, page);
     request.respond_untraced(Ok(response))

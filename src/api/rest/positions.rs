@@ -9,18 +9,18 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
     body::is_ndjson,
-    document::{
+    compat::missing,
+    json::{Members, array},
+    object_json::{AsText, PointJson, read_spot},
+    objects::set_position_version,
+    openapi_parts::{
         BadInput, IdPath, MediaType, Missing, ReadModeHeader, RequestIdReused, TooLarge,
         WriteHeaders,
     },
-    game_object::{AsText, PointJson, read_spot},
-    json::{Members, array},
-    objects::set_position_version,
-    problem,
-    row::{BodyKind, RestRoute},
-    storage::missing,
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -149,7 +149,7 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     };
     let position = object.position.ok_or_else(nowhere)?;
     let spot = position.spot.as_ref().ok_or_else(nowhere)?;
-    Ok(problem::ok(&PositionDocument {
+    Ok(response::ok(&PositionDocument {
         point: PointJson::of(spot),
         detail: STANDARD.encode(&spot.detail),
         position_version: AsText(position.version),
@@ -189,7 +189,7 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
     let (id, mode) = (request.id()?, request.storage_mode()?);
     let change = Change::Move { spot, version: None };
     let written = call.write(Tier::Group, &id, change, mode).await?;
-    let mut response = problem::empty(StatusCode::NO_CONTENT);
+    let mut response = response::empty(StatusCode::NO_CONTENT);
     if let Written::Stored { version, .. } = written? {
         set_position_version(response.headers_mut(), version);
     }
@@ -231,7 +231,7 @@ async fn move_many(call: &mut Call, request: &RestRequest) -> RestResult {
         detail: result.error.as_ref().map(|error| &*error.detail),
     });
     Ok(match use_ndjson {
-        true => problem::ndjson(shown),
-        false => problem::ok(&MoveResults { results: shown.collect() }),
+        true => response::ndjson(shown),
+        false => response::ok(&MoveResults { results: shown.collect() }),
     })
 }

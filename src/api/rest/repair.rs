@@ -6,10 +6,10 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::RestRequest,
-    document::Unready,
-    problem,
-    row::{BodyKind, RestRoute},
+    openapi_parts::Unready,
+    request::RestRequest,
+    response,
+    route::{BodyKind, RestRoute},
 };
 
 pub static REPAIR: RestRoute = RestRoute::post(&["POST /nomad/v1/repair"], BodyKind::Nothing);
@@ -33,7 +33,7 @@ pub async fn repair(request: RestRequest) -> Response {
     request
         .respond(async |call, _| {
             let members = call.sweep().await?;
-            Ok(problem::json(StatusCode::ACCEPTED, &RepairBegun { members }))
+            Ok(response::json(StatusCode::ACCEPTED, &RepairBegun { members }))
         })
         .await
 }

@@ -5,11 +5,11 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::RestRequest,
-    document::{BadInput, MediaType},
     json::{Members, decimal, shorten},
-    problem,
-    row::{BodyKind, RestRoute},
+    openapi_parts::{BadInput, MediaType},
+    request::RestRequest,
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::error::ApiError;
 use nomad_core::group::SettingChange;
@@ -163,15 +163,15 @@ async fn set(
             let settings = call.set(change).await?;
             Ok(match change {
                 SettingChange::StorageMode(_) => {
-                    problem::ok(&StorageModeSet { storage_mode: settings.storage_mode.as_str() })
+                    response::ok(&StorageModeSet { storage_mode: settings.storage_mode.as_str() })
                 }
-                SettingChange::RetrievalMode(_) => problem::ok(&RetrievalModeSet {
+                SettingChange::RetrievalMode(_) => response::ok(&RetrievalModeSet {
                     retrieval_mode: settings.retrieval_mode.as_str(),
                 }),
                 SettingChange::Migration(_) => {
-                    problem::ok(&Migration { migration: settings.migration })
+                    response::ok(&Migration { migration: settings.migration })
                 }
-                SettingChange::ReplicationFactor(_) => problem::ok(&ReplicationFactor {
+                SettingChange::ReplicationFactor(_) => response::ok(&ReplicationFactor {
                     replication_factor: settings.replication_factor,
                 }),
             })

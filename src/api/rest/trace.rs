@@ -8,18 +8,21 @@ use utoipa::{IntoParams, ToSchema};
 use warp::{Reply as _, reply::Response};
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{BadInput, Forbidden, MediaType, Missing, PreconditionFailed},
     json::{Members, shorten},
-    problem,
-    row::{BodyKind, RestRoute},
+    openapi_parts::{BadInput, Forbidden, MediaType, Missing, PreconditionFailed},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::NodePhase,
     error::{ApiError, ErrorCode},
 };
-use nomad_actors::recorder::{CAPTURE_MAX, CaptureState, TraceFilter, TraceRecord, TraceRecorder};
 use nomad_core::model::trace::{SpanId, TraceId};
+use nomad_runtime::{
+    TraceRecorder,
+    trace_recorder::{CAPTURE_MAX, CaptureState, TraceFilter, TraceRecord},
+};
 
 pub static TRACE: RestRoute = RestRoute::new(
     "GET, HEAD, POST, DELETE",
@@ -211,7 +214,7 @@ pub async fn stop(request: RestRequest) -> Response {
     request
         .respond(async |_, request| {
             request.backend().service.system.recorder.stop_capture();
-            Ok(problem::empty(StatusCode::NO_CONTENT))
+            Ok(response::empty(StatusCode::NO_CONTENT))
         })
         .await
 }
@@ -302,7 +305,7 @@ where
     let parts = iter::once(head.into()).chain(parts).chain(iter::once(tail.into()));
     let parts = futures::stream::iter(parts.map(Ok::<Vec<u8>, Infallible>));
     let mut response = warp::reply::stream(parts).into_response();
-    response.headers_mut().insert(header::CONTENT_TYPE, problem::JSON);
+    response.headers_mut().insert(header::CONTENT_TYPE, response::JSON);
     Ok(response)
 }
 
@@ -333,7 +336,7 @@ fn begin_capture(request: &RestRequest) -> RestResult {
         ApiError::new(ErrorCode::FailedPrecondition, detail)
     })?;
     let capture = Capture { limit, kept: 0, steps: Vec::new() };
-    Ok(problem::json(StatusCode::ACCEPTED, &capture))
+    Ok(response::json(StatusCode::ACCEPTED, &capture))
 }
 
 fn trace_id(text: &str) -> Result<TraceId, ApiError> {

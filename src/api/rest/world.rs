@@ -10,11 +10,11 @@ use utoipa::ToSchema;
 use warp::reply::Response;
 
 use super::{
-    ask::{RestRequest, RestResult},
-    document::{BadInput, MediaType, Unready},
     json::Members,
-    problem,
-    row::{BodyKind, RestRoute},
+    openapi_parts::{BadInput, MediaType, Unready},
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
 };
 use crate::{
     backend::Call,
@@ -86,7 +86,7 @@ pub struct GroupDensity {
     responses((status = 200, description = "The world", body = WorldStatus))
 )]
 pub async fn world(request: RestRequest) -> Response {
-    request.respond(async |call, _| Ok(problem::ok(&world_status(call).await))).await
+    request.respond(async |call, _| Ok(response::ok(&world_status(call).await))).await
 }
 
 /// Counts the objects by where they stand, on a grid: for maps.
@@ -113,7 +113,7 @@ pub async fn density(request: RestRequest) -> Response {
                 squares: density.squares(side).into_iter().map(|(at, n)| [at.into(), n]).collect(),
             };
             let groups = counted.iter().map(group).collect();
-            Ok(problem::ok(&DensityStatus { cells: side, page_size, groups }))
+            Ok(response::ok(&DensityStatus { cells: side, page_size, groups }))
         })
         .await
 }
@@ -135,7 +135,7 @@ pub async fn get_position(request: RestRequest) -> Response {
     request
         .respond(async |call, _| {
             let here = call.backend().service.view.load().this.position;
-            Ok(problem::ok(&PositionStatus::of(here)))
+            Ok(response::ok(&PositionStatus::of(here)))
         })
         .await
 }
@@ -165,7 +165,7 @@ async fn update_position(call: &mut Call, request: &RestRequest) -> RestResult {
     let position = view.world.position(coordinate("x")?, coordinate("y")?)?;
     let peer = view.this.node.to_string();
     call.control(ControlRequest::PositionOf { peer, position }).await??;
-    Ok(problem::ok(&PositionStatus::of(position)))
+    Ok(response::ok(&PositionStatus::of(position)))
 }
 
 /// Shows the map.

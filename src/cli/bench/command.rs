@@ -167,7 +167,7 @@ mod tests {
 
     use super::*;
     use crate::bench::{
-        grpc, plan::BenchPlan, record::BenchRecorder, report::Measured, target::BenchTarget,
+        grpc, plan::BenchPlan, recorder::BenchRecorder, report::Measured, target::BenchTarget,
     };
 
     #[derive(Parser)]

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::problem::PlanError;
+use super::plan_error::PlanError;
 
 /// Why a load run did not happen or did not finish.
 #[derive(Debug, thiserror::Error)]

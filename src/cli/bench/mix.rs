@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::Serialize;
 
-use super::problem::PlanError;
+use super::plan_error::PlanError;
 
 const MAX_WEIGHT: u32 = 1_000_000;
 

@@ -12,19 +12,20 @@ mod args;
 mod client;
 mod clock;
 mod command;
-mod drive;
+pub(crate) mod entry;
 mod error;
 mod grpc;
 mod mix;
 mod pacer;
 mod plan;
-mod problem;
-mod record;
+mod plan_error;
+mod recorder;
 mod report;
 mod rest;
 mod rest_api;
+mod runner;
 mod target;
-mod watchdog;
+mod timeout;
 mod worker;
 mod workload;
 
@@ -32,12 +33,12 @@ use std::future::{Future, pending};
 
 pub use args::{BenchArgs, BenchProtocol, OutputFormat};
 pub use command::execute;
-pub use drive::{BenchPhase, Progress};
 pub use error::BenchError;
 pub use mix::{Mix, OpKind};
 pub use plan::{BenchPlan, Mode};
-pub use problem::PlanError;
+pub use plan_error::PlanError;
 pub use report::{BenchReport, LatencyKind, LatencyReport, OpReport, OpenLoopReport, PlanSummary};
+pub use runner::{BenchPhase, Progress};
 pub use target::{BenchApi, BenchTarget, RestBase, StorageAddress};
 
 /// Runs `plan` to its end and returns what it measured. `progress` is called about once a second.
@@ -68,11 +69,11 @@ pub async fn run_until(
     match plan.target.clone() {
         BenchTarget::Rest { base, api } => {
             let clients = rest::connect_all(&plan, &base, api).await?;
-            drive::drive(plan, clients, stop, progress).await
+            runner::drive(plan, clients, stop, progress).await
         }
         BenchTarget::Grpc { storage } => {
             let clients = grpc::connect_all(&plan, &storage).await?;
-            drive::drive(plan, clients, stop, progress).await
+            runner::drive(plan, clients, stop, progress).await
         }
     }
 }
@@ -87,11 +88,11 @@ pub async fn fill(plan: BenchPlan, progress: impl FnMut(Progress)) -> Result<(),
     match plan.target.clone() {
         BenchTarget::Rest { base, api } => {
             let clients = rest::connect_all(&plan, &base, api).await?;
-            drive::fill(plan, clients, progress).await
+            runner::fill(plan, clients, progress).await
         }
         BenchTarget::Grpc { storage } => {
             let clients = grpc::connect_all(&plan, &storage).await?;
-            drive::fill(plan, clients, progress).await
+            runner::fill(plan, clients, progress).await
         }
     }
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{
     BenchError,
     mix::{Mix, OpKind},
-    problem::PlanError,
+    plan_error::PlanError,
     target::{BenchTarget, StorageAddress},
 };
 use nomad_config::UnitError;

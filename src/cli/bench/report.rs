@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{
     mix::{Mix, OpKind},
     plan::{BenchPlan, Mode},
-    record::{BenchRecorder, OpRecord},
+    recorder::{BenchRecorder, OpRecord},
     target::{BenchApi, BenchTarget},
 };
 
@@ -247,7 +247,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::bench::{client::OpFailure, record::Timing};
+    use crate::bench::{client::OpFailure, recorder::Timing};
 
     fn report(rate: Option<f64>) -> BenchReport {
         let target = BenchTarget::Grpc { storage: "127.0.0.1:6735".parse().unwrap() };

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use http::Uri;
 use serde::Serialize;
 
-use super::problem::PlanError;
+use super::plan_error::PlanError;
 use nomad_core::model::address::is_host_and_port;
 
 /// Which of the two REST APIs carries the load.

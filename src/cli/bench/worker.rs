@@ -18,11 +18,11 @@ use super::{
     BenchError,
     client::{Client, OpFailure, OpReply, TIMEOUT},
     clock,
-    drive::Window,
     mix::OpKind,
     pacer::Timetable,
-    record::{RecorderShards, Timing},
-    watchdog::Watchdog,
+    recorder::{RecorderShards, Timing},
+    runner::Window,
+    timeout::Watchdog,
     workload::{BenchOperation, Workload},
 };
 

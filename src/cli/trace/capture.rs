@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use super::{PATH, step::TracePage, tree};
 use crate::{
     args::{CaptureArgs, Output, TraceFilter},
+    client::{ApiClient, CliRequest},
     error::CliError,
     objects::pretty,
-    rest::{ApiClient, CliRequest},
 };
 
 /// Does what the flags say: begin, end, or show.

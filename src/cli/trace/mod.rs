@@ -18,10 +18,10 @@ use self::{
 };
 use super::{
     args::{Output, TraceArgs, TraceFilter},
+    client::{ApiClient, CliRequest},
     error::CliError,
     objects::pretty,
     output,
-    rest::{ApiClient, CliRequest},
     status::StatusPage,
 };
 use nomad_ports::{Clock as _, SystemClock};

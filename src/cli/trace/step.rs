@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::shown::time;
+use crate::format::time;
 
 /// Steps as `GET /nomad/debug/trace` and `GET /nomad/debug/trace/capture` give them.
 #[derive(Debug, Default, Deserialize)]

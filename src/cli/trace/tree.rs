@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::step::TraceStep;
-use crate::shown::{micros, one_line, time};
+use crate::format::{micros, one_line, time};
 
 /// The steps as one tree per request, oldest request first.
 pub(super) fn render(steps: &[TraceStep]) -> String {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use crate::{
     group::{
-        offer::{Announcement, GroupAdvert},
-        seal::SignedAdvert,
+        advert::{Announcement, GroupAdvert},
+        advert_signature::SignedAdvert,
     },
     model::{node_id::NodeId, time::MonotonicUs},
     world::Position,
@@ -259,7 +259,7 @@ pub fn merged<T: AsRef<GroupAdvert>>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{group::seal::AdvertSignature, model::time::UnixSecs};
+    use crate::{group::advert_signature::AdvertSignature, model::time::UnixSecs};
 
     const HERE: Position = Position { x: 0.0, y: 0.0 };
 

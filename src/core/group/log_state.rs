@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    group::{deed::GroupCredentials, table::GroupTable},
+    group::{credentials::GroupCredentials, table::GroupTable},
     model::node_id::NodeId,
 };
 

@@ -12,12 +12,12 @@ use strum::IntoStaticStr;
 use crate::{
     group::{
         Member, PeerError, RetrievalMode, Settings, StorageMode,
+        advert::GroupAdvert,
         control::ControlError,
-        membership::{ForeignCell, JoinStatus},
-        offer::GroupAdvert,
         table::{GroupTable, MemberEntry},
     },
-    home::neighbour::MemberPosition,
+    home::remote_groups::MemberPosition,
+    membership::{ForeignCell, JoinStatus},
     model::{
         node_id::NodeId,
         time::{MonotonicUs, UnixMs},
@@ -415,10 +415,7 @@ pub fn nearest(view: &View, known: &[GroupAdvert], to: Position) -> Option<Neare
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        group::{membership::JoinWait, table::TableCommand},
-        model::time::UnixSecs,
-    };
+    use crate::{group::table::TableCommand, membership::JoinWait, model::time::UnixSecs};
 
     fn founder(key: u8, x: f64) -> Founder {
         let mut founder = Founder::example(key);

@@ -2,20 +2,21 @@
 
 use super::{
     Adopted, GroupName, HomeFaults,
-    message::{ClaimRefusal, HolderRequest, HolderResponse, HomeClaim, ObjectClaim, Signed},
-    request::{GroupRequest, GroupResponse, HomeError, ObjectOp},
-    tenure::Ownership,
+    group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
+    holder_message::{ClaimRefusal, HolderRequest, HolderResponse, HomeClaim, ObjectClaim, Signed},
+    ownership::Ownership,
 };
 use crate::{
-    group::deed::GroupCredentials,
-    machine::{NoResponse, Ticket},
+    group::credentials::GroupCredentials,
     model::{
         node_id::NodeId,
         object::ObjectId,
         time::{MonotonicUs, UnixMs},
         trace::IdempotencyKey,
+        trace::Traceable,
     },
     register::{OpId, RegisterOp, RegisterOutcome, Value},
+    state_machine::{NoResponse, Ticket},
     world::Position,
 };
 
@@ -107,6 +108,28 @@ pub enum HomeEvent {
     Tick,
 }
 
+impl Traceable for HomeEvent {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::HoldersFound { .. } => "HoldersFound",
+            Self::HolderResponded { .. } => "HolderResponded",
+            Self::GroupResponded { .. } => "GroupResponded",
+            Self::Executed { .. } => "Executed",
+            Self::LoserPersisted { .. } => "LoserPersisted",
+            _ => "Other",
+        }
+    }
+
+    fn detail(&self) -> String {
+        match self {
+            Self::HoldersFound { nodes, .. } => format!("{} nodes", nodes.len()),
+            Self::HolderResponded { response: Err(_), .. } => "no response".to_owned(),
+            Self::GroupResponded { response: Err(silence), .. } => format!("{silence:?}"),
+            _ => self.kind().to_owned(),
+        }
+    }
+}
+
 /// Why there is no answer of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupRpcError {
@@ -119,7 +142,7 @@ pub enum GroupRpcError {
 /// What is to be done, in this order. Each effect with a ticket is answered once, if only after its time.
 #[derive(Debug, Clone, PartialEq)]
 pub enum HomeEffect {
-    /// Find out which nodes hold an object: the [`HOLDERS`](super::message::HOLDERS) nearest ones, or all if there are fewer in the
+    /// Find out which nodes hold an object: the [`HOLDERS`](super::holder_message::HOLDERS) nearest ones, or all if there are fewer in the
     /// network; this one may be among them. Then say [`HomeEvent::HoldersFound`].
     FindHolders {
         /// Its ticket.

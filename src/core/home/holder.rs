@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     GroupName, HomeEpoch, HomeFaults,
-    message::{
+    holder_message::{
         CLAIMS_HARD_MAX, CLAIMS_MAX, HolderRequest, HolderResponse, HomeClaim, ObjectClaim,
         PublishedObject, Signed, StatementError,
     },
@@ -308,7 +308,7 @@ fn check_time(now: UnixMs, at: UnixMs) -> Result<(), StatementError> {
 mod tests {
     use super::*;
     use crate::{
-        home::message::{ClaimRefusal, PublishedValue},
+        home::holder_message::{ClaimRefusal, PublishedValue},
         model::object::ObjectId,
     };
 

@@ -9,27 +9,27 @@
 //!
 #![doc = include_str!("homes.md")]
 
-pub mod desk;
+pub mod coordinator;
 mod epoch;
-mod errand;
 pub mod event;
 mod faults;
+pub mod group_message;
 pub mod holder;
-pub mod losses;
-pub mod message;
-pub mod near_read;
-pub mod neighbour;
+pub mod holder_message;
+pub mod inventory;
+pub mod known_peers;
+pub mod lost_groups;
+mod operation;
+pub mod overlay_read;
+pub mod ownership;
 pub mod publisher;
-pub mod request;
-pub mod roster;
-mod serving;
-pub mod settling;
-mod silence;
-pub mod survey;
-pub mod tenure;
+pub mod remote_groups;
+mod request_handler;
+pub mod settler;
+mod unreachable_groups;
 
 pub use epoch::HomeEpoch;
 pub use faults::HomeFaults;
-pub use tenure::{
+pub use ownership::{
     Adopted, GroupName, Ownership, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
 };

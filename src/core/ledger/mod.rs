@@ -5,17 +5,17 @@
 //! members. [`LedgerSync`] decides how they learn it: changes are sent at once, in batches, and inventory digests find now and
 //! then what was lost.
 
-mod book;
-mod bookkeeper;
 mod entry;
 mod message;
+mod sync;
+mod table;
 
-pub use book::{
-    AddOutcome, HeldObject, Inventory, Ledger, LedgerPage, LedgerReplica, LedgerTotals,
-    ObjectReplicas,
-};
-pub use bookkeeper::{
+pub use message::{ENTRIES_MAX, LedgerChange, LedgerNotification, LedgerRequest, LedgerResponse};
+pub use sync::{
     LedgerEffect, LedgerEvent, LedgerLocation, LedgerScope, LedgerSync, LedgerSyncStatus,
     ReferralVerdict,
 };
-pub use message::{ENTRIES_MAX, LedgerChange, LedgerNotification, LedgerRequest, LedgerResponse};
+pub use table::{
+    AddOutcome, HeldObject, Inventory, Ledger, LedgerPage, LedgerReplica, LedgerTotals,
+    ObjectReplicas,
+};

@@ -3,16 +3,16 @@
 //! Invariant: nothing here knows a group, a register, or any protocol.
 
 pub mod address;
+pub mod backoff;
 pub mod change;
 pub mod checksum;
 pub mod durability;
 mod hex;
 pub mod hlc;
+pub mod log_limiter;
 pub mod node_id;
 pub mod object;
-pub mod pause;
 pub mod position;
-pub mod sparing;
-pub mod text;
 pub mod time;
 pub mod trace;
+pub mod truncate;

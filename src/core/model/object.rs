@@ -13,8 +13,8 @@ use crate::model::{
     checksum::Checksum,
     hex,
     position::ObjectPosition,
-    text::truncate,
     time::{Expiry, UnixMs, UnixSecs},
+    truncate::truncate,
 };
 
 /// An object's name: 1 to 1024 bytes of UTF-8 with no control characters. Cheap to clone.

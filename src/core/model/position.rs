@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::{
     checksum::Checksum,
     object::{ObjectId, Version, plain_bytes},
-    text::truncate,
+    truncate::truncate,
 };
 use crate::world::Position;
 

@@ -127,6 +127,22 @@ impl fmt::Display for TraceContext {
     }
 }
 
+/// Describes a message, an event, or a step that stands in for one, in a trace record.
+pub trait Traceable {
+    /// Returns the kind that `nomad trace` shows: the name of a variant.
+    fn kind(&self) -> &'static str;
+
+    /// Returns the object that it concerns.
+    fn object(&self) -> Option<&super::object::ObjectId> {
+        None
+    }
+
+    /// Returns the text for a capture: sizes and conditions, never the bytes of a value.
+    fn detail(&self) -> String {
+        self.kind().to_owned()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,13 +4,13 @@ use thiserror::Error;
 
 use super::OutboxLimits;
 use crate::{
-    machine::Ticket,
     model::{
         change::{Change, WriteRefusal, Written},
         object::{ObjectId, Version},
         trace::TraceContext,
     },
     register::{GroupVersionVector, OpId, RegisterOutcome, Value},
+    state_machine::Ticket,
 };
 
 /// What happened.

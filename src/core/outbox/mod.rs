@@ -4,11 +4,11 @@
 //! is kept, when it is merged and tried again, and which versions this node will not submit any more (rule 12). Invariants: no
 //! merge begins before its entry is durable; of one object at most one merge runs; no version is given twice.
 
-mod carrying;
 mod entry;
 mod event;
-mod loading;
-mod moving;
+mod position_update;
+mod recovery;
+mod salvage;
 mod watermark;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,17 +18,17 @@ pub use self::event::{
     FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent, OutboxRefusal,
     OutboxStats,
 };
-pub use self::moving::as_move;
+pub use self::position_update::as_move;
 use crate::{
-    machine::{Now, StateMachine, Ticket},
     model::{
+        backoff,
         change::{Change, WriteDecision, Written},
         hlc::{self, HybridClock},
         object::{ObjectId, Version},
-        pause,
         time::MonotonicUs,
     },
     register::{GroupVersionVector, OpId, Tombstone, Value},
+    state_machine::{Now, StateMachine, Ticket},
 };
 
 /// The most merges under way.
@@ -273,7 +273,7 @@ impl Outbox {
         self.correct_clock(now);
         let version = self.clock.tick_above(now.wall, base.latest_version(), now.skew);
         if let Change::Move { spot, .. } = change {
-            let value = moving::entry(&entry_id, spot, version, now.wall.secs());
+            let value = position_update::entry(&entry_id, spot, version, now.wall.secs());
             let written = Written::Stored { version, created: false };
             let entry = (value, GroupVersionVector::default());
             return Ok(self.persist(Some((op, written)), entry_id, entry, (version, bytes)));
@@ -629,6 +629,6 @@ fn is_future_version(now: Now, version: Version) -> bool {
 
 /// The pause before attempt `attempts` + 1: it doubles, and half of it is left to chance.
 fn backoff_us(attempts: u32, entropy: u64) -> u64 {
-    let whole = pause::exponential(BACKOFF_US, attempts.saturating_sub(1), BACKOFF_MAX_US);
+    let whole = backoff::exponential(BACKOFF_US, attempts.saturating_sub(1), BACKOFF_MAX_US);
     whole / 2 + entropy % (whole / 2 + 1)
 }

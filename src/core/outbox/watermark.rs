@@ -2,9 +2,9 @@
 
 use super::{Outbox, OutboxEffect, OutboxTask};
 use crate::{
-    machine::Now,
     model::object::{ObjectId, Version},
     register::OpId,
+    state_machine::Now,
 };
 
 impl Outbox {

@@ -4,10 +4,10 @@
 
 use super::{
     Ballot, History, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
-    keeping::OnDurable,
-    line::ReadResponse,
     message::{COUNTER_MAX, VERSION_TIME_MAX},
+    pending_writes::OnDurable,
     promises,
+    round::ReadResponse,
 };
 use crate::model::{
     hlc::{self, Skew},

@@ -8,7 +8,6 @@ use super::{Declined, Register, RegisterMessage, SalvagedValue, ShardState, Valu
 use crate::{
     group::table::Configuration,
     home::{HomeEpoch, Ownership, OwnershipChange, OwnershipState},
-    machine::Ticket,
     model::{
         change::{Change, WriteRefusal},
         node_id::NodeId,
@@ -16,6 +15,7 @@ use crate::{
         time::MonotonicUs,
         trace::TraceContext,
     },
+    state_machine::Ticket,
 };
 
 /// Names a request of this node, within one shard.

@@ -15,67 +15,68 @@
 #![doc = include_str!("protocol.md")]
 
 mod acceptor;
-mod admission;
-mod adoption;
-pub mod ancestry;
 pub mod ballot;
-mod declining;
-mod evaluation;
+mod change_function;
+mod counters;
+mod eligibility;
+pub mod error;
 pub mod event;
-mod homes;
-mod joining;
-mod keeping;
-mod line;
+pub mod history;
+mod merge;
 pub mod message;
-mod moving;
-mod numbers;
 pub mod options;
-pub mod past;
+mod ownership;
+mod pending_ops;
+mod pending_writes;
 pub mod placement;
+mod position_delta;
+mod prepared_cache;
 mod promises;
-mod prompt;
 mod proposer;
-mod reading;
-mod ready;
-mod requests;
+mod quorum_read;
+mod reconfiguration;
 mod rescan;
+mod round;
 mod shard;
 pub mod state;
 pub mod status;
+mod store_refusal;
 #[cfg(test)]
 mod test_status;
+mod thrifty;
+pub mod version_vector;
 
-pub(crate) use ancestry::SalvageOutcome;
-pub use ancestry::{GroupVersionVector, SalvagedValue};
 pub use ballot::Ballot;
 pub use event::{OpId, RegisterEffect, RegisterEnv, RegisterEvent, RegisterOp, RegisterOutcome};
+pub use history::{History, IdempotencyRecord};
 pub use message::{Declined, PaxosMessage, RegisterMessage};
-pub use moving::PositionDelta;
 pub use options::{RegisterFaults, RegisterOptions, ShardOwner};
-pub use past::{History, IdempotencyRecord};
 pub use placement::{
     RegisterFate, ReplicaMask, ReplicaSet, fate, is_forced, is_replica, is_rescanned, replicas,
     rescan_order,
 };
+pub use position_delta::PositionDelta;
 pub use state::{Register, ShardState, Tombstone, Value};
 pub use status::ShardStats;
+pub(crate) use version_vector::SalvageOutcome;
+pub use version_vector::{GroupVersionVector, SalvagedValue};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    machine::{Now, Ticket},
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
+    state_machine::{Now, Ticket},
 };
-use admission::{BootAcks, Lease};
-use adoption::Reconfiguration;
-use keeping::PendingWrites;
-use line::{ObjectQueue, PendingOp};
-use numbers::ReservedCounters;
+use counters::ReservedCounters;
+use eligibility::{BootAcks, Lease};
+use pending_writes::PendingWrites;
+use prepared_cache::PreparedCache;
 use promises::Promises;
-use ready::PreparedCache;
+use reconfiguration::Reconfiguration;
 use rescan::ShardRescan;
+use round::{ObjectQueue, PendingOp};
 
 /// Into how many shards a node divides its registers. Each has a worker of its own. On disk and for ever.
 pub const SHARDS: u8 = 8;
@@ -110,8 +111,8 @@ pub struct Registers {
     prepared: PreparedCache,
     /// The members whose stores did not take something, and until when that is remembered.
     unwritable: BTreeMap<NodeId, MonotonicUs>,
-    thrifty_reads: prompt::ThriftyQuorum,
-    thrifty_prepares: prompt::ThriftyQuorum,
+    thrifty_reads: thrifty::ThriftyQuorum,
+    thrifty_prepares: thrifty::ThriftyQuorum,
     counts: ShardStats,
     /// The random numbers of this step.
     entropy: u64,

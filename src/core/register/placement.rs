@@ -6,10 +6,8 @@ use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    group::{
-        starts::acks_needed,
-        table::{Configuration, OldConfiguration},
-    },
+    boot::acks_needed,
+    group::table::{Configuration, OldConfiguration},
     model::{node_id::NodeId, object::ObjectId},
 };
 

@@ -3,17 +3,17 @@
 use super::{
     Ballot, History, OpId, PaxosMessage, Register, RegisterOutcome, Registers, StepContext, Timer,
     Value,
-    evaluation::TaskTime,
-    keeping::OnDurable,
-    line::{PrepareTally, PromiseReport, Proposal, ReadResponse, Round, RoundPhase, RoundTask},
+    change_function::TaskTime,
     message::COUNTER_MAX,
-    moving::Base,
+    pending_writes::OnDurable,
     placement::{ReplicaMask, ReplicaSet},
+    position_delta::Base,
+    round::{PrepareTally, PromiseReport, Proposal, ReadResponse, Round, RoundPhase, RoundTask},
 };
 use crate::{
     group::table::Configuration,
     model::{
-        change::Change, node_id::NodeId, object::ObjectId, pause, time::MonotonicUs,
+        backoff, change::Change, node_id::NodeId, object::ObjectId, time::MonotonicUs,
         trace::TraceContext,
     },
 };
@@ -762,7 +762,7 @@ impl Registers {
         let took = step.now.monotonic.since(round.started_at).min(options.backoff_max_us);
         let took = if waits { took } else { 0 };
         let first = options.backoff_us.max(took);
-        let most = pause::exponential(first, round.tries, options.backoff_max_us.max(4 * took));
+        let most = backoff::exponential(first, round.tries, options.backoff_max_us.max(4 * took));
         round.due = step.now.monotonic.plus_us(1 + self.next_random() % most.max(1));
         self.put_round(id, round);
     }
@@ -865,7 +865,7 @@ impl Registers {
 
     pub(super) fn resend_at(&mut self, step: StepContext<'_>, resends: u32) -> MonotonicUs {
         let Self { options, .. } = self;
-        let wait = pause::exponential(options.resend_us, resends, options.resend_max_us);
+        let wait = backoff::exponential(options.resend_us, resends, options.resend_max_us);
         // Spread by a quarter, so that what was lost together does not come together.
         let spread = self.next_random() % (wait / 4).max(1);
         step.now.monotonic.plus_us(wait + spread)

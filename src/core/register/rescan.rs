@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::{
     RegisterEffect, Registers,
-    line::{QueuedTask, RoundTask},
+    round::{QueuedTask, RoundTask},
 };
 use crate::model::object::ObjectId;
 

@@ -4,21 +4,23 @@ use super::{
     Ballot, Now, OpId, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent, RegisterMessage,
     RegisterOp, RegisterOptions, RegisterOutcome, Registers, ReplicaMask, ShardOwner, ShardState,
     ShardStats, StepContext, Ticket, Timer, Value,
-    admission::{BootAcks, Lease},
-    adoption::Reconfiguration,
-    keeping::{OnDurable, PendingWrites},
-    line::{PendingOp, QueuedTask, RoundTask},
-    numbers::ReservedCounters,
+    counters::ReservedCounters,
+    eligibility::{BootAcks, Lease},
+    pending_writes::{OnDurable, PendingWrites},
     placement::is_participant,
+    prepared_cache::PreparedCache,
     promises::Promises,
-    ready::PreparedCache,
+    reconfiguration::Reconfiguration,
+    round::{PendingOp, QueuedTask, RoundTask},
 };
-use crate::machine::StateMachine;
-use crate::model::{
-    node_id::NodeId,
-    object::{ObjectId, Version},
-    time::MonotonicUs,
-    trace::TraceContext,
+use crate::{
+    model::{
+        node_id::NodeId,
+        object::{ObjectId, Version},
+        time::MonotonicUs,
+        trace::TraceContext,
+    },
+    state_machine::StateMachine,
 };
 use rand::{RngCore as _, SeedableRng as _, rngs::SmallRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

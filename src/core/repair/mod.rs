@@ -9,22 +9,22 @@
 //! [`Sweeper`] decides; [`survey`] reads the registers for it. All work is limited: the rounds at a time, the bytes per second,
 //! and the memory.
 
-mod burying;
-mod comparing;
+mod anti_entropy;
+mod corruption;
 pub mod digest;
-mod mending;
+mod gc;
 mod message;
-mod running;
-pub mod survey;
+pub mod scan;
+mod scheduler;
 mod sweeper;
 
-pub use burying::EXPIRED_MAX;
+pub use gc::EXPIRED_MAX;
 pub use message::{
     HEADS_MAX, PART_MAX, RegisterCursor, RepairRequest, RepairResponse, ReplicaHead, SharedPart,
     SharedRegister,
 };
-pub use running::RepairStatus;
-pub use survey::{GcCandidate, RegisterScan, RepairScope, ScanHead, walk};
+pub use scan::{GcCandidate, RegisterScan, RepairScope, ScanHead, walk};
+pub use scheduler::RepairStatus;
 pub use sweeper::{Expired, RepairEffect, RepairEvent, RepairOptions, Sweeper};
 
-use crate::machine::{NoResponse, Now, Ticket};
+use crate::state_machine::{NoResponse, Now, Ticket};

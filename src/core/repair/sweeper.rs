@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     RegisterCursor, RegisterScan, RepairRequest, RepairResponse, RepairScope, RepairStatus,
     ReplicaHead, SharedPart,
-    burying::{ExpiryScan, TombstoneGc},
-    comparing::Comparison,
-    mending::CorruptionScan,
-    running::{Reason, RepairScheduler},
+    anti_entropy::Comparison,
+    corruption::CorruptionScan,
+    gc::{ExpiryScan, TombstoneGc},
+    scheduler::{Reason, RepairScheduler},
 };
 use crate::{
-    machine::{NoResponse, Now, StateMachine, Ticket},
     model::{
         node_id::NodeId,
         object::{ObjectId, Version},
@@ -19,6 +18,7 @@ use crate::{
     },
     register::{RegisterOp, RegisterOutcome},
     repair::digest::BucketSet,
+    state_machine::{NoResponse, Now, StateMachine, Ticket},
 };
 
 /// How much later the second of two members compares, so that they do not repair the same at the same time.

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{
-    group::clocks::ClockStatus,
-    machine::{Now, StateMachine, Ticket},
+    group::clock_skew::ClockStatus,
     model::{
         change::{Change, Condition, Content, WriteRefusal, Written},
         object::{Object, ObjectId, Version},
@@ -17,6 +16,7 @@ use crate::{
     },
     register::{OpId, Tombstone, Value},
     sim::count_step,
+    state_machine::{Now, StateMachine, Ticket},
 };
 use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};

@@ -4,15 +4,15 @@
 //! exactly behind the one before it.
 
 mod density;
-mod groups;
+mod fan_out;
 mod index;
-mod merging;
+mod merge;
 mod query;
 
 pub use density::Density;
-pub use groups::{FAN_OUT_MAX, FanOutResult, GroupState, SpatialFanOut};
+pub use fan_out::{FAN_OUT_MAX, FanOutResult, GroupState, SpatialFanOut};
 pub use index::PositionIndex;
-pub use merging::{SpatialMerge, covers_all_writes};
+pub use merge::{SpatialMerge, covers_all_writes};
 pub use query::{
     GroupSpatialRequest, GroupSpatialResponse, PartialSpatialPage, PlacedObject, Rank,
     SPATIAL_PAGE_MAX, SpatialPage, SpatialQuery, SpatialResponse,

@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 
-use super::{options::LinkOptions, outgoing::SendStream};
+use super::{options::LinkOptions, send_stream::SendStream};
 use nomad_ports::{SharedTask, TaskSpawner};
 use nomad_proto::link::{Frames, link_client::LinkClient};
 

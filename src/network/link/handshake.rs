@@ -7,7 +7,7 @@
 use libp2p_identity::{Keypair, ed25519::PublicKey};
 
 use nomad_core::{
-    group::starts::{BootRecord, BootRejection},
+    boot::{BootRecord, BootRejection},
     model::node_id::NodeId,
 };
 use nomad_ports::Entropy;

@@ -19,16 +19,16 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
 use super::{
-    beats::Heartbeats,
+    boot_check::LinkBoots,
     checksum::frame_checksum,
     counters::Counters,
+    heartbeat::Heartbeats,
+    inbound_limit::WorkGauge,
     options::LinkOptions,
-    outbox::{EnqueueError, LinkResponse, QueuedFrame, SendQueue},
-    starts::LinkBoots,
-    work::WorkGauge,
+    send_queue::{EnqueueError, LinkResponse, QueuedFrame, SendQueue},
 };
 use nomad_core::{
-    group::clocks::ClockSample,
+    group::clock_skew::ClockSample,
     model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
 };
 use nomad_ports::{

@@ -12,26 +12,26 @@
 //! [`LinkOptions`]; a request that was taken ends with its answer, or as broken, refused or late; nothing that another
 //! node sends makes this one panic or hold more than the limits say.
 
-mod answers;
-mod beats;
+mod boot_check;
 mod checksum;
-mod clock_log;
+mod connect;
 mod connection;
 mod counters;
-mod following;
-mod greet;
+mod dispatch;
 mod handshake;
+mod handshake_io;
+mod heartbeat;
+mod inbound_limit;
 #[allow(clippy::module_inception, reason = "the links, and one link")]
 mod link;
-mod making;
 mod options;
-mod outbox;
-mod outgoing;
-mod starts;
+mod read_loop;
+mod send_queue;
+mod send_stream;
+mod skew_log;
 mod table;
 #[cfg(test)]
 mod tests;
-mod work;
 
 use std::{
     collections::BTreeMap,
@@ -50,18 +50,18 @@ use tokio_util::{
     task::TaskTracker,
 };
 
+pub use self::{connection::enable_keep_alive, options::LinkOptions, table::LinkSink};
 use self::{
-    answers::Dispatcher,
-    clock_log::SkewLog,
-    greet::FrameStream,
+    dispatch::Dispatcher,
     handshake::LinkIdentity,
+    handshake_io::FrameStream,
     link::{Link, ResponseFuture},
-    outgoing::{SendItem, SendStream},
+    send_stream::{SendItem, SendStream},
+    skew_log::SkewLog,
     table::LinkTable,
 };
-pub use self::{connection::enable_keep_alive, options::LinkOptions, table::LinkSink};
 use nomad_core::model::{
-    node_id::NodeId, sparing::LogLimiter, time::MonotonicUs, trace::TraceContext,
+    log_limiter::LogLimiter, node_id::NodeId, time::MonotonicUs, trace::TraceContext,
 };
 use nomad_ports::{
     BootTracker, Clock as _, Entropy, GroupClock, LinkAcceptor, LinkConnector, PeerHandler,

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tracing::{debug, info};
 
 use super::{counters::Counters, link::Link};
-use nomad_core::model::{node_id::NodeId, text::is_name};
+use nomad_core::model::{node_id::NodeId, truncate::is_name};
 use nomad_ports::peer_transport::{LinkEvent, LinkStats};
 
 /// Takes what becomes of links, in the order of its happening. Called under the table's lock: it hands on and returns.

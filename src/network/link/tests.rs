@@ -1,8 +1,8 @@
 //! Links over real sockets on loopback, and handshakes and limits against a peer that is played by hand.
 
-mod by_hand;
 mod pairs;
-mod played;
+mod raw_frames;
+mod scripted_peer;
 mod storms;
 
 use std::{

@@ -22,9 +22,9 @@ use libp2p::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{OverlayOptions, packets::PacketCodec};
+use super::{OverlayOptions, codec::PacketCodec};
 use nomad_core::{
-    group::offer::{OverlayResponse, Seeker},
+    group::advert::{OverlayResponse, Seeker},
     world::Position,
 };
 

@@ -8,8 +8,8 @@ use libp2p::{
 use super::{
     addresses::{PER_NODE_MAX, leading_ip, split_peer, usable},
     behaviour::BehaviourEvent,
-    driver::{OverlayPeer, SwarmLoop},
-    strangers,
+    blocklist,
+    event_loop::{OverlayPeer, SwarmLoop},
 };
 use nomad_core::model::node_id::NodeId;
 
@@ -98,7 +98,7 @@ impl SwarmLoop {
     }
 
     fn on_identified(&mut self, id: PeerId, info: &identify::Info) {
-        let fits = strangers::check(&self.network, &info.protocol_version);
+        let fits = blocklist::check(&self.network, &info.protocol_version);
         let node = match (fits, to_node_id(&id)) {
             (Ok(()), Some(node)) => node,
             (Err(reason), _) => return self.refuse(id, &reason),

@@ -11,22 +11,22 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     behaviour::{OverlayRequest, PROTOCOL_VERSION},
-    packets::PacketCodec,
-    remembered::PeerCache,
-    shared::SignedAnnouncement,
+    codec::PacketCodec,
+    peer_cache::PeerCache,
+    state::SignedAnnouncement,
 };
 use nomad_core::{
     group::{
-        deed::certificate_payload,
-        offer::{Announcement, GroupAdvert, OverlayResponse},
-        seal::{AdvertSignature, SignedAdvert},
+        advert::{Announcement, GroupAdvert, OverlayResponse},
+        advert_signature::{AdvertSignature, SignedAdvert},
+        credentials::certificate_payload,
     },
     home::{
-        losses::LossDeclaration,
-        message::{
+        holder_message::{
             ClaimRefusal, HolderRequest, HolderResponse, ObjectClaim, PublishedObject, Statement,
         },
-        neighbour::MembershipProof,
+        lost_groups::LossDeclaration,
+        remote_groups::MembershipProof,
     },
     model::node_id::NodeId,
 };

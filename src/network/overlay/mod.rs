@@ -6,22 +6,22 @@
 //!
 //! Invariants: nothing of another network is kept; what unknown nodes send is limited before it is stored; an announcement
 //! counts only if it comes from the super-peer that it describes. What other nodes say about a group is used in that search only.
-//! Of either kind counts only what the super-peer and the group have signed (see `nomad_core::group::seal`).
+//! Of either kind counts only what the super-peer and the group have signed (see `nomad_core::group::advert_signature`).
 
+mod address_book;
 mod addresses;
+mod advert_verifier;
 mod behaviour;
-mod book;
-mod checks;
-mod desk;
-mod driver;
+mod blocklist;
+mod codec;
+mod event_loop;
 mod events;
-mod exchange;
-mod holding;
+mod group_discovery;
+mod holder_lookup;
+mod holder_service;
 mod mdns;
-mod packets;
-mod remembered;
-mod shared;
-mod strangers;
+mod peer_cache;
+mod state;
 #[cfg(test)]
 mod tests;
 
@@ -41,20 +41,19 @@ use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 
 pub use self::addresses::DEFAULT_PORT;
-pub use self::shared::OverlayHooks;
+pub use self::state::OverlayHooks;
 use self::{
-    driver::SwarmLoop,
-    remembered::PeerCache,
-    shared::{SearchHandle, SharedOverlayState},
+    event_loop::SwarmLoop,
+    peer_cache::PeerCache,
+    state::{SearchHandle, SharedOverlayState},
 };
 use nomad_core::{
     group::{
-        deed::GroupCredentials,
-        directory::ReceivedAdvert,
-        directory::merged,
-        offer::{ADVERTS_MAX, GroupAdvert, OverlayResponse, Seeker, Whereabouts},
+        advert::{ADVERTS_MAX, GroupAdvert, OverlayResponse, Seeker, Whereabouts},
+        credentials::GroupCredentials,
+        directory::{ReceivedAdvert, merged},
     },
-    home::message::HomeClaim,
+    home::holder_message::HomeClaim,
     model::node_id::NodeId,
     world::Position,
 };

@@ -15,9 +15,9 @@ use tracing::{
     span,
 };
 
-use super::{shared::SignedAnnouncement, *};
+use super::{state::SignedAnnouncement, *};
 use nomad_core::{
-    group::{founded_name, offer::Announcement, seal::SignedAdvert},
+    group::{advert::Announcement, advert_signature::SignedAdvert, founded_name},
     model::time::UnixSecs,
 };
 use nomad_ports::SystemClock;

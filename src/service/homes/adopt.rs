@@ -7,15 +7,16 @@ use thiserror::Error;
 
 use super::RemoteGroups;
 use crate::{ServiceCall, ServiceError};
-use nomad_actors::{RequestContext, losses::is_group_reachable};
+use nomad_actors::losses::is_group_reachable;
 use nomad_core::{
     home::{
         GroupName,
-        message::{HolderRequest, HolderResponse, INVENTORY_NODES_MAX},
-        survey::HomeInventory,
+        holder_message::{HolderRequest, HolderResponse, INVENTORY_NODES_MAX},
+        inventory::HomeInventory,
     },
     model::time::UnixMs,
 };
+use nomad_runtime::RequestContext;
 
 /// How long the group has to answer before it is taken for silent.
 const PROBE_TIMEOUT_US: u64 = 4_000_000;

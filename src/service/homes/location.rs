@@ -9,17 +9,14 @@ use futures::{
 
 use super::{HomePath, RemoteGroups};
 use crate::{ReadPath, ServiceCall, ServiceError};
-use nomad_actors::{RequestContext, neighbours::GroupService};
+use nomad_actors::rpc::group_client::GroupService;
 use nomad_core::{
-    group::{
-        Settings,
-        replication::{self, ReplicationError},
-    },
+    group::Settings,
     home::{
         GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase,
-        message::{HolderRequest, HolderResponse, HomeClaim, PublishedObject},
-        neighbour::ReplicaLocation,
-        request::{GroupRequest, GroupResponse, HomeError, ObjectOp},
+        group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
+        holder_message::{HolderRequest, HolderResponse, HomeClaim, PublishedObject},
+        remote_groups::ReplicaLocation,
     },
     model::{
         node_id::NodeId,
@@ -27,8 +24,12 @@ use nomad_core::{
         time::{Expiry, UnixMs},
         trace::TraceContext,
     },
-    register::{RegisterOp, RegisterOutcome, Value},
+    register::{
+        RegisterOp, RegisterOutcome, Value,
+        error::{self, ReplicationError},
+    },
 };
+use nomad_runtime::RequestContext;
 
 /// How long a holder has to answer.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,7 +79,7 @@ impl ServiceCall {
     pub async fn locate(&mut self, id: &ObjectId) -> Result<Location, ServiceError> {
         self.set_object(id);
         let view = self.service.view.load_full();
-        replication::ensure_serving(&view)?;
+        error::ensure_serving(&view)?;
         let (from, cx) = (Arc::clone(self.from), self.cx);
         let now = self.service.system.clock.wall();
         let mut location = self.service.writes.homes.locate(&from, cx, id, now).await?;
@@ -98,7 +99,7 @@ impl ServiceCall {
     /// When there is no such object, or it is not known whether it is there.
     pub async fn move_home(&mut self, id: &ObjectId, to: GroupName) -> Result<(), ServiceError> {
         self.set_object(id);
-        replication::ensure_serving(&self.service.view.load())?;
+        error::ensure_serving(&self.service.view.load())?;
         let homes = &self.service.writes.homes;
         homes.check_target(self.cx, id, &to).await?;
         let operation = ObjectOp::Transfer { to };

@@ -7,25 +7,24 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use super::ReadPath;
 use crate::ServiceError;
 use nomad_actors::{
-    RequestContext, codec,
     replica_reader::{LISTING_VERSION, ReplicaReaderMsg},
     replica_writer::QUORUM_TIMEOUT,
+    rpc::codec,
 };
 use nomad_core::{
-    group::{
-        replication::ReplicationError,
-        view::{Liveness, View},
-    },
-    listing::{
-        LISTED_MAX, ListingEntry, ListingMerge, ListingPage, ListingQuery, ListingRequest,
-        ListingResponse, covers,
-    },
+    group::view::{Liveness, View},
     model::{
         node_id::NodeId,
         object::{ObjectId, Tier},
     },
+    read::listing::{
+        LISTED_MAX, ListingEntry, ListingMerge, ListingPage, ListingQuery, ListingRequest,
+        ListingResponse, covers,
+    },
+    register::error::ReplicationError,
 };
 use nomad_ports::peer_transport::Service;
+use nomad_runtime::RequestContext;
 
 /// How long a member that looks gone may take to answer.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -144,7 +143,7 @@ impl ReadPath {
     }
 
     /// Asks a member, for as long as the client waits at most.
-    pub(super) async fn ask_member(
+    pub(crate) async fn ask_member(
         &self,
         cx: RequestContext,
         view: &View,

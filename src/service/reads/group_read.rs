@@ -12,25 +12,22 @@ use tokio::time::sleep;
 use super::{ReadPath, quantile::Quantile};
 use crate::{Provenance, ServiceError};
 use nomad_actors::{
-    RequestContext,
-    local_read::{self, Fetched},
     replica_writer::QUORUM_TIMEOUT,
+    shared::local_read::{self, Fetched},
 };
 use nomad_core::{
-    group::{
-        replication::ReplicationError,
-        view::{Liveness, View},
-    },
-    home::{neighbour::ReplicaLocation, request::ObjectOp},
+    group::view::{Liveness, View},
+    home::{group_message::ObjectOp, remote_groups::ReplicaLocation},
     model::{
         node_id::NodeId,
         object::{Object, ObjectId},
         time::MonotonicUs,
         trace::TraceContext,
     },
-    register::placement::ReplicaSet,
+    register::{error::ReplicationError, placement::ReplicaSet},
 };
 use nomad_ports::peer_transport::{LinkError, Service};
+use nomad_runtime::RequestContext;
 
 /// The first guess of how long 95 of 100 members take, and the bounds of what it leads to.
 const INITIAL_LATENCY_US: u64 = 10_000;
@@ -71,7 +68,7 @@ pub(super) enum AbsenceQuorum {
 
 impl ReadPath {
     /// Reads by a quorum.
-    pub(super) async fn read_safe(
+    pub(crate) async fn read_safe(
         &self,
         from: &std::sync::Arc<str>,
         cx: RequestContext,

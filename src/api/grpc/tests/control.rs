@@ -11,8 +11,8 @@ use crate::{
 };
 use nomad_core::{
     group::{
+        advert::GroupAdvert,
         control::{ControlError, ControlRequest},
-        offer::GroupAdvert,
     },
     model::{node_id::NodeId, time::UnixSecs},
     world::Position,

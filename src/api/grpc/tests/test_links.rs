@@ -10,12 +10,13 @@ use tokio::{io::AsyncReadExt as _, net::TcpStream, sync::mpsc};
 use tonic::{Code, transport::Endpoint};
 
 use crate::{
-    admission::Admission,
     grpc::peer_edge,
-    listener::{Listener, ListenerArgs, ListenerLimits, ListenerMsg},
+    server::{
+        admission::Admission,
+        listener::{Listener, ListenerArgs, ListenerLimits, ListenerMsg},
+    },
     test_backend::TestNode,
 };
-use nomad_actors::{RequestContext, shell::worker, supervisor::RootSupervisor};
 use nomad_config::Config;
 use nomad_core::model::{hlc::Skew, node_id::NodeId, trace::TraceContext};
 use nomad_network::link::{LinkOptions, LinkSink, Links};
@@ -24,6 +25,7 @@ use nomad_ports::{
     peer_transport::{LinkEvent, Service},
 };
 use nomad_proto::link::{Frames, Hello, link_client::LinkClient};
+use nomad_runtime::{RequestContext, supervisor::RootSupervisor, worker};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -58,7 +60,7 @@ fn links() -> (Arc<Links>, NodeId, mpsc::Receiver<LinkEvent>) {
 struct ListenerFixture {
     test: TestNode,
     root: RootSupervisor,
-    listener: nomad_actors::Address<ListenerMsg>,
+    listener: nomad_runtime::Address<ListenerMsg>,
     links: Arc<Links>,
     node: NodeId,
     address: SocketAddr,

@@ -16,12 +16,13 @@ use tonic_types::StatusExt as _;
 
 use super::edges;
 use crate::{
-    admission::{Admission, Permit},
     backend::NodePhase,
-    listener::{Listener, ListenerArgs, ListenerLimits, ListenerMsg},
+    server::{
+        admission::{Admission, Permit},
+        listener::{Listener, ListenerArgs, ListenerLimits, ListenerMsg},
+    },
     test_backend::TestNode,
 };
-use nomad_actors::{RequestContext, shell::worker, supervisor::RootSupervisor};
 use nomad_config::Config;
 use nomad_proto::{
     groupstorage::{
@@ -31,12 +32,13 @@ use nomad_proto::{
     },
     models::GameObjectGrpc,
 };
+use nomad_runtime::{RequestContext, supervisor::RootSupervisor, worker};
 
 /// A node whose storage listener is open.
 struct ListenerFixture {
     node: TestNode,
     root: RootSupervisor,
-    listener: nomad_actors::Address<ListenerMsg>,
+    listener: nomad_runtime::Address<ListenerMsg>,
     channel: Channel,
 }
 

@@ -6,11 +6,11 @@ use super::Client;
 use crate::test_backend::{NODE, NOW, TestNode};
 use nomad_core::{
     group::{
+        advert::GroupAdvert,
         control::{ControlError, ControlRequest},
-        membership::{JoinStatus, JoinWait},
-        offer::GroupAdvert,
         view::{Liveness, LivenessObservation, RoleState},
     },
+    membership::{JoinStatus, JoinWait},
     model::{node_id::NodeId, time::UnixSecs},
     world::Position,
 };

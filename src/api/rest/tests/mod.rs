@@ -4,7 +4,7 @@ mod batch;
 mod groups;
 mod node;
 mod objects;
-mod places;
+mod spatial;
 mod world;
 
 use bytes::Bytes;
@@ -13,26 +13,26 @@ use http_body_util::{BodyExt as _, Full};
 use serde_json::Value;
 
 use super::{
-    RestEdge, about, actors, edge, leave, listing, openapi, row::RestRoute, settings, storage,
+    RestEdge, actors, compat, edge, leave, listing, openapi, route::RestRoute, settings, status,
     trace,
 };
-use crate::{listener::Edge as _, test_backend::TestNode};
+use crate::{server::listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
 /// The rows that the OpenAPI document describes.
 pub(in crate::rest) static DOCUMENTED: [&RestRoute; 49] = [
-    &storage::GET,
+    &compat::GET,
     &super::objects::OBJECT,
-    &storage::PUT,
-    &storage::UPDATE,
-    &storage::DELETE,
-    &storage::FAST_PUT,
-    &storage::SAFE_PUT,
-    &storage::FAST_GET,
-    &storage::PARALLEL_GET,
-    &storage::SAFE_GET,
-    &storage::OVERLAY_PUT,
-    &storage::OVERLAY_GET,
+    &compat::PUT,
+    &compat::UPDATE,
+    &compat::DELETE,
+    &compat::FAST_PUT,
+    &compat::SAFE_PUT,
+    &compat::FAST_GET,
+    &compat::PARALLEL_GET,
+    &compat::SAFE_GET,
+    &compat::OVERLAY_PUT,
+    &compat::OVERLAY_GET,
     &listing::OBJECTS,
     &super::batch::BATCH,
     &super::location::LOCATION,
@@ -57,14 +57,14 @@ pub(in crate::rest) static DOCUMENTED: [&RestRoute; 49] = [
     &settings::RETRIEVAL,
     &settings::MIGRATION,
     &settings::REPLICATION_FACTOR,
-    &about::STORAGE_HEALTH,
-    &about::STATUS,
-    &about::GROUPS,
-    &about::GROUP,
+    &status::STORAGE_HEALTH,
+    &status::STATUS,
+    &status::GROUPS,
+    &status::GROUP,
     &leave::LEAVE,
-    &about::HEALTHZ,
-    &about::READYZ,
-    &about::METRICS,
+    &status::HEALTHZ,
+    &status::READYZ,
+    &status::METRICS,
     &actors::ACTORS,
     &actors::KILL,
     &trace::TRACE,

@@ -11,18 +11,19 @@ use serde_json::json;
 
 use super::{super::listing, Client};
 use crate::test_backend::{NODE, NOW};
-use nomad_actors::{RequestContext, local_store::LocalStoreMsg};
+use nomad_actors::local_store::LocalStoreMsg;
 use nomad_config::Config;
 use nomad_core::{
     group::StorageMode,
-    listing::ListingQuery,
     model::{
         change::{Change, Condition, Content},
         object::{ObjectId, Tier},
         time::UnixMs,
     },
+    read::listing::ListingQuery,
 };
 use nomad_ports::ObjectStore as _;
+use nomad_runtime::RequestContext;
 
 #[tokio::test]
 async fn ids_in_paths_are_decoded_once_and_checked() {

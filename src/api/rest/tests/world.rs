@@ -5,7 +5,7 @@ use serde_json::json;
 use super::Client;
 use crate::test_backend::TestNode;
 use nomad_core::{
-    group::{control::ControlRequest, offer::GroupAdvert},
+    group::{advert::GroupAdvert, control::ControlRequest},
     model::{node_id::NodeId, time::UnixSecs},
     world::Position,
 };

@@ -6,8 +6,8 @@
 //! publishes nothing.
 
 mod backlog;
-mod copy;
 mod queue;
+mod record;
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -18,13 +18,13 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     backlog::Backlog,
-    copy::{DrainTask, PublishOutcome, build_record},
+    record::{DrainTask, PublishOutcome, build_record},
 };
 use self::{backlog::BacklogSearch, queue::PublishQueue};
-use super::{holder::RECORD_TTL_MS, roster::KnownPeers};
+use super::{holder::RECORD_TTL_MS, known_peers::KnownPeers};
 use crate::{
-    machine::{Now, StateMachine},
-    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
+    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::Traceable},
+    state_machine::{Now, StateMachine},
 };
 
 /// The most objects that are sent at the same time.
@@ -133,6 +133,36 @@ pub enum PublisherEvent {
     },
     /// Time has passed.
     Tick,
+}
+
+impl Traceable for PublisherEvent {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Published { .. } => "Published",
+            Self::HolderScanned { .. } => "HolderScanned",
+            Self::HandoffDone { .. } => "HandoffDone",
+            Self::Searched { .. } | Self::SearchFailed => "Searched",
+            _ => "Listed",
+        }
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        match self {
+            Self::Published { id, .. } => Some(id),
+            Self::HandoffDone { handoff, .. } => Some(&handoff.id),
+            _ => None,
+        }
+    }
+
+    fn detail(&self) -> String {
+        match self {
+            Self::Published { bytes, is_done, .. } => format!("{bytes} bytes, done: {is_done}"),
+            Self::HandoffDone { handoff, bytes } => {
+                format!("{bytes} bytes, {} nodes have not responded", handoff.to.len())
+            }
+            _ => self.kind().to_owned(),
+        }
+    }
 }
 
 /// What a holder hands over.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::model::{object::ObjectId, pause, time::MonotonicUs};
+use crate::model::{backoff, object::ObjectId, time::MonotonicUs};
 
 /// How long a change waits for others of its object.
 const COALESCE_US: u64 = 1_000_000;
@@ -80,7 +80,7 @@ impl PublishQueue {
         let Some(waiting) = self.objects.remove(&id) else { return };
         self.since.remove(&(waiting.since, id.clone()));
         if !is_done {
-            let backoff_us = pause::exponential(BACKOFF_US, waiting.failures, BACKOFF_MAX_US);
+            let backoff_us = backoff::exponential(BACKOFF_US, waiting.failures, BACKOFF_MAX_US);
             let due = now.plus_us(backoff_us / 2 + entropy % (backoff_us / 2 + 1));
             self.schedule(id, waiting.since, due, waiting.failures.saturating_add(1));
         } else if waiting.is_stale {

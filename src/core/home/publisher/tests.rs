@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::{
-    home::message::HOLDERS,
+    home::holder_message::HOLDERS,
     model::{hlc, object::Version, time::UnixMs},
     register::Ballot,
 };

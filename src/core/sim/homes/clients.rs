@@ -11,9 +11,8 @@ use super::{
 use crate::{
     home::{
         event::{HomeEvent, HomeOutcome},
-        request::{HomeError, ObjectOp},
+        group_message::{HomeError, ObjectOp},
     },
-    machine::Ticket,
     model::{
         change::{Change, Condition, Content, WriteDecision},
         hlc::HybridClock,
@@ -23,6 +22,7 @@ use crate::{
     },
     register::{OpId, RegisterOutcome, Value},
     sim::linearizability::{Action, Condition as ModelCondition, Token},
+    state_machine::Ticket,
     world::Position,
 };
 

@@ -10,14 +10,14 @@ use crate::{
     home::{
         OwnershipChange,
         event::{GroupRpcError, HomeEffect, HomeEvent},
+        group_message::{GroupRequest, GroupResponse, ObjectOp},
         holder::{ADOPTION_WINDOW_MS, handle_request_with_faults},
-        message::{GRANT_QUORUM, HOLDERS, HolderRequest, PublishedValue},
+        holder_message::{GRANT_QUORUM, HOLDERS, HolderRequest, PublishedValue},
         publisher::PublishOutcome,
-        request::{GroupRequest, GroupResponse, ObjectOp},
     },
-    machine::{NoResponse, StateMachine as _, Ticket},
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs, trace::IdempotencyKey},
     register::{OpId, RegisterOp, RegisterOutcome},
+    state_machine::{NoResponse, StateMachine as _, Ticket},
 };
 
 /// Who waits for an answer: a start of a member, and what it has asked.

@@ -13,22 +13,22 @@ use crate::{
     home::{
         HomeEpoch, OwnershipPhase,
         event::HomeEvent,
+        group_message::{GroupRequest, ObjectOp},
         holder::{LocationRecord, RECORD_TTL_MS, handle_request_with_faults},
-        losses::{LossDeclaration, LostGroups},
-        message::{
+        holder_message::{
             ClaimRefusal, GRANT_QUORUM, HOLDERS, HolderRequest, HomeClaim, ObjectClaim,
             PublishedObject, PublishedValue, Signed,
         },
+        known_peers::KnownPeers,
+        lost_groups::{LossDeclaration, LostGroups},
         publisher::DrainTask,
-        request::{GroupRequest, ObjectOp},
-        roster::KnownPeers,
     },
-    machine::Ticket,
     model::{
         object::{ObjectId, Version},
         time::{MonotonicUs, UnixMs},
     },
     register::{SalvagedValue, Value},
+    state_machine::Ticket,
 };
 
 #[derive(Debug)]

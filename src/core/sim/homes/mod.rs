@@ -18,15 +18,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 use crate::{
-    group::{clocks::ClockStatus, deed::GroupCredentials},
+    group::{clock_skew::ClockStatus, credentials::GroupCredentials},
     home::{
         GroupName, HomeEpoch, HomeFaults,
-        desk::HomeCoordinator,
+        coordinator::HomeCoordinator,
         event::{HomeEnv, HomeOptions},
         holder::LocationRecord,
-        message::{ClaimRefusal, HOLDERS, HomeClaim, ObjectClaim, Signed},
+        holder_message::{ClaimRefusal, HOLDERS, HomeClaim, ObjectClaim, Signed},
     },
-    machine::Now,
     model::{
         hlc::{HybridClock, Skew},
         node_id::NodeId,
@@ -34,6 +33,7 @@ use crate::{
         time::{MonotonicUs, UnixMs},
     },
     register::OpId,
+    state_machine::Now,
     world::Position,
 };
 use clients::{OutboxEntry, PendingRequest};

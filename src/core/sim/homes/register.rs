@@ -2,7 +2,6 @@
 
 use crate::{
     home::{HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState},
-    machine::Now,
     model::{
         change::{Change, WriteDecision},
         hlc::HybridClock,
@@ -13,6 +12,7 @@ use crate::{
         GroupVersionVector, IdempotencyRecord, RegisterOp, RegisterOutcome, SalvageOutcome,
         SalvagedValue, Tombstone, Value,
     },
+    state_machine::Now,
 };
 
 #[derive(Debug, Clone, Default)]

@@ -12,16 +12,16 @@ use crate::{
     home::{
         HomeEpoch, HomeFaults,
         event::HomeEvent,
-        message::{HolderRequest, HomeClaim, ObjectClaim, Signed},
-        request::{GroupResponse, ObjectOp},
+        group_message::{GroupResponse, ObjectOp},
+        holder_message::{HolderRequest, HomeClaim, ObjectClaim, Signed},
     },
-    machine::Ticket,
     model::{
         hlc,
         object::{ObjectId, Version},
         time::UnixMs,
     },
     sim::linearizability::{Action, Condition},
+    state_machine::Ticket,
 };
 
 impl World {

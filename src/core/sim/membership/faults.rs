@@ -1,9 +1,8 @@
 //! The faults of a run. The seed decides them.
 
-use crate::group::{
-    SettingChange,
+use crate::{
+    group::{SettingChange, table::TableCommand},
     membership::{AdminCommand, MembershipEvent, RequestId},
-    table::TableCommand,
 };
 use rand::Rng;
 

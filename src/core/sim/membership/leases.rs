@@ -2,10 +2,9 @@
 //! it cannot end without force.
 
 use super::{MS, S, Sim, config, pair, raft::Raft, tests::outcome_of};
-use crate::group::{
-    SettingChange,
+use crate::{
+    group::{SettingChange, table::TableCommand},
     membership::{AdminCommand, MembershipFaults},
-    table::TableCommand,
 };
 
 const SEEDS: u64 = 20;

@@ -2,16 +2,16 @@
 //! another address or without their disks. Processes stand still for a while. Clocks jump. Links are cut between two nodes, or
 //! between two halves of the network. In runs of their own, disks are put back from older copies, or copied.
 
-pub mod copies;
+pub mod bootstrap;
+pub mod clones;
+pub mod convergence;
 pub mod faults;
-pub mod founding;
 mod leases;
+mod migration;
 pub mod oracle;
 pub mod raft;
-pub mod settled;
-pub mod shell;
+pub mod runtime;
 mod tests;
-mod walking;
 
 use std::{
     cmp::Reverse,
@@ -19,26 +19,26 @@ use std::{
 };
 
 use crate::{
+    boot::BootRegistry,
     group::{
         Member, RetrievalMode, Settings, StorageMode,
+        advert::{GroupAdvert, Seeker, Whereabouts},
         directory::Directory,
         log_state::LogState,
-        membership::{
-            AskFailure, Membership, MembershipConfig, MembershipEvent, MembershipFaults,
-            MembershipHardState, MembershipRequest, MembershipResponse, RequestId, SearchGoal,
-        },
-        offer::{GroupAdvert, Seeker, Whereabouts},
-        starts::BootRegistry,
         table::GroupTable,
     },
-    machine::Ticket,
+    membership::{
+        AskFailure, Membership, MembershipConfig, MembershipEvent, MembershipFaults,
+        MembershipHardState, MembershipRequest, MembershipResponse, RequestId, SearchGoal,
+    },
     model::{node_id::NodeId, time::MonotonicUs},
     sim::count_step,
+    state_machine::Ticket,
     world::Position,
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-use copies::{BootRecords, BootStamp, VoterClones};
+use clones::{BootRecords, BootStamp, VoterClones};
 use oracle::Oracle;
 use raft::{Disk, Raft, RaftMsg};
 

@@ -6,10 +6,8 @@ use std::{
 };
 
 use crate::{
-    group::{
-        membership::voter_count,
-        table::{GroupTable, TableCommand},
-    },
+    group::table::{GroupTable, TableCommand},
+    membership::voter_count,
     model::node_id::NodeId,
 };
 

@@ -12,8 +12,8 @@ use crate::{
         log_state::LogState,
         table::{Applied, GroupTable, TableCommand},
     },
-    machine::Ticket,
     model::node_id::NodeId,
+    state_machine::Ticket,
 };
 
 pub const LEASE_US: u64 = 1_500_000;

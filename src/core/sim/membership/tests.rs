@@ -7,10 +7,11 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::{
-    S, Sim, config,
-    copies::{VoterBugs, VoterClones},
+    S, Sim,
+    clones::{VoterBugs, VoterClones},
+    config,
 };
-use crate::group::membership::{MembershipConfig, MembershipFaults};
+use crate::membership::{MembershipConfig, MembershipFaults};
 use rand::{Rng, TryRngCore, rngs::OsRng};
 
 /// How many seeds the fixed range has, over all tests of it.
@@ -107,7 +108,7 @@ fn invariants_hold_for_second_half_of_seeds() {
 }
 
 /// Goal: state of a voter that is used again after others have gone on from it is found out, and no group gets a second history.
-/// Method: see `sim/membership/copies.rs`.
+/// Method: see `sim/membership/clones.rs`.
 #[test]
 fn invariants_hold_with_cloned_and_rolled_back_voters() {
     let mut seeds = seeds(0, 1);

@@ -12,7 +12,7 @@ use crate::{
 use bytes::Bytes;
 use rand::Rng;
 
-use super::{MS, S, World, below, machine::PendingRequest, object};
+use super::{MS, S, World, below, host::PendingRequest, object};
 use crate::sim::linearizability::{Action, Condition as ModelCondition, Token};
 
 /// Objects for safe operations; those of the second kind expire.

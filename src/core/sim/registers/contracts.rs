@@ -1,7 +1,6 @@
 //! What the callers of the registers rely on. One schedule each.
 
 use crate::{
-    machine::StateMachine,
     model::{
         change::{Change, Condition, Content, WriteRefusal},
         hlc,
@@ -15,6 +14,7 @@ use crate::{
         RegisterFaults, RegisterMessage, RegisterOp, RegisterOutcome, SalvagedValue, Tombstone,
         Value,
     },
+    state_machine::StateMachine,
     world::Position,
 };
 
@@ -486,10 +486,10 @@ fn node_with_unreadable_store_does_not_respond() {
         epoch: 1,
         body: PaxosMessage::Prepare { id: id.clone(), ballot, held: Ballot::NONE },
     };
-    let now = crate::machine::Now {
+    let now = crate::state_machine::Now {
         monotonic: MonotonicUs(S),
         wall: UnixMs(1),
-        clock: crate::group::clocks::ClockStatus::Standalone,
+        clock: crate::group::clock_skew::ClockStatus::Standalone,
         skew: crate::model::hlc::Skew::default(),
         entropy: 1,
     };

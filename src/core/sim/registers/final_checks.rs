@@ -8,7 +8,7 @@ use crate::{
 use super::{
     MS, S, World,
     clients::{fast_objects, is_mixed, safe_objects},
-    machine::PendingRequest,
+    host::PendingRequest,
 };
 use crate::sim::linearizability::Action;
 

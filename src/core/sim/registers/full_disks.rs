@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    machine::Ticket,
     register::{Declined, RegisterEvent, Value},
+    state_machine::Ticket,
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-use super::{MS, PlantedBugs, S, World, machine::Job};
+use super::{MS, PlantedBugs, S, World, host::Job};
 
 pub struct FullDisks {
     rng: SmallRng,

@@ -16,7 +16,7 @@ use rand::Rng;
 use super::{
     MS, SimEvent, World,
     clients::{fast_objects, safe_objects},
-    machine::Machine,
+    host::Machine,
 };
 
 pub fn settings(replication_factor: u32) -> Settings {

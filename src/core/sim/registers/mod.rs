@@ -1,26 +1,26 @@
 //! A group of register shards under a seeded schedule. Messages are lost, doubled, delayed and reordered. Nodes crash and lose
 //! what was not durable, lose their disks, and come back. Clocks jump, members join and leave, the replication factor changes.
 
-pub mod changed_bytes;
 pub mod clients;
 mod clocks;
+mod clone_schedules;
+pub mod clones;
 pub mod contracts;
-mod copies;
-mod declines;
+pub mod corruption;
 pub mod faults;
 pub mod final_checks;
 pub mod full_disks;
 pub mod group;
 mod homes;
-pub mod journeys;
-pub mod machine;
+pub mod host;
 mod moves;
 pub mod oracle;
 pub mod rounds;
 pub mod scenario;
 pub mod schedules;
-pub mod starts;
+mod store_refusals;
 mod tests;
+pub mod transfers;
 
 use std::{
     cmp::Reverse,
@@ -28,8 +28,7 @@ use std::{
 };
 
 use crate::{
-    group::{clocks::ClockStatus, table::GroupTable},
-    machine::{Now, StateMachine, Ticket},
+    group::{clock_skew::ClockStatus, table::GroupTable},
     model::{
         hlc::Skew,
         node_id::NodeId,
@@ -39,16 +38,17 @@ use crate::{
     },
     register::{RegisterEvent, RegisterFaults, RegisterMessage, RegisterOptions, SHARDS},
     sim::count_step,
+    state_machine::{Now, StateMachine, Ticket},
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 
-use changed_bytes::Corruption;
+use clones::{BootBugs, DiskClones, Stamp};
+use corruption::Corruption;
 use full_disks::FullDisks;
-use journeys::Transfers;
-use machine::{Machine, PendingRequest};
+use host::{Machine, PendingRequest};
 use moves::Moves;
 use oracle::Oracle;
-use starts::{BootBugs, DiskClones, Stamp};
+use transfers::Transfers;
 
 pub const MS: u64 = 1_000;
 pub const S: u64 = 1_000_000;

@@ -20,7 +20,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use super::{
     PlantedBugs, S, World,
     clients::{can_expire, safe_objects},
-    machine::PendingRequest,
+    host::PendingRequest,
 };
 use crate::sim::linearizability::{Action, Outcome};
 

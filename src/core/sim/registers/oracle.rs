@@ -11,7 +11,7 @@ use crate::{
     register::{Ballot, PaxosMessage, Register, RegisterOutcome, Value},
 };
 
-use super::machine::{Job, PendingRequest};
+use super::host::{Job, PendingRequest};
 use crate::sim::linearizability::{Action, History, Operation, Outcome, Seen, Token, Verdict};
 
 /// How many steps the search for an order may take.

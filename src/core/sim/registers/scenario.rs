@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
     group::{
-        clocks::ClockStatus,
+        clock_skew::ClockStatus,
         table::{Configuration, OldConfiguration},
     },
-    machine::{Now, StateMachine},
     model::{
         change::{Change, Condition, Content},
         hlc::Skew,
@@ -22,6 +21,7 @@ use crate::{
         RegisterFaults, RegisterMessage, RegisterOp, RegisterOptions, RegisterOutcome, Registers,
         ShardOwner, ShardState, ShardStats, Value, is_replica, is_rescanned,
     },
+    state_machine::{Now, StateMachine},
 };
 use bytes::Bytes;
 

@@ -6,7 +6,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::{PlantedBugs, World, starts::BootBugs};
+use super::{PlantedBugs, World, clones::BootBugs};
 use crate::register::RegisterFaults;
 use rand::{TryRngCore, rngs::OsRng};
 
@@ -150,7 +150,7 @@ fn assert_seeds_pass(part: u64, parts: u64) {
 }
 
 /// Goal: state that is used again after others have gone on from it is found out, and nothing acknowledged is lost. Method: see
-/// `sim/registers/starts.rs`.
+/// `sim/registers/clones.rs`.
 #[test]
 fn clones_and_rollbacks_preserve_linearizability() {
     let mut seeds = seeds(0, 1);
@@ -185,7 +185,7 @@ fn clones_and_rollbacks_preserve_linearizability() {
 }
 
 /// Goal: an object that goes to another group and comes back is one object: safe operations in both groups are linearizable, and no
-/// register forgets what it had, promised or refused. Method: see `sim/registers/journeys.rs`.
+/// register forgets what it had, promised or refused. Method: see `sim/registers/transfers.rs`.
 #[test]
 fn transfers_preserve_linearizability() {
     let mut seeds = seeds(0, 1);

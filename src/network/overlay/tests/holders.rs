@@ -6,14 +6,14 @@ use std::{
 };
 
 use super::*;
-use crate::overlay::{desk::HolderCall, packets::PACKET_BYTES_MAX};
+use crate::overlay::{codec::PACKET_BYTES_MAX, holder_service::HolderCall};
 use futures::FutureExt as _;
 use libp2p_identity::ed25519;
 use nomad_core::{
-    group::deed::certificate_payload,
+    group::credentials::certificate_payload,
     home::{
         HomeEpoch,
-        message::{
+        holder_message::{
             HOLDERS, HolderRequest, HolderResponse, HomeClaim, ObjectClaim, Signed, StatementError,
         },
     },

@@ -1,0 +1,465 @@
+//! The outbox: the shell around `machine::outbox`, which decides everything. Fast writes are durable here before they are
+//! acknowledged, and go from here to their registers.
+//!
+//! The store keeps the entries; the actor knows them by version and reads them back for their merge. A caller is answered by
+//! the store's writer, also when the actor is killed meanwhile.
+
+mod in_flight;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::HashMap, sync::Arc};
+
+use strum::IntoStaticStr;
+use thiserror::Error;
+use tracing::warn;
+
+pub use self::in_flight::{ActiveMerges, MergeSink, PendingMerge};
+use nomad_core::{
+    model::{
+        change::{Change, WriteRefusal, Written},
+        object::{ObjectId, Version},
+        trace::TraceContext,
+    },
+    outbox::{
+        self, FastWrite, LoadedEntry, MergeOutcome, OutboxEffect, OutboxEnv, OutboxEvent,
+        OutboxLimits, OutboxRefusal, OutboxStats,
+    },
+    register::{GroupVersionVector, OpId, Value},
+    state_machine::{NoResponse, Ticket},
+};
+use nomad_ports::{
+    ObjectStore,
+    object_store::{JobDone, OutboxChange, OutboxJob, StoreError, StoreJob},
+};
+use nomad_runtime::{
+    ActorContext, ActorMessage, HandlerResult, Outcome, Reply, RequestContext, StatusCell,
+    Traceable, Worker,
+    commit_span::CommitSpan,
+    driver::{DrivenMessage, Driver, DriverEvent, DriverMessage},
+};
+
+/// How long a merge may take before it counts as failed.
+const MERGE_TIMEOUT_US: u64 = 10_000_000;
+/// How long merges wait for others to begin with, while some are under way.
+const BATCH_DELAY_US: u64 = 5_000;
+/// The most entries of an earlier life that are read at a time.
+const PAGE_SIZE: usize = 256;
+
+// ---- messages ----
+
+/// Why the outbox did not do what it was asked.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum OutboxError {
+    /// It does not take it.
+    #[error(transparent)]
+    Refused(OutboxRefusal),
+    /// The store does not.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// How a fast write ended.
+pub type PutResult = Result<Result<Written, WriteRefusal>, OutboxError>;
+
+/// What the outbox can be asked and told.
+#[derive(Debug, IntoStaticStr)]
+pub enum OutboxMsg {
+    /// Ask: write; answered once it is durable here.
+    Put {
+        /// The object.
+        id: ObjectId,
+        /// What to do.
+        change: Change,
+        /// The newest value of the object that the caller can read, deleted and expired ones too.
+        current: Value,
+        /// Takes how it ended.
+        reply: Reply<PutResult>,
+    },
+    /// Ask: take over what this node kept of a group that is no more; answered once it is durable here, or something newer.
+    Salvage {
+        /// The object.
+        id: ObjectId,
+        /// What was kept.
+        value: Value,
+        /// What its line has in it: what that group had, and earlier ones.
+        version_vector: GroupVersionVector,
+        /// Takes how it ended.
+        reply: Reply<PutResult>,
+    },
+    /// Ask: up to which version will this node never submit anything again? (rule 12)
+    Watermark {
+        /// Takes the version. It is durable: it holds across restarts.
+        reply: Reply<Result<Version, OutboxError>>,
+    },
+    /// Ask: drop what is not newer than `up_to`, which others have gone on without (rule 12).
+    Discard {
+        /// The version.
+        up_to: Version,
+        /// Takes that nothing is left of it.
+        reply: Reply<Result<(), OutboxError>>,
+    },
+    /// Tell: merges may succeed again, so that none should wait for its time.
+    RetryNow,
+    /// Tell: what its own work has brought.
+    Driver(DriverMessage<OutboxCompletion>),
+}
+
+/// What the outbox's own work brings.
+#[derive(Debug)]
+pub struct OutboxCompletion {
+    /// The object that it is about, if it is about one.
+    object_id: Option<ObjectId>,
+    event: OutboxEvent,
+}
+
+impl From<OutboxEvent> for OutboxCompletion {
+    fn from(event: OutboxEvent) -> Self {
+        Self { object_id: None, event }
+    }
+}
+
+impl Traceable for OutboxCompletion {
+    fn kind(&self) -> &'static str {
+        match self.event {
+            OutboxEvent::Merged { .. } => "Merged",
+            OutboxEvent::Stored { .. } => "Stored",
+            _ => "Loaded",
+        }
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        self.object_id.as_ref()
+    }
+
+    fn detail(&self) -> String {
+        match &self.event {
+            OutboxEvent::Merged { end, .. } => format!("{end:?}"),
+            OutboxEvent::Stored { is_durable, .. } => format!("durable: {is_durable}"),
+            OutboxEvent::Loaded { page } => format!("{} entries", page.len()),
+            _ => self.kind().to_owned(),
+        }
+    }
+}
+
+impl Traceable for OutboxMsg {
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Driver(driver_message) => driver_message.kind(),
+            other => other.into(),
+        }
+    }
+
+    fn object(&self) -> Option<&ObjectId> {
+        match self {
+            Self::Put { id, .. } | Self::Salvage { id, .. } => Some(id),
+            Self::Driver(driver_message) => driver_message.object(),
+            _ => None,
+        }
+    }
+
+    fn detail(&self) -> String {
+        match self {
+            Self::Put { change, current, .. } => {
+                let condition = change.condition();
+                let bytes = change.value_bytes();
+                format!("{bytes} bytes, condition {condition:?}, seen {:?}", current.version())
+            }
+            Self::Discard { up_to, .. } => format!("up to {up_to}"),
+            Self::Driver(driver_message) => driver_message.detail(),
+            _ => self.kind().to_owned(),
+        }
+    }
+}
+
+impl ActorMessage for OutboxMsg {
+    fn is_abandoned(&self) -> bool {
+        match self {
+            Self::Put { reply, .. } | Self::Salvage { reply, .. } => reply.is_closed(),
+            Self::Watermark { reply } => reply.is_closed(),
+            // What is to be discarded is, whether somebody waits for it or not.
+            _ => false,
+        }
+    }
+}
+
+impl DrivenMessage for OutboxMsg {
+    type Completion = OutboxCompletion;
+
+    fn from_driver(driver_message: DriverMessage<OutboxCompletion>) -> Self {
+        Self::Driver(driver_message)
+    }
+}
+
+// ---- arguments ----
+
+/// What the actor is started with.
+#[derive(Clone)]
+pub struct OutboxArgs {
+    /// The store.
+    pub store: Arc<dyn ObjectStore>,
+    /// The way to the registers.
+    pub drain: Arc<dyn MergeSink>,
+    /// What the outbox may hold.
+    pub limits: OutboxLimits,
+    /// The tag of this node in the versions that it gives.
+    pub node_tag: u64,
+    /// Where others read what it holds.
+    pub status_cell: Arc<OutboxStatusCell>,
+    /// What is being merged, by any life of the actor.
+    pub active_merges: ActiveMerges,
+}
+
+/// What the outbox holds and has done since the node started, for whoever wants to see it.
+pub type OutboxStatusCell = StatusCell<OutboxStats>;
+
+// ---- state ----
+
+/// Who waits for an answer of the core.
+enum Caller {
+    Put(Reply<PutResult>, RequestContext),
+    Watermark(Reply<Result<Version, OutboxError>>),
+    Discard(Reply<Result<(), OutboxError>>),
+}
+
+/// The actor.
+pub struct OutboxActor {
+    driver: Driver<outbox::Outbox>,
+    args: OutboxArgs,
+    /// What the lives before this one have done.
+    stats_before: OutboxStats,
+    callers: HashMap<OpId, Caller>,
+    next_op: OpId,
+}
+
+/// What the core reads of the store.
+struct StoreEnv<'a>(&'a dyn ObjectStore);
+
+impl OutboxEnv for StoreEnv<'_> {
+    fn entry(&self, id: &ObjectId) -> Result<Option<Value>, String> {
+        self.0.outbox_entry(id).map_err(|error| {
+            if matches!(error, StoreError::Damaged { .. }) {
+                warn!(%error, "a fast write cannot be replicated");
+            }
+            error.to_string()
+        })
+    }
+
+    fn latest_version(&self) -> Version {
+        self.0.latest_version()
+    }
+}
+
+// ---- handler ----
+
+/// What a step of this actor has at hand.
+type OutboxCx<'a> = ActorContext<'a, OutboxMsg>;
+
+impl Worker for OutboxActor {
+    type Msg = OutboxMsg;
+    type Args = OutboxArgs;
+
+    fn start(args: &OutboxArgs, cx: &OutboxCx<'_>) -> Result<Self, String> {
+        let machine =
+            outbox::Outbox::new(args.node_tag, args.limits).with_batch_window(BATCH_DELAY_US);
+        let mut actor = Self {
+            driver: Driver::new(cx, machine),
+            args: args.clone(),
+            stats_before: args.status_cell.read(),
+            callers: HashMap::new(),
+            next_op: 0,
+        };
+        actor.step(cx, OutboxEvent::Tick);
+        Ok(actor)
+    }
+
+    fn handle(&mut self, cx: &OutboxCx<'_>, message: OutboxMsg) -> HandlerResult {
+        let event = match message {
+            OutboxMsg::Put { id, change, current, reply } => {
+                let op = self.register_caller(Caller::Put(reply, cx.request));
+                let (write, trace) =
+                    (Box::new(FastWrite { change, seen: current }), cx.request.trace);
+                OutboxEvent::Put { op, id, write, trace }
+            }
+            OutboxMsg::Salvage { id, value, version_vector, reply } => {
+                let op = self.register_caller(Caller::Put(reply, cx.request));
+                OutboxEvent::Salvage { op, id, value: Box::new(value), version_vector }
+            }
+            OutboxMsg::Watermark { reply } => {
+                OutboxEvent::Watermark { op: self.register_caller(Caller::Watermark(reply)) }
+            }
+            OutboxMsg::Discard { up_to, reply } => OutboxEvent::Discard {
+                op: self.register_caller(Caller::Discard(reply)),
+                upto: up_to,
+            },
+            OutboxMsg::RetryNow => OutboxEvent::RetryNow,
+            OutboxMsg::Driver(driver_message) => match self.driver.accept(cx, driver_message) {
+                Err(outcome) => return Ok(outcome),
+                Ok(DriverEvent::Completed(OutboxCompletion { event, .. })) => event,
+                Ok(DriverEvent::Due | DriverEvent::ViewChanged) => OutboxEvent::Tick,
+            },
+        };
+        self.step(cx, event);
+        Ok(Outcome::Done("stepped"))
+    }
+}
+
+impl OutboxActor {
+    fn register_caller(&mut self, caller: Caller) -> OpId {
+        self.next_op += 1;
+        self.callers.insert(self.next_op, caller);
+        self.next_op
+    }
+
+    fn step(&mut self, cx: &OutboxCx<'_>, event: OutboxEvent) {
+        let store = Arc::clone(&self.args.store);
+        for effect in self.driver.step(cx, event, &StoreEnv(&*store)) {
+            self.execute(cx, effect);
+        }
+        let mut stats = self.driver.machine().stats();
+        stats.drained += self.stats_before.drained;
+        stats.retried += self.stats_before.retried;
+        stats.discarded += self.stats_before.discarded;
+        self.args.status_cell.set(stats);
+    }
+
+    fn execute(&mut self, cx: &OutboxCx<'_>, effect: OutboxEffect) {
+        match effect {
+            OutboxEffect::Persist { ticket, reply: asked, id, value, version_vector, replaces } => {
+                let done = match asked {
+                    Some((op, written)) => self.put_callback(cx, (ticket, op), id.clone(), written),
+                    None => self.persist_callback(cx, Some(id.clone()), ticket),
+                };
+                let salvaged = match version_vector.is_empty() {
+                    true => Vec::new(),
+                    false => vec![(id.clone(), version_vector)],
+                };
+                let remove = replaces.map(|version| (id.clone(), version)).into_iter().collect();
+                let put = vec![(id, value)];
+                self.submit(
+                    OutboxChange { put, version_vectors: salvaged, remove, watermark: None },
+                    done,
+                );
+            }
+            OutboxEffect::Remove { ticket, entries } => {
+                let done = self.persist_callback(cx, None, ticket);
+                self.submit(OutboxChange { remove: entries, ..OutboxChange::default() }, done);
+            }
+            OutboxEffect::RaiseWatermark { ticket, watermark } => {
+                let done = self.persist_callback(cx, None, ticket);
+                self.submit(
+                    OutboxChange { watermark: Some(watermark), ..OutboxChange::default() },
+                    done,
+                );
+            }
+            OutboxEffect::Load { after } => self.load(cx, after),
+            OutboxEffect::Merge { id, value, trace } => {
+                let trace = trace.unwrap_or_else(|| cx.system.recorder.new_trace());
+                self.merge(cx, trace, id, value);
+            }
+            OutboxEffect::Refuse { op, refused } => self.refuse(op, refused),
+            OutboxEffect::Promised { op, watermark } => {
+                if let Some(Caller::Watermark(reply)) = self.callers.remove(&op) {
+                    reply.send(Ok(watermark));
+                }
+            }
+            OutboxEffect::Discarded { op } => {
+                if let Some(Caller::Discard(reply)) = self.callers.remove(&op) {
+                    reply.send(Ok(()));
+                }
+            }
+        }
+    }
+
+    fn submit(&self, change: OutboxChange, done: JobDone) {
+        self.args.store.submit(StoreJob::Outbox(OutboxJob { change, done }));
+    }
+
+    fn refuse(&mut self, op: OpId, refused: OutboxRefusal) {
+        match (self.callers.remove(&op), refused) {
+            (Some(Caller::Put(reply, _)), OutboxRefusal::Condition(refusal)) => {
+                reply.send(Ok(Err(refusal)));
+            }
+            (Some(Caller::Put(reply, _)), refused) => {
+                reply.send(Err(OutboxError::Refused(refused)))
+            }
+            (Some(Caller::Watermark(reply)), refused) => {
+                reply.send(Err(OutboxError::Refused(refused)))
+            }
+            (Some(Caller::Discard(reply)), refused) => {
+                reply.send(Err(OutboxError::Refused(refused)));
+            }
+            (None, _) => {}
+        }
+    }
+
+    /// Answers a put from the store's writer, and leaves a record of the batch.
+    fn put_callback(
+        &mut self,
+        cx: &OutboxCx<'_>,
+        (ticket, op): (Ticket, OpId),
+        id: ObjectId,
+        written: Written,
+    ) -> JobDone {
+        let caller = self.callers.remove(&op);
+        let asked = match &caller {
+            Some(Caller::Put(_, asked)) => *asked,
+            _ => RequestContext::default(),
+        };
+        let cx = cx.with_request(asked);
+        let commit = CommitSpan::begin(&cx, Some(id.clone()));
+        let stored = self.persist_callback(&cx, Some(id), ticket);
+        Box::new(move |result| {
+            if let Some(Caller::Put(reply, _)) = caller {
+                commit.end(0, Outcome::from_result(&result, "kept in the outbox"));
+                reply.send(result.clone().map(|()| Ok(written)).map_err(OutboxError::Store));
+            }
+            stored(result);
+        })
+    }
+
+    fn persist_callback(
+        &self,
+        cx: &OutboxCx<'_>,
+        object_id: Option<ObjectId>,
+        ticket: Ticket,
+    ) -> JobDone {
+        let completion = move |is_durable| OutboxCompletion {
+            object_id: object_id.clone(),
+            event: OutboxEvent::Stored { ticket, is_durable },
+        };
+        let guard = self.driver.completion_guard(cx, completion(false));
+        Box::new(move |result| guard.complete(completion(result.is_ok())))
+    }
+
+    /// Reads a page of what an earlier life has kept.
+    fn load(&self, cx: &OutboxCx<'_>, after: Option<ObjectId>) {
+        let store = Arc::clone(&self.args.store);
+        let read = move || {
+            let entries = store.outbox(after.as_ref(), PAGE_SIZE).map_err(|_| NoResponse)?;
+            let page = entries.into_iter().filter_map(|(id, value)| {
+                let bytes = value.len_bytes();
+                value.version().map(|version| LoadedEntry { id, version, bytes })
+            });
+            Ok::<Vec<_>, NoResponse>(page.collect())
+        };
+        let completion = |page: Result<_, NoResponse>| {
+            page.map_or(OutboxEvent::LoadFailed, |page| OutboxEvent::Loaded { page }).into()
+        };
+        self.driver.spawn_blocking(cx, read, completion);
+    }
+
+    fn merge(&self, cx: &OutboxCx<'_>, trace: TraceContext, id: ObjectId, value: Value) {
+        let deadline = Some(cx.system.clock.monotonic().plus_us(MERGE_TIMEOUT_US));
+        let context = RequestContext { trace, deadline };
+        let guard = self.driver.completion_guard(
+            &cx.with_request(context),
+            in_flight::merge_completion(&id, MergeOutcome::Busy),
+        );
+        if let Some(pending_merge) =
+            PendingMerge::begin(&self.args.active_merges, guard, id.clone())
+        {
+            self.args.drain.merge(context, id, value, pending_merge);
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! What the publisher sends: records of the group's objects, and what this node holds to nodes that hold from now on.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+
+use super::PublisherArgs;
+use nomad_core::{
+    home::{
+        GroupName, HomeEpoch, OwnershipChange, OwnershipPhase,
+        holder_message::{HolderRequest, HolderResponse, ObjectClaim, PublishedObject, Signed},
+        publisher::{DrainTask, HandoffRecord, PublishOutcome, build_record},
+    },
+    model::{node_id::NodeId, object::ObjectId, trace::TraceContext},
+    register::{RegisterOp, RegisterOutcome},
+};
+use nomad_ports::{Clock, holders::estimated_size_bytes};
+
+/// How long the group may take to say what an object is.
+const READ_TIMEOUT_US: u64 = 2_000_000;
+/// How long a move to another group may take.
+const TRANSFER_TIMEOUT_US: u64 = 30_000_000;
+/// How long a holder may take.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl PublisherArgs {
+    /// Publishes an object as a quorum of the group has it. Returns the bytes that it took, and whether nothing is left to be done.
+    pub(super) async fn publish(&self, clock: &dyn Clock, id: &ObjectId) -> (u64, bool) {
+        // A step that changes nothing: what it answers is true, also of what no client can read here.
+        let query = RegisterOp::ChangeOwnership(OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
+        let deadline = clock.monotonic().plus_us(READ_TIMEOUT_US);
+        let trace = TraceContext::default();
+        let outcome = self.registers.run(id.clone(), query, trace, deadline).await;
+        let RegisterOutcome::Ownership(state) = outcome else { return (0, false) };
+        let successor = self.own.view.load().group().and_then(|table| table.draining_into.clone());
+        if let Some(successor) = successor {
+            return (
+                0,
+                self.transfer_out(clock, id, DrainTask::from_state(&state), successor.into()).await,
+            );
+        }
+        if matches!(state.ownership.phase, OwnershipPhase::Sealed { .. }) {
+            // On its way it is nobody's to publish, and its holders may not know of it yet.
+            return (0, false);
+        }
+        let credentials = self.own.log.borrow().credentials.clone();
+        let Some(credentials) = credentials else { return (0, false) };
+        let (group, at) = (credentials.group().into(), clock.wall());
+        let Some(record) = build_record(id, group, *state, at, (self.mode, self.inline_bytes))
+        else {
+            return (0, true);
+        };
+        let (home, shorter) = (record.claim.clone(), record.without_value());
+        let request = |record: PublishedObject| {
+            let claim = ObjectClaim { id: id.clone(), claim: record.claim.clone() };
+            let (claim, record) =
+                Signed::new(claim, &credentials).zip(Signed::new(record, &credentials))?;
+            Some(HolderRequest::Publish { claim, record: Box::new(record) })
+        };
+        let Some(whole) = request(record) else { return (0, false) };
+        let (holders, reserves) = (self.holders.closest(id).await, self.reserves(id));
+        let nodes = [&holders[..], &reserves].concat();
+        let (mut responses, mut bytes) =
+            (self.send_to_all(&nodes, &whole).await, self.cost_bytes(&nodes, &whole));
+        // Whoever has no room for the value remembers where it is.
+        let is_refused = |(_, response): &(_, _)| {
+            matches!(response, HolderResponse::Refused { fault: None, .. })
+        };
+        let full: Vec<_> = responses
+            .iter()
+            .filter(|response| is_refused(response))
+            .map(|(node, _)| *node)
+            .collect();
+        if !full.is_empty()
+            && let Some(shorter) = shorter.and_then(request)
+        {
+            responses.retain(|response| !is_refused(response));
+            responses.extend(self.send_to_all(&full, &shorter).await);
+            bytes += self.cost_bytes(&full, &shorter);
+        }
+        // A reserve that is away is not waited for: claims ask the holders alone.
+        let responses = responses.iter().filter(|(node, _)| holders.contains(node));
+        let responses = responses.map(|(_, response)| response);
+        let PublishOutcome { is_done, rival } =
+            PublishOutcome::from_responses(&home, holders.len(), responses);
+        if let Some(rival) = rival {
+            self.registers.check_fork(id.clone(), rival);
+        }
+        (bytes, is_done)
+    }
+
+    /// Returns who is to have a copy of an object besides its holders, for these may all go with this group.
+    fn reserves(&self, id: &ObjectId) -> Vec<NodeId> {
+        let (view, known_peers) = (self.own.view.load(), self.holders.known_peers());
+        let known_peers = Arc::clone(&known_peers.borrow());
+        let is_member = |node: &NodeId| view.members().any(|member| member.node == *node);
+        known_peers.extra_holders(id, is_member)
+    }
+
+    /// Gives an object away, for the group ends (home rule 19). Returns whether nothing is left to be done about it.
+    async fn transfer_out(
+        &self,
+        clock: &dyn Clock,
+        id: &ObjectId,
+        task: DrainTask,
+        successor: GroupName,
+    ) -> bool {
+        if task.needs_transfer {
+            let deadline = clock.monotonic().plus_us(TRANSFER_TIMEOUT_US);
+            let gone =
+                self.registers.transfer(id.clone(), successor, TraceContext::default(), deadline);
+            if !gone.await {
+                return false;
+            }
+        }
+        if task.has_receipts {
+            self.registers.release_receipts(vec![id.clone()]);
+        }
+        !task.has_receipts
+    }
+
+    /// Hands over what this node holds of an object. Returns what is left to be done, and the bytes that it took.
+    pub(super) async fn hand_off(&self, mut handoff: HandoffRecord) -> (HandoffRecord, u64) {
+        let (store, id) = (self.store.clone(), handoff.id.clone());
+        let page = match tokio::task::spawn_blocking(move || store.location_record(&id)).await {
+            Ok(Ok(Some(page))) => page,
+            // There is nothing any more.
+            Ok(Ok(None)) => return (HandoffRecord { to: Vec::new(), ..handoff }, 0),
+            _ => return (handoff, 0),
+        };
+        let record = page.record.filter(|_| handoff.with_record);
+        let request = HolderRequest::Handoff { claims: page.claims, record };
+        let bytes = self.cost_bytes(&handoff.to, &request);
+        let responses = self.send_to_all(&handoff.to, &request).await;
+        // One that refuses would do so again.
+        handoff.to.retain(|node| responses.iter().all(|(responder, _)| responder != node));
+        (handoff, bytes)
+    }
+
+    async fn send_to_all(
+        &self,
+        nodes: &[NodeId],
+        request: &HolderRequest,
+    ) -> Vec<(NodeId, HolderResponse)> {
+        let send = async |node: NodeId| {
+            let response = self.holders.ask(node, request.clone(), HOLDER_TIMEOUT).await;
+            if let Err(reason) | Ok(HolderResponse::Refused { reason, .. }) = &response {
+                tracing::debug!(holder = %node, object = ?request.id(), reason, "a holder does not take it");
+            }
+            Some((node, response.ok()?))
+        };
+        join_all(nodes.iter().map(|node| send(*node))).await.into_iter().flatten().collect()
+    }
+
+    /// What it takes to tell this to nodes; nothing for this one.
+    fn cost_bytes(&self, nodes: &[NodeId], request: &HolderRequest) -> u64 {
+        let me = self.own.view.load().this.node;
+        let others = nodes.iter().filter(|node| **node != me).count();
+        (others * estimated_size_bytes(request)) as u64
+    }
+}

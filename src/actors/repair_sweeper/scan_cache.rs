@@ -1,0 +1,145 @@
+//! One pass over the registers at a time, for everybody who needs one. As long as nothing is written, the last one holds.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{RepairCompletion, RepairSweeper, SweeperCx, store_reads};
+use nomad_core::{
+    model::{node_id::NodeId, time::MonotonicUs},
+    repair::{RegisterScan, RepairEvent, RepairResponse, RepairScope, digest::Sum},
+    state_machine::{NoResponse, Ticket},
+};
+use nomad_ports::ObjectStore;
+use nomad_runtime::Reply;
+
+/// For how long a pass is good enough while objects are written: each difference is looked at again before it is repaired.
+const MAX_AGE_US: u64 = 5_000_000;
+/// The most that wait for a pass.
+const WAITING_MAX: usize = 256;
+
+/// A pass.
+#[derive(Debug, Clone)]
+pub struct CompletedScan {
+    scope: RepairScope,
+    alive: BTreeSet<NodeId>,
+    /// How much had been written when it began.
+    writes: u64,
+    started_at: MonotonicUs,
+    scan: Result<RegisterScan, NoResponse>,
+}
+
+/// Who waits for a pass.
+#[derive(Debug)]
+pub(super) enum ScanWaiter {
+    /// This node's own repair.
+    Local(Ticket),
+    /// Another member, which compares. It asked at this time.
+    Member { from: NodeId, requested_at: MonotonicUs, root: Sum, reply: Reply<RepairResponse> },
+}
+
+/// The passes.
+#[derive(Debug, Default)]
+pub(super) struct ScanCache {
+    last: Option<CompletedScan>,
+    is_running: bool,
+    waiting: Vec<(RepairScope, BTreeSet<NodeId>, ScanWaiter)>,
+}
+
+fn writes(store: &dyn ObjectStore) -> u64 {
+    let counts = store.stats();
+    counts.writes.wrapping_add(counts.register_writes)
+}
+
+impl RepairSweeper {
+    /// Has somebody get a pass: the last one, if that holds.
+    pub(super) fn request_scan(
+        &mut self,
+        cx: &SweeperCx<'_>,
+        scope: RepairScope,
+        alive: BTreeSet<NodeId>,
+        waiter: ScanWaiter,
+    ) {
+        let now = cx.system.clock.monotonic();
+        let written = writes(&*self.args.store);
+        let is_reusable = |last: &&CompletedScan| {
+            let is_fresh = last.writes == written || now.since(last.started_at) < MAX_AGE_US;
+            last.scope == scope && last.alive == alive && last.scan.is_ok() && is_fresh
+        };
+        if let Some(last) = self.scans.last.as_ref().filter(is_reusable) {
+            let scan = last.scan.clone();
+            return self.deliver_scan(cx, waiter, scan);
+        }
+        if self.scans.waiting.len() >= WAITING_MAX {
+            return self.deliver_scan(cx, waiter, Err(NoResponse));
+        }
+        self.scans.waiting.push((scope, alive, waiter));
+        self.start_next_scan(cx);
+    }
+
+    fn start_next_scan(&mut self, cx: &SweeperCx<'_>) {
+        let Some((scope, alive, _)) = self.scans.waiting.first().filter(|_| !self.scans.is_running)
+        else {
+            return;
+        };
+        self.scans.is_running = true;
+        let (scope, alive) = (scope.clone(), alive.clone());
+        let store = Arc::clone(&self.args.store);
+        let (started_at, writes) = (cx.system.clock.monotonic(), writes(&*store));
+        let of = (scope.clone(), alive.clone());
+        let completion = move |scan| {
+            let (scope, alive) = of.clone();
+            RepairCompletion::Scanned(Box::new(CompletedScan {
+                scope,
+                alive,
+                writes,
+                started_at,
+                scan,
+            }))
+        };
+        self.driver.spawn_blocking(
+            cx,
+            move || store_reads::scan(&*store, &scope, &alive),
+            completion,
+        );
+    }
+
+    pub(super) fn on_scanned(&mut self, cx: &SweeperCx<'_>, completed: CompletedScan) {
+        self.scans.is_running = false;
+        let waiting = std::mem::take(&mut self.scans.waiting);
+        for (scope, alive, waiter) in waiting {
+            if scope == completed.scope && alive == completed.alive {
+                self.deliver_scan(cx, waiter, completed.scan.clone());
+            } else {
+                self.scans.waiting.push((scope, alive, waiter));
+            }
+        }
+        self.scans.last = Some(completed);
+        self.start_next_scan(cx);
+    }
+
+    fn deliver_scan(
+        &mut self,
+        cx: &SweeperCx<'_>,
+        waiter: ScanWaiter,
+        scan: Result<RegisterScan, NoResponse>,
+    ) {
+        match waiter {
+            ScanWaiter::Local(ticket) => {
+                // As a message: the core is in the middle of a step.
+                let event = RepairCompletion::Event(RepairEvent::Scanned(ticket, scan));
+                self.driver.complete_now(cx, event);
+            }
+            ScanWaiter::Member { from, requested_at, root, reply } => {
+                let shared = scan.ok().and_then(|mut scan| scan.shared.remove(&from));
+                if shared.as_ref().is_some_and(|digest| digest.root() == root) {
+                    let event = RepairEvent::Matched(from, requested_at);
+                    self.driver.complete_now(cx, RepairCompletion::Event(event));
+                }
+                reply.send(match shared {
+                    None => RepairResponse::Busy,
+                    Some(digest) if digest.root() == root => RepairResponse::Equal,
+                    Some(digest) => RepairResponse::Buckets(digest.buckets().to_vec()),
+                });
+            }
+        }
+    }
+}

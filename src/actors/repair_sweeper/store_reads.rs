@@ -1,0 +1,93 @@
+//! What repair reads from the store. All of it may wait, and is called on threads that may.
+
+use std::collections::BTreeSet;
+
+use nomad_core::{
+    model::{node_id::NodeId, object::ObjectId, time::UnixSecs},
+    register::Value,
+    repair::{
+        self, Expired, RegisterCursor, RegisterScan, RepairScope, ReplicaHead, ScanHead,
+        SharedPart, digest::BucketSet,
+    },
+    state_machine::NoResponse,
+};
+use nomad_ports::{
+    ObjectStore,
+    object_store::{RegisterHead, StoreError},
+};
+
+fn log_read_error(error: &StoreError) -> NoResponse {
+    tracing::debug!(%error, "repair cannot read the store; it tries again");
+    NoResponse
+}
+
+/// Reads registers. One that does not read back is as if it were not here: then the others have something to repair.
+fn shard_heads(
+    store: &dyn ObjectStore,
+    shard: u8,
+    after: Option<&ObjectId>,
+    limit: usize,
+) -> Result<Vec<ScanHead>, NoResponse> {
+    let heads = store.registers(shard, after, limit).map_err(|error| log_read_error(&error))?;
+    let head = |head: RegisterHead| {
+        let RegisterHead { id, accepted, version, checksum, is_damaged, forgotten_from, .. } = head;
+        let is_live = head.is_live || is_damaged;
+        let version = version.filter(|_| !is_damaged);
+        let has_pending_transfer = forgotten_from.is_none() && !is_damaged;
+        ScanHead { id, accepted, version, checksum, is_live, forgotten_from, has_pending_transfer }
+    };
+    Ok(heads.into_iter().map(head).collect())
+}
+
+/// Passes over all registers.
+pub(super) fn scan(
+    store: &dyn ObjectStore,
+    scope: &RepairScope,
+    alive: &BTreeSet<NodeId>,
+) -> Result<RegisterScan, NoResponse> {
+    RegisterScan::run(scope, alive, |shard, after, limit| shard_heads(store, shard, after, limit))
+}
+
+/// Reads a part of what this node and another one share.
+pub(super) fn walk(
+    store: &dyn ObjectStore,
+    scope: &RepairScope,
+    other: NodeId,
+    buckets: &BucketSet,
+    from: &RegisterCursor,
+) -> Result<SharedPart, NoResponse> {
+    let read = |shard, after: Option<&ObjectId>, limit| shard_heads(store, shard, after, limit);
+    repair::walk(scope, other, buckets, from, read)
+}
+
+/// Looks at some registers.
+pub(super) fn heads(
+    store: &dyn ObjectStore,
+    ids: &[ObjectId],
+) -> Result<Vec<Option<ReplicaHead>>, NoResponse> {
+    let read_head = |id: &ObjectId| match store.register(id) {
+        Ok(register) => Ok(register.and_then(|register| {
+            let value_bytes = register.value.len_bytes() as u64;
+            let checksum = register.value.checksum();
+            let head = ReplicaHead { accepted: register.accepted, checksum, value_bytes };
+            (!matches!(register.value, Value::Absent | Value::Damaged(_))).then_some(head)
+        })),
+        Err(error) => Err(log_read_error(&error)),
+    };
+    ids.iter().map(read_head).collect()
+}
+
+/// Lists objects that have expired, oldest first.
+pub(super) fn expired(
+    store: &dyn ObjectStore,
+    now: UnixSecs,
+    after: Option<&Expired>,
+    limit: usize,
+) -> Result<Vec<Expired>, NoResponse> {
+    store.expired(now, after, limit).map_err(|error| log_read_error(&error))
+}
+
+/// Lists the objects that do not read back.
+pub(super) fn damaged(store: &dyn ObjectStore) -> Result<Vec<ObjectId>, NoResponse> {
+    store.damaged().map_err(|error| log_read_error(&error))
+}

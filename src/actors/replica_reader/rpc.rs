@@ -1,0 +1,116 @@
+//! Where other members' questions come in about what this node keeps: decodes, hands over, encodes. What arrives is
+//! untrusted.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use super::ReplicaReaderMsg;
+use crate::{rpc::codec, shared::group_view::GroupView};
+use nomad_core::{
+    model::{
+        node_id::NodeId,
+        object::{ObjectId, Tier},
+        trace::TraceContext,
+    },
+    read::listing::{LISTED_MAX, ListingQuery, ListingRequest, ListingResponse},
+    spatial::{SPATIAL_PAGE_MAX, SpatialQuery},
+};
+use nomad_ports::PeerHandler;
+use nomad_runtime::{ActorSystem, Address, RequestContext};
+
+/// The version of the encoding of these questions.
+pub const LISTING_VERSION: u8 = 4;
+/// The longest that another member waits for an answer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most bytes of a question: the most ids, each as long as one may be, with a little around them.
+const BODY_BYTES_MAX: usize = LISTED_MAX * (ObjectId::BYTES_MAX + 8);
+
+/// The handler of other members' questions about what this node keeps.
+pub struct ListingRpcHandler {
+    system: ActorSystem,
+    actor: Address<ReplicaReaderMsg>,
+    view: GroupView,
+    from: Arc<str>,
+}
+
+impl ListingRpcHandler {
+    /// Makes the door of this actor.
+    pub fn new(system: ActorSystem, actor: Address<ReplicaReaderMsg>, view: GroupView) -> Self {
+        Self { system, actor, view, from: "link".into() }
+    }
+
+    /// Reads a question of a member, about the group that both are in.
+    fn decode_request(&self, from: NodeId, body: &[u8]) -> Result<ListingRequest, String> {
+        if body.len() > BODY_BYTES_MAX {
+            let len = body.len();
+            return Err(format!("the question has {len} bytes; at most {BODY_BYTES_MAX} are read"));
+        }
+        let request: ListingRequest = codec::decode(LISTING_VERSION, body)?;
+        let view = self.view.load();
+        let group = request.group();
+        let table = view.group().filter(|table| table.name == group);
+        if table.is_none_or(|table| !table.entries.contains_key(&from)) {
+            return Err(format!("not both nodes are members of {group:?}"));
+        }
+        match &request {
+            ListingRequest::Lookup { ids, .. } if ids.len() > LISTED_MAX => Err(format!(
+                "it is about {} objects; at most {LISTED_MAX} are looked up",
+                ids.len()
+            )),
+            _ => Ok(request),
+        }
+    }
+}
+
+impl PeerHandler for ListingRpcHandler {
+    fn handle_request(
+        &self,
+        from: NodeId,
+        trace: TraceContext,
+        body: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        let request = self.decode_request(from, &body);
+        let deadline = self.system.clock.monotonic().plus_us(REQUEST_TIMEOUT.as_micros() as u64);
+        let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
+        let world = self.view.load().world;
+        Box::pin(async move {
+            let cx = RequestContext { trace, deadline: Some(deadline) };
+            let response = match request? {
+                ListingRequest::Page { wanted: listing_query, .. } => {
+                    let listing_query = ListingQuery {
+                        limit: listing_query.limit.min(LISTED_MAX),
+                        ..listing_query
+                    };
+                    let (tier, with_queued) = (Tier::Group, false);
+                    let make =
+                        |reply| ReplicaReaderMsg::List { tier, listing_query, with_queued, reply };
+                    let listed = actor.ask(&name, cx, make).await;
+                    listed.map(|listed| listed.map(|(_, page)| ListingResponse::Page(page)))
+                }
+                ListingRequest::Lookup { ids, .. } => {
+                    let make = |reply| ReplicaReaderMsg::Lookup { ids, reply };
+                    let known = actor.ask(&name, cx, make).await;
+                    known.map(|known| known.map(ListingResponse::Entries))
+                }
+                ListingRequest::Spatial { query, .. } => {
+                    let query = SpatialQuery { limit: query.limit.min(SPATIAL_PAGE_MAX), ..query };
+                    let make = |reply| ReplicaReaderMsg::Spatial { query, reply };
+                    let found = actor.ask(&name, cx, make).await;
+                    found.map(|found| found.map(ListingResponse::Spatial))
+                }
+                ListingRequest::Density { .. } => {
+                    let make = |reply| ReplicaReaderMsg::Density { world, reply };
+                    let counted = actor.ask(&name, cx, make).await;
+                    counted.map(|counted| counted.map(ListingResponse::Density))
+                }
+            };
+            let response = response.map_err(|error| error.to_string())?;
+            codec::encode(LISTING_VERSION, &response.map_err(|error| error.to_string())?)
+        })
+    }
+
+    /// Members tell each other nothing of this.
+    fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
+}

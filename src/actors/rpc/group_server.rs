@@ -1,0 +1,104 @@
+//! Where members of other groups come in.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{FutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::group_client::{LocalGroup, VERSION};
+use crate::rpc::codec;
+use nomad_core::{
+    home::{
+        GroupName,
+        holder_message::Signed,
+        remote_groups::{MembershipProof, NeighbourRequest, NeighbourResponse, RemoteMembers},
+    },
+    model::{node_id::NodeId, trace::TraceContext},
+};
+use nomad_ports::PeerHandler;
+
+/// What does what other groups want of this one.
+pub trait GroupService: Send + Sync + 'static {
+    /// What they want.
+    type Request: DeserializeOwned + Send + 'static;
+    /// What they are answered.
+    type Response: Serialize + Send + 'static;
+
+    /// Does it. Dropped when nobody waits for it any more. The error is for people, and says nothing about what was done.
+    fn serve(
+        &self,
+        from: GroupName,
+        trace: TraceContext,
+        request: Self::Request,
+    ) -> BoxFuture<'static, Result<Self::Response, String>>;
+}
+
+/// The door.
+pub struct GroupRpcHandler<S> {
+    own: LocalGroup,
+    service: S,
+    authenticated: Mutex<RemoteMembers>,
+}
+
+impl<S: GroupService> GroupRpcHandler<S> {
+    /// Opens the door to this service.
+    pub fn new(own: LocalGroup, service: S) -> Self {
+        Self { own, service, authenticated: Mutex::default() }
+    }
+
+    fn is_member_of(&self, group: &str) -> bool {
+        self.own.view.load().group().is_some_and(|table| table.name == group)
+    }
+
+    /// Hears who somebody is, and says who this node is.
+    fn handshake(
+        &self,
+        from: NodeId,
+        proof: &Signed<MembershipProof>,
+    ) -> NeighbourResponse<S::Response> {
+        if proof.payload.node != from || !proof.verify() {
+            return NeighbourResponse::UnknownCaller;
+        }
+        self.authenticated.lock().add_verified(from, Arc::clone(&proof.payload.group));
+        let own = self.own.membership_proof().map(Box::new);
+        own.map_or(NeighbourResponse::NotMember, NeighbourResponse::Member)
+    }
+}
+
+impl<S: GroupService> PeerHandler for GroupRpcHandler<S> {
+    fn handle_request(
+        &self,
+        from: NodeId,
+        trace: TraceContext,
+        body: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        let response = match codec::decode::<NeighbourRequest<S::Request>>(VERSION, &body) {
+            Err(reason) => return futures::future::ready(Err(reason)).boxed(),
+            Ok(request) if !self.is_member_of(request.group()) => NeighbourResponse::NotMember,
+            Ok(NeighbourRequest::Introduce { proof, .. }) => self.handshake(from, &proof),
+            Ok(NeighbourRequest::Positions { from: group, .. }) => {
+                if self.authenticated.lock().is_member(&from, &group) {
+                    let positions = self.own.view.load().member_positions();
+                    let response = codec::encode(VERSION, &NeighbourResponse::Response(positions));
+                    return futures::future::ready(response).boxed();
+                }
+                NeighbourResponse::UnknownCaller
+            }
+            Ok(NeighbourRequest::Request { from: group, request, .. }) => {
+                if self.authenticated.lock().is_member(&from, &group) {
+                    let served = self.service.serve(group, trace, request);
+                    let response = served.map(|response| {
+                        codec::encode(VERSION, &NeighbourResponse::Response(response?))
+                    });
+                    return response.boxed();
+                }
+                NeighbourResponse::UnknownCaller
+            }
+        };
+        futures::future::ready(codec::encode(VERSION, &response)).boxed()
+    }
+
+    fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
+}

@@ -1,0 +1,137 @@
+//! Where other nodes' words for an actor come in: decodes, hands over, encodes. What arrives is untrusted.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde::{Serialize, de::DeserializeOwned};
+use tracing::debug;
+
+use super::codec;
+use nomad_core::model::{node_id::NodeId, trace::TraceContext};
+use nomad_ports::{PeerHandler, PeerTransport, peer_transport::Service};
+use nomad_runtime::{ActorMessage, ActorSystem, Address, Reply, RequestContext};
+
+/// The most messages that wait for an actor before notices for it are dropped.
+const MAILBOX_LEN_MAX: u64 = 1_024;
+
+/// The messages of an actor that other nodes speak to.
+pub trait PeerMessage: ActorMessage + Sized {
+    /// What they ask.
+    type Request: DeserializeOwned + Send + 'static;
+    /// What they are answered.
+    type Response: Serialize + Send + 'static;
+    /// What they call it by.
+    const SERVICE: Service;
+    /// The version of the encoding.
+    const VERSION: u8;
+    /// The most bytes of a message that are read.
+    const BODY_BYTES_MAX: usize;
+
+    /// Returns how long an answer is waited for.
+    fn timeout(request: &Self::Request) -> Duration;
+
+    /// Makes the message of a question. The node has proved who it is.
+    fn from_request(from: NodeId, request: Self::Request, reply: Reply<Self::Response>) -> Self;
+
+    /// Makes the message of a notice.
+    ///
+    /// # Errors
+    /// Says why it cannot be read.
+    fn from_notification(_: NodeId, _: &[u8]) -> Result<Self, String> {
+        Err("this actor has no notices".to_owned())
+    }
+}
+
+/// The door of an actor.
+pub struct RpcHandler<M: PeerMessage> {
+    system: ActorSystem,
+    actor: Address<M>,
+    from: Arc<str>,
+}
+
+impl<M: PeerMessage> RpcHandler<M> {
+    /// Makes the door of this actor.
+    pub fn new(system: ActorSystem, actor: Address<M>) -> Self {
+        Self { system, actor, from: "link".into() }
+    }
+}
+
+/// Asks the actor of another node, and waits for so long.
+pub(crate) fn ask<M: PeerMessage>(
+    transport: &Arc<dyn PeerTransport>,
+    to: NodeId,
+    trace: TraceContext,
+    request: &M::Request,
+    timeout: Duration,
+) -> BoxFuture<'static, Result<M::Response, String>>
+where
+    M::Request: Serialize,
+    M::Response: DeserializeOwned,
+{
+    let (transport, body) = (Arc::clone(transport), codec::encode(M::VERSION, request));
+    Box::pin(async move {
+        let asked = transport.ask(to, M::SERVICE, trace, body?, timeout).await;
+        codec::decode(M::VERSION, &asked.map_err(|error| error.to_string())?)
+    })
+}
+
+/// Decodes what another node sent to an actor.
+pub(crate) fn decode<M: PeerMessage, T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+    if body.len() > M::BODY_BYTES_MAX {
+        let (len, max) = (body.len(), M::BODY_BYTES_MAX);
+        return Err(format!("the message has {len} bytes; at most {max} are read"));
+    }
+    codec::decode(M::VERSION, body)
+}
+
+impl<M: PeerMessage> PeerHandler for RpcHandler<M> {
+    fn handle_request(
+        &self,
+        from: NodeId,
+        trace: TraceContext,
+        body: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        let request = decode::<M, M::Request>(&body);
+        let now = self.system.clock.monotonic();
+        let (actor, name) = (self.actor.clone(), Arc::clone(&self.from));
+        Box::pin(async move {
+            let request = request?;
+            let deadline = now.plus_us(M::timeout(&request).as_micros() as u64);
+            let cx = RequestContext { trace, deadline: Some(deadline) };
+            let response =
+                actor.ask(&name, cx, |reply| M::from_request(from, request, reply)).await;
+            codec::encode(M::VERSION, &response.map_err(|error| error.to_string())?)
+        })
+    }
+
+    fn handle_notification(&self, from: NodeId, trace: TraceContext, body: Bytes) {
+        match M::from_notification(from, &body) {
+            Ok(message) if self.actor.mailbox_len() < MAILBOX_LEN_MAX => {
+                self.actor.tell(&self.from, RequestContext { trace, deadline: None }, message);
+            }
+            Ok(_) => {}
+            Err(reason) => debug!(%from, reason, "a notice of a member cannot be read"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::MembershipMsg;
+    use nomad_core::membership::MembershipRequest;
+
+    #[test]
+    fn decode_round_trips_and_rejects_corrupt_message() {
+        let decode = decode::<MembershipMsg, MembershipRequest>;
+        let request = MembershipRequest::Confirm { group: "group-x".into(), incarnation: 3 };
+        let bytes = codec::encode(MembershipMsg::VERSION, &request).unwrap();
+        assert_eq!(decode(&bytes), Ok(request));
+        assert!(decode(&[]).is_err());
+        assert!(decode(&[99, 0]).unwrap_err().contains("encoding 99"));
+        for cut in 1..bytes.len() {
+            assert!(decode(&bytes[..cut]).is_err(), "{cut}");
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Messages between nodes, at the level of the actors: codec, handlers, the member filter, and the client and server for other groups.
+
+pub mod codec;
+pub mod group_client;
+pub(crate) mod group_server;
+pub mod handler;
+pub mod member_filter;

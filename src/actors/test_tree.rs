@@ -1,0 +1,89 @@
+//! What actor tests share: a kit whose clock is tokio's, so that paused time rules everything, and a tree to kill in.
+
+use std::sync::Arc;
+
+use super::{
+    local_store::{self, LocalStore, LocalStoreMsg},
+    replica_reader::{self, ReplicaReader, ReplicaReaderMsg},
+};
+use nomad_core::model::{
+    change::{Change, Condition, Content},
+    object::{ObjectId, Tier},
+};
+use nomad_ports::{ObjectStore, object_store::WriteResult};
+use nomad_runtime::testing::{test_system, until_restarted};
+use nomad_runtime::{
+    ActorSystem, Address, RequestContext,
+    supervisor::{ChildSpec, RootSupervisor, nested},
+    worker,
+};
+use nomad_storage::MemoryStore;
+
+/// A tree with a memory store under it.
+pub struct TestTree {
+    pub system: ActorSystem,
+    pub store: Arc<MemoryStore>,
+    pub writer: Address<LocalStoreMsg>,
+    pub reader: Address<ReplicaReaderMsg>,
+    pub root: RootSupervisor,
+    pub from: Arc<str>,
+}
+
+impl TestTree {
+    pub async fn start() -> Self {
+        Self::with(|_, _| Vec::new()).await
+    }
+
+    /// Starts the tree with further children under `storage`.
+    pub async fn with(
+        more: impl FnOnce(&ActorSystem, &Address<LocalStoreMsg>) -> Vec<ChildSpec>,
+    ) -> Self {
+        let system = test_system();
+        let store = Arc::new(MemoryStore::new(Arc::clone(&system.clock)));
+        let dynamic: Arc<dyn ObjectStore> = store.clone();
+        let args = local_store::LocalStoreArgs { store: Arc::clone(&dynamic) };
+        let (writer, writer_spec) = worker::<LocalStore>(&system, "local_store", "storage", args);
+        let args = replica_reader::ReplicaReaderArgs { store: dynamic };
+        let (reader, reader_spec) =
+            worker::<ReplicaReader>(&system, "replica_reader", "storage", args);
+        let mut children = vec![writer_spec, reader_spec];
+        children.extend(more(&system, &writer));
+        let storage = nested(&system, "storage", "node", children);
+        let root = RootSupervisor::start(&system, "node", vec![storage]).await.unwrap();
+        Self { system, store, writer, reader, root, from: "test".into() }
+    }
+
+    /// A request with a deadline in this many milliseconds.
+    pub fn context(&self, ms: u64) -> RequestContext {
+        let deadline = Some(self.system.clock.monotonic().plus_us(ms * 1000));
+        RequestContext { trace: self.system.recorder.new_trace(), deadline }
+    }
+
+    pub async fn put(
+        &self,
+        id: &str,
+        expires_in_s: Option<u64>,
+    ) -> Result<WriteResult, nomad_runtime::AskError> {
+        let now = self.system.clock.wall();
+        let content = Content {
+            value: id.to_owned().into(),
+            creation_time: None,
+            expires_at: expires_in_s.map(|secs| nomad_core::model::time::Expiry::after(now, secs)),
+            content_type: None,
+            spot: None,
+        };
+        let change = Change::Write { content, condition: Condition::Any };
+        let make =
+            |reply| LocalStoreMsg::Write { tier: Tier::Group, id: object(id), change, reply };
+        self.writer.ask(&self.from, self.context(1_000), make).await
+    }
+
+    /// Waits until a killed actor has been started again.
+    pub async fn until_restarted(&self, name: &str, times: u64) {
+        until_restarted(&self.system, name, times).await;
+    }
+}
+
+pub fn object(id: &str) -> ObjectId {
+    ObjectId::parse(id).unwrap()
+}

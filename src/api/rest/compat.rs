@@ -1,0 +1,262 @@
+//! The older paths: objects as JSON with the value in base64, in the group's storage and in the overlay.
+
+use http::header;
+use serde::Serialize;
+use utoipa::ToSchema;
+use warp::reply::Response;
+
+use super::{
+    etag::{self, Tags},
+    object_json::{GameObject, NewObject, RestObject},
+    openapi_parts::{
+        BadInput, Conflict, IdPath, IfMatch, MediaType, Missing, PreconditionFailed,
+        ReadModeHeader, RequestIdReused, TooLarge, WriteHeaders,
+    },
+    request::{RestRequest, RestResult},
+    response,
+    route::{BodyKind, RestRoute},
+};
+use crate::{backend::Call, error::ApiError};
+use nomad_core::{
+    group::{RetrievalMode, StorageMode},
+    model::{
+        change::{Change, Condition, WriteRefusal},
+        object::{ObjectId, Tier, Version},
+    },
+};
+
+// ---- routes ----
+
+pub static GET: RestRoute = RestRoute::get(&["GET /nomad/storage/get/{id}"]).except_values(&[
+    "health",
+    "peer-ledger",
+    "object-ledger",
+]);
+pub static PUT: RestRoute = RestRoute::post(&["POST /nomad/storage/put"], BodyKind::Object);
+pub static UPDATE: RestRoute = RestRoute::new(
+    "PUT, POST",
+    &["PUT /nomad/storage/update", "POST /nomad/storage/update"],
+    BodyKind::Object,
+);
+pub static DELETE: RestRoute =
+    RestRoute::new("DELETE", &["DELETE /nomad/storage/delete/{id}"], BodyKind::Nothing);
+
+// ---- handlers ----
+
+/// Whether a write took effect.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Done {
+    /// For a delete, whether the object was there; else true.
+    result: bool,
+}
+
+/// Reads an object.
+#[utoipa::path(
+    get, path = "/nomad/storage/get/{id}", operation_id = "get", tag = "storage",
+    params(IdPath, ReadModeHeader),
+    responses((status = 200, description = "The object", body = GameObject), BadInput, Missing)
+)]
+pub async fn get(request: RestRequest) -> Response {
+    read(request, Tier::Group, None).await
+}
+
+/// Keeps a new object.
+#[utoipa::path(
+    post, path = "/nomad/storage/put", operation_id = "put", tag = "storage",
+    params(WriteHeaders), request_body = NewObject,
+    responses(
+        (status = 200, description = "It is kept", body = Done),
+        BadInput, Conflict, TooLarge, MediaType, RequestIdReused
+    )
+)]
+pub async fn put(request: RestRequest) -> Response {
+    create(request, Tier::Group, None).await
+}
+
+/// Replaces an object that is there. It keeps its creation time.
+#[utoipa::path(
+    put, path = "/nomad/storage/update", operation_id = "update", tag = "storage",
+    params(WriteHeaders, IfMatch), request_body = NewObject,
+    responses(
+        (status = 200, description = "It is replaced", body = Done),
+        BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+    )
+)]
+pub async fn update(request: RestRequest) -> Response {
+    request.respond(replace).await
+}
+
+/// Replaces an object that is there, as an older client asks for it.
+#[utoipa::path(
+    post, path = "/nomad/storage/update", operation_id = "updateByPost", tag = "storage",
+    params(WriteHeaders, IfMatch), request_body = NewObject,
+    responses(
+        (status = 200, description = "It is replaced", body = Done),
+        BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
+    )
+)]
+#[expect(dead_code, reason = "for the document alone: update answers both methods")]
+pub fn update_by_post() {}
+
+/// Removes an object.
+#[utoipa::path(
+    delete, path = "/nomad/storage/delete/{id}", operation_id = "delete", tag = "storage",
+    params(IdPath, WriteHeaders),
+    responses((status = 200, description = "Whether it was there", body = Done), BadInput, RequestIdReused)
+)]
+pub async fn delete(request: RestRequest) -> Response {
+    request.respond(remove).await
+}
+
+// ---- those whose paths name the tier and the mode ----
+
+/// Makes the row and the handler of each read, with its part of the document.
+macro_rules! reads {
+    ($($(#[$doc:meta])* $route:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
+        pub static $route: RestRoute = RestRoute::get(&[concat!("GET ", $path)]);
+
+        $(#[$doc])*
+        #[utoipa::path(
+            get, path = $path, operation_id = $name, tag = $tag, params(IdPath),
+            responses((status = 200, description = "The object", body = GameObject), BadInput, Missing)
+        )]
+        pub async fn $handler(request: RestRequest) -> Response {
+            read(request, $tier, $mode).await
+        }
+    )+};
+}
+
+/// As `reads`, of writes that create an object.
+macro_rules! creates {
+    ($($(#[$doc:meta])* $route:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
+        pub static $route: RestRoute = RestRoute::post(&[concat!("POST ", $path)], BodyKind::Object);
+
+        $(#[$doc])*
+        #[utoipa::path(
+            post, path = $path, operation_id = $name, tag = $tag, request_body = NewObject,
+            responses((status = 200, description = "It is kept", body = Done), BadInput, Conflict, TooLarge, MediaType)
+        )]
+        pub async fn $handler(request: RestRequest) -> Response {
+            create(request, $tier, $mode).await
+        }
+    )+};
+}
+
+reads! {
+    /// Reads an object from the nearest replica.
+    FAST_GET, fast_get: "/nomad/group-storage/fast-get/{id}", "fastGet", "group-storage"
+        => Tier::Group, Some(RetrievalMode::Fast);
+    /// Reads an object from the first replica that has it.
+    PARALLEL_GET, parallel_get: "/nomad/group-storage/parallel-get/{id}", "parallelGet", "group-storage"
+        => Tier::Group, Some(RetrievalMode::Parallel);
+    /// Reads an object on which a quorum agrees.
+    SAFE_GET, safe_get: "/nomad/group-storage/safe-get/{id}", "safeGet", "group-storage"
+        => Tier::Group, Some(RetrievalMode::Safe);
+    /// Reads the nearest copy of an object, wherever in the network it lives.
+    OVERLAY_GET, overlay_get: "/nomad/overlay-storage/get/{id}", "overlayGet", "overlay-storage"
+        => Tier::Overlay, None;
+}
+
+creates! {
+    /// Keeps a new object, answered once it is durable on this node.
+    FAST_PUT, fast_put: "/nomad/group-storage/fast-put", "fastPut", "group-storage"
+        => Tier::Group, Some(StorageMode::Fast);
+    /// Keeps a new object, answered once a quorum of its replicas has it durable.
+    SAFE_PUT, safe_put: "/nomad/group-storage/safe-put", "safePut", "group-storage"
+        => Tier::Group, Some(StorageMode::Safe);
+    /// Keeps a new object for the whole network, answered once it is durable on this node.
+    OVERLAY_PUT, overlay_put: "/nomad/overlay-storage/put", "overlayPut", "overlay-storage"
+        => Tier::Overlay, None;
+}
+
+// ---- what they do ----
+
+async fn read(request: RestRequest, tier: Tier, mode: Option<RetrievalMode>) -> Response {
+    request
+        .respond(async |call, request| {
+            let id = request.id()?;
+            let mode = match mode {
+                None => request.retrieval_mode()?,
+                given => given,
+            };
+            let object = call.get(tier, &id, mode).await?.ok_or_else(|| missing(&id))?;
+            Ok(response::ok(&GameObject::of(&object)))
+        })
+        .await
+}
+
+async fn create(request: RestRequest, tier: Tier, mode: Option<StorageMode>) -> Response {
+    request
+        .respond(async |call, request| {
+            let mode = match mode {
+                None => request.storage_mode()?,
+                given => given,
+            };
+            let RestObject { id, content, .. } = RestObject::read(&request.body()?)?;
+            let change = Change::Write { content, condition: Condition::Absent };
+            call.write(tier, &id, change, mode).await?.map_err(|refusal| refused(&id, refusal))?;
+            Ok(response::ok(&Done { result: true }))
+        })
+        .await
+}
+
+async fn replace(call: &mut Call, request: &RestRequest) -> RestResult {
+    let mode = request.storage_mode()?;
+    let RestObject { id, content, version } = RestObject::read(&request.body()?)?;
+    let condition = condition(request, version)?;
+    let change = Change::Write { content, condition };
+    let written = call.write(Tier::Group, &id, change, mode).await?;
+    written.map_err(|refusal| refused(&id, refusal))?;
+    Ok(response::ok(&Done { result: true }))
+}
+
+/// An update names the version that it replaces in its body or in `If-Match`, if at all.
+fn condition(request: &RestRequest, in_body: Option<Version>) -> Result<Condition, ApiError> {
+    let tags = Tags::read(request.headers(), &header::IF_MATCH)?;
+    let in_header = tags.and_then(|tags| tags.versions());
+    match (in_header.as_deref(), in_body) {
+        (None, None) => Ok(Condition::Present),
+        (None, Some(version)) => Ok(Condition::Version(version)),
+        (Some([version]), body) if body.is_none_or(|body| body == *version) => {
+            Ok(Condition::Version(*version))
+        }
+        (Some([]), _) => Err(etag::no_match_error(request.headers())),
+        (Some([version]), body) => {
+            let body = body.unwrap_or_default();
+            let detail = format!(
+                "If-Match names the version {version} and the body {body}; give one of them"
+            );
+            Err(ApiError::invalid("If-Match", detail))
+        }
+        (Some(_), _) => {
+            let given = etag::header_text(request.headers(), &header::IF_MATCH);
+            let detail = format!(
+                "If-Match is {given}, but an update takes one version in it; the resource API \
+                 takes several"
+            );
+            Err(ApiError::invalid("If-Match", detail))
+        }
+    }
+}
+
+async fn remove(call: &mut Call, request: &RestRequest) -> RestResult {
+    let (id, mode) = (request.id()?, request.storage_mode()?);
+    let change = Change::Delete { condition: Condition::Any };
+    let result = match call.write(Tier::Group, &id, change, mode).await? {
+        Ok(_) => true,
+        Err(WriteRefusal::Missing) => false,
+        Err(refusal) => return Err(refused(&id, refusal)),
+    };
+    Ok(response::ok(&Done { result }))
+}
+
+/// Says that there is no such object.
+pub fn missing(id: &ObjectId) -> ApiError {
+    refused(id, WriteRefusal::Missing)
+}
+
+/// Says which object a refusal is about.
+pub fn refused(id: &ObjectId, refusal: WriteRefusal) -> ApiError {
+    let error = ApiError::from(refusal);
+    ApiError { detail: format!("object {:?}: {}", id.as_str(), error.detail), ..error }
+}

@@ -1,0 +1,465 @@
+//! One connection: its protocol, its permits, and what the stream notes of its pace.
+//!
+//! hyper times only the head of an HTTP/1 request, with a timer per request, and neither a client that does not read nor
+//! one that says nothing on HTTP/2; its pings take a lock for every frame. So `timer` does that.
+
+use std::{
+    convert::Infallible,
+    io,
+    net::IpAddr,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use http::{Request, Response};
+use http_body::{Body, Frame, SizeHint};
+use hyper::{body::Incoming, service::service_fn};
+use hyper_util::rt::TokioIo;
+use rustix::io::ioctl_fionread;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
+    net::TcpStream,
+};
+
+use super::{
+    admission::{ClientShare, Permit},
+    body::{AuthenticatedFlag, LimitedBody},
+    listener::{Edge, HttpProtocol, ListenerLimits},
+    parse_error::ParseErrorRewriter,
+    timeouts::{CloseMode, ConnectionTimer, InFlightGuard, TimeoutWatcher, UnreadGuard},
+};
+use nomad_ports::{SharedTask, TaskSpawner, TaskYield};
+
+/// The most streams that one HTTP/2 connection may have open. A client with more to ask waits, or opens another connection.
+const STREAMS_MAX: usize = 1_024;
+
+/// How much of an answer is sent before it is looked whether the client takes it.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// How many times more headers than `limits.headerBytes` are read on HTTP/2, so that the edge can say in its own protocol that
+/// they are too many.
+const HEADER_READ_FACTOR: u64 = 16;
+
+/// The most bytes that another node may send before it has proved who it is.
+const UNAUTHENTICATED_BYTES_MAX: u64 = 16 << 10;
+
+/// Who is at the other end, and what it has to pass.
+pub(crate) struct RemoteClient {
+    listener_limits: Arc<ListenerLimits>,
+    client: Arc<ClientShare>,
+    /// The same client where requests are admitted that a busy node answers too.
+    exempt: Arc<ClientShare>,
+}
+
+impl RemoteClient {
+    pub(crate) fn new(listener_limits: &Arc<ListenerLimits>, address: IpAddr) -> Self {
+        let (client, exempt) =
+            (listener_limits.admission.client(address), listener_limits.exempt.client(address));
+        Self { listener_limits: Arc::clone(listener_limits), client, exempt }
+    }
+}
+
+/// Returns how many streams a connection may have, where so many requests may be in hand.
+fn streams_max(requests: usize) -> u32 {
+    (requests / 4).clamp(requests.min(16), STREAMS_MAX) as u32
+}
+
+/// How HTTP/2 begins, and no request of HTTP/1.1 does (RFC 9113, section 3.4).
+const HTTP2_PREFACE_PREFIX: &[u8; 3] = b"PRI";
+
+/// The most bytes of a first head that are looked at where they are. More than that is for hyper, which has a buffer for it.
+const PEEKED_BYTES: usize = 2 << 10;
+
+/// Finds out what a client speaks that may choose, once its first head is whole, or cannot become one. Until then the connection costs
+/// no buffers: ten thousand clients may send theirs byte by byte. `None` = it has ended, or takes too long.
+async fn detect_protocol(
+    stream: &TcpStream,
+    watch: &mut TimeoutWatcher<'_>,
+) -> Option<HttpProtocol> {
+    let mut first = [0; PEEKED_BYTES];
+    loop {
+        tokio::select! {
+            biased;
+            ready = stream.ready(Interest::READABLE) => {
+                let is_read_closed = ready.ok()?.is_read_closed();
+                let len = match stream.peek(&mut first).now_or_never() {
+                    Some(peeked) => peeked.ok().filter(|len| *len > 0)?,
+                    None => continue,
+                };
+                let seen = first.get(..len).unwrap_or_default();
+                if seen.starts_with(HTTP2_PREFACE_PREFIX) {
+                    return Some(HttpProtocol::Http2);
+                }
+                if is_read_closed || len == PEEKED_BYTES || !is_partial(seen) {
+                    return Some(HttpProtocol::Http1);
+                }
+                // Waits for more than that, unless it has come meanwhile.
+                let _ = stream.try_io(Interest::READABLE, || match ioctl_fionread(stream)? {
+                    available if available > len as u64 => Ok(()),
+                    _ => Err(io::ErrorKind::WouldBlock.into()),
+                });
+            }
+            _ = watch.next() => return None,
+        }
+    }
+}
+
+/// Tells whether this is the beginning of a request whose head goes on.
+fn is_partial(head: &[u8]) -> bool {
+    let mut headers = [httparse::EMPTY_HEADER; 64];
+    matches!(httparse::Request::new(&mut headers).parse(head), Ok(httparse::Status::Partial))
+}
+
+/// Serves a connection until it ends, by itself or as its pace says.
+pub(crate) async fn serve<E: Edge>(
+    stream: TcpStream,
+    remote: RemoteClient,
+    edge: E,
+    timer: Arc<ConnectionTimer>,
+) {
+    let mut watch = TimeoutWatcher::new(&timer);
+    let protocol = match E::PROTOCOL {
+        HttpProtocol::Http1 => detect_protocol(&stream, &mut watch).await,
+        HttpProtocol::Http2 => Some(HttpProtocol::Http2),
+    };
+    let Some(protocol) = protocol else { return };
+    let limits = remote.listener_limits.limits.clone();
+    let remote = Arc::new(remote);
+    let task = SharedTask::default();
+    let io = TokioIo::new(MonitoredStream::new(
+        stream,
+        Arc::clone(&timer),
+        edge.clone(),
+        protocol,
+        task.spawner(),
+    ));
+    let service = {
+        let timer = Arc::clone(&timer);
+        service_fn(move |request: Request<Incoming>| {
+            let (remote, edge, in_flight) =
+                (Arc::clone(&remote), edge.clone(), InFlightGuard::new(&timer));
+            async move { Ok::<_, Infallible>(handle_request(&remote, &edge, request, in_flight).await) }
+        })
+    };
+    // A connection that breaks is the client's affair: its requests are recorded where they are handled.
+    match protocol {
+        HttpProtocol::Http1 => {
+            let connection = hyper::server::conn::http1::Builder::new()
+                .header_read_timeout(None)
+                .max_buf_size((limits.header_bytes as usize).max(8 << 10))
+                .half_close(true)
+                .serve_connection(io, service);
+            drive(connection, |connection| connection.graceful_shutdown(), watch).await;
+        }
+        HttpProtocol::Http2 => {
+            let connection =
+                hyper::server::conn::http2::Builder::new(StreamExecutor(task.spawner()))
+                    .max_concurrent_streams(streams_max(limits.requests))
+                    .max_header_list_size((limits.header_bytes * HEADER_READ_FACTOR) as u32)
+                    .initial_stream_window_size(1 << 20)
+                    .initial_connection_window_size(4 << 20)
+                    .serve_connection(io, service);
+            task.run(drive(connection, |connection| connection.graceful_shutdown(), watch)).await;
+        }
+    }
+}
+
+/// Where the requests of an HTTP/2 connection run: on the connection's own task. hyper would give each of them one.
+#[derive(Clone)]
+struct StreamExecutor(TaskSpawner);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
+    fn execute(&self, request: F) {
+        self.0.spawn(request);
+    }
+}
+
+/// Lets a connection run until it has ended, or is cut.
+async fn drive<C: Future>(
+    connection: C,
+    finish: impl Fn(Pin<&mut C>),
+    mut watch: TimeoutWatcher<'_>,
+) {
+    let mut connection = std::pin::pin!(connection);
+    loop {
+        tokio::select! {
+            biased;
+            _ = connection.as_mut() => return,
+            verdict = watch.next() => match verdict {
+                CloseMode::Graceful => finish(connection.as_mut()),
+                CloseMode::Abort => return,
+            },
+        }
+    }
+}
+
+/// Takes a permit and lets the edge answer, or refuses at once. The permit is held until the answer has been sent.
+async fn handle_request<E: Edge>(
+    remote: &RemoteClient,
+    edge: &E,
+    request: Request<Incoming>,
+    in_flight: InFlightGuard,
+) -> Response<GuardedBody<E::Body>> {
+    let path = request.uri().path();
+    if edge.is_link(path) {
+        return handle_link(remote, edge, request, in_flight).await;
+    }
+    let is_stream = edge.is_stream(path);
+    let client = if edge.is_exempt(path) { &remote.exempt } else { &remote.client };
+    let permit = match client.admit() {
+        Ok(permit) => Arc::new(permit),
+        Err(error) => {
+            return edge
+                .refuse(&request, &error)
+                .map(|body| GuardedBody::new(body, None, in_flight));
+        }
+    };
+    let limited = |body| {
+        let timeout = remote.listener_limits.limits.body_timeout;
+        LimitedBody::new(body, Arc::clone(&permit), edge.body_bytes_max(), timeout)
+    };
+    let response = edge.call(request.map(limited)).await;
+    let retained_bytes =
+        response.extensions().get::<RetainedBytes>().map_or(0, |retained_bytes| retained_bytes.0);
+    permit.hold(response.body().size_hint().lower().max(retained_bytes));
+    let permit = (!is_stream).then_some(permit);
+    response.map(|body| GuardedBody::new(body, permit, in_flight))
+}
+
+/// Lets the edge answer with a link to another node: no permit, no limit of time, none of size once that node is known.
+/// How many there may be is for the edge to say. Its opening needs a place among the exempt requests.
+async fn handle_link<E: Edge>(
+    remote: &RemoteClient,
+    edge: &E,
+    mut request: Request<Incoming>,
+    in_flight: InFlightGuard,
+) -> Response<GuardedBody<E::Body>> {
+    let _permit = match remote.exempt.admit() {
+        Ok(permit) => permit,
+        Err(error) => {
+            return edge
+                .refuse(&request, &error)
+                .map(|body| GuardedBody::new(body, None, in_flight));
+        }
+    };
+    let authenticated = AuthenticatedFlag::default();
+    request.extensions_mut().insert(authenticated.clone());
+    let limited = |body| LimitedBody::for_link(body, UNAUTHENTICATED_BYTES_MAX, authenticated);
+    let response = edge.call(request.map(limited)).await;
+    response.map(|body| GuardedBody::for_link(body, in_flight))
+}
+
+/// In a response's extensions: the bytes that its body holds, where the body itself cannot say.
+#[derive(Debug, Clone, Copy)]
+pub struct RetainedBytes(pub u64);
+
+/// The body of an answer, with what is given back once the client has taken it, or it was dropped.
+pub(crate) struct GuardedBody<B> {
+    inner: B,
+    /// What is left of a frame that is given out in pieces.
+    remaining: Bytes,
+    permit: Option<Arc<Permit>>,
+    in_flight: InFlightGuard,
+    /// Whether it is a link, which knows by itself whether the other side hears it.
+    is_link: bool,
+}
+
+/// A piece of an answer. It lies in the connection until it was sent, which is longer than the body is there.
+struct UnreadChunk {
+    bytes: Bytes,
+    _permit: Option<Arc<Permit>>,
+    _unread: UnreadGuard,
+}
+
+impl AsRef<[u8]> for UnreadChunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl<B> GuardedBody<B> {
+    fn new(inner: B, permit: Option<Arc<Permit>>, in_flight: InFlightGuard) -> Self {
+        Self { inner, remaining: Bytes::new(), permit, in_flight, is_link: false }
+    }
+
+    fn for_link(inner: B, in_flight: InFlightGuard) -> Self {
+        Self { is_link: true, ..Self::new(inner, None, in_flight) }
+    }
+
+    fn next_chunk(&mut self) -> Bytes {
+        let bytes = self.remaining.split_to(self.remaining.len().min(CHUNK_BYTES));
+        let _permit = self.permit.clone();
+        Bytes::from_owner(UnreadChunk { bytes, _permit, _unread: self.in_flight.unread() })
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for GuardedBody<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let this = &mut *self;
+        if this.remaining.is_empty() {
+            match ready!(Pin::new(&mut this.inner).poll_frame(cx)) {
+                Some(Ok(frame)) if !this.is_link => match frame.into_data() {
+                    Ok(data) => this.remaining = data,
+                    Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
+                },
+                other => return Poll::Ready(other),
+            }
+        }
+        Poll::Ready(Some(Ok(Frame::data(this.next_chunk()))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.remaining.is_empty() && self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let (inner, left) = (self.inner.size_hint(), self.remaining.len() as u64);
+        let mut hint = SizeHint::new();
+        hint.set_lower(inner.lower() + left);
+        if let Some(upper) = inner.upper() {
+            hint.set_upper(upper + left);
+        }
+        hint
+    }
+}
+
+/// A stream that notes when its peer begins to say something, and when it does not read.
+///
+/// The answers of writes become ready one after the other, as many as were made durable together. Each would wake the connection at
+/// once, and be a write to the socket. So on HTTP/2, while more requests are in hand, a write waits for the connection's [`TaskYield`].
+struct MonitoredStream<E> {
+    stream: TcpStream,
+    timer: Arc<ConnectionTimer>,
+    edge: E,
+    protocol: HttpProtocol,
+    preface_bytes: usize,
+    error_rewriter: ParseErrorRewriter,
+    task: TaskSpawner,
+    turn: TaskYield,
+    /// Whether the turn has come for what is being written.
+    is_in_turn: bool,
+}
+
+impl<E: Edge> MonitoredStream<E> {
+    /// The HTTP/2 client preface and the header of the settings frame behind it.
+    const PREFACE_BYTES: usize = 24 + 9;
+
+    fn new(
+        stream: TcpStream,
+        timer: Arc<ConnectionTimer>,
+        edge: E,
+        protocol: HttpProtocol,
+        task: TaskSpawner,
+    ) -> Self {
+        let (error_rewriter, turn) = (ParseErrorRewriter::default(), TaskYield::default());
+        Self {
+            stream,
+            timer,
+            edge,
+            protocol,
+            preface_bytes: 0,
+            error_rewriter,
+            task,
+            turn,
+            is_in_turn: false,
+        }
+    }
+
+    /// Waits for the answers that leave with those that are to be written.
+    fn poll_turn(&mut self, cx: &Context<'_>) -> Poll<()> {
+        let should_coalesce =
+            self.protocol == HttpProtocol::Http2 && self.timer.has_multiple_in_flight();
+        // Where requests wait to be begun, the client is to work on these answers meanwhile.
+        if should_coalesce && !self.is_in_turn && !self.task.has_new() {
+            ready!(self.turn.poll(cx));
+            self.is_in_turn = true;
+        }
+        Poll::Ready(())
+    }
+
+    fn on_read(&mut self, len: usize) {
+        match self.protocol {
+            HttpProtocol::Http1 if len > 0 && !self.timer.is_busy() => self.timer.on_head(),
+            HttpProtocol::Http2 if self.preface_bytes < Self::PREFACE_BYTES => {
+                self.preface_bytes += len;
+                if self.preface_bytes >= Self::PREFACE_BYTES {
+                    self.timer.on_preface();
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl<E: Edge> AsyncRead for MonitoredStream<E> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
+        let len = buf.filled().len() - before;
+        self.on_read(len);
+        read
+    }
+}
+
+impl<E: Edge> AsyncWrite for MonitoredStream<E> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_turn(cx));
+        let Self { stream, timer, edge, protocol, error_rewriter, .. } = &mut *self;
+        // hyper speaks for itself only where there is no request.
+        let is_own = *protocol == HttpProtocol::Http1 && !timer.is_busy();
+        let wrote = if is_own
+            && error_rewriter.intercepts(buf, |status| edge.parse_error_response(status))
+        {
+            error_rewriter.poll_write(stream, cx, buf.len())
+        } else {
+            Pin::new(stream).poll_write(cx, buf)
+        };
+        self.timer.on_write(wrote.is_pending());
+        wrote
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if let [only] = bufs {
+            return self.poll_write(cx, only);
+        }
+        ready!(self.poll_turn(cx));
+        let wrote = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
+        self.timer.on_write(wrote.is_pending());
+        wrote
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // All is written.
+        self.is_in_turn = false;
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,9 @@
+//! The HTTP server below both edges: listener, connections, timeouts, and the limits on connections, requests and bodies.
+
+pub mod admission;
+pub mod body;
+pub mod connection;
+pub mod connection_limit;
+pub mod listener;
+pub(crate) mod parse_error;
+pub(crate) mod timeouts;

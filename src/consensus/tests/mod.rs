@@ -1,0 +1,7 @@
+//! Tests of the Raft log, with clusters on an in-memory network.
+
+pub(crate) mod cluster;
+pub(crate) mod hostile;
+pub(crate) mod incarnations;
+pub(crate) mod rpc;
+pub(crate) mod store;

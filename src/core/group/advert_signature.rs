@@ -1,0 +1,281 @@
+//! What shows that an offer is true, also when others hand it on: the super-peer's own signature, and that of the group's key, which
+//! its founder has certified. A group's name is made from its founder's key, so nobody else can offer a group of that name.
+//!
+//! The number of the announcement is not signed: an offer that is said again is the same one, and is not checked again.
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::{
+    advert::GroupAdvert,
+    credentials::{GroupCertificate, GroupCredentials, is_signed},
+    settings::founded_name,
+};
+use crate::{model::node_id::NodeId, world::Extent};
+
+/// What the signatures are for.
+const DOMAIN: &[u8] = b"nomad offer, version 3\0";
+
+/// The signatures of an offer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdvertSignature {
+    /// The name of the super-peer's start (rule 16).
+    #[serde(rename = "start")]
+    pub boot: u64,
+    /// Whose key the group's is, and what that key has signed. `None` for a group that an earlier version has founded.
+    pub by_group: Option<(GroupCertificate, Vec<u8>)>,
+    /// What the super-peer has signed.
+    pub by_super_peer: Vec<u8>,
+}
+
+/// An offer with what shows that it is true.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SignedAdvert {
+    /// The offer.
+    pub advert: GroupAdvert,
+    /// Its signatures. `None` from a node of an earlier version.
+    pub signature: Option<AdvertSignature>,
+}
+
+impl AsRef<GroupAdvert> for SignedAdvert {
+    fn as_ref(&self) -> &GroupAdvert {
+        &self.advert
+    }
+}
+
+/// Why an offer does not count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum SignatureError {
+    /// Somebody else may have made it.
+    #[error("the super-peer that it names has not signed it")]
+    SuperPeer,
+    /// The group knows nothing of it.
+    #[error("the group that it names has not signed it")]
+    Group,
+}
+
+impl SignedAdvert {
+    /// Signs an offer. `boot` is the name of the super-peer's start, `sign` signs with its key.
+    pub fn new(
+        advert: GroupAdvert,
+        boot: u64,
+        credentials: Option<&GroupCredentials>,
+        sign: impl FnOnce(&[u8]) -> Option<Vec<u8>>,
+    ) -> Self {
+        let text = statement(&advert, boot);
+        let credentials = credentials.filter(|credentials| credentials.group() == advert.group);
+        let by_group = credentials.and_then(|credentials| credentials.sign(&text));
+        let signature =
+            sign(&text).map(|by_super_peer| AdvertSignature { boot, by_group, by_super_peer });
+        Self { advert, signature }
+    }
+
+    /// Tells whether two offers differ in nothing but their numbers.
+    pub fn has_same_content(&self, other: &Self) -> bool {
+        let advert = GroupAdvert { seq: other.advert.seq, ..self.advert.clone() };
+        advert == other.advert && self.signature == other.signature
+    }
+
+    /// Looks whether the super-peer and the group have made this offer. `sender` has proved who it is.
+    ///
+    /// # Errors
+    /// Says who has not.
+    pub fn check(&self, sender: NodeId) -> Result<(), SignatureError> {
+        let Self { advert, signature } = self;
+        let Some(AdvertSignature { boot, by_group, by_super_peer }) = signature else {
+            return match advert.super_peer == sender {
+                true => is_from_founder(advert).then_some(()).ok_or(SignatureError::Group),
+                false => Err(SignatureError::SuperPeer),
+            };
+        };
+        let text = statement(advert, *boot);
+        if !is_signed(advert.super_peer.key(), &text, by_super_peer) {
+            return Err(SignatureError::SuperPeer);
+        }
+        let is_of_group = match by_group {
+            Some((certificate, group_signature)) => {
+                certificate.is_valid_for(&advert.group)
+                    && is_signed(&certificate.key, &text, group_signature)
+            }
+            None => is_from_founder(advert),
+        };
+        is_of_group.then_some(()).ok_or(SignatureError::Group)
+    }
+}
+
+/// Tells whether the group has its name from the super-peer that offers it: then that one speaks for it without a deed.
+fn is_from_founder(advert: &GroupAdvert) -> bool {
+    let suffix = advert.group.strip_prefix(&founded_name(&advert.super_peer));
+    suffix.is_some_and(|incarnation| {
+        incarnation.is_empty()
+            || incarnation
+                .strip_prefix('-')
+                .is_some_and(|incarnation| incarnation.parse::<u64>().is_ok())
+    })
+}
+
+/// What is signed: all that an offer says but for its number, and who says it. Texts stand with their lengths.
+fn statement(advert: &GroupAdvert, boot: u64) -> Vec<u8> {
+    let GroupAdvert {
+        group,
+        super_peer,
+        peer,
+        site,
+        members,
+        capacity,
+        permanent,
+        since,
+        is_published,
+        epoch,
+        seq: _,
+        world,
+        extent,
+    } = advert;
+    let mut text = DOMAIN.to_vec();
+    for part in [group.as_bytes(), super_peer.key(), peer.as_bytes()] {
+        text.extend((part.len() as u64).to_be_bytes());
+        text.extend(part);
+    }
+    let numbers = [
+        site.x.to_bits(),
+        site.y.to_bits(),
+        (*members).into(),
+        (*capacity).into(),
+        (*permanent).into(),
+        since.0,
+        (*is_published).into(),
+        *epoch,
+        boot,
+        world.width.to_bits(),
+        world.height.to_bits(),
+    ];
+    text.extend(numbers.map(u64::to_be_bytes).concat());
+    text.extend(extent.iter().flat_map(Extent::to_bytes));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use libp2p_identity::ed25519::{Keypair, SecretKey};
+
+    use super::*;
+    use crate::{
+        group::credentials::certificate_payload, membership::group_name, model::time::UnixSecs,
+        world::Position,
+    };
+
+    struct Node(Keypair);
+
+    impl Node {
+        fn new(secret: u8) -> Self {
+            Self(Keypair::from(SecretKey::try_from_bytes([secret; 32]).unwrap()))
+        }
+
+        fn id(&self) -> NodeId {
+            NodeId::from_key(self.0.public().to_bytes())
+        }
+
+        fn credentials_for(&self, incarnation: u64, secret: u8) -> GroupCredentials {
+            let group = group_name(&self.id(), incarnation);
+            let signature =
+                self.0.sign(&certificate_payload(&group, &Self::new(secret).0.public().to_bytes()));
+            GroupCredentials { founder: self.id(), incarnation, secret: [secret; 32], signature }
+        }
+
+        fn signed_advert(
+            &self,
+            group: &str,
+            credentials: Option<&GroupCredentials>,
+        ) -> SignedAdvert {
+            let advert = GroupAdvert {
+                group: group.into(),
+                super_peer: self.id(),
+                peer: "a:1".into(),
+                site: Position { x: 1.0, y: 2.0 },
+                members: 2,
+                capacity: 5,
+                permanent: false,
+                since: UnixSecs(1),
+                is_published: false,
+                epoch: 3,
+                seq: 1,
+                world: crate::world::World { width: 10.0, height: 10.0 },
+                extent: None,
+            };
+            SignedAdvert::new(advert, 7, credentials, |text| Some(self.0.sign(text)))
+        }
+    }
+
+    #[test]
+    fn forwarded_advert_verifies_unless_modified() {
+        let (founder, successor, other) = (Node::new(1), Node::new(2), Node::new(3));
+        let credentials = founder.credentials_for(2, 9);
+        let group = credentials.group();
+        let advert = successor.signed_advert(&group, Some(&credentials));
+        assert_eq!(advert.check(other.id()), Ok(()));
+        let again = SignedAdvert {
+            advert: GroupAdvert { seq: 99, ..advert.advert.clone() },
+            ..advert.clone()
+        };
+        assert_eq!(again.check(other.id()), Ok(()));
+        let changes: [fn(&mut GroupAdvert); 7] = [
+            |advert| advert.peer = "b:1".into(),
+            |advert| advert.site.x = 9.0,
+            |advert| advert.members = 1,
+            |advert| advert.capacity = 9,
+            |advert| advert.permanent = true,
+            |advert| advert.since = UnixSecs(2),
+            |advert| advert.epoch = u64::MAX,
+        ];
+        for change in changes {
+            let mut changed = advert.clone();
+            change(&mut changed.advert);
+            assert_eq!(
+                changed.check(successor.id()),
+                Err(SignatureError::SuperPeer),
+                "{changed:?}"
+            );
+        }
+        let mut other_boot = advert.clone();
+        other_boot.signature.as_mut().unwrap().boot += 1;
+        assert_eq!(other_boot.check(successor.id()), Err(SignatureError::SuperPeer));
+    }
+
+    #[test]
+    fn non_member_cannot_advertise_group() {
+        let (founder, unknown_peer) = (Node::new(1), Node::new(2));
+        let credentials = founder.credentials_for(1, 9);
+        let group = credentials.group();
+        let refused = |advert: SignedAdvert| {
+            assert_eq!(advert.check(unknown_peer.id()), Err(SignatureError::Group))
+        };
+        refused(unknown_peer.signed_advert(&group, None));
+        // With a deed of its own, and with one that it has made for the other's name.
+        refused(unknown_peer.signed_advert(&group, Some(&unknown_peer.credentials_for(1, 8))));
+        let signature = unknown_peer.credentials_for(1, 8).signature;
+        refused(unknown_peer.signed_advert(
+            &group,
+            Some(&GroupCredentials { secret: [8; 32], signature, ..credentials.clone() }),
+        ));
+        // With the true title, which everybody has seen.
+        let mut copied = unknown_peer.signed_advert(&group, None);
+        copied.signature.as_mut().unwrap().by_group =
+            founder.signed_advert(&group, Some(&credentials)).signature.unwrap().by_group;
+        refused(copied);
+        refused(SignedAdvert { signature: None, ..unknown_peer.signed_advert(&group, None) });
+    }
+
+    #[test]
+    fn founder_advertises_without_credentials() {
+        let (founder, other) = (Node::new(1), Node::new(2));
+        for incarnation in [1, 12] {
+            let advert = founder.signed_advert(&group_name(&founder.id(), incarnation), None);
+            assert_eq!(advert.check(other.id()), Ok(()));
+            let bare = SignedAdvert { signature: None, ..advert };
+            assert_eq!(bare.check(founder.id()), Ok(()));
+            assert_eq!(bare.check(other.id()), Err(SignatureError::SuperPeer));
+        }
+        let advert = founder.signed_advert(&format!("{}-x", group_name(&founder.id(), 1)), None);
+        assert_eq!(advert.check(other.id()), Err(SignatureError::Group));
+    }
+}

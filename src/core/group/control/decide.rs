@@ -1,0 +1,333 @@
+//! Decides what a client's request about the group means for this node: an answer, or an order to the membership.
+
+use crate::{
+    group::{
+        SettingChange, Settings,
+        advert::GroupAdvert,
+        control::{ControlError, ControlRequest},
+        table::{GroupTable, TableCommand, TableRefusal},
+        view::View,
+    },
+    membership::{AdminCommand, AdminError},
+    model::node_id::NodeId,
+};
+
+/// What becomes of a request.
+#[derive(Debug, Clone, PartialEq)]
+pub enum ControlDecision {
+    /// It is answered at once: `true` = so it is, `false` = there is nothing to do.
+    Respond(bool),
+    /// This node's own settings become these.
+    Settings(Settings),
+    /// Membership carries it out.
+    Admin(AdminCommand),
+}
+
+/// Decides about a request.
+///
+/// # Errors
+/// When it cannot be granted, with the way out.
+pub fn decide(
+    request: &ControlRequest,
+    view: &View,
+    known: &[GroupAdvert],
+) -> Result<ControlDecision, ControlError> {
+    let table = view.group().ok_or_else(|| view.no_group())?;
+    let node = |name: &str| {
+        if view.is_own_name(name) {
+            return Some(view.this.node);
+        }
+        table.find_member(name).map(|entry| entry.member.node)
+    };
+    let command = match request {
+        ControlRequest::Join { peer: address, .. } => {
+            ensure_leader(view, table)?;
+            return invite(address, node(address).is_some(), table, known);
+        }
+        ControlRequest::AddPeer { address } => {
+            return invite(address, node(address).is_some(), table, known);
+        }
+        ControlRequest::Leave => AdminCommand::Leave,
+        ControlRequest::PeerLeaves { name } => match node(name) {
+            None => return Ok(ControlDecision::Respond(false)),
+            Some(node) if node == view.this.node => AdminCommand::Leave,
+            Some(node) => AdminCommand::PeerLeaves(node),
+        },
+        ControlRequest::RemovePeer { name } => match node(name) {
+            None => return Ok(ControlDecision::Respond(false)),
+            Some(node) => AdminCommand::RemovePeer(node),
+        },
+        ControlRequest::Migrate { peer, new_super_peer } => {
+            let Some(node) = node(peer) else { return Ok(ControlDecision::Respond(false)) };
+            let given = || ControlError::UnknownSuperPeer { given: new_super_peer.clone() };
+            let to = resolve_super_peer(new_super_peer, table, known).ok_or_else(given)?;
+            if Some(to) == view.super_peer {
+                // It is there already.
+                return Ok(ControlDecision::Respond(true));
+            }
+            if table.entries.contains_key(&to) {
+                return Err(given());
+            }
+            AdminCommand::Migrate { node, to }
+        }
+        // A member need not be told: whoever leads is heard of, or an election is under way.
+        ControlRequest::SuperPeerLeaves if !view.state.leads() => {
+            return Ok(ControlDecision::Respond(view.super_peer.is_none()));
+        }
+        ControlRequest::SuperPeerLeaves => AdminCommand::SuperPeerLeave,
+        ControlRequest::Notify { host } => {
+            match node(host).filter(|node| *node != view.this.node) {
+                None => return Ok(ControlDecision::Respond(true)),
+                Some(node) => AdminCommand::Probe(node),
+            }
+        }
+        ControlRequest::PositionOf { peer, position } => {
+            AdminCommand::SetPosition { node: view.member(peer)?.node, position: *position }
+        }
+    };
+    Ok(ControlDecision::Admin(command))
+}
+
+/// Decides about asking the node at an address in. Whether a member stays one, the super-peer knows.
+fn invite(
+    address: &str,
+    is_member: bool,
+    table: &GroupTable,
+    known: &[GroupAdvert],
+) -> Result<ControlDecision, ControlError> {
+    if !is_member && table.count() >= table.capacity {
+        return Err(full_error(table, known));
+    }
+    Ok(ControlDecision::Admin(AdminCommand::AddPeer { address: address.to_owned() }))
+}
+
+/// Decides about a change of a setting. The replication factor is the group's; the modes and the migration are the node's
+/// own, for requests that name none.
+///
+/// # Errors
+/// When the value is out of range, or there is no group.
+pub fn decide_setting(change: SettingChange, view: &View) -> Result<ControlDecision, ControlError> {
+    let mut settings = view.settings;
+    settings.set(change)?;
+    if !matches!(change, SettingChange::ReplicationFactor(_)) {
+        return Ok(ControlDecision::Settings(settings));
+    }
+    view.group().ok_or_else(|| view.no_group())?;
+    Ok(ControlDecision::Admin(AdminCommand::Write(TableCommand::Set(change))))
+}
+
+/// Says why membership did not carry an order out.
+/// `target` is the address or the node that the order was about.
+pub fn to_control_error(
+    admin_error: AdminError,
+    target: &str,
+    view: &View,
+    known: &[GroupAdvert],
+) -> ControlError {
+    let Some(table) = view.group() else { return view.no_group() };
+    let group = table.name.clone();
+    let only =
+        || ControlError::OnlyMember { node: view.this.node.to_string(), group: table.name.clone() };
+    match admin_error {
+        AdminError::NoGroup => view.no_group(),
+        // The order was for whoever leads, and nobody does for the moment, or another one than a moment ago.
+        AdminError::NotLeader { .. } => ControlError::Election { group },
+        AdminError::NotAMember(node) => match view.member(&node.to_string()) {
+            Err(error) => error,
+            Ok(_) => ControlError::Unknown { group },
+        },
+        AdminError::NoSuchGroup(node) => ControlError::UnknownSuperPeer { given: node.to_string() },
+        AdminError::NoFreeSlot(super_peer) => ControlError::NoFreeSlot { super_peer },
+        AdminError::NoSuccessor | AdminError::SuperPeer if table.count() == 1 => only(),
+        AdminError::Table(TableRefusal::Full { .. }) => full_error(table, known),
+        AdminError::Table(TableRefusal::ReplicationFactor(error)) => error.into(),
+        AdminError::Table(refused @ TableRefusal::Joint { .. }) => change_in_progress(&refused),
+        AdminError::Unknown => ControlError::Unknown { group },
+        AdminError::Unreachable => {
+            let reason = "nobody of this network answers there".to_owned();
+            ControlError::Unreachable { address: target.to_owned(), reason }
+        }
+        AdminError::NoResponse(node) => {
+            let address = table.entries.get(&node).map(|entry| entry.member.peer.clone());
+            let address = address.unwrap_or_else(|| node.to_string());
+            if view.super_peer == Some(node) {
+                return ControlError::SuperPeerUnreachable { group, super_peer: address };
+            }
+            let reason = format!("{node} does not answer, and has to take part");
+            ControlError::Unreachable { address, reason }
+        }
+        AdminError::Bound => ControlError::Declined {
+            address: target.to_owned(),
+            reason: AdminError::Bound.to_string(),
+        },
+        AdminError::Busy => ControlError::Busy { what: "another order".to_owned() },
+        other => ControlError::Refused { reason: other.to_string() },
+    }
+}
+
+/// Says that another change has to end first, and what it waits for.
+fn change_in_progress(refused: &TableRefusal) -> ControlError {
+    ControlError::Busy { what: format!("another change of the group ({refused})") }
+}
+
+fn ensure_leader(view: &View, table: &GroupTable) -> Result<(), ControlError> {
+    if view.state.leads() {
+        return Ok(());
+    }
+    let group = table.name.clone();
+    let leader = view.super_peer.and_then(|node| table.entries.get(&node));
+    Err(match leader {
+        Some(entry) => ControlError::NotSuperPeer { group, super_peer: entry.member.peer.clone() },
+        None => ControlError::Election { group },
+    })
+}
+
+fn full_error(table: &GroupTable, known: &[GroupAdvert]) -> ControlError {
+    let next = known.iter().find(|advert| advert.free_slots() > 0 && advert.group != table.name);
+    ControlError::Full {
+        group: table.name.clone(),
+        members: table.count(),
+        capacity: table.capacity,
+        next: next.map(|advert| advert.peer.clone()),
+    }
+}
+
+fn resolve_super_peer(name: &str, table: &GroupTable, known: &[GroupAdvert]) -> Option<NodeId> {
+    let of_table = || table.find_member(name).map(|entry| entry.member.node);
+    let by_address =
+        || known.iter().find(|advert| advert.peer == name).map(|advert| advert.super_peer);
+    name.parse().ok().or_else(of_table).or_else(by_address)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{
+        group::{
+            table::MemberEntry,
+            view::{Founder, RoleState},
+        },
+        world::Position,
+    };
+
+    fn node(key: u8) -> NodeId {
+        NodeId::from_key([key; 32])
+    }
+
+    /// The view of node 7 of a group of 7, 8 and 9 that 8 leads.
+    fn follower_view() -> View {
+        let mut view = View::founded("group-x".into(), &Founder::example(7));
+        let table = Arc::make_mut(view.table.as_mut().unwrap());
+        let entry = |key| MemberEntry {
+            member: Founder::example(key).this,
+            incarnation: 1,
+            permanent: false,
+        };
+        table.apply(&TableCommand::Change { add: vec![entry(8), entry(9)], remove: Vec::new() });
+        table.apply(&TableCommand::Acknowledge { node: node(7), epoch: 2 });
+        (view.state, view.super_peer) = (RoleState::Peer, Some(node(8)));
+        view
+    }
+
+    fn admin_command(request: &ControlRequest) -> AdminCommand {
+        match decide(request, &follower_view(), &[]) {
+            Ok(ControlDecision::Admin(command)) => command,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn follower_turns_requests_into_admin_commands() {
+        let name = || "a:91".to_owned();
+        let to = node(5);
+        let position = Position { x: 1.0, y: 2.0 };
+        for (request, command) in [
+            (
+                ControlRequest::AddPeer { address: "c:1".into() },
+                AdminCommand::AddPeer { address: "c:1".into() },
+            ),
+            (ControlRequest::RemovePeer { name: name() }, AdminCommand::RemovePeer(node(9))),
+            (
+                ControlRequest::RemovePeer { name: node(7).to_string() },
+                AdminCommand::RemovePeer(node(7)),
+            ),
+            (ControlRequest::PeerLeaves { name: name() }, AdminCommand::PeerLeaves(node(9))),
+            (ControlRequest::PeerLeaves { name: "a:71".into() }, AdminCommand::Leave),
+            (
+                ControlRequest::Migrate { peer: name(), new_super_peer: to.to_string() },
+                AdminCommand::Migrate { node: node(9), to },
+            ),
+            (ControlRequest::Notify { host: name() }, AdminCommand::Probe(node(9))),
+            (
+                ControlRequest::PositionOf { peer: name(), position },
+                AdminCommand::SetPosition { node: node(9), position },
+            ),
+        ] {
+            assert_eq!(admin_command(&request), command, "{request:?}");
+        }
+        let factor = SettingChange::ReplicationFactor(2);
+        let write = Ok(ControlDecision::Admin(AdminCommand::Write(TableCommand::Set(factor))));
+        assert_eq!(decide_setting(factor, &follower_view()), write);
+        let zero = decide_setting(SettingChange::ReplicationFactor(0), &follower_view());
+        assert!(matches!(zero, Err(ControlError::ReplicationFactor(_))), "{zero:?}");
+    }
+
+    #[test]
+    fn local_requests_are_decided_immediately() {
+        let decide_as_follower = |request: ControlRequest| decide(&request, &follower_view(), &[]);
+        let (peer, unknown_peer) = ("a:91".to_owned(), "c:1".to_owned());
+        for (request, expected) in [
+            (ControlRequest::RemovePeer { name: unknown_peer.clone() }, false),
+            (ControlRequest::PeerLeaves { name: unknown_peer.clone() }, false),
+            (
+                ControlRequest::Migrate {
+                    peer: unknown_peer.clone(),
+                    new_super_peer: peer.clone(),
+                },
+                false,
+            ),
+            (ControlRequest::Migrate { peer: peer.clone(), new_super_peer: "a:81".into() }, true),
+            (ControlRequest::Notify { host: unknown_peer.clone() }, true),
+            (ControlRequest::SuperPeerLeaves, false),
+        ] {
+            assert_eq!(
+                decide_as_follower(request.clone()),
+                Ok(ControlDecision::Respond(expected)),
+                "{request:?}"
+            );
+        }
+        // Who does not lead does not accept a join, and names who does.
+        let join = ControlRequest::Join {
+            peer,
+            storage: unknown_peer.clone(),
+            position: Position::default(),
+        };
+        let refused = decide_as_follower(join).unwrap_err();
+        assert!(
+            matches!(refused, ControlError::NotSuperPeer { super_peer, .. } if super_peer == "a:81")
+        );
+        for unknown in [unknown_peer, node(9).to_string()] {
+            let refused = decide_as_follower(ControlRequest::Migrate {
+                peer: "a:91".into(),
+                new_super_peer: unknown,
+            });
+            assert!(matches!(refused, Err(ControlError::UnknownSuperPeer { .. })), "{refused:?}");
+        }
+    }
+
+    #[test]
+    fn admin_errors_map_to_actionable_control_errors() {
+        let view = follower_view();
+        let convert = |why: AdminError| to_control_error(why, "c:1", &view, &[]);
+        let silent = convert(AdminError::NoResponse(node(8))).to_string();
+        assert!(silent.contains("super-peer") && silent.contains("a:81"), "{silent}");
+        let other = convert(AdminError::NoResponse(node(9))).to_string();
+        assert!(other.contains("a:91") && !other.contains("super-peer"), "{other}");
+        let election = ControlError::Election { group: "group-x".into() };
+        assert_eq!(convert(AdminError::NotLeader { leader: Some(node(8)) }), election);
+        let bound = convert(AdminError::Bound).to_string();
+        assert!(bound.contains("c:1") && bound.contains("migrate"), "{bound}");
+    }
+}

@@ -1,0 +1,451 @@
+//! All errands of a node: what it does about objects that do not live in its group, or not yet, and what other groups ask of it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::{
+    GroupName,
+    event::{HomeEffect, HomeEnv, HomeEvent, HomeOptions, HomeOutcome},
+    group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
+    operation::{HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, Transfer},
+    request_handler,
+    unreachable_groups::UnreachableGroups,
+};
+use crate::{
+    home::OwnershipPhase,
+    model::{hlc::HybridClock, object::ObjectId, time::MonotonicUs},
+    register::{OpId, RegisterOutcome},
+    state_machine::{Now, StateMachine, Ticket},
+};
+
+/// How many objects of which nobody has asked for anything are seen to at a time.
+const BACKGROUND_TRANSFERS_MAX: usize = 32;
+
+/// Names an errand.
+type HomeOpId = u64;
+
+/// The desk.
+#[derive(Debug)]
+pub struct HomeCoordinator {
+    options: HomeOptions,
+    clock: HybridClock,
+    tickets: Ticket,
+    last_home_op_id: HomeOpId,
+    home_ops: BTreeMap<HomeOpId, (HomeOp, Caller)>,
+    /// The errand of each request.
+    requests: BTreeMap<OpId, HomeOpId>,
+    /// What each question is for.
+    pending: BTreeMap<Ticket, PendingRequest>,
+    timers: BTreeSet<(MonotonicUs, HomeOpId)>,
+    /// The objects that are seen to on their way from here.
+    transfers: BTreeMap<ObjectId, HomeOpId>,
+    /// Those that wait for that.
+    unfinished_transfers: VecDeque<ObjectId>,
+    home_cache: HomeCache,
+    unreachable: UnreachableGroups,
+    stats: HomeOpStats,
+}
+
+/// What the errands of a desk have done.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HomeOpStats {
+    /// Errands that had to ask the holders where their object lives (home rule 10), and have ended.
+    pub lookups: u64,
+    /// How often these have waited for other nodes from then on: for the holders, or for a group.
+    pub lookup_hops: u64,
+    /// How long they took from then on.
+    pub lookup_us: u64,
+    /// Times that another group was taken for the home, and the object had gone on.
+    pub redirects: u64,
+    /// Claims that enough holders have granted.
+    pub claims_granted: u64,
+    /// Claims that they have not.
+    pub claims_denied: u64,
+    /// Objects that were taken to another group.
+    pub transfers: u64,
+}
+
+/// Who waits for an errand.
+#[derive(Debug, Clone)]
+enum Caller {
+    Background,
+    Request(OpId),
+    Group(OpId),
+}
+
+/// What a question is for.
+#[derive(Debug)]
+enum PendingRequest {
+    HomeOp(HomeOpId),
+    /// The answer to another group.
+    GroupRequest(OpId, Box<GroupRequest>),
+}
+
+/// Where objects were found last. It may be wrong: that costs one question more.
+#[derive(Debug, Default)]
+struct HomeCache {
+    /// Each with its place in the order.
+    homes: BTreeMap<ObjectId, (u64, GroupName)>,
+    /// The oldest first.
+    by_age: BTreeMap<u64, ObjectId>,
+    last_seq: u64,
+}
+
+impl HomeCache {
+    fn record(&mut self, id: &ObjectId, home: Option<GroupName>, capacity: usize) {
+        if let Some((seq, _)) = self.homes.remove(id) {
+            self.by_age.remove(&seq);
+        }
+        let Some(home) = home else { return };
+        self.last_seq += 1;
+        self.by_age.insert(self.last_seq, id.clone());
+        self.homes.insert(id.clone(), (self.last_seq, home));
+        while self.by_age.len() > capacity {
+            self.by_age.pop_first().map(|(_, oldest)| self.homes.remove(&oldest));
+        }
+    }
+}
+
+impl HomeCoordinator {
+    /// Opens the desk of a node.
+    pub fn new(options: HomeOptions) -> Self {
+        Self {
+            clock: HybridClock::new(options.tag, None),
+            options,
+            tickets: Ticket::default(),
+            last_home_op_id: 0,
+            home_ops: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            transfers: BTreeMap::new(),
+            unfinished_transfers: VecDeque::new(),
+            home_cache: HomeCache::default(),
+            unreachable: UnreachableGroups::default(),
+            stats: HomeOpStats::default(),
+        }
+    }
+
+    /// Returns the same, which counts on from what earlier desks have done.
+    #[must_use]
+    pub fn with_stats(self, stats: HomeOpStats) -> Self {
+        Self { stats, ..self }
+    }
+
+    /// Returns what its errands have done.
+    pub fn stats(&self) -> HomeOpStats {
+        self.stats
+    }
+
+    /// Returns how many errands are under way.
+    pub fn len(&self) -> usize {
+        self.home_ops.len()
+    }
+
+    /// Tells whether there is nothing to do.
+    pub fn is_empty(&self) -> bool {
+        self.home_ops.is_empty()
+    }
+}
+
+impl StateMachine for HomeCoordinator {
+    type Event = HomeEvent;
+    type Effect = HomeEffect;
+    type Env<'a> = dyn HomeEnv + 'a;
+
+    fn step(&mut self, now: Now, event: HomeEvent, env: &Self::Env<'_>) -> Vec<HomeEffect> {
+        let mut coordinator = CoordinatorStep { coordinator: self, now, env, out: Vec::new() };
+        match event {
+            HomeEvent::Begin { op, id, operation, idempotency_key, ownership, deadline } => {
+                let known =
+                    coordinator.coordinator.home_cache.homes.get(&id).map(|(_, home)| home.clone());
+                let home_op = HomeOp::new(
+                    id,
+                    HomeOpKind::Object(operation),
+                    idempotency_key,
+                    known,
+                    deadline,
+                );
+                coordinator.start(home_op, Caller::Request(op), |home_op, cx| match &ownership {
+                    Some(ownership) => home_op.resume_from(cx, ownership),
+                    None => home_op.begin_at_cached_home(cx),
+                });
+            }
+            HomeEvent::Abandon { op } => coordinator.abandon(op),
+            HomeEvent::GroupRequest { op, from, request, deadline } => {
+                coordinator.on_group_request(op, &from, request, deadline);
+            }
+            HomeEvent::UnfinishedTransfers { ids } => {
+                coordinator.coordinator.unfinished_transfers = ids.into()
+            }
+            HomeEvent::RivalHome { id, home }
+                if !coordinator.coordinator.options.faults().ignores_forks =>
+            {
+                coordinator.start_transfer(&id, Transfer::fork_check(home));
+            }
+            HomeEvent::LoserPersisted { ticket, is_persisted } => {
+                coordinator.on_input(ticket, HomeOpInput::Persisted(is_persisted))
+            }
+            HomeEvent::HoldersFound { ticket, nodes, are_new } => {
+                coordinator.on_input(ticket, HomeOpInput::Holders { nodes, are_new });
+            }
+            HomeEvent::HolderResponded { ticket, response } => {
+                coordinator.on_input(ticket, HomeOpInput::Holder(response));
+            }
+            HomeEvent::GroupResponded { ticket, response } => {
+                coordinator.on_input(ticket, HomeOpInput::Group(response))
+            }
+            HomeEvent::Executed { ticket, outcome } => {
+                coordinator.on_input(ticket, HomeOpInput::LocalRegister(outcome))
+            }
+            HomeEvent::RivalHome { .. } | HomeEvent::Tick => {}
+        }
+        coordinator.run_timers();
+        coordinator.resume_transfers();
+        coordinator.out
+    }
+
+    fn next_due(&self) -> Option<MonotonicUs> {
+        self.timers.first().map(|(due, _)| *due)
+    }
+}
+
+/// One step of the desk.
+struct CoordinatorStep<'a> {
+    coordinator: &'a mut HomeCoordinator,
+    now: Now,
+    env: &'a dyn HomeEnv,
+    out: Vec<HomeEffect>,
+}
+
+impl CoordinatorStep<'_> {
+    /// Begins an errand, if there is room.
+    fn start(
+        &mut self,
+        home_op: HomeOp,
+        caller: Caller,
+        begin: impl FnOnce(&mut HomeOp, &mut HomeOpContext<'_>) -> Option<HomeOpResult>,
+    ) {
+        if self.coordinator.home_ops.len() >= self.coordinator.options.in_flight_max {
+            let end = HomeOpResult::Object(HomeOutcome::refused(HomeError::Busy));
+            return self.finish(home_op.id(), &caller, end);
+        }
+        self.coordinator.last_home_op_id += 1;
+        let home_op_id = self.coordinator.last_home_op_id;
+        if let Caller::Request(op) | Caller::Group(op) = caller {
+            self.coordinator.requests.insert(op, home_op_id);
+        }
+        self.advance(home_op_id, home_op, caller, begin);
+    }
+
+    /// Lets an errand do a step, and keeps it unless it has ended.
+    fn advance(
+        &mut self,
+        home_op_id: HomeOpId,
+        mut home_op: HomeOp,
+        caller: Caller,
+        step: impl FnOnce(&mut HomeOp, &mut HomeOpContext<'_>) -> Option<HomeOpResult>,
+    ) {
+        let coordinator = &mut *self.coordinator;
+        let mut cx = HomeOpContext {
+            now: self.now,
+            env: self.env,
+            options: &coordinator.options,
+            clock: &mut coordinator.clock,
+            tickets: &mut coordinator.tickets,
+            unreachable: &mut coordinator.unreachable,
+            stats: &mut coordinator.stats,
+            out: &mut self.out,
+            issued: Vec::new(),
+            follow_ups: Vec::new(),
+        };
+        let end = step(&mut home_op, &mut cx);
+        let (issued, follow_ups) = (cx.issued, cx.follow_ups);
+        let id = home_op.id().clone();
+        match end {
+            None => {
+                coordinator.pending.extend(
+                    issued.into_iter().map(|ticket| (ticket, PendingRequest::HomeOp(home_op_id))),
+                );
+                coordinator.timers.insert((home_op.next_due(), home_op_id));
+                coordinator.home_ops.insert(home_op_id, (home_op, caller));
+            }
+            Some(end) => {
+                home_op.record_lookup_stats(self.now.monotonic, &mut coordinator.stats);
+                if let Caller::Request(op) | Caller::Group(op) = caller {
+                    coordinator.requests.remove(&op);
+                }
+                if coordinator.transfers.get(&id) == Some(&home_op_id) {
+                    coordinator.transfers.remove(&id);
+                }
+                self.finish(&id, &caller, end);
+            }
+        }
+        for kind in follow_ups {
+            self.start_background(&id, kind);
+        }
+    }
+
+    fn take(&mut self, home_op_id: HomeOpId) -> Option<(HomeOp, Caller)> {
+        let (home_op, caller) = self.coordinator.home_ops.remove(&home_op_id)?;
+        self.coordinator.timers.remove(&(home_op.next_due(), home_op_id));
+        Some((home_op, caller))
+    }
+
+    fn finish(&mut self, id: &ObjectId, caller: &Caller, end: HomeOpResult) {
+        if let HomeOpResult::Object(HomeOutcome { home, result: Ok(_), .. }) = &end {
+            let home = home.clone().filter(|home| *home != self.coordinator.options.group);
+            self.coordinator.home_cache.record(id, home, self.coordinator.options.home_cache_max);
+        }
+        match (caller, end) {
+            (Caller::Request(op), HomeOpResult::Object(end)) => {
+                self.out.push(HomeEffect::Complete { op: *op, outcome: end });
+            }
+            (Caller::Group(op), HomeOpResult::Object(HomeOutcome { result, .. })) => {
+                let response = match result {
+                    Ok(outcome) => GroupResponse::Executed(Box::new(outcome)),
+                    Err(refusal) => GroupResponse::Failed(refusal),
+                };
+                self.out.push(HomeEffect::Respond { op: *op, response });
+            }
+            (Caller::Group(op), HomeOpResult::TransferIn(response)) => {
+                self.out.push(HomeEffect::Respond { op: *op, response });
+            }
+            _ => {}
+        }
+    }
+
+    fn on_input(&mut self, ticket: Ticket, input: HomeOpInput) {
+        match self.coordinator.pending.remove(&ticket) {
+            Some(PendingRequest::HomeOp(home_op_id)) => {
+                if let Some((home_op, caller)) = self.take(home_op_id) {
+                    self.advance(home_op_id, home_op, caller, |home_op, cx| {
+                        home_op.on_input(cx, ticket, input)
+                    });
+                }
+            }
+            Some(PendingRequest::GroupRequest(op, request)) => {
+                let HomeOpInput::LocalRegister(outcome) = input else { return };
+                self.respond(op, &request, outcome);
+            }
+            // An errand that has ended.
+            None => {}
+        }
+    }
+
+    fn run_timers(&mut self) {
+        // What begins anew now wants to be woken later.
+        while let Some((due, home_op_id)) = self.coordinator.timers.first().copied()
+            && due <= self.now.monotonic
+        {
+            let Some((home_op, caller)) = self.take(home_op_id) else { return };
+            self.advance(home_op_id, home_op, caller, HomeOp::wake);
+        }
+    }
+
+    fn abandon(&mut self, op: OpId) {
+        if let Some(home_op_id) = self.coordinator.requests.remove(&op) {
+            self.take(home_op_id);
+        }
+    }
+
+    // ---- what is done besides ----
+
+    fn start_background(&mut self, id: &ObjectId, kind: HomeOpKind) {
+        match kind {
+            HomeOpKind::TransferOut(transfer) => self.start_transfer(id, transfer),
+            kind => {
+                let deadline =
+                    self.now.monotonic.plus_us(self.coordinator.options.transfer_timeout_us);
+                let home_op = HomeOp::new(id.clone(), kind, None, None, deadline);
+                self.start(home_op, Caller::Background, HomeOp::begin);
+            }
+        }
+    }
+
+    /// Sees to objects of which nobody has asked for anything, a few at a time.
+    fn resume_transfers(&mut self) {
+        while self.coordinator.transfers.len() < BACKGROUND_TRANSFERS_MAX
+            && let Some(id) = self.coordinator.unfinished_transfers.pop_front()
+        {
+            self.start_transfer(&id, Transfer::default());
+        }
+    }
+
+    /// Sees to an object that is on its way from here, has come from elsewhere, or lives elsewhere too, unless somebody does.
+    fn start_transfer(&mut self, id: &ObjectId, transfer: Transfer) {
+        let is_full = self.coordinator.home_ops.len() >= self.coordinator.options.in_flight_max;
+        if is_full || self.coordinator.transfers.contains_key(id) {
+            return;
+        }
+        self.coordinator.transfers.insert(id.clone(), self.coordinator.last_home_op_id + 1);
+        let deadline = self.now.monotonic.plus_us(self.coordinator.options.transfer_timeout_us);
+        let kind = HomeOpKind::TransferOut(transfer);
+        let home_op = HomeOp::new(id.clone(), kind, None, None, deadline);
+        self.start(home_op, Caller::Background, HomeOp::begin);
+    }
+
+    // ---- what other groups ask ----
+
+    fn on_group_request(
+        &mut self,
+        op: OpId,
+        from: &GroupName,
+        request: Box<GroupRequest>,
+        deadline: MonotonicUs,
+    ) {
+        if let Err(reason) = request.check(self.now.wall, from) {
+            let response =
+                GroupResponse::Failed(HomeError::Malformed { reason: reason.to_owned() });
+            return self.out.push(HomeEffect::Respond { op, response });
+        }
+        let id = request.id().clone();
+        let idempotency_key = match &*request {
+            GroupRequest::Execute { idempotency_key, .. }
+            | GroupRequest::ExecuteOrCreate { idempotency_key, .. } => *idempotency_key,
+            _ => None,
+        };
+        if let Some(operation) =
+            request_handler::register_op(&request, self.coordinator.options.faults())
+        {
+            let ticket = self.coordinator.tickets.issue();
+            self.coordinator.pending.insert(ticket, PendingRequest::GroupRequest(op, request));
+            return self.out.push(HomeEffect::Execute {
+                ticket,
+                id,
+                operation,
+                idempotency_key,
+                deadline,
+            });
+        }
+        let kind = match *request {
+            GroupRequest::Install(payload) => HomeOpKind::TransferIn(payload),
+            GroupRequest::Execute { operation: ObjectOp::Transfer { to }, .. } => {
+                HomeOpKind::TransferOut(Transfer::from_local(to))
+            }
+            GroupRequest::ExecuteOrCreate { operation, .. } => HomeOpKind::Object(operation),
+            _ => return,
+        };
+        let home_op = HomeOp::new(id, kind, idempotency_key, None, deadline).with_host_chosen();
+        self.start(home_op, Caller::Group(op), HomeOp::begin);
+    }
+
+    fn respond(&mut self, op: OpId, request: &GroupRequest, outcome: RegisterOutcome) {
+        let ownership = match &outcome {
+            RegisterOutcome::NotHome(ownership) => Some(&**ownership),
+            RegisterOutcome::Ownership(state) => Some(&state.ownership),
+            _ => None,
+        };
+        let is_in_transfer = ownership
+            .is_some_and(|ownership| matches!(ownership.phase, OwnershipPhase::Sealed { .. }));
+        let response = request_handler::build_response(
+            self.env,
+            &self.coordinator.options.group,
+            request,
+            outcome,
+        );
+        self.out.push(HomeEffect::Respond { op, response });
+        if is_in_transfer {
+            self.start_transfer(request.id(), Transfer::default());
+        }
+    }
+}

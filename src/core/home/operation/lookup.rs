@@ -1,0 +1,466 @@
+//! Finds the home of an object (home rule 10): where its register here says that it has gone, where it was last, or where its holders
+//! say that it may be.
+
+use std::mem;
+
+use super::{
+    HolderPurpose, HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState, Transfer,
+    fork::RivalState,
+    lookup_state::{FoundCopy, HolderTally},
+};
+use crate::{
+    home::{
+        GroupName, HomeEpoch, Ownership, OwnershipChange, OwnershipPhase,
+        event::{GroupRpcError, HomeEffect},
+        group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp},
+        holder::RECORD_TTL_MS,
+        holder_message::{HOLDERS, HolderRequest, HolderResponse, HomeClaim},
+    },
+    model::hlc,
+    register::{RegisterOp, RegisterOutcome, Value},
+    state_machine::NoResponse,
+};
+
+/// Where an answer belongs: the entry that it was asked for, and whether for the last time.
+type QueryCursor = Option<(usize, bool)>;
+
+impl HomeOp {
+    /// Asks a group that is probably the home to do what is wanted.
+    pub(super) fn try_at(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        group: GroupName,
+    ) -> Option<HomeOpResult> {
+        if group != cx.options.group && cx.is_gone(&group) {
+            if cx.env.has_ended(&group) {
+                // What has led there leads no further.
+                self.lookup_state.dead_end =
+                    self.lookup_state.dead_end.max(self.lookup_state.forwarded);
+            }
+            return self.lookup(cx);
+        }
+        self.send_to_group(cx, HomeOpState::TryHome(group.clone()), group, None)
+    }
+
+    /// Asks a group to do what is wanted if it is the home; or how it stands, and never to become the home under this number.
+    fn send_to_group(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        state: HomeOpState,
+        group: GroupName,
+        refuse: Option<HomeEpoch>,
+    ) -> Option<HomeOpResult> {
+        let is_own = group == cx.options.group;
+        let operation = match (&self.kind, refuse) {
+            (HomeOpKind::Object(operation), None) => operation.clone(),
+            (_, refuse) if is_own => {
+                let refuse = OwnershipChange::Refuse { epoch: refuse.unwrap_or_default() };
+                return self.execute_local(cx, state, RegisterOp::ChangeOwnership(refuse));
+            }
+            (_, refuse) => {
+                let refuse = refuse.unwrap_or_default();
+                let request = GroupRequest::QueryOwnership { id: self.id.clone(), refuse };
+                return self.ask_group(cx, state, group, request);
+            }
+        };
+        if !is_own {
+            self.may_have_applied = !operation.is_repeatable();
+            let request = GroupRequest::Execute {
+                id: self.id.clone(),
+                operation,
+                idempotency_key: self.idempotency_key,
+            };
+            return self.ask_group(cx, state, group, request);
+        }
+        match operation.to_register_op() {
+            Some(operation) => {
+                self.may_have_applied = matches!(operation, RegisterOp::Change(_));
+                self.execute_local(cx, state, operation)
+            }
+            None => self.begin_transfer(cx, operation),
+        }
+    }
+
+    /// A group has answered, or has not.
+    pub(super) fn on_group_response(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        group: &GroupName,
+        cursor: QueryCursor,
+        response: Result<GroupResponse, GroupRpcError>,
+    ) -> Option<HomeOpResult> {
+        cx.record_reachability(group, response.is_ok());
+        cx.stats.redirects += u64::from(*group != cx.options.group && is_redirect(&response));
+        if mem::take(&mut self.is_cache_hit) && !self.may_be_done(&response) {
+            self.may_have_applied = false;
+            return self.begin(cx);
+        }
+        match response {
+            Ok(GroupResponse::Executed(outcome)) => match *outcome {
+                RegisterOutcome::NotHome(ownership) => {
+                    self.may_have_applied = false;
+                    self.on_not_home(cx, group, cursor, &ownership, None)
+                }
+                // A round of the own register has failed.
+                _ if matches!(self.kind, HomeOpKind::TransferOut(_)) => self.restart(cx),
+                outcome => Some(self.end(Some(group.clone()), Ok(outcome))),
+            },
+            Ok(GroupResponse::Ownership(state)) if state.is_home => {
+                self.on_home_found(cx, group, &state.ownership)
+            }
+            Ok(GroupResponse::Ownership(state)) => {
+                self.lookup_state.refusals.extend(state.refusal);
+                self.on_not_home(cx, group, cursor, &state.ownership, state.sealed)
+            }
+            Ok(GroupResponse::Failed(refusal)) => {
+                self.may_have_applied = false;
+                self.fail(cx, refusal)
+            }
+            Ok(GroupResponse::Installed | GroupResponse::Refused) => {
+                self.on_no_response(cx, group, cursor, GroupRpcError::NoResponse)
+            }
+            Err(silence) => self.on_no_response(cx, group, cursor, silence),
+        }
+    }
+
+    /// Tells whether what is wanted is done, or may be.
+    fn may_be_done(&self, response: &Result<GroupResponse, GroupRpcError>) -> bool {
+        match response {
+            Ok(GroupResponse::Executed(outcome)) => {
+                !matches!(**outcome, RegisterOutcome::NotHome(_))
+            }
+            Ok(_) | Err(GroupRpcError::NotDelivered) => false,
+            Err(GroupRpcError::NoResponse) => self.may_have_applied,
+        }
+    }
+
+    /// A group says that it is the home.
+    fn on_home_found(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        group: &GroupName,
+        ownership: &Ownership,
+    ) -> Option<HomeOpResult> {
+        match self.kind {
+            HomeOpKind::TransferOut(_) => self.on_home_elsewhere(cx, group, ownership.epoch),
+            _ => self.try_at(cx, group.clone()),
+        }
+    }
+
+    /// A group does not answer. Nothing follows from that.
+    fn on_no_response(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        group: &GroupName,
+        cursor: QueryCursor,
+        silence: GroupRpcError,
+    ) -> Option<HomeOpResult> {
+        if silence == GroupRpcError::NoResponse && self.may_have_applied {
+            // It may be done there, or still be: it must not be done again elsewhere.
+            return Some(self.end(Some(group.clone()), Ok(RegisterOutcome::Unknown)));
+        }
+        self.may_have_applied = false;
+        match cursor {
+            Some((at, is_last)) if cx.faults().timeout_means_absent => {
+                self.query_groups(cx, at + 1, is_last)
+            }
+            Some((at, is_last)) if self.can_skip(cx, at) => self.query_groups(cx, at, is_last),
+            Some((at, _)) if self.needs_all_holders(at) => {
+                self.lookup_state.needs_all_holders = true;
+                self.lookup(cx)
+            }
+            // It may have gone on from there.
+            None if *group != cx.options.group && !self.lookup_state.saw_unreachable => {
+                self.lookup_state.saw_unreachable = true;
+                self.lookup(cx)
+            }
+            _ => self.fail(cx, HomeError::GroupUnreachable { group: group.clone() }),
+        }
+    }
+
+    /// Tells whether a group that does not answer can be passed over: one that has not been the home for certain, or, after a while, one of
+    /// which nobody knows more than that it has not published all. If it had the object, there are two homes then, of which one ends
+    /// (home rule 18).
+    fn can_skip(&self, cx: &HomeOpContext<'_>, at: usize) -> bool {
+        let Some(claim) = self.lookup_state.claims.get(at) else { return false };
+        let silent_us = cx.unreachable.unreachable_us(cx.now.monotonic, &claim.group);
+        self.lookup_state.is_minority_claim(claim)
+            || (self.lookup_state.is_only_implied(claim)
+                && silent_us >= cx.options.skip_unreachable_after_us)
+    }
+
+    /// Tells whether it has to be known what all holders say of an entry.
+    fn needs_all_holders(&self, at: usize) -> bool {
+        let Some(claim) = self.lookup_state.claims.get(at) else { return false };
+        !self.lookup_state.needs_all_holders && self.lookup_state.votes.get(claim) == Some(&1)
+    }
+
+    /// A group is not the home, and says how its register stands.
+    pub(super) fn on_not_home(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        group: &GroupName,
+        cursor: QueryCursor,
+        ownership: &Ownership,
+        sealed: Option<Value>,
+    ) -> Option<HomeOpResult> {
+        let is_own = *group == cx.options.group;
+        if is_own {
+            self.lookup_state.observe_local_top(ownership.top);
+        }
+        let known = self.cached_home.take_if(|_| is_own && cursor.is_none());
+        match (&ownership.phase, cursor) {
+            (OwnershipPhase::Open | OwnershipPhase::Transferred { .. }, None)
+                if known.is_some() =>
+            {
+                self.try_at(cx, known?)
+            }
+            (OwnershipPhase::Open, None) => {
+                if ownership.top >= self.lookup_state.forwarded {
+                    // What has led here has ended.
+                    self.lookup_state.dead_end =
+                        self.lookup_state.dead_end.max(self.lookup_state.forwarded);
+                }
+                self.claim_or_lookup(cx)
+            }
+            (OwnershipPhase::Open, Some((at, is_last))) => self.query_groups(cx, at + 1, is_last),
+            // It leads to an entry that is asked too.
+            (OwnershipPhase::Transferred { next, .. }, Some((at, is_last)))
+                if *next <= self.lookup_state.highest() =>
+            {
+                self.query_groups(cx, at + 1, is_last)
+            }
+            (OwnershipPhase::Transferred { to, next }, _) => {
+                self.lookup_state.forwarded = *next;
+                self.try_at(cx, to.clone())
+            }
+            (OwnershipPhase::Sealed { next, .. }, _) if is_own && self.is_transferring(*next) => {
+                self.continue_lookup(cx, cursor)
+            }
+            (OwnershipPhase::Sealed { to, next, at }, _) => {
+                let Some(lost) = cx.env.lost_at(to) else {
+                    let theirs = HomeClaim { epoch: ownership.epoch, group: group.clone() };
+                    if is_own {
+                        cx.follow_ups.push(HomeOpKind::TransferOut(Transfer::default()));
+                    } else if self.is_outranked(cx, &theirs) {
+                        return self.confirm_fork(cx, theirs, RivalState::Sealed);
+                    }
+                    return self.restart(cx);
+                };
+                if is_own {
+                    let claim = HomeClaim { epoch: ownership.epoch, group: group.clone() };
+                    self.lookup_state.sealed_locally = Some((claim, *next));
+                }
+                if cursor.is_some() {
+                    self.lookup_state.record_lost_group(to, lost.max(*at));
+                }
+                if let Some(value) = sealed {
+                    let version = value.version().unwrap_or_default();
+                    let (epoch, group, at) = (ownership.epoch, group.clone(), cx.now.wall);
+                    self.lookup_state.copies.push(FoundCopy { epoch, group, version, value, at });
+                }
+                self.continue_lookup(cx, cursor)
+            }
+        }
+    }
+
+    fn continue_lookup(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        cursor: QueryCursor,
+    ) -> Option<HomeOpResult> {
+        match cursor {
+            Some((at, is_last)) => self.query_groups(cx, at + 1, is_last),
+            None => self.lookup(cx),
+        }
+    }
+
+    /// Nothing leads to the object. A birth claims at once: the holders refuse it if they know of anything (home rule 5).
+    fn claim_or_lookup(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let is_first = self.attempts == 0 && self.lookup_state.forwarded == HomeEpoch::NONE;
+        if self.is_create() && is_first && cx.env.implied_claims().is_empty() {
+            return self.on_no_home(cx);
+        }
+        self.lookup(cx)
+    }
+
+    /// Tells whether the object is born if there is none.
+    fn is_create(&self) -> bool {
+        matches!(&self.kind, HomeOpKind::Object(operation) if operation.outcome_if_absent().is_none())
+    }
+
+    /// Asks the holders.
+    pub(super) fn lookup(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        self.lookup.get_or_insert((cx.now.monotonic, 0));
+        self.find_holders(cx, HolderPurpose::Lookup)
+    }
+
+    /// Tells whether what holders have of the object may be needed.
+    pub(super) fn wants_copies(&self) -> bool {
+        let has_value = matches!(&self.kind, HomeOpKind::Object(operation) if operation.incoming_value().is_some());
+        self.lookup_state.lost.is_some() || has_value
+    }
+
+    /// A holder has said what it knows.
+    pub(super) fn on_lookup_response(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        mut tally: HolderTally,
+        response: Result<HolderResponse, NoResponse>,
+    ) -> Option<HomeOpResult> {
+        match response {
+            Ok(known @ HolderResponse::Known { .. }) => {
+                tally.yes += 1;
+                self.lookup_state.merge_response(known);
+            }
+            Ok(_) | Err(NoResponse) => tally.no_response += 1,
+        }
+        let needed = if cx.faults().single_holder_lookup { 1 } else { tally.lookup_quorum() };
+        if tally.yes >= needed && !(self.lookup_state.needs_all_holders && tally.is_waiting()) {
+            self.lookup_state.all_responded = tally.yes >= HOLDERS;
+            return self.on_lookup_quorum(cx);
+        }
+        if tally.possible_yes() < needed {
+            let (responded, needed) = (tally.possible_yes() as u32, needed as u32);
+            return self.fail(cx, HomeError::NoHolderQuorum { responded, needed });
+        }
+        self.state = HomeOpState::Lookup(tally);
+        None
+    }
+
+    /// Enough holders have answered.
+    pub(super) fn on_lookup_quorum(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        if cx.faults().safe_reads_from_records
+            && matches!(self.kind, HomeOpKind::Object(ObjectOp::Read))
+            && let Some(copy) = self.lookup_state.copies.iter().max_by_key(|copy| copy.version)
+        {
+            let object = copy.value.object().cloned();
+            return Some(self.end(None, Ok(RegisterOutcome::Read(object))));
+        }
+        let base = self.base();
+        let found = &mut self.lookup_state;
+        // Nobody has signed these: one holder that invents a group is not heard.
+        let known = cx.env.implied_claims();
+        let implied = mem::take(&mut found.implied);
+        let is_corroborated = |claim: &&HomeClaim| {
+            known.contains(claim) || implied.iter().filter(|other| other == claim).count() > 1
+        };
+        found.claims.extend(implied.iter().filter(is_corroborated).cloned());
+        found.claims.extend(known.iter().cloned());
+        // What is on its way from here is asked like the others: it may be the last copy.
+        found.claims.extend(found.sealed_locally.iter().map(|(claim, _)| claim.clone()));
+        found.claims.sort_unstable_by(|a, b| b.cmp(a));
+        found.claims.dedup();
+        let is_over = |claim: &HomeClaim| {
+            base.as_ref().is_some_and(|base| claim.epoch < base.epoch || claim == base)
+        };
+        // Whoever was passed over need not be, if more holders know its entry now.
+        let minority: Vec<_> =
+            found.skipped.iter().filter(|claim| found.is_minority_claim(claim)).cloned().collect();
+        let (resolved, is_known) = (&found.resolved, |claim: &HomeClaim| minority.contains(claim));
+        found
+            .claims
+            .retain(|claim| !resolved.contains(claim) && !is_known(claim) && !is_over(claim));
+        if found.claims.is_empty() { self.on_no_home(cx) } else { self.query_groups(cx, 0, false) }
+    }
+
+    /// Asks the groups one after the other, from this place on, and then again. The last time they are to refuse (home rule 6).
+    pub(super) fn query_groups(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        from: usize,
+        is_last: bool,
+    ) -> Option<HomeOpResult> {
+        let mut at = from;
+        while let Some(claim) = self.lookup_state.claims.get(at).cloned() {
+            match cx.env.lost_at(&claim.group) {
+                // It has refused all that names it.
+                _ if cx.env.has_ended(&claim.group) => {}
+                Some(lost) if claim.group != cx.options.group => {
+                    self.lookup_state.record_lost_group(&claim.group, lost);
+                }
+                _ if cx.unreachable.is_backing_off(cx.now.monotonic, &claim.group)
+                    && self.can_skip(cx, at) =>
+                {
+                    self.lookup_state.skipped.push(claim);
+                }
+                _ => {
+                    self.lookup_state.has_queried_group = true;
+                    // A group that is alone would let the object be born there.
+                    let is_own_transfer = claim.group == cx.options.group
+                        && matches!(self.kind, HomeOpKind::Object(ObjectOp::Transfer { .. }));
+                    let is_query =
+                        is_own_transfer || (self.is_create() && claim.epoch == HomeEpoch::FIRST);
+                    let refuse = match is_last {
+                        true => Some(claim.epoch),
+                        false => is_query.then_some(HomeEpoch::NONE),
+                    };
+                    return self.send_to_group(
+                        cx,
+                        HomeOpState::QueryGroup { at, is_last },
+                        claim.group,
+                        refuse,
+                    );
+                }
+            }
+            at += 1;
+        }
+        // Whoever was asked may have been about to become the home.
+        if mem::take(&mut self.lookup_state.has_queried_group) && !is_last {
+            return self.back_off(cx, HomeOpState::Requery);
+        }
+        self.revoke_claims(cx);
+        self.lookup_state.mark_resolved();
+        // The claim of a birth is a second look.
+        let is_sure = self.is_create() && self.lookup_state.lost.is_none() && !self.wants_copies();
+        if is_sure || cx.faults().no_second_lookup { self.on_no_home(cx) } else { self.lookup(cx) }
+    }
+
+    /// Tells the holders which entries stand for nothing. Nobody waits for their answers.
+    pub(super) fn revoke_claims(&mut self, cx: &mut HomeOpContext<'_>) {
+        for refusal in mem::take(&mut self.lookup_state.refusals) {
+            for node in &self.lookup_state.holders {
+                let (ticket, request) =
+                    (cx.tickets.issue(), HolderRequest::Revoke(refusal.clone()));
+                cx.out.push(HomeEffect::AskHolder { ticket, node: *node, request });
+            }
+        }
+    }
+
+    /// The object has no home, as far as enough holders know and the groups that they name.
+    pub(super) fn on_no_home(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::Object(operation) = &self.kind else { return self.claim(cx) };
+        if self.lookup_state.lost.is_some() {
+            return self.claim(cx);
+        }
+        if let Some(outcome) = operation.outcome_if_absent() {
+            return Some(self.end(None, Ok(outcome)));
+        }
+        if let Some(value) = operation.incoming_value() {
+            let version = value.version().unwrap_or_default();
+            let newer = self.lookup_state.copies.iter().filter(|copy| copy.version >= version);
+            let newer = newer.max_by_key(|copy| copy.version);
+            if let Some(newer) = newer.filter(|_| !cx.faults().merges_blindly) {
+                // It was deleted since. What comes back from another group may never have been known here.
+                let is_concurrent = matches!(operation, ObjectOp::Salvage(salvaged) if salvaged.may_conflict(newer.version, cx.now.wall));
+                let ended = match is_concurrent {
+                    true => RegisterOutcome::Concurrent(newer.value.clone()),
+                    false => RegisterOutcome::Done,
+                };
+                return Some(self.end(None, Ok(ended)));
+            }
+            let oldest = cx.now.wall.0.saturating_sub(RECORD_TTL_MS);
+            if hlc::to_wall(version).0 <= oldest && !cx.faults().merges_of_any_age {
+                return Some(self.end(None, Err(HomeError::Outdated)));
+            }
+        }
+        self.claim(cx)
+    }
+}
+
+/// Tells whether a group that was to do something says that the object has moved.
+fn is_redirect(response: &Result<GroupResponse, GroupRpcError>) -> bool {
+    let Ok(GroupResponse::Executed(outcome)) = response else { return false };
+    let RegisterOutcome::NotHome(ownership) = &**outcome else { return false };
+    matches!(ownership.phase, OwnershipPhase::Transferred { .. })
+}

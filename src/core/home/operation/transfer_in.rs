@@ -1,0 +1,127 @@
+//! Takes in an object from another group (home rules 3, 5 and 8).
+
+use super::{HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState};
+use crate::{
+    home::{
+        HomeEpoch, OwnershipChange, OwnershipPhase, TransferReceipt,
+        event::GroupRpcError,
+        group_message::{GroupRequest, GroupResponse, HomeError},
+        holder_message::HomeClaim,
+    },
+    register::{RegisterOp, RegisterOutcome},
+};
+
+impl HomeOp {
+    /// Looks whether the object has arrived already, or never will.
+    pub(super) fn check_arrival(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let query = OwnershipChange::Refuse { epoch: HomeEpoch::NONE };
+        self.execute_local(
+            cx,
+            HomeOpState::TransferIn { has_claimed: false },
+            RegisterOp::ChangeOwnership(query),
+        )
+    }
+
+    /// The claim is granted.
+    pub(super) fn arrive(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferIn(payload) = &self.kind else { return None };
+        let arrive = OwnershipChange::Arrive {
+            from: payload.from.group.clone(),
+            epoch: payload.next,
+            value: payload.value.clone(),
+            idempotency_records: payload.idempotency_records.clone(),
+        };
+        self.execute_local(
+            cx,
+            HomeOpState::TransferIn { has_claimed: true },
+            RegisterOp::ChangeOwnership(arrive),
+        )
+    }
+
+    /// The object cannot live here. Before that is said, it is made true.
+    pub(super) fn refuse_arrival(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferIn(payload) = &self.kind else { return None };
+        let refuse = OwnershipChange::Refuse { epoch: payload.next };
+        self.execute_local(
+            cx,
+            HomeOpState::TransferIn { has_claimed: true },
+            RegisterOp::ChangeOwnership(refuse),
+        )
+    }
+
+    /// The own register says how it stands.
+    pub(super) fn on_arrival_checked(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        has_claimed: bool,
+        outcome: RegisterOutcome,
+    ) -> Option<HomeOpResult> {
+        let (HomeOpKind::TransferIn(payload), RegisterOutcome::Ownership(state)) =
+            (&self.kind, outcome)
+        else {
+            return self.fail(cx, HomeError::Busy);
+        };
+        let receipt = TransferReceipt { from: payload.from.group.clone(), epoch: payload.next };
+        let next = payload.next;
+        if state.ownership.receipts.contains(&receipt) {
+            return Some(HomeOpResult::TransferIn(GroupResponse::Installed));
+        }
+        // Who is the home already will not become it again: one of the two would have to end.
+        if state.ownership.top >= next || state.ownership.is_home(&state.value) {
+            return Some(HomeOpResult::TransferIn(GroupResponse::Refused));
+        }
+        if has_claimed {
+            return self.fail(cx, HomeError::Busy);
+        }
+        // What is sealed here under a higher entry is not where the object came from: there are two homes, and this one may wait for
+        // the other one to end (home rule 18).
+        let here = HomeClaim { epoch: state.ownership.epoch, group: cx.options.group.clone() };
+        let is_fork =
+            matches!(state.ownership.phase, OwnershipPhase::Sealed { .. }) && here > payload.from;
+        if is_fork { self.refuse_arrival(cx) } else { self.claim_epoch(cx, next) }
+    }
+
+    // ---- whence it came (home rule 8) ----
+
+    /// Asks the next group whence the object came how its register stands. If it is sealed there, that group goes on with the move by
+    /// itself, now that somebody asks.
+    pub(super) fn query_source(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::ReleaseReceipts(receipts) = &self.kind else { return None };
+        let Some(TransferReceipt { from, .. }) = receipts.last().cloned() else {
+            return Some(HomeOpResult::Background);
+        };
+        if cx.is_gone(&from) {
+            return self.release_receipt(cx);
+        }
+        let request = GroupRequest::QueryOwnership { id: self.id.clone(), refuse: HomeEpoch::NONE };
+        self.ask_group(cx, HomeOpState::ReleaseReceipts, from, request)
+    }
+
+    pub(super) fn on_source_response(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        response: Result<GroupResponse, GroupRpcError>,
+    ) -> Option<HomeOpResult> {
+        let HomeOpKind::ReleaseReceipts(receipts) = &mut self.kind else { return None };
+        let epoch = receipts.last()?.epoch;
+        let is_still_sealed = |phase: &OwnershipPhase| match phase {
+            OwnershipPhase::Sealed { next, .. } => *next == epoch,
+            OwnershipPhase::Open | OwnershipPhase::Transferred { .. } => false,
+        };
+        match response {
+            Ok(GroupResponse::Ownership(state)) if !is_still_sealed(&state.ownership.phase) => {
+                self.release_receipt(cx)
+            }
+            _ => {
+                receipts.pop();
+                self.query_source(cx)
+            }
+        }
+    }
+
+    fn release_receipt(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::ReleaseReceipts(receipts) = &mut self.kind else { return None };
+        let release = OwnershipChange::Release { receipt: receipts.pop()? };
+        self.execute_local(cx, HomeOpState::ReleaseReceipts, RegisterOp::ChangeOwnership(release))
+    }
+}

@@ -1,0 +1,366 @@
+//! Takes an object to another group (home rules 4, 7 and 8). Its register is sealed first: what comes then, any member can go on with.
+
+use super::{
+    HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, HomeOpState,
+    fork::{ForkStage, RivalState},
+    into_group_response,
+    lookup_state::FoundCopy,
+};
+use crate::{
+    home::{
+        GroupName, HomeEpoch, OwnershipChange, OwnershipPhase, OwnershipState, TransferReceipt,
+        group_message::{GroupRequest, GroupResponse, HomeError, ObjectOp, TransferPayload},
+        holder_message::HomeClaim,
+    },
+    model::time::UnixMs,
+    register::{RegisterOp, RegisterOutcome, Value},
+};
+
+/// How often a group may refuse an object before nobody tries any more.
+const REFUSALS_MAX: u32 = 8;
+
+/// A move of an object from this group.
+#[derive(Debug, Clone, Default)]
+pub(in crate::home) struct Transfer {
+    /// Where somebody wants it; `None` = it is enough that it is on its way no more.
+    pub(super) target: Option<GroupName>,
+    /// Whether it has to be here at the begin. Else it is looked for.
+    must_be_local: bool,
+    /// What is on its way.
+    pub(super) sealed: Option<SealedTransfer>,
+    /// How often it was refused.
+    refusals: u32,
+    /// Whether the other group is there at all.
+    pub(super) is_target_reachable: bool,
+    /// What was here when the other group was asked.
+    pub(super) local_copy: Option<Box<(HomeClaim, Value)>>,
+    /// Set if nothing is to be moved: a home that holders go by, and of which it is to be found out whether it lives (home rule 18).
+    pub(super) rival: Option<HomeClaim>,
+}
+
+/// What a sealed register says.
+#[derive(Debug, Clone)]
+pub(super) struct SealedTransfer {
+    pub to: GroupName,
+    at: UnixMs,
+    pub payload: TransferPayload,
+}
+
+/// What a move waits for.
+#[derive(Debug)]
+pub(super) enum TransferStage {
+    /// The own register is being sealed, or looked at.
+    Seal,
+    /// The other group is to say something, before anything is sealed for it.
+    Probe,
+    /// The other group is to take it.
+    Install,
+    /// The own register is to note that it has gone there.
+    Leave { home: GroupName, next: HomeEpoch },
+    /// The other group is to know that. The object may live in a third one by now.
+    Release { home: GroupName },
+    /// There are two homes (home rule 18).
+    Fork(ForkStage),
+}
+
+impl Transfer {
+    /// Takes an object that lives here to another group, for somebody.
+    pub fn from_local(to: GroupName) -> Self {
+        Self { target: Some(to), must_be_local: true, ..Self::default() }
+    }
+
+    /// Finds out whether an object that lives here has another home too.
+    pub fn fork_check(rival: HomeClaim) -> Self {
+        Self { rival: Some(rival.clone()), ..Self::from_local(rival.group) }
+    }
+
+    /// Tells whether nobody should try any more to take the object there.
+    fn should_give_up(&self, cx: &HomeOpContext<'_>, to: &GroupName) -> bool {
+        self.refusals >= REFUSALS_MAX || cx.is_gone(to)
+    }
+
+    /// Returns the entry under which the object lived here.
+    pub fn base(&self) -> Option<&HomeClaim> {
+        self.sealed.as_ref().map(|sealed| &sealed.payload.from)
+    }
+
+    /// Returns the number under which it is to live elsewhere.
+    pub fn next(&self) -> Option<HomeEpoch> {
+        self.sealed.as_ref().map(|sealed| sealed.payload.next)
+    }
+}
+
+impl HomeOp {
+    /// An object that this group may have is to live elsewhere.
+    pub(super) fn begin_transfer(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        operation: ObjectOp,
+    ) -> Option<HomeOpResult> {
+        let ObjectOp::Transfer { to } = operation else { return self.restart(cx) };
+        self.kind = HomeOpKind::TransferOut(Transfer { target: Some(to), ..Transfer::default() });
+        self.seal(cx)
+    }
+
+    /// Tells whether this is about an object that was sealed under this number.
+    pub(super) fn is_transferring(&self, next: HomeEpoch) -> bool {
+        matches!(&self.kind, HomeOpKind::TransferOut(transfer) if transfer.next() == Some(next))
+    }
+
+    /// Seals the own register, or looks whether it is sealed.
+    pub(super) fn seal(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
+        transfer.sealed = None;
+        let own = &cx.options.group;
+        let to =
+            transfer.target.clone().filter(|to| *to != *own && !transfer.should_give_up(cx, to));
+        let change = match to {
+            Some(to) if transfer.is_target_reachable && !cx.faults().transfers_unsealed => {
+                let top = Some(self.lookup_state.local_top.0);
+                let next = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));
+                OwnershipChange::Seal { to, next, at: cx.now.wall }
+            }
+            _ => OwnershipChange::Refuse { epoch: HomeEpoch::NONE },
+        };
+        self.execute_local(
+            cx,
+            HomeOpState::TransferOut(TransferStage::Seal),
+            RegisterOp::ChangeOwnership(change),
+        )
+    }
+
+    pub(super) fn on_transfer_input(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        stage: TransferStage,
+        input: HomeOpInput,
+    ) -> Option<HomeOpResult> {
+        match (stage, input) {
+            (
+                TransferStage::Seal,
+                HomeOpInput::LocalRegister(RegisterOutcome::Ownership(state)),
+            ) => self.on_sealed(cx, *state),
+            (TransferStage::Probe, input) => match (into_group_response(input)?, &mut self.kind) {
+                (Ok(GroupResponse::Ownership(remote)), HomeOpKind::TransferOut(transfer)) => {
+                    transfer.is_target_reachable = true;
+                    self.on_probe_response(cx, &remote)
+                }
+                (_, HomeOpKind::TransferOut(Transfer { target: Some(to), .. })) => {
+                    let group = to.clone();
+                    Some(self.end(None, Err(HomeError::GroupUnreachable { group })))
+                }
+                _ => self.restart(cx),
+            },
+            (TransferStage::Install, input) => match into_group_response(input)? {
+                Ok(GroupResponse::Installed) => {
+                    let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), .. }) = &self.kind
+                    else {
+                        return self.restart(cx);
+                    };
+                    let (to, next) = (sealed.to.clone(), sealed.payload.next);
+                    self.leave_to(cx, &to, next)
+                }
+                Ok(GroupResponse::Refused) if cx.faults().unsealed_unclaimed => {
+                    self.unseal_without_claim(cx)
+                }
+                Err(_) if cx.faults().timeout_unseals => self.unseal_without_claim(cx),
+                Ok(GroupResponse::Refused) => self.unseal(cx),
+                _ => self.back_off(cx, HomeOpState::TransferOut(TransferStage::Install)),
+            },
+            (
+                TransferStage::Leave { home, .. },
+                HomeOpInput::LocalRegister(RegisterOutcome::Ownership(state)),
+            ) => {
+                let has_left = matches!(&state.ownership.phase, OwnershipPhase::Transferred { .. });
+                cx.stats.transfers += u64::from(has_left);
+                if has_left { self.release(cx, home) } else { self.restart(cx) }
+            }
+            (TransferStage::Release { home }, input) => match into_group_response(input)? {
+                Ok(_) => self.finish_transfer(cx, home),
+                Err(_) => {
+                    self.back_off(cx, HomeOpState::TransferOut(TransferStage::Release { home }))
+                }
+            },
+            (TransferStage::Fork(stage), input) => self.on_fork_input(cx, stage, input),
+            // A round of the own register has failed.
+            _ => self.restart(cx),
+        }
+    }
+
+    /// Goes on after a pause.
+    pub(super) fn resume_transfer(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        stage: TransferStage,
+    ) -> Option<HomeOpResult> {
+        match stage {
+            TransferStage::Seal | TransferStage::Probe | TransferStage::Fork(_) => self.seal(cx),
+            TransferStage::Install => self.install(cx),
+            TransferStage::Leave { home, next } => self.leave_to(cx, &home, next),
+            TransferStage::Release { home } => self.release(cx, home),
+        }
+    }
+
+    /// The own register says how it stands.
+    fn on_sealed(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        state: OwnershipState,
+    ) -> Option<HomeOpResult> {
+        let own = cx.options.group.clone();
+        let OwnershipState { value, ownership, idempotency_records } = state;
+        self.lookup_state.observe_local_top(ownership.top);
+        let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
+        let is_in_transfer = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
+        if transfer.target.is_none() && !is_in_transfer && !ownership.receipts.is_empty() {
+            self.kind = HomeOpKind::ReleaseReceipts(ownership.receipts);
+            return self.query_source(cx);
+        }
+        let is_home = ownership.is_home(&value);
+        let (to, next, at) = match ownership.phase.clone() {
+            OwnershipPhase::Sealed { to, next, at } => (to, next, at),
+            OwnershipPhase::Open if is_home => {
+                if transfer.target.as_ref().is_none_or(|target| *target == own) {
+                    return Some(self.end(Some(own), Ok(RegisterOutcome::Done)));
+                }
+                let to = transfer.target.clone()?;
+                let claim = HomeClaim { epoch: ownership.epoch, group: own.clone() };
+                let ended = transfer.rival.clone().filter(|_| cx.env.has_ended(&to));
+                if let Some(rival) = ended.filter(|rival| *rival > claim) {
+                    // What that group had was deleted, or lives elsewhere by now. The holders go by that.
+                    transfer.local_copy = Some(Box::new((claim, value)));
+                    return self.confirm_fork(cx, rival, RivalState::Forgotten);
+                }
+                if transfer.should_give_up(cx, &to) {
+                    return Some(
+                        self.end(Some(own), Err(HomeError::TransferRefused { group: to })),
+                    );
+                }
+                if !transfer.is_target_reachable {
+                    transfer.local_copy = Some(Box::new((claim, value)));
+                    let query = GroupRequest::QueryOwnership {
+                        id: self.id.clone(),
+                        refuse: HomeEpoch::NONE,
+                    };
+                    return self.ask_group(
+                        cx,
+                        HomeOpState::TransferOut(TransferStage::Probe),
+                        to,
+                        query,
+                    );
+                }
+                if !cx.faults().transfers_unsealed {
+                    // The number was too low, or others have sealed and unsealed it meanwhile.
+                    return self.back_off(cx, HomeOpState::TransferOut(TransferStage::Seal));
+                }
+                let top = Some(ownership.top.0);
+                let next = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));
+                (to, next, cx.now.wall)
+            }
+            OwnershipPhase::Open | OwnershipPhase::Transferred { .. } => {
+                // It does not live here.
+                if let Some(to) = transfer.target.clone().filter(|_| !transfer.must_be_local) {
+                    self.kind = HomeOpKind::Object(ObjectOp::Transfer { to });
+                    return self.on_not_home(cx, &own, None, &ownership, None);
+                }
+                let ended = Ok(RegisterOutcome::NotHome(Box::new(ownership)));
+                return Some(self.end(None, ended));
+            }
+        };
+        let from = HomeClaim { epoch: ownership.epoch, group: own };
+        let payload =
+            TransferPayload { id: self.id.clone(), from, next, value, idempotency_records };
+        transfer.sealed = Some(SealedTransfer { to, at, payload });
+        self.install(cx)
+    }
+
+    /// Asks the other group to take the object, until it answers.
+    fn install(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), .. }) = &self.kind else {
+            return self.restart(cx);
+        };
+        let (to, payload) = (sealed.to.clone(), Box::new(sealed.payload.clone()));
+        if cx.is_gone(&to) {
+            return self.unseal(cx);
+        }
+        self.ask_group(
+            cx,
+            HomeOpState::TransferOut(TransferStage::Install),
+            to,
+            GroupRequest::Install(payload),
+        )
+    }
+
+    /// The other group will never have the object, or is lost: it stays here, unless others have taken it over meanwhile (home rule 7).
+    fn unseal(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), refusals, .. }) =
+            &mut self.kind
+        else {
+            return self.restart(cx);
+        };
+        *refusals += 1;
+        if let Some(lost) = cx.env.lost_at(&sealed.to) {
+            self.lookup_state.record_lost_group(&sealed.to, lost.max(sealed.at));
+            self.lookup_state.copies.push(FoundCopy::from_payload(&sealed.payload, cx.now.wall));
+        }
+        self.lookup(cx)
+    }
+
+    /// What no group may do: it takes the object back without asking anybody.
+    fn unseal_without_claim(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
+        let top = Some(self.lookup_state.top());
+        let epoch = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));
+        self.commit_claim(cx, epoch)
+    }
+
+    /// The object lives in another group: the own register notes that.
+    pub(super) fn leave_to(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        home: &GroupName,
+        next: HomeEpoch,
+    ) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), .. }) = &self.kind else {
+            return self.restart(cx);
+        };
+        let stage = TransferStage::Leave { home: home.clone(), next };
+        let leave = OwnershipChange::Leave { of: sealed.payload.next, to: home.clone(), next };
+        self.execute_local(cx, HomeOpState::TransferOut(stage), RegisterOp::ChangeOwnership(leave))
+    }
+
+    /// Tells the group where the object has arrived that this one knows (home rule 8).
+    pub(super) fn release(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        home: GroupName,
+    ) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), .. }) = &self.kind else {
+            return self.restart(cx);
+        };
+        let (to, epoch) = (sealed.to.clone(), sealed.payload.next);
+        if cx.is_gone(&to) {
+            return self.finish_transfer(cx, home);
+        }
+        let receipt = TransferReceipt { from: cx.options.group.clone(), epoch };
+        let request = GroupRequest::Release { id: self.id.clone(), receipt };
+        self.ask_group(cx, HomeOpState::TransferOut(TransferStage::Release { home }), to, request)
+    }
+
+    /// The object has left this group.
+    pub(super) fn finish_transfer(
+        &mut self,
+        cx: &mut HomeOpContext<'_>,
+        home: GroupName,
+    ) -> Option<HomeOpResult> {
+        let HomeOpKind::TransferOut(transfer) = &self.kind else { return None };
+        match transfer.target.clone() {
+            // It had another destination before.
+            Some(target) if target != home && transfer.must_be_local => self.seal(cx),
+            Some(target) if target != home => {
+                self.kind = HomeOpKind::Object(ObjectOp::Transfer { to: target });
+                self.try_at(cx, home)
+            }
+            _ => Some(self.end(Some(home), Ok(RegisterOutcome::Done))),
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Invitations, by a client's order. The super-peer asks a node to join, reserves a place for it, and answers the client once
+//! the table shows the node.
+
+use crate::{
+    group::table::{GroupTable, TableRefusal},
+    membership::{
+        ActiveTime, AdminError, AdminResult, AskFailure, AskResult, Membership, MembershipRefusal,
+        MembershipRequest, MembershipResponse, MembershipStage, PendingRequest, RequestId,
+        group_switch::SwitchGoal, join::JoinTarget,
+    },
+    model::node_id::NodeId,
+};
+
+/// How long a node that was asked in may take until it is a member. It may have a group of its own to end first.
+const INVITATION_TIMEOUT_US: u64 = 8_000_000;
+/// How soon a node that is on its way somewhere is asked again.
+const LATER_MS: u64 = 1_000;
+
+/// A node that was asked in and has said yes.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::membership) struct Invitee {
+    node: NodeId,
+    until: ActiveTime,
+}
+
+impl Membership {
+    pub(in crate::membership) fn admin_add_peer(
+        &mut self,
+        request_id: RequestId,
+        address: String,
+    ) -> AdminResult {
+        let (table, _) = self.admin_target(self.node()).map_err(|error| match error {
+            AdminError::NotAMember(_) => AdminError::NoGroup,
+            error => error,
+        })?;
+        let is_this = [&self.this.peer, &self.this.storage].contains(&&address);
+        let own_entry = table.entries.get(&self.node()).filter(|_| is_this);
+        if let Some(entry) = own_entry.or_else(|| table.find_member(&address)) {
+            return self.existing_member_result(table, (entry.member.node, entry.incarnation));
+        }
+        let (group, members, capacity) = (table.name.clone(), table.count(), table.capacity);
+        if self.is_full_for(table, None) {
+            return Err(AdminError::Table(TableRefusal::Full { members, capacity }));
+        }
+        let (super_peer, own) = (self.node(), self.this.peer.clone());
+        let request = MembershipRequest::Invite { super_peer, group, address: own };
+        self.ask_address(address, PendingRequest::Invite { request_id }, request);
+        Ok(None)
+    }
+
+    /// Answers for a node that has a seat: it is a member, unless it is on its way out.
+    fn existing_member_result(
+        &self,
+        table: &GroupTable,
+        (node, incarnation): (NodeId, u64),
+    ) -> AdminResult {
+        if !table.configuration().members.contains(&node) {
+            return Err(table.change_in_progress().map_or(AdminError::Busy, AdminError::Table));
+        }
+        let removal = self.lead.as_ref().and_then(|lead| lead.removals.get(&node));
+        let goes = removal
+            .is_some_and(|removal| removal.incarnation == incarnation && !removal.is_tentative);
+        if goes || (node == self.node() && self.is_leaving()) {
+            return Err(AdminError::Busy);
+        }
+        Ok(Some(()))
+    }
+
+    pub(in crate::membership) fn on_invite_response(
+        &mut self,
+        request_id: RequestId,
+        by: Option<NodeId>,
+        response: AskResult,
+    ) {
+        let error = match (response, by) {
+            (Ok(MembershipResponse::Done), Some(node)) => {
+                return self.expect_invitee(request_id, node);
+            }
+            (Ok(MembershipResponse::Refused(MembershipRefusal::Bound)), _) => AdminError::Bound,
+            (Ok(MembershipResponse::Later { .. }), _) => AdminError::Busy,
+            (Ok(_) | Err(AskFailure::Refused), _) => AdminError::Refused,
+            (Err(AskFailure::Unreachable), _) => AdminError::Unreachable,
+            (Err(AskFailure::Unknown), _) => AdminError::Unknown,
+        };
+        self.complete_command(request_id, Err(error));
+    }
+
+    fn expect_invitee(&mut self, request_id: RequestId, node: NodeId) {
+        if !self.leads() {
+            let leader = self.log.leader;
+            return self.complete_command(request_id, Err(AdminError::NotLeader { leader }));
+        }
+        let until = self.clock.now().plus(INVITATION_TIMEOUT_US);
+        self.admin.reserved_slots.insert(node, until);
+        self.admin.invitees.insert(request_id, Invitee { node, until });
+    }
+
+    /// Answers for guests that have come, or have not.
+    pub(in crate::membership) fn run_invitees(&mut self, table: &GroupTable) {
+        let invitees: Vec<_> =
+            self.admin.invitees.iter().map(|(r, invitee)| (*r, *invitee)).collect();
+        for (request_id, Invitee { node, until }) in invitees {
+            let result = if table.configuration().members.contains(&node) {
+                Ok(())
+            } else if self.clock.is_due(until) {
+                Err(AdminError::Unknown)
+            } else {
+                continue;
+            };
+            self.admin.invitees.remove(&request_id);
+            self.complete_command(request_id, result);
+        }
+    }
+
+    /// A super-peer asks this node into its group.
+    pub(in crate::membership) fn handle_invite(
+        &mut self,
+        from: NodeId,
+        super_peer: NodeId,
+        group: String,
+        address: String,
+    ) -> MembershipResponse {
+        let later = MembershipResponse::Later { after_ms: LATER_MS };
+        let target = JoinTarget::new(group.clone(), address);
+        let is_own_group = self.hard_state.group.as_ref() == Some(&group);
+        let may_go = match &self.stage {
+            _ if super_peer == self.node() => return MembershipResponse::Done,
+            MembershipStage::Switching(switch)
+                if self.leave_request.is_some() || !switch.accepts_invitation() =>
+            {
+                return later;
+            }
+            MembershipStage::Member(member_state) if is_own_group && member_state.is_leaving() => {
+                // It has a place until it is out. Only then can it have another one.
+                let is_known = self.table().is_some_and(|table| table.entries.contains_key(&from));
+                if self.leave_request.is_some() || !is_known || !self.rejoin_after_leave(target) {
+                    return later;
+                }
+                self.admin.rejoin_bans.remove(&group);
+                return MembershipResponse::Done;
+            }
+            MembershipStage::Switching(_) | MembershipStage::Idle => true,
+            _ if is_own_group => return MembershipResponse::Done,
+            // From one group to another a member goes at its own super-peer's word.
+            MembershipStage::Member(_) if self.log.leader == Some(from) && !self.leads() => true,
+            _ => self.accepts_invitation(),
+        };
+        if self.leave_request.is_some() || !may_go {
+            return MembershipResponse::Refused(MembershipRefusal::Bound);
+        }
+        self.admin.rejoin_bans.remove(&group);
+        if self.is_member() && !self.leads() {
+            self.migration.previous_group = self.hard_state.group.clone();
+        }
+        self.leave(SwitchGoal::Join(target));
+        MembershipResponse::Done
+    }
+}

@@ -1,0 +1,243 @@
+//! Orders of clients. Any other member passes on, once, what only the super-peer can do. The super-peer accepts it only from
+//! members of its own group, and nobody passes it on a second time.
+
+pub(crate) mod add_peer;
+pub(crate) mod completion;
+pub(crate) mod migrate;
+pub(crate) mod remove_peer;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    ActiveTime, AdminCommand, AdminError, AdminResult, AskFailure, AskResult, Membership,
+    MembershipRequest, MembershipResponse, MembershipStage, PendingRequest, ProposeFailure,
+    RequestId,
+    admin::{
+        add_peer::Invitee,
+        completion::{CompletionCondition, PendingCompletion},
+    },
+    group_switch::SwitchGoal,
+};
+use crate::{
+    group::{
+        Member,
+        table::{Applied, GroupTable, TableCommand},
+    },
+    model::node_id::NodeId,
+    world::Position,
+};
+
+/// The most orders of other members that are carried out at the same time.
+const FORWARDED_MAX: usize = 256;
+
+/// What is kept in mind for orders.
+#[derive(Debug, Default)]
+pub(super) struct AdminState {
+    /// The orders that other members have passed on to this node.
+    forwarded: BTreeSet<RequestId>,
+    /// The orders that the table is to show.
+    pub expected: BTreeMap<RequestId, PendingCompletion>,
+    /// Who was asked in and has said yes.
+    pub invitees: BTreeMap<RequestId, Invitee>,
+    /// Until when a place is kept for a node.
+    pub reserved_slots: BTreeMap<NodeId, ActiveTime>,
+    /// Until when this node stays away from a group that it was taken out of.
+    pub rejoin_bans: BTreeMap<String, ActiveTime>,
+}
+
+impl Membership {
+    pub(super) fn on_admin(&mut self, request_id: RequestId, command: AdminCommand) {
+        if self.leads() || !command.needs_leader() {
+            self.execute(request_id, command);
+        } else if let Err(error) = self.forward(request_id, command) {
+            self.complete_command(request_id, Err(error));
+        }
+    }
+
+    fn forward(&mut self, request_id: RequestId, command: AdminCommand) -> Result<(), AdminError> {
+        let is_member = self.is_member();
+        let own_group = self.group_and_incarnation().filter(|_| is_member);
+        let (group, incarnation) = own_group.ok_or(AdminError::NoGroup)?;
+        let leader = self.log.leader.ok_or(AdminError::NotLeader { leader: None })?;
+        let is_out = |node: NodeId| {
+            Some(CompletionCondition::Removed(node, self.table()?.entries.get(&node)?.incarnation))
+        };
+        let condition = command.removed_member().and_then(is_out);
+        let request = MembershipRequest::Admin { group, incarnation, command };
+        self.ask(leader, PendingRequest::Forward { request_id, condition }, request);
+        Ok(())
+    }
+
+    pub(super) fn on_forward_response(
+        &mut self,
+        request_id: RequestId,
+        condition: Option<CompletionCondition>,
+        response: AskResult,
+    ) {
+        use MembershipResponse as A;
+        // The answer to a member that has itself removed may find its link closed.
+        if condition.is_some_and(|condition| self.is_condition_met(condition)) {
+            return self.complete_command(request_id, Ok(()));
+        }
+        let result = match response {
+            Ok(A::AdminResult { result: Ok(()), applied }) => {
+                return self.expect_applied(
+                    request_id,
+                    condition.unwrap_or(CompletionCondition::Applied(applied)),
+                );
+            }
+            Ok(A::AdminResult { result, .. }) => result,
+            // It was the super-peer a moment ago; who is it now, the log will say.
+            Ok(A::NotLeader { .. } | A::NoMember { .. } | A::Dissolved { .. }) => {
+                Err(AdminError::NotLeader { leader: None })
+            }
+            Ok(A::Later { .. }) => Err(AdminError::Busy),
+            Ok(_) | Err(AskFailure::Refused) => Err(AdminError::Refused),
+            Err(AskFailure::Unreachable) => Err(match self.log.leader {
+                Some(leader) => AdminError::NoResponse(leader),
+                None => AdminError::NotLeader { leader: None },
+            }),
+            Err(AskFailure::Unknown) => match condition {
+                Some(condition) => return self.expect_outcome(request_id, condition),
+                None => Err(AdminError::Unknown),
+            },
+        };
+        self.complete_command(request_id, result);
+    }
+
+    /// A member passes an order on.
+    pub(super) fn handle_forwarded(
+        &mut self,
+        from: NodeId,
+        request_id: RequestId,
+        (group, incarnation): (&str, u64),
+        command: AdminCommand,
+    ) {
+        if let Some(response) = self.check_leader_and_member(from, group, incarnation) {
+            self.reply(request_id, response);
+        } else if self.admin.forwarded.len() >= FORWARDED_MAX {
+            self.reply(request_id, MembershipResponse::Later { after_ms: 1_000 });
+        } else {
+            self.record_contact(from);
+            self.admin.forwarded.insert(request_id);
+            self.execute(request_id, command);
+        }
+    }
+
+    /// Tells whether the client of an order is at another member, which is answered only once.
+    pub(super) fn take_forwarded(&mut self, request_id: RequestId) -> bool {
+        self.admin.forwarded.remove(&request_id)
+    }
+
+    fn execute(&mut self, request_id: RequestId, command: AdminCommand) {
+        if let Some(error) = self.blocked_error().filter(|_| command.changes_members()) {
+            return self.complete_command(request_id, Err(error));
+        }
+        let result = match command {
+            AdminCommand::Leave => self.admin_leave(request_id),
+            AdminCommand::Migrate { node, to } => self.admin_migrate(request_id, node, to),
+            AdminCommand::AddPeer { address } => self.admin_add_peer(request_id, address),
+            AdminCommand::RemovePeer(node) => self.admin_remove_peer(request_id, node, false),
+            AdminCommand::PeerLeaves(node) => self.admin_remove_peer(request_id, node, true),
+            AdminCommand::Probe(node) => self.admin_probe(node).map(Some),
+            AdminCommand::SetPosition { node, position } => {
+                self.admin_set_position(request_id, node, position)
+            }
+            AdminCommand::SuperPeerLeave => self.admin_transfer_leader(request_id),
+            AdminCommand::Write(table_command) => self.admin_write(request_id, table_command),
+        };
+        match result {
+            Ok(Some(())) => self.complete_command(request_id, Ok(())),
+            Ok(None) => {}
+            Err(error) => self.complete_command(request_id, Err(error)),
+        }
+    }
+
+    /// Does on the super-peer what is due for orders.
+    pub(super) fn run_admin(&mut self, table: &GroupTable) {
+        self.run_invitees(table);
+        let now = self.clock.now();
+        self.admin
+            .reserved_slots
+            .retain(|node, until| now < *until && !table.entries.contains_key(node));
+    }
+
+    /// Ends what only the super-peer can do.
+    pub(super) fn abort_admin(&mut self) {
+        self.admin.reserved_slots.clear();
+        for request_id in std::mem::take(&mut self.admin.invitees).into_keys() {
+            self.complete_command(request_id, Err(AdminError::Unknown));
+        }
+    }
+
+    fn admin_leave(&mut self, request_id: RequestId) -> AdminResult {
+        if self.leave_request.is_some() {
+            return Err(AdminError::Busy);
+        }
+        if matches!(self.stage, MembershipStage::Stopped | MembershipStage::Idle) {
+            return Ok(Some(()));
+        }
+        self.leave_request = Some(request_id);
+        self.leave(SwitchGoal::Idle);
+        Ok(None)
+    }
+
+    /// Returns the table for an order about a member, and the member's claim in it.
+    pub(super) fn admin_target(&self, node: NodeId) -> Result<(&GroupTable, u64), AdminError> {
+        let table = self.table().ok_or(AdminError::NoGroup)?;
+        let entry = table.entries.get(&node).ok_or(AdminError::NotAMember(node))?;
+        if !self.leads() || self.lead.is_none() {
+            return Err(AdminError::NotLeader { leader: self.log.leader });
+        }
+        Ok((table, entry.incarnation))
+    }
+
+    fn admin_probe(&mut self, node: NodeId) -> Result<(), AdminError> {
+        self.admin_target(node)?;
+        self.probe_now(node);
+        Ok(())
+    }
+
+    fn admin_set_position(
+        &mut self,
+        request_id: RequestId,
+        node: NodeId,
+        position: Position,
+    ) -> AdminResult {
+        let (table, incarnation) = self.admin_target(node)?;
+        let member = table.entries.get(&node).map(|entry| entry.member.clone());
+        let member = Member { position, ..member.ok_or(AdminError::NotAMember(node))? };
+        self.admin_write(request_id, TableCommand::UpdateMember { member, incarnation })
+    }
+
+    fn admin_write(&mut self, request_id: RequestId, command: TableCommand) -> AdminResult {
+        if !self.is_member() {
+            return Err(AdminError::NoGroup);
+        }
+        if !self.leads() {
+            return Err(AdminError::NotLeader { leader: self.log.leader });
+        }
+        if !matches!(command, TableCommand::Set(_) | TableCommand::UpdateMember { .. }) {
+            return Err(AdminError::Refused);
+        }
+        self.propose(PendingRequest::Write { request_id }, command);
+        Ok(None)
+    }
+
+    pub(super) fn on_written(
+        &mut self,
+        request_id: RequestId,
+        outcome: Result<Applied, ProposeFailure>,
+    ) {
+        let result = match outcome {
+            Ok(Applied::Done | Applied::Unchanged) => Ok(()),
+            Ok(Applied::Refused(refused)) => Err(AdminError::Table(refused)),
+            Err(ProposeFailure::NotLeader) => {
+                Err(AdminError::NotLeader { leader: self.log.leader })
+            }
+            Err(ProposeFailure::NoLog) => Err(AdminError::NoGroup),
+            Err(ProposeFailure::Unknown) => Err(AdminError::Unknown),
+        };
+        self.complete_command(request_id, result);
+    }
+}

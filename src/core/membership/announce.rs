@@ -1,0 +1,155 @@
+//! What a membership tells others: announcements, links to keep, reports. Each is sent when it changes.
+
+use std::collections::BTreeMap;
+
+use super::{
+    ActiveTime, MemberLiveness, Membership, MembershipEffect, MembershipReport, MembershipStage,
+};
+use crate::{
+    group::{
+        advert::{GroupAdvert, Seeker, Whereabouts},
+        view::Liveness,
+    },
+    model::node_id::NodeId,
+};
+
+/// How often members are looked at for a change of their liveness, at most.
+const LIVENESS_US: u64 = 500_000;
+
+/// What was shown last.
+#[derive(Debug, Default)]
+pub(super) struct Announced {
+    advert: Option<GroupAdvert>,
+    seq: u64,
+    seeker: Option<Seeker>,
+    whereabouts: Option<Whereabouts>,
+    links: BTreeMap<NodeId, String>,
+    /// The group, and the epoch up to which its forced changes were told of.
+    forced: Option<(String, u64)>,
+    liveness: BTreeMap<NodeId, Liveness>,
+    liveness_at: ActiveTime,
+}
+
+impl Membership {
+    /// Shows what has changed in this step.
+    pub(super) fn announce(&mut self) {
+        self.announce_advert();
+        self.announce_seeker();
+        self.announce_links();
+        self.announce_forced();
+        self.announce_liveness();
+    }
+
+    fn announce_advert(&mut self) {
+        let is_advertising = self.leads()
+            && self.state().leads()
+            && self.lead.as_ref().is_some_and(|lead| lead.into.is_none());
+        let table = self.table().filter(|table| is_advertising && table.dissolved.is_none());
+        let advert =
+            table.map(|table| GroupAdvert { seq: self.announced.seq, ..self.advert(table) });
+        if advert == self.announced.advert {
+            return;
+        }
+        self.announced.seq += 1;
+        let advert = advert.map(|advert| GroupAdvert { seq: self.announced.seq, ..advert });
+        self.announced.advert = advert.clone();
+        self.out.push(MembershipEffect::Announce(advert));
+    }
+
+    fn announce_seeker(&mut self) {
+        let is_discovering = matches!(self.stage, MembershipStage::Discovering(_));
+        let seeker =
+            is_discovering.then(|| Seeker { node: self.node(), permanent: self.permanent });
+        if seeker != self.announced.seeker {
+            self.announced.seeker = seeker;
+            self.out.push(MembershipEffect::Seek(seeker));
+        }
+        // One that has only asked for a place is no sign that the group lives.
+        let belongs = self.has_log && !matches!(self.stage, MembershipStage::Stopped);
+        let group = self.hard_state.group.clone().filter(|_| belongs);
+        let (node, peer) = (self.node(), self.this.peer.clone());
+        let whereabouts = group.map(|group| Whereabouts { node, peer, group });
+        if whereabouts != self.announced.whereabouts {
+            self.announced.whereabouts = whereabouts.clone();
+            self.out.push(MembershipEffect::AnnounceWhereabouts(whereabouts));
+        }
+    }
+
+    fn announce_links(&mut self) {
+        if self.links_unchanged() {
+            return;
+        }
+        let this = self.node();
+        let mut links = BTreeMap::new();
+        if let (MembershipStage::Member(_), Some(table)) = (&self.stage, self.table()) {
+            for node in table.entries.keys().filter(|node| **node != this) {
+                // At this node's own address was one that is lost.
+                if let Some(address) = self.address_of(*node).filter(|at| *at != self.this.peer) {
+                    links.insert(*node, address);
+                }
+            }
+        }
+        if links != self.announced.links {
+            self.announced.links = links.clone();
+            self.out.push(MembershipEffect::MaintainLinks(links));
+        }
+    }
+
+    /// Tells whether nothing about the links has changed; nearly always so, and cheap to see.
+    fn links_unchanged(&self) -> bool {
+        let (MembershipStage::Member(is_member), Some(table)) = (&self.stage, self.table()) else {
+            return self.announced.links.is_empty();
+        };
+        is_member.has_located_nobody()
+            && table.entries.len() == self.announced.links.len() + 1
+            && self.announced.links.iter().all(|(node, address)| {
+                table.entries.get(node).is_some_and(|entry| entry.member.peer == *address)
+            })
+    }
+
+    /// Shows which changes of the group were forced.
+    fn announce_forced(&mut self) {
+        let is_member = self.is_member();
+        let Some(table) = self.table().filter(|_| is_member) else {
+            self.announced.forced = None;
+            return;
+        };
+        let reported = self.announced.forced.as_ref().filter(|(group, _)| *group == table.name);
+        let reported = reported.map(|(_, epoch)| *epoch);
+        if reported == Some(table.epoch()) {
+            return;
+        }
+        let forces = reported.map(|epoch| table.forces_since(epoch)).unwrap_or_default();
+        self.announced.forced = Some((table.name.clone(), table.epoch()));
+        for (epoch, lost, loses_majorities) in forces {
+            self.report(MembershipReport::Forced { epoch, lost, loses_majorities });
+        }
+    }
+
+    fn announce_liveness(&mut self) {
+        if !self.is_member() {
+            self.announced.liveness.clear();
+            return;
+        }
+        if self.clock.now() < self.announced.liveness_at {
+            return;
+        }
+        self.announced.liveness_at = self.clock.now().plus(LIVENESS_US);
+        // Links to a newcomer take a moment: until the next look it counts as if it lived.
+        let initial =
+            |(node, seen): (NodeId, MemberLiveness)| match self.announced.liveness.get(&node) {
+                Some(_) => (node, seen.liveness),
+                None => (node, Liveness::Alive),
+            };
+        let now: BTreeMap<_, _> = self.observations().into_iter().map(initial).collect();
+        if now == self.announced.liveness {
+            return;
+        }
+        let before = std::mem::replace(&mut self.announced.liveness, now.clone());
+        for (node, liveness) in now {
+            if before.get(&node).is_some_and(|before| *before != liveness) {
+                self.report(MembershipReport::Liveness { node, liveness });
+            }
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Where the objects of the group stand: each member says it of those that it keeps, and the super-peer tells other groups, so that
+//! these ask only about places where this group may have something.
+
+use std::collections::BTreeMap;
+
+use super::{Membership, MembershipReport};
+use crate::{
+    group::{advert::GroupAdvert, table::GroupTable},
+    model::node_id::NodeId,
+    read::listing::covers,
+    world::{Extent, World},
+};
+
+impl Membership {
+    /// Hears where the objects stand that this node keeps of a group. What is new in it is told at once.
+    pub(super) fn on_extent_reported(&mut self, group: String, extent: Extent) {
+        let reported = Some((group, extent));
+        if self.local_extent == reported {
+            return;
+        }
+        self.local_extent = reported;
+        let now = self.clock.now();
+        if let Some(member_state) = self.member_state_mut() {
+            member_state.health_at = now;
+        }
+    }
+
+    /// Returns where the objects stand that this node keeps of its group, if that is known.
+    pub(super) fn own_extent(&self) -> Option<Extent> {
+        let (group, extent) = self.local_extent.as_ref()?;
+        (self.hard_state.group.as_ref() == Some(group)).then_some(*extent)
+    }
+
+    /// A member says it. One that has just started does not know it yet: what it has said before still counts.
+    pub(super) fn record_extent(&mut self, node: NodeId, extent: Option<Extent>) {
+        if let (Some(lead), Some(extent)) = (&mut self.lead, extent) {
+            lead.extents.insert(node, extent);
+        }
+    }
+
+    /// Returns where the objects of the group stand; `None` = not enough members have said it.
+    pub(super) fn extent(&self, table: &GroupTable) -> Option<Extent> {
+        let of_others = self.lead.iter().flat_map(|lead| &lead.extents);
+        let of_others = of_others.map(|(node, extent)| (*node, *extent));
+        let own = self.own_extent().map(|extent| (self.node(), extent));
+        let reported: BTreeMap<_, _> =
+            of_others.chain(own).filter(|(node, _)| table.entries.contains_key(node)).collect();
+        let is_all = covers(table.configuration(), &reported.keys().copied().collect());
+        is_all.then(|| reported.values().fold(Extent::default(), Extent::union))
+    }
+
+    /// Returns the world of this node's group, or else its own.
+    pub(super) fn world(&self) -> World {
+        self.table().and_then(|table| table.world).unwrap_or(self.config.world)
+    }
+
+    /// Reports groups that stand in another world, when they are new.
+    pub(super) fn watch_worlds(&mut self, adverts: &[GroupAdvert]) {
+        let own = self.world();
+        let others = adverts.iter().filter(|advert| advert.world != own);
+        let others: BTreeMap<_, _> =
+            others.map(|advert| (advert.group.clone(), advert.world)).collect();
+        for (group, world) in &others {
+            if !self.other_worlds.contains_key(group) {
+                let (group, theirs) = (group.clone(), *world);
+                self.report(MembershipReport::NeighborWorldMismatch { group, theirs, own });
+            }
+        }
+        self.other_worlds = others;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        membership::{
+            HealthReport, MembershipEffect, MembershipEvent, MembershipRequest, MembershipResponse,
+            tests::harness::{GROUP, Harness, OTHER, S, advert, node},
+        },
+        world::{Bounds, Position},
+    };
+
+    fn at(x: f64) -> Extent {
+        let point = Position { x, y: 0.1 };
+        let world = World { width: 10.0, height: 10.0 };
+        Extent::around(world, &Bounds { min: point, max: point })
+    }
+
+    fn announced_extent(effects: &[MembershipEffect]) -> Option<Option<Extent>> {
+        effects.iter().rev().find_map(|effect| match effect {
+            MembershipEffect::Announce(Some(advert)) => Some(advert.extent),
+            _ => None,
+        })
+    }
+
+    #[test]
+    fn extent_is_announced_once_enough_members_report() {
+        let mut harness = Harness::new(1, &[1, 2, 3, 4, 5]);
+        let report_health = |harness: &mut Harness, n: u8, extent| {
+            let (group, epoch) = (GROUP.into(), harness.log.table.as_ref().unwrap().epoch());
+            let (incarnation, reached) = (u64::from(n), [node(1)].into());
+            let report =
+                HealthReport { group, incarnation, epoch, reached, published: None, extent };
+            announced_extent(&harness.receive(n, MembershipRequest::Health(report)))
+        };
+        let extent_event = |extent| MembershipEvent::ExtentReported { group: GROUP.into(), extent };
+        assert_eq!(announced_extent(&harness.step(extent_event(at(1.1)))), None);
+        assert_eq!(
+            report_health(&mut harness, 2, Some(at(2.1))),
+            None,
+            "three of five have said nothing"
+        );
+        let all = at(1.1).union(&at(2.1)).union(&at(3.1));
+        assert_eq!(report_health(&mut harness, 3, Some(at(3.1))), Some(Some(all)));
+        assert_eq!(report_health(&mut harness, 3, None), None, "it has been started again");
+        let more = all.union(&at(9.1));
+        assert_eq!(
+            announced_extent(&harness.step(extent_event(at(1.1).union(&at(9.1))))),
+            Some(Some(more))
+        );
+        let other = MembershipEvent::ExtentReported { group: OTHER.into(), extent: at(5.0) };
+        assert_eq!(announced_extent(&harness.step(other)), Some(None), "it was in another group");
+    }
+
+    #[test]
+    fn member_reports_new_extent_immediately() {
+        let mut harness = Harness::new(2, &[1, 2, 3]);
+        let mut effects = harness.step(MembershipEvent::LinkUp(node(1)));
+        effects.extend(harness.wait(S));
+        let ticket = effects.iter().find_map(|effect| match effect {
+            MembershipEffect::AskNode { ticket, request: MembershipRequest::Health(_), .. } => {
+                Some(*ticket)
+            }
+            _ => None,
+        });
+        let epoch = harness.log.table.as_ref().unwrap().epoch();
+        let (majority, grants_lease, suspects) = (true, false, [].into());
+        let response = Ok(MembershipResponse::Member { epoch, majority, grants_lease, suspects });
+        let ticket = ticket.expect("it reports");
+        harness.step(MembershipEvent::Response { ticket, by: Some(node(1)), response });
+        let effects =
+            harness.step(MembershipEvent::ExtentReported { group: GROUP.into(), extent: at(1.1) });
+        let is_report = |effect: &MembershipEffect| {
+            matches!(effect, MembershipEffect::AskNode { request: MembershipRequest::Health(report), .. }
+                if report.extent == Some(at(1.1)))
+        };
+        assert!(effects.iter().any(is_report), "{effects:?}");
+    }
+
+    #[test]
+    fn world_mismatch_is_reported_once() {
+        let mut harness = Harness::new(1, &[1, 2]);
+        let theirs = World { width: 20.0, height: 5.0 };
+        let received =
+            MembershipEvent::AdvertsReceived(vec![GroupAdvert { world: theirs, ..advert() }]);
+        let reports = |effects: Vec<MembershipEffect>| {
+            let is_match = |effect: &&MembershipEffect| {
+                matches!(effect, MembershipEffect::Report(MembershipReport::NeighborWorldMismatch { theirs: world, .. })
+                    if *world == theirs)
+            };
+            effects.iter().filter(is_match).count()
+        };
+        assert_eq!(reports(harness.step(received.clone())), 1);
+        assert_eq!(reports(harness.step(received)), 0);
+    }
+}

@@ -1,0 +1,539 @@
+//! How a node gets into a group: it looks for one, asks for a place, and follows the group's log until the table shows it.
+//!
+//! To found a group is the last resort. While a group that may take this node in can be reached, or elects, the node waits for
+//! it: what two groups of one network acknowledge at the same time contradicts itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    AVOID_MAX, ActiveTime, AskResult, Membership, MembershipEffect, MembershipRefusal,
+    MembershipReport, MembershipRequest, MembershipResponse, MembershipStage, PendingRequest,
+    SearchGoal, group_choice, group_switch::SwitchGoal, join_status::JoinWait,
+};
+use crate::{
+    group::{
+        advert::{FoundGroups, GroupAdvert},
+        credentials::GroupCredentials,
+        log_state::LogState,
+    },
+    model::node_id::NodeId,
+};
+
+/// How many groups are asked one after the other, each named by the last one, before the node looks again.
+const HOPS_MAX: u32 = 4;
+/// How many windows a node waits for another one, that looks for a group too, to found one.
+const WINDOWS_MAX: u64 = 3;
+/// How often an address of a group may not answer before it is asked no more.
+const FAILURES_MAX: u32 = 3;
+/// How long another address of a group is looked for when one has not answered.
+const CONTACT_US: u64 = 2_000_000;
+/// How long a group that had no place is passed over.
+const AVOID_FULL_US: u64 = 3_000_000;
+/// How long a group that refused or did not answer is passed over.
+const AVOID_REFUSED_US: u64 = 10_000_000;
+/// Anybody can offer groups that are not there. A group that has taken this node in vain counts once, one that has not answered
+/// twice. From the first number on, groups come first of which a member has answered; from the second on, no others count.
+const JOIN_PENALTY_WARY: u32 = 2;
+const JOIN_PENALTY_MAX: u32 = 8;
+/// How long members may name a super-peer that is lost already.
+const STALE_LEAD_US: u64 = 3_000_000;
+
+/// A search for a group.
+#[derive(Debug)]
+pub(super) struct Discovery {
+    since: ActiveTime,
+    /// How many windows are over in which another node was waited for.
+    windows: u64,
+    next_at: ActiveTime,
+    /// A group that was named as the one to go to.
+    prefer: Option<String>,
+}
+
+/// A group that is not gone to for a while.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AvoidedGroup {
+    until: ActiveTime,
+    /// Why it has no place for this node, if it has said so.
+    closed: Option<ClosedReason>,
+    /// Until when another group may be founded beside it for that reason.
+    closed_until: ActiveTime,
+}
+
+/// Why a group has no place for this node.
+#[derive(Debug, Clone, Copy)]
+enum ClosedReason {
+    /// It is full.
+    Full,
+    /// A dedicated super-peer leads it, and this node is one too.
+    Dedicated,
+    /// It refuses this node.
+    Refuses,
+}
+
+impl AvoidedGroup {
+    /// Tells whether the group has no place, unless it offers one by now.
+    fn is_closed(&self, now: ActiveTime, advert: Option<&GroupAdvert>) -> bool {
+        let is_joinable = advert.is_some_and(|advert| match self.closed {
+            Some(ClosedReason::Full) => advert.free_slots() > 0,
+            Some(ClosedReason::Dedicated) => !advert.permanent,
+            Some(ClosedReason::Refuses) | None => false,
+        });
+        now < self.closed_until && !is_joinable
+    }
+}
+
+/// A group to ask for a place.
+#[derive(Debug, Clone)]
+pub(super) struct JoinTarget {
+    pub group: String,
+    pub address: String,
+    hops: u32,
+    /// The dedicated super-peer that it had. Another one does not go there while that one leads.
+    dedicated: Option<NodeId>,
+}
+
+/// A place asked for.
+#[derive(Debug)]
+pub(super) struct Joining {
+    pub target: JoinTarget,
+    since: ActiveTime,
+    next_at: ActiveTime,
+    /// Set once the group has said yes.
+    accepted: bool,
+    /// The deed that came with the yes.
+    credentials: Option<Box<GroupCredentials>>,
+    follows: bool,
+    /// How often each address has not answered, and when it may be asked again because a member names it.
+    failures: BTreeMap<String, (u32, ActiveTime)>,
+    /// What is waited for.
+    pub wait: JoinWait,
+}
+
+impl JoinTarget {
+    pub(super) fn from_advert(advert: &GroupAdvert) -> Self {
+        Self::new(advert.group.clone(), advert.peer.clone())
+    }
+
+    pub(super) fn new(group: String, address: String) -> Self {
+        Self { group, address, hops: 0, dedicated: None }
+    }
+}
+
+impl Joining {
+    pub(super) fn new(target: JoinTarget, now: ActiveTime) -> Self {
+        let failures = BTreeMap::new();
+        let wait = JoinWait::Response;
+        Self {
+            target,
+            since: now,
+            next_at: now,
+            accepted: false,
+            credentials: None,
+            follows: false,
+            failures,
+            wait,
+        }
+    }
+
+    /// Returns where to ask next: of the group's known addresses the one that has failed least, the super-peer's first.
+    fn contact(&self, found: &FoundGroups) -> Option<String> {
+        let group = &self.target.group;
+        let adverts = found.adverts.iter().filter(|advert| advert.group == *group);
+        let members = found.whereabouts.iter().filter(|member| member.group == *group);
+        let known = adverts.map(|advert| &advert.peer).chain(members.map(|member| &member.peer));
+        let known = known.chain([&self.target.address]);
+        let known = known.filter(|address| self.failure_count(address) < FAILURES_MAX);
+        known.min_by_key(|address| self.failure_count(address)).cloned()
+    }
+
+    fn failure_count(&self, address: &str) -> u32 {
+        self.failures.get(address).map_or(0, |(count, _)| *count)
+    }
+}
+
+impl Membership {
+    pub(super) fn start_discovery(&mut self, prefer: Option<String>) {
+        let now = self.clock.now();
+        self.enter(MembershipStage::Discovering(Discovery {
+            since: now,
+            windows: 0,
+            next_at: now,
+            prefer,
+        }));
+    }
+
+    pub(super) fn run_discovery(&mut self) {
+        let MembershipStage::Discovering(discovery) = &self.stage else { return };
+        let (since, windows, next_at) = (discovery.since, discovery.windows, discovery.next_at);
+        let prefer = discovery.prefer.clone();
+        if self.is_pending(|pending_request| *pending_request == PendingRequest::Search)
+            || !self.clock.is_due(next_at)
+        {
+            return;
+        }
+        if !self.config.has_sources {
+            self.switch_group(SwitchGoal::Found);
+            return;
+        }
+        let spent = self.clock.now().since(since);
+        let window_us = (self.config.discovery_window_us * (windows + 1)).saturating_sub(spent);
+        // What comes after the window is for the addresses that are still tried.
+        let window_us = if window_us == 0 { self.search_interval_us() } else { window_us };
+        // A super-peer listens into a silent network first.
+        let silence_us = self.config.silence_us.saturating_sub(spent);
+        let is_first = self.permanent && silence_us > 0;
+        let window_us = if is_first { window_us.min(silence_us) } else { window_us };
+        let goal = match prefer {
+            Some(group) => SearchGoal::Group(group),
+            None if self.config.voronoi_grouping => SearchGoal::Never,
+            None => SearchGoal::FreeSlot {
+                excluded: self.excluded_groups(),
+                provisional_only: self.permanent,
+                live_only: self.join_penalty >= JOIN_PENALTY_WARY,
+            },
+        };
+        self.find(PendingRequest::Search, window_us, goal);
+    }
+
+    pub(super) fn on_groups_found(&mut self, found: FoundGroups) {
+        let found = self.without_banned(found);
+        self.on_adverts(&found.adverts);
+        let MembershipStage::Discovering(discovery) = &mut self.stage else { return };
+        let now = self.clock.now();
+        let prefer = discovery.prefer.take();
+        self.expire_avoided();
+        let mut preferred = found.adverts.iter().filter(|advert| self.can_join(advert));
+        let preferred = preferred.find(|advert| prefer.as_ref() == Some(&advert.group));
+        let nearest = self.config.voronoi_grouping;
+        // Of two dedicated super-peers each has a group of its own.
+        let is_joinable =
+            |advert: &GroupAdvert| self.can_join(advert) && !(self.permanent && advert.permanent);
+        let is_live =
+            |advert: &GroupAdvert| is_joinable(advert) && found.has_live_member(&advert.group);
+        let (penalty, near) = (self.join_penalty, self.this.position);
+        let choose = |among: &dyn Fn(&GroupAdvert) -> bool| {
+            group_choice::choose(&found.adverts, near, nearest, among)
+        };
+        let chosen = preferred
+            .or_else(|| choose(&is_live).filter(|_| penalty >= JOIN_PENALTY_WARY))
+            .or_else(|| choose(&is_joinable).filter(|_| penalty < JOIN_PENALTY_MAX));
+        if let Some(advert) = chosen {
+            let target = JoinTarget::from_advert(advert);
+            self.switch_group(SwitchGoal::Join(target));
+            return;
+        }
+        let MembershipStage::Discovering(discovery) = &self.stage else { return };
+        let (spent, windows) = (now.since(discovery.since), discovery.windows);
+        let window_us = self.config.discovery_window_us;
+        let is_silent = self.permanent && found.responders == 0 && spent >= self.config.silence_us;
+        let is_trying = found.is_trying && spent < window_us * (WINDOWS_MAX + 1);
+        let is_over = spent >= window_us * (windows + 1);
+        if is_silent || is_over {
+            if let Some(target) = self.live_group(&found) {
+                self.switch_group(SwitchGoal::Join(target));
+                return;
+            }
+            let waits =
+                !self.permanent && group_choice::other_founds_first(&found.seekers, self.node());
+            if !is_trying && (!waits || windows >= WINDOWS_MAX) {
+                self.switch_group(SwitchGoal::Found);
+                return;
+            }
+        }
+        let next_at = self.clock.jittered(self.search_interval_us());
+        if let MembershipStage::Discovering(discovery) = &mut self.stage {
+            discovery.windows += u64::from(is_over && !is_trying);
+            discovery.next_at = next_at;
+        }
+    }
+
+    /// How long a node without a group rests between two searches.
+    fn search_interval_us(&self) -> u64 {
+        self.config.discovery_window_us / 10 + 1
+    }
+
+    /// Returns a group that has members, as they say themselves, but no offer for this node now: it elects a super-peer, or
+    /// has not taken this node in so far. Its members give it up themselves when no majority comes back.
+    fn live_group(&self, found: &FoundGroups) -> Option<JoinTarget> {
+        let now = self.clock.now();
+        let advert_of = |group: &String| found.adverts.iter().find(|advert| advert.group == *group);
+        let is_live = |node| found.whereabouts.iter().any(|member| member.node == node);
+        let is_joinable = |group: &String| {
+            let advert = advert_of(group);
+            let is_closed =
+                self.avoid.get(group).is_some_and(|avoided| avoided.is_closed(now, advert));
+            let is_taken = advert.is_some_and(|advert| {
+                advert.free_slots() == 0
+                    || (self.permanent && advert.permanent && is_live(advert.super_peer))
+            });
+            !is_closed && !is_taken && !self.has_ended(group) && !self.is_banned_from(group)
+        };
+        let others = found.whereabouts.iter().filter(|member| member.node != self.node());
+        let is_avoided =
+            |group: &String| self.avoid.get(group).is_some_and(|avoided| now < avoided.until);
+        let others = others.filter(|member| is_joinable(&member.group));
+        let member = others.min_by_key(|member| (is_avoided(&member.group), *member))?;
+        let dedicated =
+            advert_of(&member.group).filter(|advert| self.permanent && advert.permanent);
+        Some(JoinTarget {
+            dedicated: dedicated.map(|advert| advert.super_peer),
+            ..JoinTarget::new(member.group.clone(), member.peer.clone())
+        })
+    }
+
+    /// Tells whether an offer may be taken: not one of a group that is passed over, and not an old one of this node's own.
+    fn can_join(&self, advert: &GroupAdvert) -> bool {
+        let avoided = self.avoid.get(&advert.group);
+        advert.super_peer != self.node()
+            && avoided.is_none_or(|avoided| self.clock.now() >= avoided.until)
+            && !self.has_ended(&advert.group)
+    }
+
+    pub(super) fn has_ended(&self, group: &str) -> bool {
+        self.lost.contains(group) || self.ended.iter().any(|(ended, _)| ended == group)
+    }
+
+    fn expire_avoided(&mut self) {
+        let now = self.clock.now();
+        self.avoid.retain(|_, avoided| now < avoided.until.max(avoided.closed_until));
+    }
+
+    /// Returns the groups that a search does not end with.
+    fn excluded_groups(&mut self) -> BTreeSet<String> {
+        self.expire_avoided();
+        let now = self.clock.now();
+        let avoid = self.avoid.iter().filter(|(_, avoided)| now < avoided.until);
+        let ended = self.ended.iter().map(|(ended, _)| ended);
+        let advertised = self.known_adverts.iter().map(|advert| &advert.group);
+        let ended = ended.chain(advertised.filter(|group| self.lost.contains(group)));
+        avoid.map(|(group, _)| group).chain(ended).chain(self.banned_groups()).cloned().collect()
+    }
+
+    pub(super) fn run_joining(&mut self) {
+        let MembershipStage::Joining(joining) = &self.stage else { return };
+        let give_up_at = joining.since.plus(3 * self.config.election_timeout_us);
+        let (next_at, accepted, follows) = (joining.next_at, joining.accepted, joining.follows);
+        if self.lost.contains(&joining.target.group) {
+            self.switch_group(SwitchGoal::Discover(None));
+            return;
+        }
+        if self.clock.is_due(give_up_at) {
+            self.give_up_join(None, "it did not take this node in within the time");
+            return;
+        }
+        if accepted
+            && !follows
+            && !self.is_pending(|pending_request| *pending_request == PendingRequest::Follow)
+        {
+            self.has_log = true;
+            let MembershipStage::Joining(joining) = &self.stage else { return };
+            let (group, credentials) = (joining.target.group.clone(), joining.credentials.clone());
+            let incarnation = self.hard_state.incarnation;
+            let ticket = self.ticket(PendingRequest::Follow);
+            self.out.push(MembershipEffect::FollowLog { ticket, group, incarnation, credentials });
+        }
+        let is_asking = |pending_request: &PendingRequest| {
+            matches!(pending_request, PendingRequest::Join | PendingRequest::Contact)
+        };
+        if !self.is_pending(is_asking) && self.clock.is_due(next_at) {
+            // Also after a yes, until the table shows the place: the yes may have been of one that did not lead any more.
+            let MembershipStage::Joining(joining) = &self.stage else { return };
+            let JoinTarget { group, address, .. } = joining.target.clone();
+            let (entry, world) = (self.own_entry(), self.config.world);
+            let request = MembershipRequest::Join { group, entry, world };
+            self.ask_address(address, PendingRequest::Join, request);
+        }
+    }
+
+    pub(super) fn on_followed(&mut self, done: bool) {
+        let next_at = self.clock.jittered(500_000);
+        if let MembershipStage::Joining(joining) = &mut self.stage {
+            joining.follows = done;
+            if !done {
+                joining.accepted = false;
+                joining.next_at = next_at;
+            }
+        }
+    }
+
+    pub(super) fn on_join_response(&mut self, response: AskResult) {
+        let later = self.clock.jittered(2_000_000);
+        let MembershipStage::Joining(joining) = &mut self.stage else { return };
+        joining.wait = match &response {
+            Ok(
+                MembershipResponse::Done
+                | MembershipResponse::Admitted(_)
+                | MembershipResponse::Later { .. },
+            ) => JoinWait::Change,
+            Ok(MembershipResponse::NotLeader { leader: None }) => JoinWait::Election,
+            _ => JoinWait::Response,
+        };
+        match response {
+            Err(_) | Ok(MembershipResponse::Refused(MembershipRefusal::OtherGroup)) => {
+                self.on_no_contact();
+            }
+            Ok(MembershipResponse::Done) => {
+                joining.accepted = true;
+                joining.next_at = later;
+            }
+            Ok(MembershipResponse::Admitted(credentials)) => {
+                joining.credentials = Some(credentials);
+                joining.accepted = true;
+                joining.next_at = later;
+            }
+            Ok(MembershipResponse::NotLeader { leader }) => self.on_other_leader(leader),
+            Ok(MembershipResponse::Later { after_ms }) => {
+                let us = after_ms.clamp(50, 5_000) * 1_000;
+                joining.next_at = self.clock.jittered(us);
+            }
+            Ok(MembershipResponse::Full { next }) => self.on_full(next),
+            Ok(MembershipResponse::Dissolved { into }) => {
+                self.switch_group(SwitchGoal::Discover(into))
+            }
+            // The claim ends with this search, and the next one is good.
+            Ok(MembershipResponse::Refused(MembershipRefusal::StaleIncarnation)) => {
+                self.switch_group(SwitchGoal::Discover(None))
+            }
+            Ok(MembershipResponse::Refused(refusal)) => {
+                // To found a group of another world beside it would hide the mistake.
+                let is_closed = !matches!(refusal, MembershipRefusal::OtherWorld { .. });
+                self.give_up_join(is_closed.then_some(ClosedReason::Refuses), &refusal.to_string());
+            }
+            _ => joining.next_at = later,
+        }
+    }
+
+    /// The asked address does not answer, or its node is no member: looks for another one of the same group.
+    fn on_no_contact(&mut self) {
+        let again_at = self.clock.jittered(CONTACT_US);
+        let MembershipStage::Joining(joining) = &mut self.stage else { return };
+        let address = joining.target.address.clone();
+        let (count, at) = joining.failures.entry(address).or_default();
+        (*count, *at) = (*count + 1, again_at);
+        let group = joining.target.group.clone();
+        let excluded = joining.failures.keys().cloned().collect();
+        self.find(PendingRequest::Contact, CONTACT_US, SearchGoal::Contact { group, excluded });
+    }
+
+    pub(super) fn on_contacts_found(&mut self, found: &FoundGroups) {
+        let (now, later) = (self.clock.now(), self.clock.jittered(CONTACT_US));
+        let MembershipStage::Joining(joining) = &mut self.stage else { return };
+        if let Some(address) = joining.contact(found) {
+            joining.target.address = address;
+            joining.target.hops = 0;
+            joining.next_at = now;
+        } else if joining.accepted {
+            // What has said yes is waited for; anything else may be gone for good.
+            joining.failures.clear();
+            joining.next_at = later;
+        } else {
+            self.give_up_join(None, "it does not answer");
+        }
+    }
+
+    /// The asked member does not lead. Without a super-peer the group elects one: it lives, and is waited for.
+    fn on_other_leader(&mut self, leader: Option<(NodeId, String)>) {
+        let (soon, later) = (self.clock.jittered(200_000), self.clock.jittered(500_000));
+        let now = self.clock.now();
+        let MembershipStage::Joining(joining) = &mut self.stage else { return };
+        joining.next_at = later;
+        let Some((node, address)) = leader else {
+            joining.target.hops = 0;
+            return;
+        };
+        if joining.target.dedicated == Some(node) {
+            if now.since(joining.since) >= STALE_LEAD_US {
+                self.give_up_join(Some(ClosedReason::Dedicated), "it has a dedicated super-peer");
+            }
+        } else if joining.failures.get(&address).is_some_and(|(_, at)| now < *at) {
+            // It may be lost: then the member names another one soon.
+        } else if joining.target.hops < HOPS_MAX {
+            joining.target.hops += 1;
+            joining.target.address = address;
+            joining.next_at = soon;
+        } else {
+            joining.target.hops = 0;
+        }
+    }
+
+    fn on_full(&mut self, next: Option<GroupAdvert>) {
+        let MembershipStage::Joining(joining) = &self.stage else { return };
+        let hops = joining.target.hops + 1;
+        let group = joining.target.group.clone();
+        self.avoid_group(group, AVOID_FULL_US, Some(ClosedReason::Full));
+        let next = next.filter(|advert| hops < HOPS_MAX && self.can_join(advert));
+        self.switch_group(match next {
+            // Who has walked here has a group to go back to.
+            _ if self.migration.previous_group.is_some() => {
+                SwitchGoal::Discover(self.migration.previous_group.clone())
+            }
+            Some(advert) => {
+                SwitchGoal::Join(JoinTarget { hops, ..JoinTarget::from_advert(&advert) })
+            }
+            None => SwitchGoal::Discover(None),
+        });
+    }
+
+    fn give_up_join(&mut self, closed: Option<ClosedReason>, reason: &str) {
+        let MembershipStage::Joining(joining) = &self.stage else { return };
+        let group = joining.target.group.clone();
+        self.avoid_group(group.clone(), AVOID_REFUSED_US, closed);
+        self.refused = Some(format!("{group} did not take this node in: {reason}"));
+        self.report(MembershipReport::JoinRefused { group, reason: reason.to_owned() });
+        self.switch_group(SwitchGoal::Discover(self.migration.previous_group.clone()));
+    }
+
+    /// Lets other groups come first for so long. Beside a closed one another may be founded, if the next search finds none.
+    fn avoid_group(&mut self, group: String, us: u64, closed: Option<ClosedReason>) {
+        self.join_penalty = self.join_penalty.saturating_add(if closed.is_some() { 1 } else { 2 });
+        if self.avoid.len() < AVOID_MAX {
+            let until = self.clock.jittered(us);
+            let closed_us = 2 * self.config.discovery_window_us;
+            let closed_until = closed.map_or(self.clock.now(), |_| until.plus(closed_us));
+            self.avoid.insert(group, AvoidedGroup { until, closed, closed_until });
+        }
+    }
+
+    pub(super) fn on_log(&mut self, log: LogState) {
+        let is_own_group = log.table.as_ref().is_none_or(|table| {
+            self.has_log && self.hard_state.group.as_deref() == Some(table.name.as_str())
+        });
+        if !is_own_group {
+            // Of a group that this node has left already.
+            return;
+        }
+        let is_member = log.table.as_ref().is_some_and(|table| self.is_member_in(table));
+        let is_over = log.table.as_ref().is_some_and(|table| table.dissolved.is_some());
+        self.log = log;
+        match &self.stage {
+            MembershipStage::Discovering(_) | MembershipStage::Joining(_) if is_member => {
+                self.become_member()
+            }
+            MembershipStage::Switching(_) if is_member && self.is_awaiting_table() => {
+                self.become_member()
+            }
+            MembershipStage::Joining(_) if is_over => self.switch_group(SwitchGoal::Discover(None)),
+            MembershipStage::Member(_) => self.on_member_log(),
+            _ => {}
+        }
+    }
+
+    /// Says whether an invitation is for this node to take: it has no group, or is alone in one that it founded itself.
+    pub(super) fn accepts_invitation(&self) -> bool {
+        match &self.stage {
+            MembershipStage::Discovering(_) | MembershipStage::Joining(_) => true,
+            MembershipStage::Member(_) => {
+                self.leads() && self.table().is_some_and(|t| t.entries.len() == 1)
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns where another member's peer listener is, as far as this node knows.
+    pub(super) fn address_of(&self, node: NodeId) -> Option<String> {
+        if let Some(address) = self.located(node) {
+            return Some(address);
+        }
+        self.table()?.entries.get(&node).map(|entry| entry.member.peer.clone())
+    }
+}

@@ -1,0 +1,384 @@
+//! Joins and removals. Those that wait at the same time become one change of the table.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    group::{
+        advert::GroupAdvert,
+        credentials::GroupCredentials,
+        table::{Applied, GroupTable, MemberEntry, TableCommand},
+    },
+    membership::{
+        ActiveTime, AdminError, AskResult, Membership, MembershipRefusal, MembershipRequest,
+        MembershipResponse, PendingRequest, ProposeFailure, RequestId, group_choice,
+    },
+    model::node_id::NodeId,
+    world::Position,
+};
+
+/// The most nodes that wait for a place at the same time.
+const WAITING_MAX: usize = 256;
+/// How soon a node that cannot be taken in yet asks again.
+const LATER_MS: u64 = 300;
+/// How soon a change that could not be written is tried again.
+const RETRY_US: u64 = 500_000;
+/// How long a confirmed claim is good for.
+const STALE_US: u64 = 2_000_000;
+/// How soon after a change was written the table shows it.
+const APPLY_DELAY_US: u64 = 50_000;
+
+/// A node that has asked for a place.
+#[derive(Debug)]
+pub(in crate::membership) struct PendingJoin {
+    pub entry: MemberEntry,
+    /// The last question; earlier ones were answered with `Later`.
+    pub request_id: RequestId,
+    /// Whether the node has confirmed its claim.
+    confirmed: bool,
+    /// When it is taken in at the earliest: others may come with it.
+    ready_at: ActiveTime,
+}
+
+/// A member that is to be taken out.
+#[derive(Debug)]
+pub(in crate::membership) struct PendingRemoval {
+    pub incarnation: u64,
+    /// Whether it is removed only because it is silent. If it is heard of again before the removal is written, it stays.
+    pub is_tentative: bool,
+    /// The orders that wait for it.
+    pub admin_requests: Vec<RequestId>,
+}
+
+/// Why a member is taken out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::membership) enum RemovalReason {
+    /// Nobody has reached it for long.
+    Unreachable,
+    /// Its claim is void.
+    Void,
+    /// It wants to go.
+    Leaving,
+    /// A client ordered it.
+    Admin(RequestId),
+}
+
+impl Membership {
+    /// A node asks for a place in the group that this node leads.
+    pub(in crate::membership) fn on_join(
+        &mut self,
+        from: NodeId,
+        request_id: RequestId,
+        entry: MemberEntry,
+    ) {
+        if let Some(response) = self.refuse_join(from, &entry) {
+            self.reply(request_id, response);
+            return;
+        }
+        let ready_at = self.clock.now().plus(self.config.gather_us);
+        let confirmed = self.config.faults().no_confirm;
+        let Some(lead) = &mut self.lead else { return };
+        let (incarnation, group) =
+            (entry.incarnation, self.hard_state.group.clone().unwrap_or_default());
+        let address = entry.member.peer.clone();
+        let waiting = PendingJoin { entry, request_id, confirmed, ready_at };
+        match lead.waiting.insert(from, waiting) {
+            Some(earlier) if earlier.entry.incarnation == incarnation => {
+                if let Some(waiting) = lead.waiting.get_mut(&from) {
+                    waiting.confirmed = earlier.confirmed;
+                    waiting.ready_at = earlier.ready_at;
+                }
+                self.reply(earlier.request_id, MembershipResponse::Later { after_ms: LATER_MS });
+            }
+            Some(earlier) => {
+                self.reply(
+                    earlier.request_id,
+                    MembershipResponse::Refused(MembershipRefusal::StaleIncarnation),
+                );
+                self.request_confirmation(from, address, group, incarnation);
+            }
+            None => self.request_confirmation(from, address, group, incarnation),
+        }
+    }
+
+    fn request_confirmation(
+        &mut self,
+        node: NodeId,
+        address: String,
+        group: String,
+        incarnation: u64,
+    ) {
+        self.pending
+            .retain(|_, pending_request| *pending_request != PendingRequest::Confirm { node });
+        let request = MembershipRequest::Confirm { group, incarnation };
+        self.ask_address(address, PendingRequest::Confirm { node }, request);
+    }
+
+    /// Answers a join that need not wait.
+    fn refuse_join(&mut self, from: NodeId, entry: &MemberEntry) -> Option<MembershipResponse> {
+        let table = self.table()?.clone();
+        let later = Some(MembershipResponse::Later { after_ms: LATER_MS });
+        if let Some(held) = table.entries.get(&from) {
+            if entry.incarnation < held.incarnation {
+                return Some(MembershipResponse::Refused(MembershipRefusal::StaleIncarnation));
+            }
+            let stays = table.configuration().members.contains(&from);
+            if entry.incarnation > held.incarnation {
+                // By its own word the claim under which it sits here is void.
+                let lead = self.lead.as_mut()?;
+                lead.void.insert((from, held.incarnation));
+                self.queue_removal(from, held.incarnation, RemovalReason::Void);
+            }
+            return if entry.incarnation == held.incarnation && stays {
+                Some(self.admitted())
+            } else {
+                later
+            };
+        }
+        if self.log.voters.contains(&from) || self.log.learners.contains(&from) {
+            // Its last claim's part in the log has to end first.
+            return later;
+        }
+        if table.entries.keys().any(|other| other.tag() == from.tag()) {
+            return Some(MembershipResponse::Refused(MembershipRefusal::SameTag));
+        }
+        if self.is_full_for(&table, Some(from)) {
+            return Some(self.full_response(entry.member.position));
+        }
+        let lead = self.lead.as_ref()?;
+        let is_dissolving = lead.is_dissolving();
+        let is_crowded = lead.waiting.len() >= WAITING_MAX && !lead.waiting.contains_key(&from);
+        (is_dissolving || is_crowded)
+            .then_some(MembershipResponse::Later { after_ms: 4 * LATER_MS })
+    }
+
+    /// Tells a newcomer that it is a member, and gives it what members know.
+    fn admitted(&self) -> MembershipResponse {
+        match &self.log.credentials {
+            Some(credentials) => {
+                MembershipResponse::Admitted(Box::new(GroupCredentials::clone(credentials)))
+            }
+            None => MembershipResponse::Done,
+        }
+    }
+
+    /// Says that there is no place, and where there may be one for a node that stands here.
+    pub(in crate::membership) fn full_response(&self, near: Position) -> MembershipResponse {
+        // The groups that the last search found; a node that is not given one looks itself.
+        let adverts = self.lead.as_ref().map_or(&[][..], |lead| lead.group_merge.candidates());
+        let own_group = self.hard_state.group.as_deref();
+        let nearest = self.config.voronoi_grouping;
+        let is_other = |advert: &GroupAdvert| Some(advert.group.as_str()) != own_group;
+        let next = group_choice::choose(adverts, near, nearest, is_other);
+        MembershipResponse::Full { next: next.cloned() }
+    }
+
+    pub(in crate::membership) fn on_confirmed(
+        &mut self,
+        node: NodeId,
+        by: Option<NodeId>,
+        response: AskResult,
+    ) {
+        let Some(lead) = &mut self.lead else { return };
+        let is_bound = response == Ok(MembershipResponse::Bound) && by == Some(node);
+        if is_bound && let Some(waiting) = lead.waiting.get_mut(&node) {
+            waiting.confirmed = true;
+            return;
+        }
+        let Some(waiting) = lead.waiting.remove(&node) else { return };
+        let response = match response {
+            Ok(MembershipResponse::Void) => {
+                MembershipResponse::Refused(MembershipRefusal::StaleIncarnation)
+            }
+            Ok(later @ MembershipResponse::Later { .. }) => later,
+            Ok(_) => MembershipResponse::Refused(MembershipRefusal::Malformed),
+            Err(_) => MembershipResponse::Later { after_ms: 2 * LATER_MS },
+        };
+        self.reply(waiting.request_id, response);
+    }
+
+    /// Puts a member on the list of those who go. The super-peer itself is never on it.
+    pub(in crate::membership) fn queue_removal(
+        &mut self,
+        node: NodeId,
+        incarnation: u64,
+        reason: RemovalReason,
+    ) {
+        if node == self.node() {
+            return;
+        }
+        let Some(lead) = &mut self.lead else { return };
+        let new = PendingRemoval { incarnation, is_tentative: true, admin_requests: Vec::new() };
+        let removal = lead.removals.entry(node).or_insert(new);
+        removal.incarnation = incarnation;
+        removal.is_tentative &= reason == RemovalReason::Unreachable;
+        match reason {
+            RemovalReason::Admin(request_id) if removal.admin_requests.len() < WAITING_MAX => {
+                removal.admin_requests.push(request_id);
+            }
+            RemovalReason::Admin(request_id) => {
+                self.complete_command(request_id, Err(AdminError::Busy))
+            }
+            _ => {}
+        }
+    }
+
+    /// A member that was only silent is heard of again.
+    pub(in crate::membership) fn cancel_tentative_removal(&mut self, node: NodeId) {
+        if let Some(lead) = &mut self.lead {
+            lead.removals.retain(|other, removal| *other != node || !removal.is_tentative);
+        }
+    }
+
+    /// Writes the change that is due: all who have confirmed and fit, and all who go.
+    pub(in crate::membership) fn run_change(&mut self, table: &GroupTable) {
+        self.complete_applied(table);
+        let this = self.node();
+        let Some(lead) = &self.lead else { return };
+        let change_at = lead.change_at;
+        if lead.is_changing() || !self.clock.is_due(change_at) {
+            return;
+        }
+        if table.super_peer != this {
+            if table.configuration().members.contains(&this) {
+                self.propose_change(TableCommand::SetSuperPeer { node: this });
+            } else {
+                // All who stay may be lost.
+                self.run_force(table);
+            }
+            return;
+        }
+        let is_dissolving = lead.is_dissolving();
+        if table.configuration().is_joint() {
+            self.run_force(table);
+            return;
+        }
+        if is_dissolving {
+            return;
+        }
+        let Some(lead) = &self.lead else { return };
+        let unconfirmed = lead.waiting.values().any(|waiting| !waiting.confirmed);
+        let (adding, queue_removal) = (self.due_joins(table), self.due_removals(table));
+        if adding.is_empty() && queue_removal.is_empty() {
+            return;
+        }
+        // Whoever asks back in time comes with the others.
+        let ready_at = adding.iter().map(|(ready_at, _)| *ready_at).min();
+        let gathered_at =
+            ready_at.map(|at| at.plus(u64::from(unconfirmed) * self.config.gather_us));
+        if gathered_at.is_some_and(|at| !self.clock.is_due(at)) {
+            return;
+        }
+        let add: Vec<_> = adding.into_iter().map(|(_, entry)| entry).collect();
+        if let Some(lead) = &mut self.lead {
+            lead.adding = add.iter().map(|entry| entry.member.node).collect();
+        }
+        self.propose_change(TableCommand::Change { add, remove: queue_removal });
+    }
+
+    fn due_removals(&self, table: &GroupTable) -> Vec<(NodeId, u64)> {
+        let Some(lead) = &self.lead else { return Vec::new() };
+        let removals = lead.removals.iter().map(|(node, removal)| (*node, removal.incarnation));
+        removals
+            .filter(|(node, incarnation)| {
+                table.entries.get(node).is_some_and(|s| s.incarnation == *incarnation)
+            })
+            .collect()
+    }
+
+    fn due_joins(&self, table: &GroupTable) -> Vec<(ActiveTime, MemberEntry)> {
+        let Some(lead) = &self.lead else { return Vec::new() };
+        let staying = (table.count() as usize).saturating_sub(self.due_removals(table).len());
+        let slots = (table.capacity as usize).saturating_sub(staying);
+        let mut tags: BTreeSet<_> = table.entries.keys().map(NodeId::tag).collect();
+        let is_eligible = |node: &NodeId| {
+            !table.entries.contains_key(node)
+                && !self.log.voters.contains(node)
+                && !self.log.learners.contains(node)
+        };
+        // Who has no place kept for it takes none that is kept for another.
+        let reserved = self.reserved_slots(None, table) as usize;
+        let mut free = slots.saturating_sub(reserved);
+        let mut has_slot = |node: &NodeId| {
+            let is_free = self.has_reserved_slot(node) || free > 0;
+            if is_free && !self.has_reserved_slot(node) {
+                free -= 1;
+            }
+            is_free
+        };
+        lead.waiting
+            .iter()
+            .filter(|(node, waiting)| {
+                waiting.confirmed && is_eligible(node) && tags.insert(node.tag()) && has_slot(node)
+            })
+            .map(|(_, waiting)| (waiting.ready_at, waiting.entry.clone()))
+            .take(slots)
+            .collect()
+    }
+
+    /// Answers those whose wish the table shows, or cannot show any more.
+    fn complete_applied(&mut self, table: &GroupTable) {
+        let now = self.clock.now();
+        let is_full = table.count() >= table.capacity && !table.configuration().is_joint();
+        let admitted = self.admitted();
+        let Some(lead) = &mut self.lead else { return };
+        let (mut responses, mut admin_requests) = (Vec::new(), Vec::new());
+        let is_changing = lead.is_changing();
+        let is_idle = lead.change.is_none() && lead.removals.is_empty();
+        lead.waiting.retain(|node, waiting| {
+            let held = table.entries.get(node).map(|entry| entry.incarnation);
+            if held == Some(waiting.entry.incarnation) {
+                responses.push((waiting.request_id, Ok(admitted.clone())));
+            } else if held.is_some() {
+                let later = MembershipResponse::Later { after_ms: LATER_MS };
+                responses.push((waiting.request_id, Ok(later)));
+            } else if is_full && is_idle {
+                responses.push((waiting.request_id, Err(waiting.entry.member.position)));
+            } else if now.since(waiting.ready_at) > STALE_US && !is_changing {
+                // It may have gone elsewhere since it confirmed its claim: it is to ask again.
+                let later = MembershipResponse::Later { after_ms: LATER_MS };
+                responses.push((waiting.request_id, Ok(later)));
+            } else {
+                return true;
+            }
+            false
+        });
+        lead.removals.retain(|node, removal| {
+            let is_member = table
+                .entries
+                .get(node)
+                .is_some_and(|entry| entry.incarnation == removal.incarnation);
+            if !is_member {
+                admin_requests.append(&mut removal.admin_requests);
+            }
+            is_member
+        });
+        for (request_id, response) in responses {
+            let response = response.unwrap_or_else(|near| self.full_response(near));
+            self.reply(request_id, response);
+        }
+        for request_id in admin_requests {
+            self.complete_command(request_id, Ok(()));
+        }
+    }
+
+    /// The change was written, or was not.
+    pub(in crate::membership) fn on_changed(&mut self, outcome: Result<Applied, ProposeFailure>) {
+        let again_at = self.clock.jittered(RETRY_US);
+        let Some(lead) = &mut self.lead else { return };
+        lead.change = None;
+        let adding = std::mem::take(&mut lead.adding);
+        if matches!(outcome, Ok(Applied::Done | Applied::Unchanged)) {
+            // The log's next state shows it; nothing is written on top of what is not seen yet.
+            lead.change_at = self.clock.now().plus(APPLY_DELAY_US);
+            return;
+        }
+        lead.change_at = again_at;
+        let mut requests = Vec::new();
+        for node in adding {
+            requests.extend(lead.waiting.remove(&node).map(|waiting| waiting.request_id));
+        }
+        for request_id in requests {
+            self.reply(request_id, MembershipResponse::Later { after_ms: LATER_MS });
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! When a group opens itself to others, when it says that the holders of its objects know of all that it has, and how it ends.
+//!
+//! A group that knows of no other one asks nobody when an object is born in it. Once there are others it is open: then an object has one
+//! home in the whole network (see `home/homes.md`). Two groups that are about to become one stay as they are. An open group gives its objects
+//! away before it ends (home rule 19); as it tells the holders of them, each member has a part.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    group::{
+        advert::GroupAdvert,
+        table::{GroupTable, TableCommand},
+    },
+    home::HomeEpoch,
+    membership::{ActiveTime, Membership},
+    model::{
+        hlc,
+        node_id::NodeId,
+        object::Version,
+        time::{UnixMs, UnixSecs},
+    },
+};
+
+/// How long two groups have to become one, if there is room.
+const MERGE_WAIT_US: u64 = 10_000_000;
+/// How long a group that takes the objects of another one may be away.
+const SUCCESSOR_TIMEOUT_US: u64 = 60_000_000;
+/// How long a node leads before it raises the floor of homes.
+const STEADY_US: u64 = 3_600_000_000;
+/// How often the floor is raised, in seconds, and how far it stays behind the clock: for longer than a claim takes.
+const FLOOR_EVERY_S: u64 = 86_400;
+const FLOOR_BEHIND_S: u64 = 3_600;
+
+/// What a super-peer knows of the way there.
+#[derive(Debug, Default)]
+pub(in crate::membership) struct Federation {
+    /// Since when another group is known.
+    neighbor_since: Option<ActiveTime>,
+    /// Since when this node leads an open group.
+    federated_since: Option<ActiveTime>,
+    /// Since which epoch the holders know of all that each member has to tell them.
+    published: BTreeMap<NodeId, u64>,
+    /// Since when the group that is to have the objects of this one is not there.
+    successor_missing_since: Option<ActiveTime>,
+}
+
+/// Tells whether two groups can only stay two: neither has room for the other, each has a dedicated super-peer, or
+/// they stand in different worlds.
+fn cannot_merge(mine: &GroupAdvert, other: &GroupAdvert) -> bool {
+    let fits = |a: &GroupAdvert, b: &GroupAdvert| a.members <= b.free_slots();
+    (mine.permanent && other.permanent)
+        || mine.world != other.world
+        || !(fits(mine, other) || fits(other, mine))
+}
+
+/// Returns what the floor of homes is to be, if it is to be raised (home rule 9). All registers are looked at then: so that is done once
+/// a day.
+fn next_floor(floor: HomeEpoch, now: UnixSecs) -> Option<HomeEpoch> {
+    let next_s = now.0.saturating_sub(FLOOR_BEHIND_S);
+    let last_s = hlc::to_wall(floor.0).secs().0;
+    let time = hlc::from_wall(UnixMs(next_s.saturating_mul(1_000)));
+    let is_due = next_s >= last_s.saturating_add(FLOOR_EVERY_S);
+    is_due.then_some(HomeEpoch(Version { time, node: 0 }))
+}
+
+impl Membership {
+    /// Hears which groups there are.
+    pub(in crate::membership) fn on_adverts(&mut self, adverts: &[GroupAdvert]) {
+        self.watch_worlds(adverts);
+        self.known_adverts = adverts.to_vec();
+    }
+
+    /// Returns the other groups.
+    pub(in crate::membership) fn other_groups(&self) -> impl Iterator<Item = &GroupAdvert> {
+        let (this, own_group) = (self.node(), self.hard_state.group.as_deref());
+        self.known_adverts.iter().filter(move |advert| {
+            advert.super_peer != this
+                && Some(advert.group.as_str()) != own_group
+                && !self.has_ended(&advert.group)
+                && !self.given_up.contains(&(advert.super_peer, advert.seq))
+        })
+    }
+
+    /// This node gives its group up. What is still told of that group is no word of another one: only if it offers itself again, it
+    /// lives.
+    pub(in crate::membership) fn record_given_up(&mut self, group: &str) {
+        let adverts = self.known_adverts.iter().filter(|advert| advert.group == group);
+        self.given_up = adverts.map(|advert| (advert.super_peer, advert.seq)).collect();
+    }
+
+    /// Tells whether a group that this node founds now is not the only one.
+    pub(in crate::membership) fn knows_other_groups(&self) -> bool {
+        self.other_groups().next().is_some()
+    }
+
+    /// Returns since which epoch of its group the holders know all that this node has to tell them.
+    pub(in crate::membership) fn published_since(&self) -> Option<u64> {
+        let (group, epoch) = self.published.as_ref()?;
+        (self.hard_state.group.as_ref() == Some(group)).then_some(*epoch)
+    }
+
+    /// A member says what of its own is published.
+    pub(in crate::membership) fn record_published(&mut self, node: NodeId, since: Option<u64>) {
+        if let (Some(lead), Some(since)) = (&mut self.lead, since) {
+            lead.federation.published.insert(node, since);
+        }
+    }
+
+    /// Opens the group once there is another one that stays, and says when all that it has is published.
+    pub(in crate::membership) fn run_federation(&mut self, table: &GroupTable) {
+        let configuration = table.configuration();
+        if configuration.is_federated() {
+            self.run_drain(table);
+            self.finish_publishing(table);
+            self.raise_floor(table);
+            return;
+        }
+        if !self.knows_other_groups() {
+            if let Some(lead) = &mut self.lead {
+                lead.federation.neighbor_since = None;
+            }
+            return;
+        }
+        let (mine, now) = (self.advert(table), self.clock.now());
+        let stays = self.other_groups().any(|other| cannot_merge(&mine, other));
+        let Some(lead) = &mut self.lead else { return };
+        let since = *lead.federation.neighbor_since.get_or_insert(now);
+        let is_busy = lead.is_changing() || lead.is_dissolving() || configuration.is_joint();
+        let change_at = lead.change_at;
+        let is_due = stays || self.clock.is_due(since.plus(MERGE_WAIT_US));
+        if is_due && !is_busy && self.clock.is_due(change_at) && table.super_peer == self.node() {
+            self.propose_change(TableCommand::Federate { floor: HomeEpoch::NONE });
+        }
+    }
+
+    /// Lets registers be forgotten that have nothing here any more: objects that have gone, and numbers that were refused.
+    fn raise_floor(&mut self, table: &GroupTable) {
+        let (now, this, configuration) = (self.clock.now(), self.node(), table.configuration());
+        let Some(lead) = &mut self.lead else { return };
+        let steady_at = lead.federation.federated_since.get_or_insert(now).plus(STEADY_US);
+        let at = steady_at.max(lead.change_at);
+        let is_busy = lead.is_changing() || lead.is_dissolving() || configuration.is_joint();
+        let is_ready = table.is_published && self.is_clock_right && table.super_peer == this;
+        if is_ready
+            && !is_busy
+            && self.clock.is_due(at)
+            && let Some(floor) = next_floor(configuration.home_floor(), self.wall)
+        {
+            self.propose_change(TableCommand::Federate { floor });
+        }
+    }
+
+    /// Each member tells the holders of some objects. Whatever there was when the present members began to is published once all of them
+    /// are through.
+    fn finish_publishing(&mut self, table: &GroupTable) {
+        if !table.is_published && table.draining_into.is_none() && self.all_published(table) {
+            self.propose_once((self.node(), table.epoch()), TableCommand::Published);
+        }
+    }
+
+    /// Tells whether each member has done its part since the members are as they are: told the holders of all objects, or, where the group
+    /// ends, given them away.
+    fn all_published(&mut self, table: &GroupTable) -> bool {
+        let this = self.node();
+        self.record_published(this, self.published_since());
+        let (Some(lead), configuration) = (&self.lead, table.configuration()) else { return false };
+        let all_published =
+            |node| lead.federation.published.get(node) >= Some(&configuration.epoch);
+        !configuration.is_joint() && configuration.members.iter().all(all_published)
+    }
+
+    // ---- the end (home rule 19) ----
+
+    /// Ends the group. `into`: where its members go. One that is alone is dissolved: they take its objects along. Any other one gives them
+    /// away first.
+    pub(in crate::membership) fn end_group(&mut self, table: &GroupTable, into: Option<String>) {
+        let successor = into.clone().or_else(|| self.successor_group());
+        match successor.filter(|_| table.configuration().is_federated()) {
+            Some(_) if table.draining_into.is_some() => {}
+            Some(successor) => self.propose_end(TableCommand::Drain { into: successor }),
+            None => self.propose_end(TableCommand::Dissolve { into }),
+        }
+    }
+
+    /// Returns the group that is to have the objects of this one: the largest of the others.
+    fn successor_group(&self) -> Option<String> {
+        let rank = |advert: &GroupAdvert| (advert.permanent, advert.members);
+        let other_groups = self.other_groups().filter(|advert| !advert.is_draining());
+        let best = other_groups.max_by(|a, b| rank(a).cmp(&rank(b)).then(a.group.cmp(&b.group)));
+        best.map(|advert| advert.group.clone())
+    }
+
+    /// Goes on with the end of a group: it is dissolved when it has nothing any more. If the one that takes its objects is gone, they
+    /// go to another one; if there is none, the members take them along.
+    fn run_drain(&mut self, table: &GroupTable) {
+        let Some(into) = table.draining_into.clone() else { return };
+        if self.all_published(table) {
+            return self.propose_end(TableCommand::Dissolve { into: Some(into) });
+        }
+        let is_match = |advert: &GroupAdvert| advert.group == into && !advert.is_draining();
+        let (is_present, now) = (self.other_groups().any(is_match), self.clock.now());
+        let Some(lead) = &mut self.lead else { return };
+        if is_present {
+            lead.federation.successor_missing_since = None;
+            return;
+        }
+        let since = *lead.federation.successor_missing_since.get_or_insert(now);
+        if table.configuration().is_joint() || !self.clock.is_due(since.plus(SUCCESSOR_TIMEOUT_US))
+        {
+            return;
+        }
+        let command = match self.successor_group() {
+            Some(into) => TableCommand::Drain { into },
+            None => TableCommand::Dissolve { into: None },
+        };
+        self.propose_end(command);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::{
+        AdminCommand, HealthReport, MembershipEffect, MembershipEvent, MembershipRequest,
+        tests::harness::{GROUP, Harness, OTHER, S, advert, node, proposal},
+    };
+
+    #[test]
+    fn home_floor_advances_once_a_day() {
+        let first = next_floor(HomeEpoch::NONE, UnixSecs(1_000_000)).unwrap();
+        assert_eq!(hlc::to_wall(first.0).secs(), UnixSecs(1_000_000 - FLOOR_BEHIND_S));
+        assert_eq!(next_floor(first, UnixSecs(1_000_000 + FLOOR_EVERY_S - 1)), None);
+        let next = next_floor(first, UnixSecs(1_000_000 + FLOOR_EVERY_S)).unwrap();
+        assert!(next > first && next_floor(next, UnixSecs(5)).is_none(), "and never falls");
+    }
+
+    const FEDERATE: TableCommand = TableCommand::Federate { floor: HomeEpoch::NONE };
+
+    fn federates(effects: &[MembershipEffect]) -> bool {
+        proposal(effects).is_some_and(|(_, command)| command == FEDERATE)
+    }
+
+    /// Another group with so many members of five.
+    fn other(members: u32) -> GroupAdvert {
+        GroupAdvert { permanent: false, members, ..advert() }
+    }
+
+    #[test]
+    fn group_federates_immediately_unless_merge_is_possible() {
+        let received = |adverts| MembershipEvent::AdvertsReceived(adverts);
+        let mut harness = Harness::new(1, &[1, 2, 3]);
+        let own = GroupAdvert { group: GROUP.into(), super_peer: node(1), ..other(5) };
+        assert!(!federates(&harness.step(received(vec![own]))), "it is its own");
+        let effects = harness.step(received(vec![other(3)]));
+        assert!(federates(&effects), "neither has room for the other");
+        assert!(
+            harness.log.table.as_ref().is_some_and(|table| !table.configuration().is_federated())
+        );
+        harness.apply(&effects);
+        assert!(!federates(&harness.wait(30 * S)), "it is open");
+
+        let mut harness = Harness::new(1, &[1, 2, 3]);
+        assert!(!federates(&harness.step(received(vec![other(2)]))));
+        assert!(!federates(&harness.wait(5 * S)));
+        assert!(!federates(&harness.step(received(Vec::new()))), "it has united with another one");
+        assert!(!federates(&harness.wait(30 * S)));
+        harness.step(received(vec![other(2)]));
+        assert!(federates(&harness.wait(12 * S)));
+    }
+
+    #[test]
+    fn federated_group_drains_before_dissolving() {
+        let proposed = |effects: &[MembershipEffect]| proposal(effects).map(|(_, command)| command);
+        let mut harness = Harness::new(1, &[1]);
+        harness.write(&FEDERATE);
+        harness.step(MembershipEvent::AdvertsReceived(vec![other(3)]));
+        harness.wait(S);
+        let mut leaves = harness.admin(AdminCommand::Leave);
+        leaves.extend(harness.wait(S));
+        assert_eq!(proposed(&leaves), Some(TableCommand::Drain { into: OTHER.into() }));
+        harness.apply(&leaves);
+        assert_eq!(
+            proposed(&harness.wait(60 * S)),
+            None,
+            "it waits for the objects, and so does the node"
+        );
+        let epoch = harness.log.table.as_ref().unwrap().epoch();
+        let mut ends = harness.step(MembershipEvent::PublishedSince { group: GROUP.into(), epoch });
+        ends.extend(harness.wait(S));
+        let into = Some(OTHER.into());
+        assert_eq!(proposed(&ends), Some(TableCommand::Dissolve { into }));
+    }
+
+    #[test]
+    fn drain_switches_successor_or_dissolves_without_one() {
+        let proposed = |effects: &[MembershipEffect]| proposal(effects).map(|(_, command)| command);
+        let mut harness = Harness::new(1, &[1, 2]);
+        harness.write(&FEDERATE);
+        harness.write(&TableCommand::Drain { into: "group-gone".into() });
+        let ends = GroupAdvert {
+            capacity: 0,
+            group: "group-ends".into(),
+            super_peer: node(21),
+            ..other(5)
+        };
+        harness.step(MembershipEvent::AdvertsReceived(vec![ends.clone(), other(3)]));
+        assert_eq!(proposed(&harness.wait(50 * S)), None, "it may come back");
+        let turns = harness.wait(20 * S);
+        assert_eq!(proposed(&turns), Some(TableCommand::Drain { into: OTHER.into() }));
+        harness.apply(&turns);
+        harness.step(MembershipEvent::AdvertsReceived(vec![ends]));
+        let none = TableCommand::Dissolve { into: None };
+        assert_eq!(proposed(&harness.wait(70 * S)), Some(none));
+    }
+
+    #[test]
+    fn group_is_published_once_all_members_report_current_epoch() {
+        let mut harness = Harness::new(1, &[1, 2]);
+        harness.write(&FEDERATE);
+        let epoch = harness.log.table.as_ref().unwrap().epoch();
+        let is_published = |effects: &[MembershipEffect]| {
+            proposal(effects).is_some_and(|(_, command)| command == TableCommand::Published)
+        };
+        let report_health = |harness: &mut Harness, published| {
+            let (group, reached) = (GROUP.into(), [node(1)].into());
+            let report =
+                HealthReport { group, incarnation: 2, epoch, reached, published, extent: None };
+            harness.receive(2, MembershipRequest::Health(report))
+        };
+        harness.step(MembershipEvent::PublishedSince { group: GROUP.into(), epoch });
+        assert!(!is_published(&report_health(&mut harness, None)));
+        assert!(
+            !is_published(&report_health(&mut harness, Some(epoch - 1))),
+            "that was before it opened"
+        );
+        assert!(is_published(&report_health(&mut harness, Some(epoch))));
+    }
+}

@@ -1,0 +1,139 @@
+//! A change of the members that is under way: what it waits for, how it goes on when that never comes (rule 14), and what is
+//! told meanwhile to those who want another change.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    group::table::{GroupTable, TableCommand},
+    membership::{ActiveTime, AdminError, Membership, MembershipReport},
+    model::node_id::NodeId,
+};
+
+/// How long a change may take before it counts as one that waits.
+const SLOW_CHANGE_US: u64 = 1_000_000;
+/// How long an order waits for the change before it. Then it is refused.
+const ADMIN_WAIT_US: u64 = 5_000_000;
+/// After how long a change that waits is told of as a fault.
+const STALLED_CHANGE_US: u64 = 15_000_000;
+/// How often it is told of from then on.
+const REPORT_INTERVAL_US: u64 = 60_000_000;
+
+/// The change under way, as a member has seen it.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::membership) struct JointChange {
+    /// Its joint epoch.
+    epoch: u64,
+    since: ActiveTime,
+    /// When it is told of next.
+    report_at: ActiveTime,
+}
+
+impl Membership {
+    /// Looks at the change under way, and tells what it waits for: soon, when it takes long, and then now and again.
+    pub(in crate::membership) fn watch_change(&mut self, table: &GroupTable) {
+        let (now, epoch) = (self.clock.now(), table.epoch());
+        let is_joint = table.configuration().is_joint();
+        let Some(member_state) = self.member_state_mut() else { return };
+        if !is_joint {
+            member_state.change = None;
+            return;
+        }
+        let new = JointChange { epoch, since: now, report_at: now.plus(SLOW_CHANGE_US) };
+        let change = member_state.change.filter(|change| change.epoch == epoch).unwrap_or(new);
+        member_state.change = Some(change);
+        if !self.clock.is_due(change.report_at) {
+            return;
+        }
+        let long_at = change.since.plus(STALLED_CHANGE_US);
+        let is_long = now >= long_at;
+        let report_at = if is_long { now.plus(REPORT_INTERVAL_US) } else { long_at };
+        if let Some(member_state) = self.member_state_mut() {
+            member_state.change = Some(JointChange { report_at, ..change });
+        }
+        let waits_for = table.pending_rescans();
+        self.report(MembershipReport::ChangeBlocked { epoch, waits_for, is_long });
+    }
+
+    /// Tells whether a change has been under way for so long.
+    fn change_exceeds(&self, us: u64) -> bool {
+        let change = self.member_state().and_then(|member_state| member_state.change);
+        change.is_some_and(|change| self.clock.now().since(change.since) >= us)
+    }
+
+    /// Returns why no order for another change is taken now: the present one waits.
+    pub(in crate::membership) fn blocked_error(&self) -> Option<AdminError> {
+        self.blocked_error_after(SLOW_CHANGE_US)
+    }
+
+    fn blocked_error_after(&self, us: u64) -> Option<AdminError> {
+        let table = self.table().filter(|_| self.change_exceeds(us))?;
+        Some(AdminError::Table(table.change_in_progress()?))
+    }
+
+    /// Gives up an ordered leave that waits too long for the change before it. To go now would leave copies behind that the
+    /// change may need. Returns whether this node stays.
+    pub(in crate::membership) fn cancel_blocked_leave(&mut self) -> bool {
+        let this = self.node();
+        if self.table().is_none_or(|table| !table.configuration().members.contains(&this)) {
+            // It goes with the present change.
+            return false;
+        }
+        let Some(error) = self.blocked_error_after(ADMIN_WAIT_US) else { return false };
+        let error = Err(error);
+        if self.end_leaving(&error).is_some() {
+            self.finish_leave_request(error);
+        }
+        true
+    }
+
+    /// Refuses the orders that wait too long for the change before them. The members that were told to go stay.
+    pub(in crate::membership) fn reject_blocked_commands(&mut self, table: &GroupTable) {
+        let (Some(error), Some(lead)) = (self.blocked_error_after(ADMIN_WAIT_US), &mut self.lead)
+        else {
+            return;
+        };
+        let members = &table.configuration().members;
+        let mut late = Vec::new();
+        lead.removals.retain(|node, removal| {
+            // Who goes with the present change still does. Who is silent, or has gone, is found again.
+            let stays = removal.is_tentative || !members.contains(node);
+            late.append(&mut removal.admin_requests);
+            stays
+        });
+        for request_id in late {
+            self.complete_command(request_id, Err(error.clone()));
+        }
+    }
+
+    /// Goes on with a change that waits for nodes which will not come back: those whose claim is void by their own word, and
+    /// those whom nobody has reached for so long that they take part no more. Whoever lives will finish its rescan and is waited for.
+    pub(in crate::membership) fn run_force(&mut self, table: &GroupTable) {
+        let (now, this) = (self.clock.now(), self.node());
+        let grace_us = self.config.quorum_loss_grace_us;
+        let change = self.member_state().and_then(|member_state| member_state.change);
+        let (Some(change), Some(lead)) = (change, &self.lead) else { return };
+        let configuration = table.configuration();
+        if grace_us == 0 || change.epoch != configuration.epoch {
+            return;
+        }
+        // Who led before may have reached others.
+        let since = change.since.max(lead.since);
+        let out_of_lease = self.expired_leases(table);
+        let is_gone = |node: &NodeId| {
+            let Some(entry) = table.entries.get(node).filter(|_| *node != this) else {
+                return false;
+            };
+            let reached = self.detector.reached_at(*node, now).unwrap_or(since);
+            let is_silent = now.since(reached.max(since)) >= grace_us;
+            lead.void.contains(&(*node, entry.incarnation))
+                || out_of_lease.contains(node)
+                || is_silent && self.config.faults().force_out_lease_holders
+        };
+        let lost: BTreeSet<_> = configuration.participants().into_iter().filter(is_gone).collect();
+        let stays = configuration.members.contains(&this) || configuration.members.is_subset(&lost);
+        if stays && configuration.needs_force(&lost) {
+            let epoch = configuration.epoch;
+            self.propose_change(TableCommand::Force { epoch, lost, by: this });
+        }
+    }
+}

@@ -1,0 +1,423 @@
+//! What a super-peer does in addition to a member: its name in the table, the voters, the removal of dead members, and the
+//! hand-over to a dedicated super-peer.
+
+pub(crate) mod change_batch;
+pub(crate) mod federation;
+pub(crate) mod group_merge;
+pub(crate) mod joint_change;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    ActiveTime, AskResult, Membership, MembershipEffect, MembershipRequest, MembershipResponse,
+    PendingRequest, ProposeFailure,
+    admin::completion::CompletionCondition,
+    leader::{
+        change_batch::{PendingJoin, PendingRemoval, RemovalReason},
+        federation::Federation,
+        group_merge::GroupMerge,
+    },
+    leave::{Dissolution, LeaderTransfer},
+    voters::VoterSelection,
+};
+use crate::{
+    group::{
+        Member,
+        advert::GroupAdvert,
+        table::{Applied, GroupTable, TableCommand},
+    },
+    model::node_id::NodeId,
+    state_machine::Ticket,
+    world::Extent,
+};
+
+/// How soon a failed write or arrangement is tried again.
+const RETRY_US: u64 = 1_000_000;
+/// How soon after an arrangement the log shows it.
+const APPLY_DELAY_US: u64 = 30_000;
+
+/// What a super-peer keeps in mind while it leads in one term.
+#[derive(Debug)]
+pub(super) struct LeaderState {
+    pub since: ActiveTime,
+    term: u64,
+    /// The one change at a time: of members, of the super-peer, or the end.
+    pub change: Option<Ticket>,
+    pub change_at: ActiveTime,
+    /// Who is named by the change under way.
+    pub adding: BTreeSet<NodeId>,
+    pub waiting: BTreeMap<NodeId, PendingJoin>,
+    /// Who is to be taken out.
+    pub removals: BTreeMap<NodeId, PendingRemoval>,
+    proposed: BTreeSet<(NodeId, u64)>,
+    repropose_at: ActiveTime,
+    probe_at: BTreeMap<NodeId, ActiveTime>,
+    /// Since when each member is known to this super-peer, under its claim.
+    known: BTreeMap<(NodeId, u64), ActiveTime>,
+    /// The members that have said that their claim is void.
+    pub void: BTreeSet<(NodeId, u64)>,
+    /// When it may be written next who is silent.
+    pub mark_at: ActiveTime,
+    /// Whether such a mark may be on its way into the table.
+    pub is_marking: bool,
+    is_changing_voters: bool,
+    change_voters_at: ActiveTime,
+    /// Who is to lead next: votes from now on, then gets the lead.
+    pub transfer_target: Option<NodeId>,
+    /// Whether a client ordered that another member leads.
+    pub is_transfer_requested: bool,
+    pub transfer: Option<LeaderTransfer>,
+    pub transfer_at: ActiveTime,
+    pub group_merge: GroupMerge,
+    /// Where the members are sent when the group ends.
+    pub into: Option<GroupAdvert>,
+    pub dissolution: Dissolution,
+    pub federation: Federation,
+    /// Where the objects stand that each member keeps.
+    pub extents: BTreeMap<NodeId, Extent>,
+}
+
+impl LeaderState {
+    fn new(now: ActiveTime, term: u64, group_merge: GroupMerge) -> Self {
+        Self {
+            since: now,
+            term,
+            change: None,
+            change_at: now,
+            adding: BTreeSet::new(),
+            waiting: BTreeMap::new(),
+            removals: BTreeMap::new(),
+            proposed: BTreeSet::new(),
+            repropose_at: now,
+            probe_at: BTreeMap::new(),
+            known: BTreeMap::new(),
+            void: BTreeSet::new(),
+            mark_at: now,
+            is_marking: false,
+            is_changing_voters: false,
+            change_voters_at: now,
+            transfer_target: None,
+            is_transfer_requested: false,
+            transfer: None,
+            transfer_at: now,
+            group_merge,
+            into: None,
+            dissolution: Dissolution::default(),
+            federation: Federation::default(),
+            extents: BTreeMap::new(),
+        }
+    }
+
+    /// Tells whether a change is being written.
+    pub(super) fn is_changing(&self) -> bool {
+        self.change.is_some()
+    }
+
+    /// Tells whether the group is about to go elsewhere as a whole.
+    pub(super) fn is_dissolving(&self) -> bool {
+        self.group_merge.is_asking() || self.into.is_some()
+    }
+}
+
+impl Membership {
+    /// Takes up or lays down the lead, as the log says.
+    pub(super) fn sync_leadership(&mut self) {
+        let term = self.log.term;
+        if self.lead.as_ref().is_some_and(|lead| !self.leads() || lead.term != term) {
+            self.step_down();
+        }
+        if self.leads() && self.lead.is_none() {
+            let now = self.clock.now();
+            self.lead = Some(LeaderState::new(now, term, GroupMerge::new(now)));
+        }
+    }
+
+    /// Gives up the lead: requests that wait for it are sent to the next super-peer.
+    pub(super) fn step_down(&mut self) {
+        let Some(lead) = self.lead.take() else { return };
+        self.detector.forget_reports();
+        let this = self.node();
+        let leader = self.log.leader.filter(|leader| *leader != this);
+        let leader = leader.and_then(|leader| Some((leader, self.address_of(leader)?)));
+        for waiting in lead.waiting.into_values() {
+            let response = MembershipResponse::NotLeader { leader: leader.clone() };
+            self.reply(waiting.request_id, response);
+        }
+        self.abort_admin();
+        for (node, PendingRemoval { incarnation, admin_requests, .. }) in lead.removals {
+            // Who was told to go asks the next super-peer itself.
+            for request_id in admin_requests {
+                self.expect_outcome(request_id, CompletionCondition::Removed(node, incarnation));
+            }
+        }
+        if lead.transfer.is_some() {
+            self.out.push(MembershipEffect::PauseHeartbeats(None));
+        }
+        if lead.group_merge.is_asking() {
+            self.pending
+                .retain(|_, pending_request| *pending_request != PendingRequest::ReserveCapacity);
+        }
+        self.pending.retain(|_, pending_request| {
+            use PendingRequest::{
+                Change, ChangeMembership, Confirm, Dissolved, MarkUnreachable, Probe, ProposeOnce,
+                SearchToMerge, TransferLeader,
+            };
+            !matches!(
+                pending_request,
+                ChangeMembership
+                    | Change
+                    | Confirm { .. }
+                    | Dissolved { .. }
+                    | TransferLeader
+                    | MarkUnreachable
+                    | ProposeOnce
+                    | Probe { .. }
+                    | SearchToMerge
+            )
+        });
+    }
+
+    pub(super) fn is_alive(&self, node: NodeId) -> bool {
+        node == self.node()
+            || self.detector.is_alive(node, self.clock.now(), self.config.suspect_after_us)
+    }
+
+    pub(super) fn run_lead(&mut self) {
+        let Some(table) = self.table().cloned() else { return };
+        self.track_members(&table);
+        self.run_transfer_timeout();
+        self.find_dead(&table);
+        self.probe_silent(&table);
+        self.reject_blocked_commands(&table);
+        self.mark_unreachable(&table);
+        self.run_federation(&table);
+        self.run_site(&table);
+        self.run_change(&table);
+        self.run_admin(&table);
+        self.run_transfer_target(&table);
+        self.run_membership_change(&table);
+        self.run_merge(&table);
+    }
+
+    fn track_members(&mut self, table: &GroupTable) {
+        let now = self.clock.now();
+        let is_held = |(node, incarnation): &(NodeId, u64)| {
+            table.entries.get(node).is_some_and(|entry| entry.incarnation == *incarnation)
+        };
+        let Some(lead) = &mut self.lead else { return };
+        lead.known.retain(|key, _| is_held(key));
+        lead.void.retain(is_held);
+        for (node, entry) in &table.entries {
+            lead.known.entry((*node, entry.incarnation)).or_insert(now);
+        }
+    }
+
+    /// Writes an entry without waiting for a result: the caller asks again until the table shows it.
+    pub(super) fn propose_once(&mut self, about: (NodeId, u64), command: TableCommand) {
+        let Some(lead) = &mut self.lead else { return };
+        if self.clock.is_due(lead.repropose_at) {
+            // Entries that were lost are written again.
+            lead.proposed.clear();
+            lead.repropose_at = self.clock.now().plus(2 * RETRY_US);
+        }
+        if lead.proposed.insert(about) {
+            self.propose(PendingRequest::ProposeOnce, command);
+        }
+    }
+
+    /// A member has finished its rescan.
+    pub(super) fn record_rescan(&mut self, node: NodeId, epoch: u64) {
+        let Some(table) = self.table().cloned() else { return };
+        if !self.can_do_without_leavers(&table) {
+            // It is said again until it is noted. Meanwhile others are to vote and to lead.
+            return;
+        }
+        let is_present = table.epoch() == epoch && table.configuration().is_joint();
+        let mut nodes = BTreeSet::from([node]);
+        if self.config.faults().acknowledge_for_others {
+            nodes = table.configuration().participants();
+        }
+        for node in nodes {
+            if is_present && !table.acknowledged.contains(&node) {
+                self.propose_once((node, epoch), TableCommand::Acknowledge { node, epoch });
+            }
+        }
+    }
+
+    /// Tells whether the log has its majority without those whom the change under way removes. They go as soon as it has ended, this
+    /// node too if it leads although it is being removed.
+    fn can_do_without_leavers(&self, table: &GroupTable) -> bool {
+        let stays =
+            |node: &&NodeId| table.configuration().members.contains(*node) && self.is_alive(**node);
+        2 * self.log.voters.iter().filter(stays).count() > self.log.voters.len()
+    }
+
+    /// A member changes its description.
+    pub(super) fn record_member_update(&mut self, member: Member, incarnation: u64) {
+        // Epoch 0 is never joint, so that the two kinds of notes do not meet.
+        self.propose_once((member.node, 0), TableCommand::UpdateMember { member, incarnation });
+    }
+
+    /// Takes out members that nobody has reached for `group.removeAfter`.
+    fn find_dead(&mut self, table: &GroupTable) {
+        let (now, this) = (self.clock.now(), self.node());
+        for (node, entry) in &table.entries {
+            let known =
+                self.lead.as_ref().and_then(|lead| lead.known.get(&(*node, entry.incarnation)));
+            let since = known.copied().unwrap_or(now);
+            let reached = if self.config.faults().remove_without_reports {
+                self.detector.contact_at(*node, now)
+            } else {
+                self.detector.reached_at(*node, now)
+            };
+            let silent_us = now.since(reached.unwrap_or(since).max(since));
+            if *node == this {
+                continue;
+            } else if silent_us >= self.config.remove_after_us {
+                self.queue_removal(*node, entry.incarnation, RemovalReason::Unreachable);
+            } else {
+                self.cancel_tentative_removal(*node);
+            }
+        }
+    }
+
+    /// Asks members that do not report whether they still hold their claim.
+    fn probe_silent(&mut self, table: &GroupTable) {
+        let this = self.node();
+        let every_us = self.config.health_check_us;
+        for (node, entry) in table.entries.iter().filter(|(node, _)| **node != this) {
+            let first_at = self.clock.now().plus(every_us / 4);
+            let Some(lead) = &mut self.lead else { return };
+            let at = *lead.probe_at.entry(*node).or_insert(first_at);
+            if !self.clock.is_due(at) {
+                continue;
+            }
+            self.expect_report(*node);
+            let (group, incarnation) = (table.name.clone(), entry.incarnation);
+            let request = MembershipRequest::Confirm { group, incarnation };
+            self.ask(*node, PendingRequest::Probe { node: *node, incarnation }, request);
+        }
+        if let Some(lead) = &mut self.lead {
+            lead.probe_at.retain(|node, _| table.entries.contains_key(node));
+        }
+    }
+
+    /// A member has reported; it is asked only when its next report does not come.
+    pub(super) fn expect_report(&mut self, node: NodeId) {
+        let next_at = self.clock.jittered(self.config.health_check_us * 5 / 4);
+        if let Some(lead) = &mut self.lead {
+            lead.probe_at.insert(node, next_at);
+        }
+    }
+
+    /// Asks a member at the next opportunity.
+    pub(super) fn probe_now(&mut self, node: NodeId) {
+        let now = self.clock.now();
+        if let Some(lead) = &mut self.lead {
+            lead.probe_at.insert(node, now);
+        }
+    }
+
+    pub(super) fn on_probed(&mut self, node: NodeId, incarnation: u64, response: AskResult) {
+        if response == Ok(MembershipResponse::Void) {
+            if let Some(lead) = &mut self.lead {
+                lead.void.insert((node, incarnation));
+            }
+            self.queue_removal(node, incarnation, RemovalReason::Void);
+        } else if response == Ok(MembershipResponse::Bound) {
+            self.record_contact(node);
+        }
+    }
+
+    fn run_membership_change(&mut self, table: &GroupTable) {
+        let Some((is_changing_voters, at)) =
+            self.lead.as_ref().map(|l| (l.is_changing_voters, l.change_voters_at))
+        else {
+            return;
+        };
+        if is_changing_voters || !self.clock.is_due(at) {
+            return;
+        }
+        let electorate = VoterSelection {
+            table,
+            leader: self.node(),
+            voters: &self.log.voters,
+            caught_up: &self.log.caught_up,
+            voters_max: self.config.voters,
+            transfer_target: self.lead.as_ref().and_then(|lead| lead.transfer_target),
+            odd: !self.config.faults().even_voters,
+        };
+        let (voters, learners) = electorate.select(|node| self.is_alive(node));
+        if (&voters, &learners) == (&self.log.voters, &self.log.learners) {
+            return;
+        }
+        if let Some(lead) = &mut self.lead {
+            lead.is_changing_voters = true;
+        }
+        let ticket = self.ticket(PendingRequest::ChangeMembership);
+        self.out.push(MembershipEffect::ChangeMembership { ticket, voters, learners });
+    }
+
+    pub(super) fn on_membership_changed(&mut self, ticket: Ticket, done: bool) {
+        if self.pending.remove(&ticket) != Some(PendingRequest::ChangeMembership) {
+            return;
+        }
+        let again_at = self.clock.jittered(if done { APPLY_DELAY_US } else { RETRY_US });
+        if let Some(lead) = &mut self.lead {
+            lead.is_changing_voters = false;
+            lead.change_voters_at = again_at;
+        }
+    }
+
+    pub(super) fn propose_change(&mut self, command: TableCommand) {
+        let ticket = self.propose(PendingRequest::Change, command);
+        if let Some(lead) = &mut self.lead {
+            lead.change = Some(ticket);
+        }
+    }
+
+    pub(super) fn on_proposed(&mut self, ticket: Ticket, outcome: Result<Applied, ProposeFailure>) {
+        match self.pending.remove(&ticket) {
+            Some(PendingRequest::Change) => self.on_changed(outcome),
+            Some(PendingRequest::Write { request_id }) => self.on_written(request_id, outcome),
+            Some(PendingRequest::MarkUnreachable) => self.on_marked(outcome.is_ok()),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::{
+        MembershipEvent,
+        tests::harness::{GROUP, Harness, node, removal},
+    };
+
+    /// The super-peer has written that this node goes, and has died; then this node was elected.
+    #[test]
+    fn change_stays_joint_while_leavers_hold_raft_majority() {
+        let mut harness = Harness::new(2, &[1, 2, 3]);
+        harness.step(MembershipEvent::LinkUp(node(3)));
+        harness.log.voters = [node(2), node(3)].into();
+        harness.write_with(&removal(2), false);
+        harness.set_leader(2);
+        let epoch = harness.log.table.as_ref().unwrap().epoch();
+        let mut is_acknowledged = || {
+            let request =
+                MembershipRequest::Rescanned { group: GROUP.into(), incarnation: 3, epoch };
+            let effects = harness.receive(3, request);
+            let proposed = TableCommand::Acknowledge { node: node(3), epoch };
+            let is_match = |effect: &MembershipEffect| matches!(effect, MembershipEffect::Propose { command, .. } if *command == proposed);
+            let is_acknowledged = effects.iter().any(is_match);
+            // The other member is back, and votes.
+            harness.step(MembershipEvent::LinkUp(node(1)));
+            harness.log.voters.insert(node(1));
+            let log = harness.log.clone();
+            harness.step(MembershipEvent::LogChanged(log));
+            is_acknowledged
+        };
+        assert!(!is_acknowledged(), "without this node the other one cannot go on");
+        assert!(is_acknowledged(), "the two others can");
+    }
+}

@@ -1,0 +1,355 @@
+//! How a node leaves a group: by an order, or because the group ends. Also the hand-over that a super-peer does before it leaves.
+
+use std::collections::BTreeSet;
+
+use super::{
+    ActiveTime, AdminError, AdminResult, AskResult, Membership, MembershipEffect,
+    MembershipRefusal, MembershipRequest, MembershipResponse, MembershipStage, PendingRequest,
+    RequestId, group_switch::SwitchGoal, join::JoinTarget,
+};
+use crate::{
+    group::{
+        advert::GroupAdvert,
+        table::{GroupTable, TableCommand},
+    },
+    model::node_id::NodeId,
+};
+
+/// How soon a leave is asked for again.
+const RETRY_US: u64 = 500_000;
+
+/// An ordered leave.
+#[derive(Debug)]
+pub(super) struct PendingLeave {
+    goal: SwitchGoal,
+    /// When the node goes without the group's consent. Its claim is void then, and nodes that ask about it are told so.
+    until: ActiveTime,
+    ask_at: ActiveTime,
+    /// Who waits to hear that this node is out.
+    admin_requests: Vec<RequestId>,
+}
+
+/// A hand-over under way, on the super-peer.
+#[derive(Debug)]
+pub(super) struct LeaderTransfer {
+    until: ActiveTime,
+}
+
+/// The end of a group, on its super-peer: it stays until all members know.
+#[derive(Debug, Default)]
+pub(super) struct Dissolution {
+    notified: BTreeSet<NodeId>,
+    until: Option<ActiveTime>,
+    again_at: ActiveTime,
+}
+
+impl Membership {
+    /// Starts an ordered leave.
+    pub(super) fn leave(&mut self, goal: SwitchGoal) {
+        let now = self.clock.now();
+        let until = now.plus(3 * self.config.election_timeout_us);
+        match &mut self.stage {
+            MembershipStage::Member(member_state) => {
+                let earlier = member_state.leaving.take();
+                let admin_requests =
+                    earlier.map(|leaving| leaving.admin_requests).unwrap_or_default();
+                member_state.leaving =
+                    Some(PendingLeave { goal, until, ask_at: now, admin_requests });
+            }
+            _ => self.switch_group(goal),
+        }
+    }
+
+    /// Leaves a group that this node leads, by order. The client is answered once the node is out.
+    pub(super) fn leave_for(&mut self, request_id: RequestId, goal: SwitchGoal) -> AdminResult {
+        self.leave(goal);
+        let leaving =
+            self.member_state_mut().and_then(|member_state| member_state.leaving.as_mut());
+        leaving.ok_or(AdminError::NoGroup)?.admin_requests.push(request_id);
+        Ok(None)
+    }
+
+    /// Returns where this node was going anyway, now that it is out of its group.
+    pub(super) fn complete_leave(&mut self) -> Option<SwitchGoal> {
+        self.end_leaving(&Ok(()))
+    }
+
+    /// Ends an ordered leave, and tells those who wait for it what became of it. Returns where it was to lead.
+    pub(super) fn end_leaving(&mut self, result: &Result<(), AdminError>) -> Option<SwitchGoal> {
+        let PendingLeave { goal, admin_requests, .. } = self.member_state_mut()?.leaving.take()?;
+        for request_id in admin_requests {
+            self.complete_command(request_id, result.clone());
+        }
+        Some(goal)
+    }
+
+    /// Comes back to this group as soon as it is out of it, if it is on its way out only to look for another one or to rest.
+    /// Returns whether it does.
+    pub(super) fn rejoin_after_leave(&mut self, target: JoinTarget) -> bool {
+        let leaving =
+            self.member_state_mut().and_then(|member_state| member_state.leaving.as_mut());
+        let leaving = leaving
+            .filter(|leaving| matches!(leaving.goal, SwitchGoal::Discover(_) | SwitchGoal::Idle));
+        let Some(leaving) = leaving else { return false };
+        leaving.goal = SwitchGoal::Join(target);
+        true
+    }
+
+    /// Tells whether the change under way, with which this node may go, still wants its copies. To go now would be to lose them:
+    /// the others would not wait for them any more (rule 14).
+    fn is_needed_by_change(&self) -> bool {
+        let this = self.node();
+        self.has_majority()
+            && self.table().is_some_and(|table| {
+                // The last member of a group that ends stays until the objects have gone.
+                let is_last = table.draining_into.is_some() && table.entries.len() == 1;
+                is_last || table.pending_rescans().contains(&this)
+            })
+    }
+
+    pub(super) fn run_leaving(&mut self) {
+        let Some((until, ask_at)) =
+            self.member_state_mut().and_then(|s| s.leaving.as_ref().map(|l| (l.until, l.ask_at)))
+        else {
+            return;
+        };
+        if self.cancel_blocked_leave() {
+            return;
+        }
+        if self.clock.is_due(until) && !self.is_needed_by_change() {
+            // The others find out that its claim is void.
+            if let Some(goal) = self.end_leaving(&Err(AdminError::Unknown)) {
+                self.switch_group(goal);
+            }
+            return;
+        }
+        if self.leads() {
+            self.leave_as_leader();
+            return;
+        }
+        let is_asking =
+            self.is_pending(|pending_request| *pending_request == PendingRequest::Leave);
+        if is_asking || !self.clock.is_due(ask_at) {
+            return;
+        }
+        let ask_at = self.clock.jittered(RETRY_US);
+        if let Some(leaving) =
+            self.member_state_mut().and_then(|member_state| member_state.leaving.as_mut())
+        {
+            leaving.ask_at = ask_at;
+        }
+        if let (Some((group, incarnation)), Some(leader)) =
+            (self.group_and_incarnation(), self.log.leader)
+        {
+            self.ask(
+                leader,
+                PendingRequest::Leave,
+                MembershipRequest::Leave { group, incarnation },
+            );
+        }
+    }
+
+    /// Decides whether another member is to lead next, and which. Reasons: this node leaves; a client ordered it; it is provisional
+    /// and a dedicated super-peer is a member; or a change that is not finished removes this node. In the last case it won an election
+    /// although it is being removed, so it cannot write itself into the table as the super-peer.
+    pub(super) fn run_transfer_target(&mut self, table: &GroupTable) {
+        let is_leaving = self.is_leaving();
+        let candidate = self.best_transfer_target(table);
+        let is_dedicated = |node: &NodeId| table.entries.get(node).is_some_and(|s| s.permanent);
+        let (this, permanent) = (self.node(), self.permanent);
+        let Some(lead) = &mut self.lead else { return };
+        lead.transfer_target = candidate.filter(|node| {
+            is_leaving
+                || lead.is_transfer_requested
+                || !table.configuration().members.contains(&this)
+                || (!permanent && is_dedicated(node) && !table.configuration().is_joint())
+        });
+        if let Some(transfer_target) =
+            lead.transfer_target.filter(|transfer_target| self.log.voters.contains(transfer_target))
+        {
+            self.transfer_leadership(transfer_target);
+        }
+    }
+
+    /// A super-peer that leaves and is alone ends its group. With others, it leads on until one of them does. If none of them can,
+    /// it goes when the time limit ends, and for the others that is as if it had died.
+    fn leave_as_leader(&mut self) {
+        if let Some(table) = self.table().filter(|table| table.entries.len() == 1).cloned() {
+            self.end_group(&table, None);
+        }
+    }
+
+    pub(super) fn on_leave_response(&mut self, response: AskResult) {
+        let is_out = matches!(
+            response,
+            Ok(MembershipResponse::NoMember { .. } | MembershipResponse::Dissolved { .. })
+        );
+        if let Some(goal) = is_out.then(|| self.complete_leave()).flatten() {
+            self.switch_group(goal);
+        }
+    }
+
+    /// Returns the best member to lead next: one that has all entries and lives; a permanent one before others, then one
+    /// that votes already.
+    fn best_transfer_target(&self, table: &GroupTable) -> Option<NodeId> {
+        let this = self.node();
+        let fits = |node: &&NodeId| {
+            **node != this && self.log.caught_up.contains(*node) && self.is_alive(**node)
+        };
+        let fit = table.configuration().members.iter().filter(fits);
+        let rank = |node: &&NodeId| {
+            let permanent = table.entries.get(*node).is_some_and(|entry| entry.permanent);
+            (!permanent, !self.log.voters.contains(*node), **node)
+        };
+        fit.min_by_key(rank).copied()
+    }
+
+    /// Makes another member lead: this node stops its heartbeats, the other one campaigns.
+    pub(super) fn transfer_leadership(&mut self, to: NodeId) {
+        let (now, term) = (self.clock.now(), self.log.term);
+        let until = now.plus(self.config.election_timeout_us / 2);
+        let next_at = self.clock.jittered(self.config.election_timeout_us);
+        let Some(group) = self.hard_state.group.clone() else { return };
+        let Some(lead) = &mut self.lead else { return };
+        if lead.transfer.is_some() || now < lead.transfer_at || lead.is_changing() {
+            return;
+        }
+        lead.transfer = Some(LeaderTransfer { until });
+        lead.transfer_at = next_at;
+        self.out.push(MembershipEffect::PauseHeartbeats(Some(to)));
+        self.ask(
+            to,
+            PendingRequest::TransferLeader,
+            MembershipRequest::TransferLeader { group, term },
+        );
+    }
+
+    /// A hand-over that did not happen is given up.
+    pub(super) fn run_transfer_timeout(&mut self) {
+        let Some(until) = self.lead.as_ref().and_then(|l| l.transfer.as_ref()).map(|h| h.until)
+        else {
+            return;
+        };
+        if self.clock.is_due(until) {
+            if let Some(lead) = &mut self.lead {
+                lead.transfer = None;
+                lead.is_transfer_requested = false;
+            }
+            self.out.push(MembershipEffect::PauseHeartbeats(None));
+        }
+    }
+
+    /// A super-peer asks this node to lead.
+    pub(super) fn on_transfer_leader(&mut self, from: NodeId, group: &str, term: u64) -> bool {
+        let this = self.node();
+        let is_meant = self.hard_state.group.as_deref() == Some(group)
+            && self.log.leader == Some(from)
+            && self.log.term == term
+            && self.log.voters.contains(&this)
+            && self.is_member();
+        if is_meant {
+            self.campaign_after_lease();
+        }
+        is_meant
+    }
+
+    /// Writes that the group ends.
+    pub(super) fn propose_end(&mut self, command: TableCommand) {
+        let at = self.lead.as_ref().filter(|lead| !lead.is_changing()).map(|lead| lead.change_at);
+        if at.is_some_and(|at| self.clock.is_due(at)) {
+            self.propose_change(command);
+        }
+    }
+
+    /// The log says that the group is no more.
+    pub(super) fn run_dissolved(&mut self, table: &GroupTable) {
+        let into = table.dissolved.as_ref().and_then(|end| end.into.clone());
+        self.remember_end(table.name.clone(), into.clone());
+        let announced =
+            self.member_state().and_then(|member_state| member_state.successor_advert.clone());
+        let advert = self.lead.as_ref().and_then(|lead| lead.into.clone()).or(announced);
+        let is_match = |advert: &&GroupAdvert| Some(&advert.group) == into.as_ref();
+        // While the objects went there, the place that was kept for them may be taken: then they are sent on.
+        let known = self.other_groups().find(is_match).cloned();
+        let advert = advert.filter(|advert| is_match(&advert)).or(known);
+        if self.leads() && !self.notify_dissolution(table, advert.as_ref()) {
+            return;
+        }
+        let goal = self.complete_leave();
+        self.switch_group(goal.unwrap_or_else(|| match advert {
+            Some(advert) => SwitchGoal::Join(JoinTarget::from_advert(&advert)),
+            None => SwitchGoal::Discover(into),
+        }));
+    }
+
+    fn notify_dissolution(&mut self, table: &GroupTable, into: Option<&GroupAdvert>) -> bool {
+        let this = self.node();
+        let deadline = self.clock.now().plus(self.config.election_timeout_us);
+        let Some(lead) = &mut self.lead else { return true };
+        let until = *lead.dissolution.until.get_or_insert(deadline);
+        let again_at = lead.dissolution.again_at;
+        let others = table.entries.keys().filter(|node| **node != this);
+        let missing: Vec<_> =
+            others.filter(|node| !lead.dissolution.notified.contains(node)).copied().collect();
+        if missing.is_empty() || self.clock.is_due(until) {
+            return true;
+        }
+        if self.clock.is_due(again_at) {
+            let again_at = self.clock.jittered(RETRY_US);
+            if let Some(lead) = &mut self.lead {
+                lead.dissolution.again_at = again_at;
+            }
+            for node in missing {
+                let (group, into) = (table.name.clone(), into.cloned());
+                let request = MembershipRequest::Dissolved { group, into };
+                self.ask(node, PendingRequest::Dissolved { node }, request);
+            }
+        }
+        false
+    }
+
+    pub(super) fn on_dissolved_response(&mut self, node: NodeId, response: AskResult) {
+        let knows = matches!(response, Ok(ref response) if !matches!(response, MembershipResponse::Later { .. }));
+        if let Some(lead) = self.lead.as_mut().filter(|_| knows) {
+            lead.dissolution.notified.insert(node);
+        }
+    }
+
+    /// The super-peer says that the group is no more, and where its members are to go. Whether that is so, the table alone says:
+    /// until then this is a hint for that moment.
+    pub(super) fn handle_dissolved(
+        &mut self,
+        from: NodeId,
+        group: &str,
+        into: Option<GroupAdvert>,
+    ) -> MembershipResponse {
+        let is_meant = self.log.leader == Some(from);
+        match self.hard_state.group.as_deref() == Some(group) {
+            true if self.is_member() && !is_meant => {
+                MembershipResponse::Refused(MembershipRefusal::OtherGroup)
+            }
+            true if self.is_member() => {
+                if let Some(member_state) = self.member_state_mut() {
+                    member_state.successor_advert = into;
+                }
+                MembershipResponse::Later { after_ms: RETRY_US / 1_000 }
+            }
+            _ => MembershipResponse::Done,
+        }
+    }
+
+    /// Lets another member lead, by order.
+    pub(super) fn admin_transfer_leader(&mut self, request_id: RequestId) -> AdminResult {
+        let table = self.table().cloned().ok_or(AdminError::NoGroup)?;
+        if !self.leads() {
+            return Err(AdminError::NotLeader { leader: self.log.leader });
+        }
+        self.best_transfer_target(&table).ok_or(AdminError::NoSuccessor)?;
+        if let Some(lead) = &mut self.lead {
+            lead.transfer_at = ActiveTime::default();
+            lead.is_transfer_requested = true;
+        }
+        self.expect_leader_transfer(request_id);
+        Ok(None)
+    }
+}

@@ -1,0 +1,534 @@
+//! How a node finds a group, when a group says that it has no majority, and which group goes to which.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use crate::{
+    group::{
+        RetrievalMode, Settings, StorageMode,
+        advert::{FoundGroups, GroupAdvert, Whereabouts},
+        table::{MemberEntry, TableCommand},
+    },
+    membership::*,
+    world::Position,
+};
+
+const S: u64 = 1_000_000;
+const GROUP: &str = "group-g";
+
+fn node(n: u8) -> NodeId {
+    NodeId::from_key([n; 32])
+}
+
+fn member_entry(n: u8, permanent: bool) -> MemberEntry {
+    let member = Member {
+        node: node(n),
+        rest: String::new(),
+        peer: format!("n{n}:1"),
+        storage: String::new(),
+        position: Position::default(),
+    };
+    MemberEntry { member, incarnation: 1, permanent }
+}
+
+fn config() -> MembershipConfig {
+    let settings = Settings {
+        storage_mode: StorageMode::Fast,
+        retrieval_mode: RetrievalMode::Fast,
+        migration: false,
+        replication_factor: 3,
+    };
+    MembershipConfig::new(5, settings)
+}
+
+fn advert(group: &str, super_peer: u8, members: u32) -> GroupAdvert {
+    GroupAdvert {
+        group: group.into(),
+        super_peer: node(super_peer),
+        peer: format!("n{super_peer}:1"),
+        site: Position::default(),
+        members,
+        capacity: 5,
+        permanent: false,
+        since: UnixSecs(1),
+        is_published: false,
+        epoch: 3,
+        seq: 1,
+        world: crate::world::World { width: 10.0, height: 10.0 },
+        extent: None,
+    }
+}
+
+/// One node's membership, a clock, and a shell that does at once what concerns this node alone.
+struct Harness {
+    membership: Membership,
+    now: u64,
+    log: LogState,
+    /// What was wanted of others.
+    out: Vec<MembershipEffect>,
+    /// What became of the majority.
+    majority: Vec<bool>,
+}
+
+impl Harness {
+    /// A node that starts without a group.
+    fn groupless(n: u8) -> Self {
+        Self::new(n, false, MembershipHardState::default(), LogState::default())
+    }
+
+    /// Node `this` of a group that node 1 leads, and a link to node 1.
+    fn member(this: u8, members: &[u8], permanent: bool) -> Self {
+        let mut table =
+            GroupTable::found(GROUP.into(), member_entry(1, permanent), config().settings, 5);
+        let others = members.iter().filter(|n| **n != 1);
+        let add: Vec<_> = others.map(|n| member_entry(*n, false)).collect();
+        if !add.is_empty() {
+            table.apply(&TableCommand::Change { add, remove: Vec::new() });
+            table.apply(&TableCommand::Acknowledge { node: node(1), epoch: 2 });
+        }
+        let voters: BTreeSet<_> = members.iter().map(|n| node(*n)).collect();
+        let log = LogState {
+            table: Some(Arc::new(table)),
+            term: 1,
+            leader: Some(node(1)),
+            stable_voters: voters.clone(),
+            voters,
+            quorum_silent_ms: (this == 1).then_some(0),
+            ..LogState::default()
+        };
+        let hard_state = MembershipHardState {
+            incarnation: 1,
+            group: Some(GROUP.into()),
+            ..MembershipHardState::default()
+        };
+        let mut harness = Self::new(this, permanent, hard_state, log);
+        harness.step(MembershipEvent::LinkUp(node(1)));
+        harness
+    }
+
+    fn new(n: u8, permanent: bool, hard_state: MembershipHardState, log: LogState) -> Self {
+        let member = member_entry(n, permanent).member;
+        let membership = Membership::new(config(), member, permanent, hard_state, 7);
+        let mut harness =
+            Self { membership, now: S, log: log.clone(), out: Vec::new(), majority: Vec::new() };
+        harness.step(MembershipEvent::Started { log });
+        harness.majority.clear();
+        harness
+    }
+
+    fn step(&mut self, event: MembershipEvent) {
+        let mut events = vec![event];
+        while let Some(event) = events.pop() {
+            self.now += 1_000;
+            let had_majority = self.membership.has_majority();
+            let effects = self.membership.step(Now::at(MonotonicUs(self.now)), event, &());
+            let has_majority = self.membership.has_majority();
+            if has_majority != had_majority {
+                self.majority.push(has_majority);
+            }
+            for effect in effects {
+                match effect {
+                    MembershipEffect::Persist { ticket, .. } => {
+                        events.push(MembershipEvent::Persisted(ticket))
+                    }
+                    MembershipEffect::LeaveLog { ticket }
+                    | MembershipEffect::FollowLog { ticket, .. } => {
+                        events.push(MembershipEvent::LogReady { ticket, done: true });
+                    }
+                    other => self.out.push(other),
+                }
+            }
+        }
+    }
+
+    fn wait(&mut self, us: u64) {
+        let end = self.now + us;
+        while self.now < end {
+            self.now += S / 10;
+            self.step(MembershipEvent::Tick);
+        }
+    }
+
+    fn set_leader(&mut self, leader: Option<u8>) {
+        self.log = LogState {
+            leader: leader.map(node),
+            term: self.log.term + 1,
+            quorum_silent_ms: None,
+            ..self.log.clone()
+        };
+        self.step(MembershipEvent::LogChanged(self.log.clone()));
+    }
+
+    /// Ends the last search.
+    fn find_adverts(&mut self, adverts: &[GroupAdvert]) {
+        self.found(FoundGroups { adverts: adverts.to_vec(), ..FoundGroups::default() });
+    }
+
+    fn found(&mut self, found: FoundGroups) {
+        let (ticket, _) = self.search();
+        self.step(MembershipEvent::Found { ticket, found });
+    }
+
+    /// Returns the last search, and what ends it.
+    fn search(&self) -> (Ticket, SearchGoal) {
+        let searched = self.out.iter().rev().find_map(|effect| match effect {
+            MembershipEffect::Find { ticket, goal, .. } => Some((*ticket, goal.clone())),
+            _ => None,
+        });
+        searched.expect("a search")
+    }
+
+    /// Answers the last question.
+    fn respond(&mut self, by: u8, response: Result<MembershipResponse, AskFailure>) {
+        let asked = self.out.iter().rev().find_map(|effect| match effect {
+            MembershipEffect::AskAddress { ticket, .. }
+            | MembershipEffect::AskNode { ticket, .. } => Some(*ticket),
+            _ => None,
+        });
+        let ticket = asked.expect("a question");
+        self.step(MembershipEvent::Response { ticket, by: Some(node(by)), response });
+    }
+
+    /// Answers a question of another super-peer.
+    fn request_capacity(&mut self, from: u8, members: u32) -> MembershipResponse {
+        let request = MembershipRequest::ReserveCapacity { group: GROUP.into(), members };
+        self.step(MembershipEvent::Request { from: node(from), request_id: RequestId(9), request });
+        match self.out.iter().rev().find(|effect| matches!(effect, MembershipEffect::Reply { .. }))
+        {
+            Some(MembershipEffect::Reply { response, .. }) => response.clone(),
+            _ => panic!("no reply"),
+        }
+    }
+
+    /// Returns where the other members are, as this one knows.
+    fn links(&self) -> BTreeMap<NodeId, String> {
+        let links = self.out.iter().rev().find_map(|effect| match effect {
+            MembershipEffect::MaintainLinks(links) => Some(links.clone()),
+            _ => None,
+        });
+        links.expect("links")
+    }
+
+    fn requested_addresses(&self) -> Vec<&str> {
+        let asked = self.out.iter().filter_map(|effect| match effect {
+            MembershipEffect::AskAddress { address, .. } => Some(address.as_str()),
+            _ => None,
+        });
+        asked.collect()
+    }
+
+    fn majority(&self) -> Vec<bool> {
+        self.majority.clone()
+    }
+}
+
+/// Issue 3: a node whose group had ended, and found the next one full, was sent on to its own old group. It asked itself
+/// for a place until its patience for a join was over: half a minute.
+#[test]
+fn joiner_ignores_redirect_to_own_former_group() {
+    let mut harness = Harness::groupless(2);
+    harness.find_adverts(&[advert("group-a", 1, 4)]);
+    assert_eq!(harness.membership.state(), RoleState::Joining);
+    assert_eq!(harness.requested_addresses(), ["n1:1"]);
+    harness.respond(1, Ok(MembershipResponse::Full { next: Some(advert("group-own", 2, 1)) }));
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
+    assert_eq!(harness.requested_addresses(), ["n1:1"]);
+    // Nor does it find the way there itself.
+    harness.find_adverts(&[advert("group-a", 1, 4), advert("group-own", 2, 1)]);
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
+}
+
+#[test]
+fn joiner_reports_group_and_wait_reason() {
+    let mut harness = Harness::groupless(2);
+    assert_eq!(harness.membership.waits_for(), None);
+    harness.find_adverts(&[advert("group-a", 1, 4)]);
+    for (response, wait) in [
+        (MembershipResponse::NotLeader { leader: None }, JoinWait::Election),
+        (MembershipResponse::Later { after_ms: 50 }, JoinWait::Change),
+    ] {
+        harness.respond(1, Ok(response));
+        let (group, address) = ("group-a".into(), "n1:1".into());
+        assert_eq!(harness.membership.waits_for(), Some(JoinStatus { group, address, wait }));
+        harness.wait(S);
+    }
+}
+
+#[test]
+fn unresponsive_group_is_abandoned_quickly() {
+    let mut harness = Harness::groupless(2);
+    harness.find_adverts(&[advert("group-a", 1, 4)]);
+    for failure in [AskFailure::Unreachable, AskFailure::Unknown, AskFailure::Refused] {
+        assert_eq!(harness.membership.state(), RoleState::Joining);
+        harness.respond(1, Err(failure));
+        harness.find_adverts(&[advert("group-a", 1, 4)]);
+        harness.wait(3 * S);
+    }
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
+    // One that has said yes is waited for.
+    harness.find_adverts(&[advert("group-b", 3, 4)]);
+    harness.respond(3, Ok(MembershipResponse::Done));
+    for _ in 0..4 {
+        harness.wait(3 * S);
+        harness.respond(3, Err(AskFailure::Unreachable));
+        harness.find_adverts(&[]);
+    }
+    assert_eq!(harness.membership.state(), RoleState::Joining);
+}
+
+#[test]
+fn founding_waits_for_bootstrap_addresses() {
+    let mut harness = Harness::groupless(2);
+    let founds = |harness: &Harness| {
+        harness.out.iter().any(|effect| matches!(effect, MembershipEffect::FoundLog { .. }))
+    };
+    for _ in 0..2 {
+        harness.wait(6 * S);
+        harness.found(FoundGroups { is_trying: true, ..FoundGroups::default() });
+        assert!(!founds(&harness));
+    }
+    harness.wait(S);
+    harness.find_adverts(&[]);
+    assert!(founds(&harness));
+    // One that is tried for ever holds up nobody.
+    let mut harness = Harness::groupless(2);
+    harness.wait(21 * S);
+    harness.found(FoundGroups { is_trying: true, ..FoundGroups::default() });
+    assert!(founds(&harness));
+}
+
+#[test]
+fn search_ends_at_first_group_not_avoided() {
+    let mut harness = Harness::groupless(2);
+    harness.find_adverts(&[advert("group-a", 1, 4)]);
+    harness.respond(1, Ok(MembershipResponse::Full { next: None }));
+    let (_, goal) = harness.search();
+    let found = |adverts: &[GroupAdvert]| FoundGroups {
+        adverts: adverts.to_vec(),
+        ..FoundGroups::default()
+    };
+    assert!(!goal.is_met(&found(&[advert("group-a", 1, 4)])), "it was full a moment ago");
+    assert!(!goal.is_met(&found(&[advert("group-b", 3, 5)])));
+    assert!(goal.is_met(&found(&[advert("group-a", 1, 4), advert("group-b", 3, 4)])));
+}
+
+/// Issue 14: a stranger offered more groups than anybody can ask, and a newcomer founded its own beside the one that was there.
+#[test]
+fn forged_adverts_do_not_hide_live_group() {
+    let mut harness = Harness::groupless(2);
+    let forged: Vec<_> = (10..74).map(|n| advert(&format!("forged-{n}"), n, 1)).collect();
+    harness.find_adverts(&forged);
+    for _ in 0..3 {
+        harness.respond(10, Err(AskFailure::Unreachable));
+        harness.find_adverts(&forged);
+        harness.wait(3 * S);
+    }
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
+    let (ticket, goal) = harness.search();
+    let mut found = FoundGroups { adverts: forged, ..FoundGroups::default() };
+    assert!(!goal.is_met(&found), "others may answer yet");
+    found.adverts.push(advert("group-a", 1, 4));
+    let (peer, group) = ("n3:1".into(), "group-a".into());
+    found.whereabouts.push(Whereabouts { node: node(3), peer, group });
+    assert!(goal.is_met(&found));
+    harness.step(MembershipEvent::Found { ticket, found });
+    assert_eq!(harness.requested_addresses().last(), Some(&"n1:1"));
+}
+
+/// Issue 3: each ordinary election was logged as the loss of the majority.
+#[test]
+fn election_is_not_reported_as_majority_loss() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    assert_eq!(harness.membership.state(), RoleState::Peer);
+    harness.set_leader(None);
+    assert_eq!(harness.membership.state(), RoleState::Electing);
+    harness.wait(3 * S);
+    assert!(harness.membership.has_majority());
+    harness.step(MembershipEvent::LinkUp(node(3)));
+    harness.set_leader(Some(3));
+    assert_eq!(harness.membership.state(), RoleState::Peer);
+    assert!(harness.majority().is_empty());
+    // One that is not over when the longest election is over is no election any more.
+    harness.set_leader(None);
+    harness.wait(11 * S);
+    assert!(!harness.membership.has_majority());
+    assert_eq!(harness.majority(), [false]);
+    harness.set_leader(Some(3));
+    assert_eq!(harness.majority(), [false, true]);
+}
+
+#[test]
+fn single_no_majority_response_is_tolerated() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    let health_response = |majority| {
+        let suspects = BTreeSet::new();
+        Ok(MembershipResponse::Member { epoch: 3, majority, grants_lease: majority, suspects })
+    };
+    for (received, state) in [
+        (false, RoleState::Peer),
+        (true, RoleState::Peer),
+        (false, RoleState::Peer),
+        (false, RoleState::Electing),
+        (true, RoleState::Peer),
+    ] {
+        harness.wait(30 * S);
+        harness.respond(1, health_response(received));
+        assert_eq!(harness.membership.state(), state);
+    }
+}
+
+/// Issue 3: two members that came back with other addresses at the same moment, one of which was elected, did not find
+/// each other though all others had a link to both.
+#[test]
+fn members_share_leader_address() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    assert_eq!(harness.links()[&node(3)], "n3:1");
+    harness.set_leader(Some(3));
+    let request = MembershipRequest::Health(HealthReport {
+        group: GROUP.into(),
+        incarnation: 1,
+        epoch: 3,
+        reached: BTreeSet::new(),
+        published: None,
+        extent: None,
+    });
+    harness.step(MembershipEvent::Request { from: node(1), request_id: RequestId(1), request });
+    let response = harness.out.iter().rev().find_map(|effect| match effect {
+        MembershipEffect::Reply { response, .. } => Some(response.clone()),
+        _ => None,
+    });
+    let received = |address: &str| MembershipResponse::NotLeader {
+        leader: Some((node(3), address.to_owned())),
+    };
+    assert_eq!(response, Some(received("n3:1")));
+    // There is no link to the new super-peer, so that another member is asked now and then.
+    let asked_another = (0..60).any(|_| {
+        harness.wait(6 * S);
+        let asked = harness.out.iter().rev().find_map(|effect| match effect {
+            MembershipEffect::AskNode { node, .. } => Some(*node),
+            _ => None,
+        });
+        let is_another = asked == Some(node(1));
+        let response = if is_another { Ok(received("n3:2")) } else { Err(AskFailure::Unreachable) };
+        harness.respond(1, response);
+        is_another
+    });
+    assert!(asked_another);
+    assert_eq!(harness.links()[&node(3)], "n3:2");
+}
+
+/// Issue 14 (simulation, seed 6623107545214934067): a copy of a member had taken its place. The original said for a moment yet where it was,
+/// and the super-peer looked for the member there for ever.
+#[test]
+fn linked_member_ignores_other_addresses() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    let member = Whereabouts { node: node(3), peer: "n3:9".into(), group: GROUP.into() };
+    let found = FoundGroups { whereabouts: vec![member], ..FoundGroups::default() };
+    harness.set_leader(None);
+    harness.wait(3 * S);
+    harness.step(MembershipEvent::LinkUp(node(3)));
+    harness.found(found.clone());
+    assert_eq!(harness.links()[&node(3)], "n3:1");
+    harness.step(MembershipEvent::LinkDown(node(3)));
+    harness.wait(15 * S);
+    harness.found(found);
+    assert_eq!(harness.links()[&node(3)], "n3:9");
+}
+
+/// Issue 3 (simulation, seed 10359302563005418271): one proposal that failed left a group that was to end neither open
+/// nor dissolved, for ever.
+#[test]
+fn dissolve_is_retried_until_reservation_expires() {
+    let mut harness = Harness::member(1, &[1], false);
+    harness.wait(10 * S);
+    let other = advert("group-other", 2, 3);
+    harness.find_adverts(std::slice::from_ref(&other));
+    harness.respond(2, Ok(MembershipResponse::Reserved(other)));
+    let announced = |harness: &Harness| {
+        harness.out.iter().rev().find_map(|effect| match effect {
+            MembershipEffect::Announce(current) => Some(current.is_some()),
+            _ => None,
+        })
+    };
+    assert_eq!(announced(&harness), Some(false), "nobody is to come any more");
+    let mut proposed = 0;
+    for _ in 0..60 {
+        let ends = harness.out.iter().filter_map(|effect| match effect {
+            MembershipEffect::Propose { ticket, command: TableCommand::Dissolve { into } } => {
+                assert_eq!(into.as_deref(), Some("group-other"));
+                Some(*ticket)
+            }
+            _ => None,
+        });
+        let ends: Vec<_> = ends.collect();
+        harness.out.retain(|effect| !matches!(effect, MembershipEffect::Propose { .. }));
+        proposed += ends.len();
+        for ticket in ends {
+            harness
+                .step(MembershipEvent::Proposed { ticket, outcome: Err(ProposeFailure::Unknown) });
+        }
+        harness.wait(S / 4);
+    }
+    assert!(proposed > 2, "it is proposed again: {proposed}");
+    assert_eq!(announced(&harness), Some(true), "it is open again");
+}
+
+/// A dedicated super-peer that comes to a provisional group takes it over; were it to give that group room first, the
+/// group would end instead.
+#[test]
+fn permanent_super_peer_grants_capacity_after_takeover_window() {
+    let mut harness = Harness::member(1, &[1], true);
+    assert_eq!(harness.membership.state(), RoleState::PermanentSuperPeer);
+    let refused = MembershipResponse::Refused(MembershipRefusal::NoCapacity);
+    assert_eq!(harness.request_capacity(2, 3), refused);
+    harness.wait(11 * S);
+    assert!(matches!(harness.request_capacity(2, 3), MembershipResponse::Reserved(_)));
+}
+
+/// Where groups have cells, that of a dedicated super-peer stays, also when it is started again with nobody beside it.
+#[test]
+fn lone_permanent_super_peer_retains_its_cell() {
+    for has_cells in [false, true] {
+        let mut harness = Harness::member(1, &[1], true);
+        harness.membership.config.voronoi_grouping = has_cells;
+        harness.wait(S);
+        harness.find_adverts(&[advert("group-other", 2, 3)]);
+        assert_eq!(harness.requested_addresses().is_empty(), has_cells);
+    }
+}
+
+/// What a member has kept is too old to go on from (rule 3): its claim is void, and it looks for a place under the next one
+/// (rule 13).
+#[test]
+fn outdated_member_rejoins_with_new_incarnation() {
+    let mut harness = Harness::member(2, &[1, 2, 3], false);
+    harness.step(MembershipEvent::LeftBehind);
+    assert_eq!(
+        *harness.membership.hard_state(),
+        MembershipHardState { incarnation: 2, ..MembershipHardState::default() }
+    );
+    assert_eq!(harness.membership.state(), RoleState::Discovering);
+    let removed =
+        MembershipEffect::Report(MembershipReport::Removed { group: GROUP.into(), incarnation: 1 });
+    assert!(harness.out.contains(&removed), "its registers go with the claim");
+}
+
+/// Issue 3: a provisional group whose founder was started with nobody to start from stayed alone for ever.
+#[test]
+fn founder_without_sources_still_seeks_merge() {
+    let mut without_sources = config();
+    without_sources.has_sources = false;
+    let log = Harness::member(1, &[1], false).log;
+    let hard_state = MembershipHardState {
+        incarnation: 1,
+        group: Some(GROUP.into()),
+        ..MembershipHardState::default()
+    };
+    let membership =
+        Membership::new(without_sources, member_entry(1, false).member, false, hard_state, 7);
+    let mut harness =
+        Harness { membership, now: S, log: log.clone(), out: Vec::new(), majority: Vec::new() };
+    harness.step(MembershipEvent::Started { log });
+    harness.wait(10 * S);
+    harness.find_adverts(&[advert("group-other", 2, 3)]);
+    assert_eq!(harness.requested_addresses(), ["n2:1"]);
+}

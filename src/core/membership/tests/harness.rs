@@ -1,0 +1,346 @@
+//! One node's membership in a test: its group, its clock, and what it wants done.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use crate::{
+    group::{
+        RetrievalMode, SettingChange, Settings, StorageMode,
+        advert::{FoundGroups, GroupAdvert},
+        table::{Applied, MemberEntry, TableCommand},
+    },
+    membership::*,
+    world::{Position, World},
+};
+
+pub(in crate::membership) const S: u64 = 1_000_000;
+pub(in crate::membership) const GROUP: &str = "group-g";
+pub(in crate::membership) const OTHER: &str = "group-o";
+const WORLD: World = World { width: 10.0, height: 10.0 };
+
+pub(in crate::membership) fn node(n: u8) -> NodeId {
+    NodeId::from_key([n; 32])
+}
+
+pub(in crate::membership) fn member_entry(n: u8) -> MemberEntry {
+    let member = Member {
+        node: node(n),
+        rest: String::new(),
+        peer: format!("n{n}:1"),
+        storage: String::new(),
+        position: Position::default(),
+    };
+    MemberEntry { member, incarnation: u64::from(n), permanent: false }
+}
+
+pub(in crate::membership) fn settings() -> Settings {
+    Settings {
+        storage_mode: StorageMode::Fast,
+        retrieval_mode: RetrievalMode::Fast,
+        migration: false,
+        replication_factor: 3,
+    }
+}
+
+/// The offer of another group, which node 20 leads.
+pub(in crate::membership) fn advert() -> GroupAdvert {
+    GroupAdvert {
+        group: OTHER.into(),
+        super_peer: node(20),
+        peer: "n20:1".into(),
+        site: Position::default(),
+        members: 2,
+        capacity: 5,
+        permanent: true,
+        since: UnixSecs(1),
+        is_published: false,
+        epoch: 3,
+        seq: 1,
+        world: crate::world::World { width: 10.0, height: 10.0 },
+        extent: None,
+    }
+}
+
+/// One node's membership, and a clock.
+pub(in crate::membership) struct Harness {
+    pub(in crate::membership) membership: Membership,
+    pub(in crate::membership) now: u64,
+    pub(in crate::membership) requests: u64,
+    pub(in crate::membership) log: LogState,
+}
+
+impl Harness {
+    /// Node `this` of a group of `members`, whom node 1 leads. Each sits under the claim of its number.
+    pub(in crate::membership) fn new(this: u8, members: &[u8]) -> Self {
+        let mut table =
+            GroupTable::found(GROUP.into(), member_entry(1), settings(), 5).with_world(WORLD);
+        let add = members.iter().filter(|n| **n != 1).map(|n| member_entry(*n)).collect();
+        table.apply(&TableCommand::Change { add, remove: Vec::new() });
+        table.apply(&TableCommand::Acknowledge { node: node(1), epoch: 2 });
+        let voters = BTreeSet::from([node(1)]);
+        let learners = members.iter().map(|n| node(*n)).filter(|n| !voters.contains(n)).collect();
+        let log = LogState {
+            table: Some(Arc::new(table)),
+            term: 1,
+            leader: Some(node(1)),
+            voters,
+            learners,
+            quorum_silent_ms: (this == 1).then_some(0),
+            ..LogState::default()
+        };
+        let hard_state = MembershipHardState {
+            incarnation: u64::from(this),
+            group: Some(GROUP.into()),
+            ..MembershipHardState::default()
+        };
+        let config = MembershipConfig::new(5, settings());
+        let membership = Membership::new(config, member_entry(this).member, false, hard_state, 7);
+        let mut harness = Self { membership, now: S, requests: 0, log: log.clone() };
+        harness.step(MembershipEvent::Started { log });
+        harness
+    }
+
+    pub(in crate::membership) fn step(&mut self, event: MembershipEvent) -> Vec<MembershipEffect> {
+        self.now += 1_000;
+        self.membership.step(Now::at(MonotonicUs(self.now)), event, &())
+    }
+
+    pub(in crate::membership) fn wait(&mut self, us: u64) -> Vec<MembershipEffect> {
+        let end = self.now + us;
+        let mut effects = Vec::new();
+        while self.now < end {
+            self.now += S / 2;
+            effects.extend(self.membership.step(
+                Now::at(MonotonicUs(self.now)),
+                MembershipEvent::Tick,
+                &(),
+            ));
+        }
+        effects
+    }
+
+    pub(in crate::membership) fn next_request_id(&mut self) -> RequestId {
+        self.requests += 1;
+        RequestId(self.requests)
+    }
+
+    pub(in crate::membership) fn admin(&mut self, command: AdminCommand) -> Vec<MembershipEffect> {
+        let request_id = self.next_request_id();
+        self.step(MembershipEvent::Admin { request_id, command })
+    }
+
+    pub(in crate::membership) fn receive(
+        &mut self,
+        from: u8,
+        request: MembershipRequest,
+    ) -> Vec<MembershipEffect> {
+        let request_id = self.next_request_id();
+        self.step(MembershipEvent::Request { from: node(from), request_id, request })
+    }
+
+    /// Answers the last question among the effects.
+    pub(in crate::membership) fn respond(
+        &mut self,
+        sent: &[MembershipEffect],
+        by: u8,
+        response: MembershipResponse,
+    ) -> Vec<MembershipEffect> {
+        let (ticket, _) = last_request(sent);
+        self.step(MembershipEvent::Response { ticket, by: Some(node(by)), response: Ok(response) })
+    }
+
+    pub(in crate::membership) fn fail(
+        &mut self,
+        sent: &[MembershipEffect],
+        failure: AskFailure,
+    ) -> Vec<MembershipEffect> {
+        let (ticket, _) = last_request(sent);
+        self.step(MembershipEvent::Response { ticket, by: None, response: Err(failure) })
+    }
+
+    /// Writes a command into the table for somebody else, and ends the change.
+    pub(in crate::membership) fn write(&mut self, command: &TableCommand) -> Vec<MembershipEffect> {
+        self.write_with(command, true)
+    }
+
+    /// Writes a command into the table for somebody else.
+    pub(in crate::membership) fn write_with(
+        &mut self,
+        command: &TableCommand,
+        ends: bool,
+    ) -> Vec<MembershipEffect> {
+        let mut table = GroupTable::clone(self.log.table.as_ref().unwrap());
+        assert_eq!(table.apply(command), Applied::Done);
+        let epoch = table.epoch();
+        for node in table.configuration().participants().into_iter().filter(|_| ends) {
+            table.apply(&TableCommand::Acknowledge { node, epoch });
+        }
+        self.log.table = Some(Arc::new(table));
+        self.log.applied += 1;
+        let log = self.log.clone();
+        self.step(MembershipEvent::LogChanged(log))
+    }
+
+    /// Another member leads from now on.
+    pub(in crate::membership) fn set_leader(&mut self, leader: u8) -> Vec<MembershipEffect> {
+        (self.log.leader, self.log.quorum_silent_ms) = (Some(node(leader)), None);
+        self.log.term += 1;
+        let log = self.log.clone();
+        self.step(MembershipEvent::LogChanged(log))
+    }
+
+    /// Writes a proposed command into the table, and ends the change.
+    pub(in crate::membership) fn apply(
+        &mut self,
+        proposed: &[MembershipEffect],
+    ) -> Vec<MembershipEffect> {
+        self.apply_with(proposed, true)
+    }
+
+    /// Writes a proposed command into the table.
+    pub(in crate::membership) fn apply_with(
+        &mut self,
+        proposed: &[MembershipEffect],
+        ends: bool,
+    ) -> Vec<MembershipEffect> {
+        let (ticket, command) = proposal(proposed).expect("nothing is proposed");
+        let mut table = GroupTable::clone(self.log.table.as_ref().unwrap());
+        assert_eq!(table.apply(&command), Applied::Done);
+        let epoch = table.epoch();
+        for node in table.configuration().participants().into_iter().filter(|_| ends) {
+            table.apply(&TableCommand::Acknowledge { node, epoch });
+        }
+        self.log.table = Some(Arc::new(table));
+        let mut effects =
+            self.step(MembershipEvent::Proposed { ticket, outcome: Ok(Applied::Done) });
+        let log = self.log.clone();
+        effects.extend(self.step(MembershipEvent::LogChanged(log)));
+        effects
+    }
+
+    /// Carries a node that goes elsewhere through what it has to make durable.
+    pub(in crate::membership) fn complete_switch(
+        &mut self,
+        effects: Vec<MembershipEffect>,
+    ) -> Vec<MembershipEffect> {
+        let mut all = effects.clone();
+        let mut todo = effects;
+        while let Some(event) = todo.iter().find_map(|effect| match effect {
+            MembershipEffect::Persist { ticket, .. } => Some(MembershipEvent::Persisted(*ticket)),
+            MembershipEffect::LeaveLog { ticket } => {
+                Some(MembershipEvent::LogReady { ticket: *ticket, done: true })
+            }
+            _ => None,
+        }) {
+            todo = self.step(event);
+            all.extend(todo.clone());
+        }
+        all
+    }
+
+    pub(in crate::membership) fn complete_search(
+        &mut self,
+        searched: &[MembershipEffect],
+        adverts: Vec<GroupAdvert>,
+    ) -> Vec<MembershipEffect> {
+        let ticket = searched.iter().rev().find_map(|effect| match effect {
+            MembershipEffect::Find { ticket, .. } => Some(*ticket),
+            _ => None,
+        });
+        let found = FoundGroups { adverts, responders: 1, ..FoundGroups::default() };
+        let effects =
+            self.step(MembershipEvent::Found { ticket: ticket.expect("no search"), found });
+        self.complete_switch(effects)
+    }
+}
+
+pub(in crate::membership) fn last_request(
+    effects: &[MembershipEffect],
+) -> (Ticket, &MembershipRequest) {
+    let sent = effects.iter().rev().find_map(|effect| match effect {
+        MembershipEffect::AskNode { ticket, request: last_request, .. }
+        | MembershipEffect::AskAddress { ticket, request: last_request, .. } => {
+            Some((*ticket, last_request))
+        }
+        _ => None,
+    });
+    sent.expect("nobody is asked")
+}
+
+pub(in crate::membership) fn sends_request(effects: &[MembershipEffect]) -> bool {
+    effects.iter().any(|e| {
+        matches!(e, MembershipEffect::AskNode { .. } | MembershipEffect::AskAddress { .. })
+    })
+}
+
+pub(in crate::membership) fn proposal(
+    effects: &[MembershipEffect],
+) -> Option<(Ticket, TableCommand)> {
+    effects.iter().rev().find_map(|effect| match effect {
+        MembershipEffect::Propose { ticket, command } => Some((*ticket, command.clone())),
+        _ => None,
+    })
+}
+
+pub(in crate::membership) fn reply(effects: &[MembershipEffect]) -> Option<&MembershipResponse> {
+    effects.iter().find_map(|effect| match effect {
+        MembershipEffect::Reply { response, .. } => Some(response),
+        _ => None,
+    })
+}
+
+pub(in crate::membership) fn done(effects: &[MembershipEffect]) -> Option<&Result<(), AdminError>> {
+    effects.iter().find_map(|effect| match effect {
+        MembershipEffect::Done { result, .. } => Some(result),
+        _ => None,
+    })
+}
+
+pub(in crate::membership) fn join_target(effects: &[MembershipEffect]) -> Option<&str> {
+    effects.iter().find_map(|effect| match effect {
+        MembershipEffect::AskAddress { request: MembershipRequest::Join { group, .. }, .. } => {
+            Some(group.as_str())
+        }
+        _ => None,
+    })
+}
+
+/// What the super-peer says of an order.
+pub(in crate::membership) fn admin_result(result: Result<(), AdminError>) -> MembershipResponse {
+    MembershipResponse::AdminResult { result, applied: 0 }
+}
+
+/// Node `n` asks for a place, in the world that all tests have.
+pub(in crate::membership) fn join(n: u8) -> MembershipRequest {
+    MembershipRequest::Join { group: GROUP.into(), entry: member_entry(n), world: WORLD }
+}
+
+pub(in crate::membership) fn removal(n: u8) -> TableCommand {
+    TableCommand::Change { add: Vec::new(), remove: vec![(node(n), u64::from(n))] }
+}
+
+pub(in crate::membership) fn forwarded(
+    incarnation: u64,
+    command: AdminCommand,
+) -> MembershipRequest {
+    MembershipRequest::Admin { group: GROUP.into(), incarnation, command }
+}
+
+pub(in crate::membership) fn factor(n: i64) -> AdminCommand {
+    AdminCommand::Write(TableCommand::Set(SettingChange::ReplicationFactor(n)))
+}
+
+pub(in crate::membership) fn leave(incarnation: u64) -> MembershipRequest {
+    MembershipRequest::Leave { group: GROUP.into(), incarnation }
+}
+
+pub(in crate::membership) fn remove_request(
+    incarnation: u64,
+    stays_idle: bool,
+) -> MembershipRequest {
+    MembershipRequest::Remove { group: GROUP.into(), incarnation, stays_idle }
+}
+
+pub(in crate::membership) fn invite(super_peer: u8, group: &str) -> MembershipRequest {
+    let address = format!("n{super_peer}:1");
+    MembershipRequest::Invite { super_peer: node(super_peer), group: group.into(), address }
+}

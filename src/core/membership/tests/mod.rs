@@ -1,0 +1,5 @@
+//! Tests of one membership state machine, driven by scripted events.
+
+pub(crate) mod admin;
+pub(crate) mod groups;
+pub(crate) mod harness;

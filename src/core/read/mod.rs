@@ -1,0 +1,4 @@
+//! Results that are assembled from several replicas or groups: listings and conflicts.
+
+pub mod conflict;
+pub mod listing;

@@ -1,0 +1,170 @@
+//! Moves in few bytes (rule 24): what a replica has that the proposer has too is not sent. The first phase says that it is the same; the second
+//! one says which value it builds on and where the object goes. Who does not have that value asks for all of it.
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Ballot, History, IdempotencyRecord, PaxosMessage, Register, Registers, StepContext, Value,
+    acceptor::ReplicaResponse,
+    history::IDEMPOTENCY_RECORDS_MAX,
+    pending_writes::OnDurable,
+    round::{Round, RoundPhase},
+};
+use crate::model::{
+    node_id::NodeId,
+    object::{Object, ObjectId},
+    position::ObjectPosition,
+};
+
+/// What a move changes in a register.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PositionDelta {
+    /// Where the object stands from now on.
+    position: Box<ObjectPosition>,
+    /// The requests with names that have moved it.
+    idempotency_records: Vec<IdempotencyRecord>,
+}
+
+/// A value that was accepted under a ballot, with what led to it.
+#[derive(Debug, Clone)]
+pub(super) struct Base {
+    pub ballot: Ballot,
+    pub value: Value,
+    pub history: History,
+}
+
+impl PositionDelta {
+    /// Finds the step that leads from a base to what a round has made of it under a ballot; `None` = more than a position has changed.
+    fn between(base: &Base, (value, history): (&Value, &History), ballot: Ballot) -> Option<Self> {
+        let (Value::Live(before), Value::Live(after)) = (&base.value, value) else { return None };
+        let position = after.position.clone().filter(|_| before.position != after.position)?;
+        let idempotency_records =
+            history.idempotency_records().iter().filter(|idempotency_records| {
+                !base.history.idempotency_records().contains(*idempotency_records)
+            });
+        let step = Self { position, idempotency_records: idempotency_records.copied().collect() };
+        // The bytes are those of the base, in the same place.
+        let is_same = before.value.as_ptr_range() == after.value.as_ptr_range();
+        let (Value::Live(moved), next_history) = step.apply((&base.value, &base.history), ballot)
+        else {
+            return None;
+        };
+        let bare = |object: Object| Object { value: bytes::Bytes::new(), ..object };
+        (is_same && next_history == *history && bare(moved) == bare(after.clone())).then_some(step)
+    }
+
+    /// Takes the step from what was accepted.
+    fn apply(&self, (value, history): (&Value, &History), ballot: Ballot) -> (Value, History) {
+        let (mut value, mut history) = (value.clone(), history.clone());
+        if let Value::Live(object) = &mut value {
+            object.position = Some(self.position.clone());
+        }
+        history.add(ballot);
+        history.add_idempotency_records(self.idempotency_records.iter().copied());
+        history.record_change(&value, None);
+        (value, history)
+    }
+
+    /// Tells whether another member may have sent this of an object.
+    pub(super) fn is_valid_for(&self, id: &ObjectId) -> bool {
+        self.position.is_intact(id) && self.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
+    }
+}
+
+impl Registers {
+    /// Returns what a round may build on without being told: what this node has accepted itself.
+    pub(super) fn local_base(held: Option<Register>) -> Option<Base> {
+        let Register { accepted: ballot, value, history, .. } = held?;
+        // What was kept without a register has one ballot for all values.
+        let is_known = ballot.epoch > 0 && matches!(value, Value::Live(_));
+        is_known.then_some(Base { ballot, value, history })
+    }
+
+    /// Leaves out of a promise what the proposer has said that it has.
+    pub(super) fn elide_known_value(&self, held: Ballot, response: PaxosMessage) -> PaxosMessage {
+        match response {
+            PaxosMessage::Promise {
+                id,
+                ballot,
+                accepted,
+                value: Value::Live(_),
+                floor,
+                now,
+                ..
+            } if held != Ballot::NONE
+                && (accepted == held || self.options.faults().same_value_unchecked) =>
+            {
+                PaxosMessage::PromiseSameValue { id, ballot, floor, now }
+            }
+            response => response,
+        }
+    }
+
+    /// A replica has promised, and has accepted the same as this node.
+    pub(super) fn on_promise_same_value(
+        &mut self,
+        step: StepContext<'_>,
+        from: NodeId,
+        body: PaxosMessage,
+    ) {
+        let PaxosMessage::PromiseSameValue { id, ballot, floor, now } = body else { return };
+        let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
+        let round = round.filter(|round| round.ballot == ballot);
+        let Some(Base { ballot: accepted, value, history }) =
+            round.and_then(|round| round.base.clone())
+        else {
+            return;
+        };
+        self.on_promise(
+            step,
+            from,
+            PaxosMessage::Promise { id, ballot, accepted, value, history, floor, now },
+        );
+    }
+
+    /// Returns the message for the second phase of a round that only moves its object.
+    pub(super) fn delta_accept(&self, id: &ObjectId, round: &Round) -> Option<PaxosMessage> {
+        let RoundPhase::Accept { value, history, .. } = &round.phase else { return None };
+        // What was kept without a register has one ballot for all values.
+        let base = round.base.as_ref().filter(|base| base.ballot.epoch > 0)?;
+        let step = PositionDelta::between(base, (value, history), round.ballot)?;
+        Some(PaxosMessage::Move { id: id.clone(), ballot: round.ballot, base: base.ballot, step })
+    }
+
+    /// Accepts a move if what it builds on is what was accepted here last.
+    pub(super) fn serve_move(
+        &mut self,
+        step: StepContext<'_>,
+        (id, ballot): (ObjectId, Ballot),
+        (base, moved): (Ballot, PositionDelta),
+    ) -> Option<ReplicaResponse> {
+        let held = self.register(step, &id).ok()?.unwrap_or_default();
+        let is_base = held.accepted == base || self.options.faults().moves_any_base;
+        if is_base && matches!(held.value, Value::Live(_)) {
+            let next = moved.apply((&held.value, &held.history), ballot);
+            return self.serve_accept(step, id, ballot, next);
+        }
+        if held.accepted == ballot && held.value.is_readable() {
+            let pending = self.pending_writes.pending(&id);
+            return Some((PaxosMessage::Accepted { id, ballot }, pending));
+        }
+        Some((PaxosMessage::MissingBase { id, ballot }, None))
+    }
+
+    /// A replica does not have what a move builds on: it gets all of it, once for each time of sending.
+    pub(super) fn on_missing_base(&mut self, from: NodeId, id: &ObjectId, ballot: Ballot) {
+        let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
+        if let RoundPhase::Accept { value, history, .. } = &round.phase
+            && !round.sent_full_value.contains(index)
+        {
+            let (value, history) = (value.clone(), history.clone());
+            let message =
+                self.message(PaxosMessage::Accept { id: id.clone(), ballot, value, history });
+            let ticket = self.reserve();
+            self.when_durable(ticket, OnDurable::Send { to: from, message, trace: round.trace });
+            round.sent_full_value = round.sent_full_value.with(index);
+            self.counts.missing_base += 1;
+        }
+        self.put_round(id, round);
+    }
+}

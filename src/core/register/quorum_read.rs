@@ -1,0 +1,235 @@
+//! Reads: asks the replicas and returns what a quorum agrees on; if none does, a round settles it (rule 8).
+//!
+//! All reads of an object that came before a query has begun are answered by it; those that come while it runs wait for the
+//! next one. So a busy object costs one query at a time, however many read it.
+//!
+//! The question may go to one quorum first (`thrifty.rs`).
+
+use super::{
+    Ballot, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Ticket, Timer, Value,
+    placement::{ReplicaMask, ReplicaSet},
+    round::{Query, ReadResponse},
+};
+use crate::model::{node_id::NodeId, object::ObjectId};
+
+impl Registers {
+    /// Begins the next query of an object if there are reads for it.
+    pub(super) fn begin_query(&mut self, step: StepContext<'_>, id: &ObjectId, set: ReplicaSet) {
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        if queue.query.is_some() || queue.readers.is_empty() {
+            return;
+        }
+        let readers = std::mem::take(&mut queue.readers);
+        let first = readers.first().and_then(|op| self.pending_ops.get(op));
+        let trace = first.map(|waiter| waiter.trace).unwrap_or_default();
+        // Its number comes from the durable counter: an answer to a question of an earlier run is never taken for one to this.
+        let number = self.counters.counter() + 1;
+        self.counters.observe_counter(number);
+        let skipped = self.thrifty_reads.skipped(step.now.monotonic, self.owner.node, &set);
+        let due = match skipped.is_empty() {
+            true => self.resend_at(step, 0),
+            false => step.now.monotonic.plus_us(self.options.hedge_delay_us),
+        };
+        let query = Query {
+            skipped,
+            number,
+            readers,
+            set,
+            responded: ReplicaMask::default(),
+            responses: Vec::new(),
+            resends: 0,
+            due,
+            trace,
+        };
+        self.send_query(step, id, &query, skipped);
+        self.put_query(id, query);
+    }
+
+    /// Those who were asked first differ, or are late: asks the others.
+    fn query_skipped(&mut self, step: StepContext<'_>, id: &ObjectId, mut query: Query) {
+        self.thrifty_reads.clear();
+        let asked = query.set.all().without(std::mem::take(&mut query.skipped));
+        query.due = match query.set.is_read_quorum(query.responded) {
+            true => step.now.monotonic.plus_us(self.options.hedge_delay_us),
+            false => self.resend_at(step, 0),
+        };
+        self.send_query(step, id, &query, asked);
+        self.put_query(id, query);
+    }
+
+    fn send_query(
+        &mut self,
+        step: StepContext<'_>,
+        id: &ObjectId,
+        query: &Query,
+        except: ReplicaMask,
+    ) {
+        let body = PaxosMessage::Query { id: id.clone(), query: query.number };
+        self.send_to_replicas(step, &query.set, &body, except, query.trace);
+    }
+
+    fn put_query(&mut self, id: &ObjectId, query: Query) {
+        self.timers.insert((query.due, Timer::Query(id.clone())));
+        self.queues.entry(id.clone()).or_default().query = Some(query);
+    }
+
+    fn take_query(&mut self, id: &ObjectId) -> Option<Query> {
+        let query = self.queues.get_mut(id)?.query.take()?;
+        self.timers.remove(&(query.due, Timer::Query(id.clone())));
+        Some(query)
+    }
+
+    /// A replica has said what it holds.
+    pub(super) fn on_reading(&mut self, step: StepContext<'_>, from: NodeId, body: PaxosMessage) {
+        let (id, number, accepted, found) = match body {
+            PaxosMessage::Reading { id, query, accepted, value } => {
+                (id, query, accepted, ReadResponse::Here(value))
+            }
+            PaxosMessage::NotHome { id, query, accepted, ownership } => {
+                (id, query, accepted, ReadResponse::NotHome(ownership))
+            }
+            _ => return,
+        };
+        let epoch = self.epoch().unwrap_or(0);
+        let running = self.queues.get(&id).and_then(|queue| queue.query.as_ref());
+        let is_it = running.is_some_and(|query| query.number == number);
+        if !is_it || accepted.epoch > epoch || !found.is_valid_for(&id) {
+            return;
+        }
+        let Some(mut query) = self.take_query(&id) else { return };
+        if let Some(index) =
+            query.set.index_of(from).filter(|index| !query.responded.contains(*index))
+        {
+            query.add(index, accepted, found);
+        }
+        let faults = self.options.faults();
+        if let Some(mut found) = query.agreed(faults.read_highest) {
+            if let ReadResponse::Here(value) = &found
+                && let Some(tombstone) = self.expiry_tombstone(step, value, step.now.wall)
+            {
+                if !faults.local_clock_expires {
+                    // It looks expired from here. A round asks the clocks of a quorum (rule 21).
+                    return self.fall_back_to_round(id, query);
+                }
+                found = ReadResponse::Here(tombstone);
+            }
+            self.counts.agreed += 1;
+            if query.skipped.is_empty() {
+                self.thrifty_reads.record_fastest(step.now.monotonic, &query.set, query.responded);
+            }
+            if let Some(queue) = self.queues.get_mut(&id) {
+                queue.read_conflicts = 0;
+            }
+            self.complete_reads(query.readers, &found);
+            self.runnable.insert(id);
+        } else if query.is_split() {
+            self.fall_back_to_round(id, query);
+        } else if !query.skipped.is_empty() && query.set.is_read_quorum(query.responded) {
+            self.query_skipped(step, &id, query);
+        } else {
+            if query.set.is_read_quorum(query.responded) {
+                let patience = step.now.monotonic.plus_us(self.options.hedge_delay_us);
+                query.due = query.due.min(patience);
+            }
+            self.put_query(&id, query);
+        }
+    }
+
+    /// The time of a query has come.
+    pub(super) fn on_query_due(&mut self, step: StepContext<'_>, id: &ObjectId) {
+        let Some(mut query) = self.take_query(id) else { return };
+        if query.readers.is_empty() {
+            self.runnable.insert(id.clone());
+        } else if !query.skipped.is_empty() {
+            self.query_skipped(step, id, query);
+        } else if query.set.is_read_quorum(query.responded) {
+            self.fall_back_to_round(id.clone(), query);
+        } else {
+            query.resends += 1;
+            self.counts.resends += 1;
+            query.due = self.resend_at(step, query.resends);
+            self.send_query(step, id, &query, query.responded);
+            self.put_query(id, query);
+        }
+    }
+
+    /// No quorum agrees: the next round of the object settles what it is.
+    fn fall_back_to_round(&mut self, id: ObjectId, query: Query) {
+        self.queues.entry(id.clone()).or_default().round_readers.extend(query.readers);
+        self.runnable.insert(id);
+    }
+
+    /// Ends reads with what was found.
+    pub(super) fn complete_reads(&mut self, readers: Vec<OpId>, found: &ReadResponse) {
+        self.complete_reads_after(None, readers, found);
+    }
+
+    /// Ends reads with what was found, once that is durable.
+    pub(super) fn complete_reads_after(
+        &mut self,
+        ticket: Option<Ticket>,
+        readers: Vec<OpId>,
+        found: &ReadResponse,
+    ) {
+        let found = match found {
+            ReadResponse::Here(Value::Unrecoverable(_)) => RegisterOutcome::Unrecoverable,
+            ReadResponse::Here(value) => RegisterOutcome::Read(value.object().cloned()),
+            ReadResponse::NotHome(ownership) => {
+                RegisterOutcome::NotHome(Box::new(ownership.clone()))
+            }
+        };
+        for op in readers {
+            self.end_after(ticket, op, found.clone());
+        }
+    }
+}
+
+impl ReadResponse {
+    fn is_damaged(&self) -> bool {
+        matches!(self, Self::Here(value) if value.is_damaged())
+    }
+
+    fn is_valid_for(&self, id: &ObjectId) -> bool {
+        match self {
+            Self::Here(value) => value.is_valid_for(id),
+            Self::NotHome(ownership) => ownership.is_valid(),
+        }
+    }
+}
+
+impl Query {
+    fn add(&mut self, index: u32, accepted: Ballot, found: ReadResponse) {
+        self.responded = self.responded.with(index);
+        match self.responses.iter_mut().find(|(ballot, ..)| *ballot == accepted) {
+            Some((_, held, mask)) => {
+                *mask = mask.with(index);
+                if held.is_damaged() {
+                    // One ballot stands for one value: whoever has it speaks for the others.
+                    *held = found;
+                }
+            }
+            None => self.responses.push((accepted, found, ReplicaMask::default().with(index))),
+        }
+    }
+
+    /// Returns what a quorum has under one ballot.
+    fn agreed(&self, takes_highest: bool) -> Option<ReadResponse> {
+        if takes_highest && self.set.is_read_quorum(self.responded) {
+            let highest = self.responses.iter().max_by_key(|(ballot, ..)| *ballot);
+            return highest.map(|(_, found, _)| found.clone());
+        }
+        let is_agreed = |(_, found, mask): &&(_, ReadResponse, _)| {
+            !found.is_damaged() && self.set.is_read_quorum(*mask)
+        };
+        let agreed = self.responses.iter().find(is_agreed);
+        agreed.map(|(_, found, _)| found.clone())
+    }
+
+    /// Tells whether no quorum can agree any more, with any answers from the others.
+    fn is_split(&self) -> bool {
+        let rest = self.set.all().without(self.responded);
+        let none_can = |mask: ReplicaMask| !self.set.is_read_quorum(mask.union(rest));
+        none_can(ReplicaMask::default())
+            && self.responses.iter().all(|(_, _, mask)| none_can(*mask))
+    }
+}

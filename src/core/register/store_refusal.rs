@@ -1,0 +1,290 @@
+//! Stores that are full or fail: what this node's own store has refused to keep, and what other replicas decline for that
+//! reason (rule 4).
+//!
+//! Invariant: a request is said not to be done only if no replica has accepted its value, and none ever can.
+
+use super::{
+    Ballot, Declined, PaxosMessage, RegisterOutcome, Registers, ReplicaMask, StepContext, Timer,
+    message::REASON_BYTES_MAX,
+    pending_writes::{OnDurable, RefusedBatch},
+    round::{PrepareTally, Query, Round, RoundPhase, RoundTask},
+};
+use crate::model::{node_id::NodeId, object::ObjectId, trace::TraceContext};
+
+/// For how long it is remembered that a member's store did not take something. Rounds begin with their first phase then.
+const REFUSAL_MEMORY_US: u64 = 2_000_000;
+
+impl Registers {
+    /// Takes back what the store has refused, as far as it has answered: that is as it was before, and what depended on it is
+    /// not said.
+    pub(super) fn undo_refused(&mut self, step: StepContext<'_>) {
+        while let Some(undone) = self.pending_writes.pop_refused() {
+            let RefusedBatch { on_durable, objects, had_state, reason } = undone;
+            self.is_state_refused |= had_state;
+            for (id, promised) in objects {
+                // Earlier answers may have promised as much, without a write.
+                if !self.options.faults().undone_promise_is_lost {
+                    self.promises.hold(&id, promised.unwrap_or(self.floor()));
+                }
+            }
+            for on_durable in on_durable {
+                self.undo(step, on_durable, &reason);
+            }
+        }
+    }
+
+    fn undo(&mut self, step: StepContext<'_>, after: OnDurable, reason: &str) {
+        match after {
+            OnDurable::End { op, ended } => {
+                let Some(waiter) = self.pending_ops.get(&op) else { return };
+                let id = waiter.id.clone();
+                if let Some(later) = self.pending_writes.next_write_ticket(&id) {
+                    self.end_after(Some(later), op, ended);
+                } else if matches!(ended, RegisterOutcome::Read(_)) {
+                    self.queues.entry(id.clone()).or_default().readers.push(op);
+                    self.runnable.insert(id);
+                } else {
+                    self.end(op, RegisterOutcome::Declined { reason: reason.to_owned() });
+                }
+            }
+            OnDurable::Reply(body) => {
+                self.undo_response(step, self.owner.node, body, TraceContext::default(), reason);
+            }
+            OnDurable::Send { to, message, .. } if message.body.request_bytes().is_some() => {
+                self.on_unsent(step, to, message.body, reason);
+            }
+            OnDurable::Send { to, message, trace } => {
+                self.undo_response(step, to, message.body, trace, reason);
+            }
+        }
+    }
+
+    fn undo_response(
+        &mut self,
+        step: StepContext<'_>,
+        to: NodeId,
+        body: PaxosMessage,
+        trace: TraceContext,
+        reason: &str,
+    ) {
+        let is_local = to == self.owner.node;
+        let later = self.pending_writes.next_write_ticket(body.object());
+        if later.is_some() {
+            // What is written later has this in it.
+            let after = if is_local {
+                OnDurable::Reply(body)
+            } else {
+                OnDurable::Send { to, message: self.message(body), trace }
+            };
+            return self.when_durable(later, after);
+        }
+        let (id, ballot, what) = match body {
+            PaxosMessage::Promise { id, ballot, .. } => (id, ballot, Declined::Promise),
+            PaxosMessage::Accepted { id, ballot } => {
+                // Another copy of the request may be on its way: it must not be accepted, or it was no refusal.
+                // The promise is held here; a restart keeps it only below the durable ceiling.
+                let is_final = self.options.faults().declined_is_not_final
+                    || self.promises.is_durable(ballot.piggyback());
+                if !is_final && !is_local {
+                    return;
+                }
+                (id, ballot, Declined::Value)
+            }
+            PaxosMessage::Reading { id, query, .. } | PaxosMessage::NotHome { id, query, .. } => {
+                return self.serve(step, to, PaxosMessage::Query { id, query }, trace);
+            }
+            _ => return,
+        };
+        self.send_declined(to, (id, ballot, what), reason, trace);
+    }
+
+    fn send_declined(
+        &mut self,
+        to: NodeId,
+        (id, ballot, what): (ObjectId, Ballot, Declined),
+        reason: &str,
+        trace: TraceContext,
+    ) {
+        let end = reason.floor_char_boundary(REASON_BYTES_MAX);
+        let reason = reason.get(..end).unwrap_or_default().to_owned();
+        let body = PaxosMessage::Declined { id, ballot, what, reason };
+        if to == self.owner.node {
+            self.local_responses.push_back(body);
+        } else {
+            self.send(to, body, trace);
+        }
+    }
+
+    /// Says, before a promise, what the store would not take after it. A proposer that knows offers nothing in vain.
+    pub(super) fn warn_of_store_refusal(
+        &mut self,
+        step: StepContext<'_>,
+        to: NodeId,
+        (id, ballot): (&ObjectId, Ballot),
+        trace: TraceContext,
+    ) {
+        if let Some((what, reason)) = step.env.store_refusal() {
+            self.send_declined(to, (id.clone(), ballot, what), &reason, trace);
+        }
+    }
+
+    /// A request of this node was not sent: what had to be durable before was refused.
+    fn on_unsent(&mut self, step: StepContext<'_>, to: NodeId, body: PaxosMessage, reason: &str) {
+        match body {
+            PaxosMessage::Prepare { id, ballot, .. } => {
+                self.on_declined(step, to, &id, (ballot, Declined::Promise), reason.to_owned());
+            }
+            PaxosMessage::Accept { id, ballot, .. } | PaxosMessage::Move { id, ballot, .. } => {
+                let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
+                // An earlier copy may have been sent.
+                if round.is_some_and(|round| round.resends == 0) {
+                    self.on_declined(step, to, &id, (ballot, Declined::Value), reason.to_owned());
+                }
+            }
+            PaxosMessage::Query { id, query: number } => {
+                let is_it = |query: &mut Query| query.number == number;
+                let queue = self.queues.get_mut(&id);
+                let Some(query) = queue.and_then(|queue| queue.query.take_if(is_it)) else {
+                    return;
+                };
+                self.timers.remove(&(query.due, Timer::Query(id.clone())));
+                self.end_each(
+                    query.readers,
+                    &RegisterOutcome::Declined { reason: reason.to_owned() },
+                );
+                self.runnable.insert(id);
+            }
+            _ => {}
+        }
+    }
+
+    /// A replica's store does not take something.
+    pub(super) fn on_declined(
+        &mut self,
+        step: StepContext<'_>,
+        from: NodeId,
+        id: &ObjectId,
+        (ballot, what): (Ballot, Declined),
+        reason: String,
+    ) {
+        if reason.len() > REASON_BYTES_MAX {
+            self.counts.dropped += 1;
+            return;
+        }
+        self.unwritable.insert(from, step.now.monotonic.plus_us(REFUSAL_MEMORY_US));
+        let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
+        round.decline_reason = reason;
+        let all = round.set.all();
+        let is_over = match &mut round.phase {
+            RoundPhase::Parked => false,
+            RoundPhase::Prepare(found) => {
+                match what {
+                    Declined::Objects => found.no_objects = found.no_objects.with(index),
+                    Declined::Writes => found.no_writes = found.no_writes.with(index),
+                    Declined::Promise if !found.promised.contains(index) => {
+                        found.declined = found.declined.with(index);
+                    }
+                    Declined::Promise | Declined::Value => {}
+                }
+                !round.set.is_read_quorum(all.without(found.declined))
+            }
+            RoundPhase::Accept { accepted, refused, declined, .. } => {
+                if what == Declined::Value && !accepted.contains(index) {
+                    *declined = declined.with(index);
+                }
+                !round.set.is_write_quorum(all.without(*declined).without(*refused))
+            }
+        };
+        if !is_over {
+            self.put_round(id, round);
+        } else if self.has_no_effect(&round) {
+            self.decline(id, round);
+        } else if round.may_have_no_effect() {
+            self.put_round(id, round);
+        } else {
+            self.back_off(step, id, round);
+        }
+    }
+
+    /// Tells whether it is known that nothing was done by a round that finds no quorum.
+    fn has_no_effect(&self, round: &Round) -> bool {
+        let is_first = round.proposals.iter().all(|proposal| proposal.ballot == round.ballot);
+        match (&round.task, &round.phase) {
+            // It goes on until it is done.
+            (RoundTask::Rescan, _) => false,
+            (RoundTask::Identity, _) => true,
+            (_, RoundPhase::Accept { accepted, declined, .. }) => {
+                let are_all =
+                    round.set.has_all(*declined) || self.options.faults().declined_by_some;
+                is_first && accepted.is_empty() && are_all
+            }
+            (_, RoundPhase::Prepare(_) | RoundPhase::Parked) => round.proposals.is_empty(),
+        }
+    }
+
+    /// Ends a round that finds no quorum whose stores take what it wants. Nothing was done.
+    pub(super) fn decline(&mut self, id: &ObjectId, mut round: Box<Round>) {
+        if matches!(round.task, RoundTask::Changes(_)) {
+            // Reads need no store: they go on with the next round.
+            let queue = self.queues.entry(id.clone()).or_default();
+            queue.round_readers.append(&mut round.readers);
+        }
+        self.cancel_timer(id, &round);
+        let ended = RegisterOutcome::Declined { reason: std::mem::take(&mut round.decline_reason) };
+        let readers = std::mem::take(&mut round.readers);
+        self.end_each(round.ops().into_iter().chain(readers), &ended);
+        self.runnable.insert(id.clone());
+    }
+
+    /// Tells whether a first phase that a quorum has answered waits a little for the others: of those that have answered, too
+    /// many have stores that do not take all.
+    pub(super) fn waits_for_writable(&self, step: StepContext<'_>, round: &mut Round) -> bool {
+        let RoundPhase::Prepare(found) = &round.phase else { return false };
+        let writable = found.promised.without(found.unwritable_any());
+        let is_enough = !found.has_unwritable() || round.set.is_write_quorum(writable);
+        if is_enough || round.set.has_all(found.promised.union(found.declined).union(found.refused))
+        {
+            return false;
+        }
+        round.due = round.due.min(step.now.monotonic.plus_us(self.options.hedge_delay_us));
+        true
+    }
+
+    /// Tells whether nothing is known against the store of a member.
+    pub(super) fn is_writable(&self, step: StepContext<'_>, node: NodeId) -> bool {
+        if node == self.owner.node {
+            return step.env.store_refusal().is_none();
+        }
+        self.unwritable.get(&node).is_none_or(|until| *until <= step.now.monotonic)
+    }
+}
+
+impl PrepareTally {
+    fn unwritable_any(&self) -> ReplicaMask {
+        self.no_objects.union(self.no_writes)
+    }
+
+    /// Tells whether the stores of some do not take all.
+    pub fn has_unwritable(&self) -> bool {
+        !self.unwritable_any().is_empty()
+    }
+}
+
+impl Round {
+    /// Tells whether the answers that are still to come may show that nothing was done.
+    fn may_have_no_effect(&self) -> bool {
+        let RoundPhase::Accept { accepted, refused, declined, .. } = &self.phase else {
+            return false;
+        };
+        accepted.is_empty() && !self.set.has_all(declined.union(*refused))
+    }
+
+    /// Returns the places that have declined its value, or their promise.
+    pub fn declined(&self) -> ReplicaMask {
+        match &self.phase {
+            RoundPhase::Parked => ReplicaMask::default(),
+            RoundPhase::Prepare(found) => found.declined,
+            RoundPhase::Accept { declined, .. } => *declined,
+        }
+    }
+}

@@ -1,0 +1,397 @@
+//! Compares the registers that this node shares with one other member: first the sums, then the buckets, then the registers of
+//! the buckets that differ, part by part. A register that differs is compared once more at the end: it may just have been
+//! written.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    HEADS_MAX, NoResponse, Now, RegisterCursor, RegisterScan, RepairEffect, RepairRequest,
+    RepairResponse, RepairScope, ReplicaHead, SharedPart, SharedRegister, Sweeper, Ticket,
+    scheduler::{Reason, RepairTask},
+    sweeper::PeerSchedule,
+};
+use crate::{
+    model::{backoff, node_id::NodeId, object::ObjectId, time::MonotonicUs},
+    register::RegisterOp,
+    repair::digest::{BucketSet, Digest},
+};
+
+/// The most registers that differ and are not looked at again yet.
+const CANDIDATES_MAX: usize = 1_024;
+/// How soon a comparison that was not finished is begun again, at first.
+const RETRY_US: u64 = 5_000_000;
+
+/// One side of a walk.
+#[derive(Debug, Default)]
+struct Side {
+    registers: VecDeque<SharedRegister>,
+    /// Where the next part begins; `None` = there is none.
+    next: Option<RegisterCursor>,
+    asked: Option<Ticket>,
+}
+
+impl Side {
+    fn begin() -> Self {
+        Self { next: Some(RegisterCursor::default()), ..Self::default() }
+    }
+
+    /// Takes the part that was asked for, if it is one.
+    fn take(&mut self, part: SharedPart) -> Result<(), NoResponse> {
+        let from = self.next.take().unwrap_or_default();
+        if !part.is_in_order(&from) {
+            return Err(NoResponse);
+        }
+        self.registers.extend(part.registers);
+        self.next = part.next;
+        Ok(())
+    }
+
+    /// Returns where the next part begins, if it is wanted now.
+    fn next_request(&self) -> Option<RegisterCursor> {
+        self.next.clone().filter(|_| self.registers.is_empty() && self.asked.is_none())
+    }
+
+    /// Tells whether it is known what comes next on this side, or that nothing comes.
+    fn is_known(&self) -> bool {
+        !self.registers.is_empty() || self.next.is_none()
+    }
+}
+
+/// A second look at registers that differ.
+#[derive(Debug)]
+struct Recheck {
+    ids: Vec<ObjectId>,
+    own_ticket: Ticket,
+    other_ticket: Ticket,
+    own: Option<Vec<Option<ReplicaHead>>>,
+    other: Option<Vec<Option<ReplicaHead>>>,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Scanning(Ticket),
+    Comparing(Ticket, Box<Digest>),
+    Walking(Box<Walk>),
+}
+
+#[derive(Debug)]
+struct Walk {
+    buckets: BucketSet,
+    own: Side,
+    other: Side,
+    /// In an order of this node's own: when several members see the same differences, each begins with others, and finds
+    /// many repaired when it comes to them.
+    candidates: BTreeSet<(u64, ObjectId)>,
+    seed: u64,
+    recheck: Option<Recheck>,
+}
+
+impl Walk {
+    fn new(buckets: BucketSet, seed: u64) -> Self {
+        let (own, other) = (Side::begin(), Side::begin());
+        Self { buckets, own, other, candidates: BTreeSet::new(), seed, recheck: None }
+    }
+
+    /// Compares both sides as far as both are known.
+    fn merge(&mut self) {
+        while self.own.is_known() && self.other.is_known() && self.candidates.len() < CANDIDATES_MAX
+        {
+            let (own, other) = (&mut self.own.registers, &mut self.other.registers);
+            let sort_key = |side: &VecDeque<SharedRegister>| {
+                side.front().map(|shared| RegisterCursor::of(&shared.id))
+            };
+            let differs = match (sort_key(own), sort_key(other)) {
+                (None, None) => return,
+                (Some(_), None) => own.pop_front(),
+                (None, Some(_)) => other.pop_front(),
+                (Some(here), Some(there)) if here < there => own.pop_front(),
+                (Some(here), Some(there)) if here > there => other.pop_front(),
+                (Some(_), Some(_)) => {
+                    let (one, another) = (own.pop_front(), other.pop_front());
+                    if one == another { None } else { one }
+                }
+            };
+            let sort_key = |id: &ObjectId| xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
+            self.candidates.extend(differs.map(|shared| (sort_key(&shared.id), shared.id)));
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        let at_end = |side: &Side| side.registers.is_empty() && side.next.is_none();
+        at_end(&self.own)
+            && at_end(&self.other)
+            && self.candidates.is_empty()
+            && self.recheck.is_none()
+    }
+}
+
+/// A comparison that is under way.
+#[derive(Debug)]
+pub(super) struct Comparison {
+    pub with: NodeId,
+    stage: Stage,
+}
+
+impl Comparison {
+    /// Returns how many registers are known to differ and were not looked at again yet.
+    pub fn candidates(&self) -> usize {
+        match &self.stage {
+            Stage::Walking(walk) => {
+                walk.candidates.len() + walk.recheck.as_ref().map_or(0, |recheck| recheck.ids.len())
+            }
+            _ => 0,
+        }
+    }
+}
+
+/// How a comparison has ended.
+enum ComparisonOutcome {
+    Equal,
+    Walked,
+    Interrupted,
+}
+
+impl Sweeper {
+    /// Begins the comparison that is due, or goes on with the one that is under way.
+    pub(super) fn poll_comparison(&mut self, now: Now) {
+        if self.comparison.is_some() {
+            self.advance_walk(now);
+            return;
+        }
+        let reachable = self.due.iter().filter(|(node, _)| self.alive.contains(node));
+        let Some((with, due)) = reachable.min_by_key(|(_, due)| due.at).map(|(n, d)| (*n, *d))
+        else {
+            return;
+        };
+        let Some(scope) = self.scope.clone().filter(|_| due.at <= now.monotonic) else { return };
+        let ticket = self.ticket();
+        self.comparison = Some(Comparison { with, stage: Stage::Scanning(ticket) });
+        self.out.push(RepairEffect::Scan { ticket, scope, alive: self.alive.clone() });
+    }
+
+    pub(super) fn on_scanned(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        scan: Result<RegisterScan, NoResponse>,
+    ) {
+        let Some(scan) = self.on_gc_scan(now, ticket, scan) else { return };
+        let Some(Comparison { with, stage: Stage::Scanning(of) }) = self.comparison else {
+            return;
+        };
+        if of != ticket {
+            return;
+        }
+        let digest = scan.ok().and_then(|mut scan| scan.shared.remove(&with));
+        let (Some(digest), Some(scope)) = (digest, self.scope.clone()) else {
+            return self.end_comparison(now, ComparisonOutcome::Interrupted);
+        };
+        let RepairScope { group, epoch, .. } = scope;
+        let request = RepairRequest::Compare { group, epoch, root: digest.root() };
+        let ticket = self.ticket();
+        self.comparison =
+            Some(Comparison { with, stage: Stage::Comparing(ticket, Box::new(digest)) });
+        self.out.push(RepairEffect::Ask { ticket, to: with, request });
+    }
+
+    pub(super) fn on_response(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        response: Result<RepairResponse, NoResponse>,
+    ) {
+        let Some(response) = self.on_watermark(now, ticket, response) else { return };
+        let Some(comparison) = &mut self.comparison else { return };
+        let end = match &mut comparison.stage {
+            Stage::Comparing(of, digest) if *of == ticket => match response {
+                Ok(RepairResponse::Equal) => Some(ComparisonOutcome::Equal),
+                Ok(RepairResponse::Buckets(buckets)) => match digest.differing(&buckets) {
+                    None => Some(ComparisonOutcome::Interrupted),
+                    Some(differing) if differing.is_empty() => Some(ComparisonOutcome::Equal),
+                    Some(differing) => {
+                        let seed = self.scope.as_ref().map_or(0, |scope| scope.this.tag());
+                        comparison.stage = Stage::Walking(Box::new(Walk::new(differing, seed)));
+                        None
+                    }
+                },
+                _ => Some(ComparisonOutcome::Interrupted),
+            },
+            Stage::Walking(walk) if walk.other.asked == Some(ticket) => {
+                walk.other.asked = None;
+                let Ok(RepairResponse::Part(part)) = response else {
+                    return self.end_comparison(now, ComparisonOutcome::Interrupted);
+                };
+                walk.other.take(part).err().map(|_| ComparisonOutcome::Interrupted)
+            }
+            Stage::Walking(walk) => {
+                let Some(recheck) =
+                    walk.recheck.as_mut().filter(|recheck| recheck.other_ticket == ticket)
+                else {
+                    return;
+                };
+                match response {
+                    Ok(RepairResponse::Heads(heads)) if heads.len() == recheck.ids.len() => {
+                        recheck.other = Some(heads);
+                        None
+                    }
+                    _ => Some(ComparisonOutcome::Interrupted),
+                }
+            }
+            _ => return,
+        };
+        match end {
+            Some(end) => self.end_comparison(now, end),
+            None => self.advance_walk(now),
+        }
+    }
+
+    pub(super) fn on_walked(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        part: Result<SharedPart, NoResponse>,
+    ) {
+        let Some(Comparison { stage: Stage::Walking(walk), .. }) = &mut self.comparison else {
+            return;
+        };
+        if walk.own.asked != Some(ticket) {
+            return;
+        }
+        walk.own.asked = None;
+        match part.and_then(|part| walk.own.take(part)) {
+            Ok(()) => self.advance_walk(now),
+            Err(NoResponse) => self.end_comparison(now, ComparisonOutcome::Interrupted),
+        }
+    }
+
+    pub(super) fn on_heads_read(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        heads: Result<Vec<Option<ReplicaHead>>, NoResponse>,
+    ) {
+        let Some(Comparison { stage: Stage::Walking(walk), .. }) = &mut self.comparison else {
+            return;
+        };
+        let Some(recheck) = walk.recheck.as_mut().filter(|recheck| recheck.own_ticket == ticket)
+        else {
+            return;
+        };
+        match heads {
+            Ok(heads) if heads.len() == recheck.ids.len() => recheck.own = Some(heads),
+            _ => self.end_comparison(now, ComparisonOutcome::Interrupted),
+        }
+    }
+
+    /// Does what can be done about a walk now.
+    fn advance_walk(&mut self, now: Now) {
+        self.finish_recheck(now);
+        let Some(Comparison { with, stage: Stage::Walking(walk) }) = &mut self.comparison else {
+            return;
+        };
+        walk.merge();
+        if walk.is_over() {
+            return self.end_comparison(now, ComparisonOutcome::Walked);
+        }
+        let (with, buckets) = (*with, walk.buckets);
+        let (own, other) = (walk.own.next_request(), walk.other.next_request());
+        // The look comes right before the rounds.
+        let is_near = self.scheduler.count(Reason::Differs) < HEADS_MAX;
+        let should_recheck =
+            walk.recheck.is_none() && is_near && self.scheduler.capacity() >= HEADS_MAX;
+        let mut ids = Vec::new();
+        while should_recheck && ids.len() < HEADS_MAX {
+            let Some((_, id)) = walk.candidates.pop_first() else { break };
+            ids.push(id);
+        }
+        let Some(scope) = self.scope.clone() else { return };
+        let (group, epoch) = (scope.group.clone(), scope.epoch);
+        let tickets = [self.ticket(), self.ticket(), self.ticket(), self.ticket()];
+        let [own_ticket, other_ticket, own_recheck, other_recheck] = tickets;
+        let Some(Comparison { stage: Stage::Walking(walk), .. }) = &mut self.comparison else {
+            return;
+        };
+        if let Some(from) = own {
+            walk.own.asked = Some(own_ticket);
+            self.out.push(RepairEffect::Walk {
+                ticket: own_ticket,
+                scope,
+                other: with,
+                buckets,
+                from,
+            });
+        }
+        if let Some(from) = other {
+            walk.other.asked = Some(other_ticket);
+            let request = RepairRequest::Walk { group: group.clone(), epoch, buckets, from };
+            self.out.push(RepairEffect::Ask { ticket: other_ticket, to: with, request });
+        }
+        if !ids.is_empty() {
+            self.out.push(RepairEffect::ReadHeads { ticket: own_recheck, ids: ids.clone() });
+            let request = RepairRequest::Heads { group, epoch, ids: ids.clone() };
+            self.out.push(RepairEffect::Ask { ticket: other_recheck, to: with, request });
+            let (own_ticket, other_ticket) = (own_recheck, other_recheck);
+            walk.recheck = Some(Recheck { ids, own_ticket, other_ticket, own: None, other: None });
+        }
+    }
+
+    /// Wants a round for each register that still differs after a second look.
+    fn finish_recheck(&mut self, now: Now) {
+        let Some(Comparison { stage: Stage::Walking(walk), .. }) = &mut self.comparison else {
+            return;
+        };
+        let is_ready = |recheck: &mut Recheck| recheck.own.is_some() && recheck.other.is_some();
+        let Some(recheck) = walk.recheck.take_if(is_ready) else { return };
+        let (own, other) = (recheck.own.unwrap_or_default(), recheck.other.unwrap_or_default());
+        let others = self.scope.as_ref().map_or(0, |scope| {
+            u64::from(scope.replication_factor).min(scope.members.len() as u64).saturating_sub(1)
+        });
+        for ((id, own), other) in recheck.ids.into_iter().zip(own).zip(other) {
+            let held = |seen: Option<ReplicaHead>| seen.map(|seen| (seen.accepted, seen.checksum));
+            if held(own) == held(other) {
+                continue;
+            }
+            let bytes = |seen: Option<ReplicaHead>| seen.map_or(0, |seen| seen.value_bytes);
+            // A promise and an acceptance of each other replica carry the value.
+            let bytes = bytes(own).max(bytes(other)).saturating_mul(2 * others).min(1 << 32);
+            self.status.differing += 1;
+            let (operation, reason, since) = (RegisterOp::Repair, Reason::Differs, now.wall);
+            self.scheduler.enqueue(RepairTask {
+                id,
+                operation,
+                reason,
+                bytes,
+                epoch: None,
+                since,
+                tries: 0,
+            });
+        }
+    }
+
+    fn end_comparison(&mut self, now: Now, end: ComparisonOutcome) {
+        let Some(Comparison { with, .. }) = self.comparison.take() else { return };
+        let interval = self.options.interval_us;
+        let Some(due) = self.due.get_mut(&with) else { return };
+        if matches!(end, ComparisonOutcome::Interrupted) {
+            self.status.interrupted += 1;
+            due.failures = due.failures.saturating_add(1);
+            let backoff_us = backoff::exponential(RETRY_US, due.failures, interval.max(RETRY_US));
+            due.at = now.monotonic.plus_us(backoff_us);
+            return;
+        }
+        self.status.compared += 1;
+        self.status.equal += u64::from(matches!(end, ComparisonOutcome::Equal));
+        self.status.last_compared = Some(now.wall);
+        let at = now.monotonic.plus_us(interval);
+        *due = PeerSchedule { at, failures: 0, is_requested: false, is_known: true, ..*due };
+    }
+
+    /// Another member has found that this node has the same.
+    pub(super) fn on_matched(&mut self, with: NodeId, asked: MonotonicUs) {
+        if let Some(due) = self.due.get_mut(&with) {
+            due.is_known |= asked >= due.since;
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! Cleans up: a round makes a tombstone of an expired object (rule 10), and a round removes a tombstone once every member has
+//! promised to submit nothing older (rule 12). While a member does not answer, the tombstones stay.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Expired, GcCandidate, NoResponse, Now, RegisterScan, RepairEffect, RepairRequest,
+    RepairResponse, Sweeper, Ticket,
+    scheduler::{Reason, RepairTask},
+};
+use crate::{
+    model::{node_id::NodeId, object::Version, time::MonotonicUs},
+    register::RegisterOp,
+};
+
+/// The most expired objects that are looked at, at a time.
+pub const EXPIRED_MAX: usize = 512;
+/// After so many seconds any replica makes an expired object a tombstone, not only the one that should.
+const ANY_REPLICA_AFTER_S: u64 = 600;
+
+/// The search for expired objects.
+#[derive(Debug)]
+pub(super) struct ExpiryScan {
+    due: MonotonicUs,
+    in_flight: Option<Ticket>,
+    after: Option<Expired>,
+}
+
+impl ExpiryScan {
+    pub fn new(due: MonotonicUs) -> Self {
+        Self { due, in_flight: None, after: None }
+    }
+
+    pub fn expedite(&mut self, due: MonotonicUs) {
+        self.due = self.due.min(due);
+    }
+
+    pub fn reset(&mut self, due: MonotonicUs) {
+        *self = Self::new(due.min(self.due));
+    }
+
+    fn next_due(&self) -> Option<MonotonicUs> {
+        self.in_flight.is_none().then_some(self.due)
+    }
+}
+
+/// The removal of tombstones.
+#[derive(Debug)]
+pub(super) struct TombstoneGc {
+    due: MonotonicUs,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Idle,
+    Scanning(Ticket),
+    /// Whose promises are awaited, by ticket; and what was promised so far.
+    AwaitingWatermarks {
+        waiting: BTreeMap<Ticket, NodeId>,
+        watermark: Version,
+        candidates: Vec<GcCandidate>,
+        more: bool,
+    },
+}
+
+impl TombstoneGc {
+    pub fn new(due: MonotonicUs) -> Self {
+        Self { due, stage: Stage::Idle }
+    }
+
+    pub fn expedite(&mut self, due: MonotonicUs) {
+        self.due = self.due.min(due);
+    }
+
+    pub fn reset(&mut self, due: MonotonicUs) {
+        *self = Self::new(due.min(self.due));
+    }
+
+    fn next_due(&self) -> Option<MonotonicUs> {
+        matches!(self.stage, Stage::Idle).then_some(self.due)
+    }
+}
+
+impl Sweeper {
+    // ---- expired objects ----
+
+    /// Returns when expired objects are looked for. What was found last comes first.
+    pub(super) fn expire_due(&self) -> Option<MonotonicUs> {
+        self.expiry.next_due().filter(|_| !self.scheduler.has(Reason::Expired))
+    }
+
+    pub(super) fn poll_expiry(&mut self, now: Now) {
+        if self.expire_due().is_none_or(|due| now.monotonic < due) {
+            return;
+        }
+        if !now.clock.is_confirmed() {
+            // Nobody ends objects who does not know what time it is (rule 22).
+            self.expiry.due = now.monotonic.plus_us(self.options.expiry_interval_us);
+            return;
+        }
+        let ticket = self.ticket();
+        self.expiry.in_flight = Some(ticket);
+        self.out.push(RepairEffect::ListExpired { ticket, after: self.expiry.after.clone() });
+    }
+
+    pub(super) fn on_expired_listed(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        found: Result<Vec<Expired>, NoResponse>,
+    ) {
+        if self.expiry.in_flight != Some(ticket) {
+            return;
+        }
+        self.expiry.in_flight = None;
+        let Some(scope) = &self.scope else { return };
+        let found = found.unwrap_or_default();
+        self.expiry.after = found.last().cloned();
+        let has_more = !found.is_empty();
+        for Expired { id, expires_at, .. } in found.into_iter().take(EXPIRED_MAX) {
+            let is_old = expires_at.0.saturating_add(ANY_REPLICA_AFTER_S) <= now.wall.secs().0;
+            let is_ours = scope.is_responsible_for(&id, &self.alive);
+            let is_ours = is_ours || is_old && scope.replicas(&id).contains(&scope.this);
+            if is_ours && self.scheduler.capacity() > 0 {
+                let (operation, reason, since) = (RegisterOp::Expire, Reason::Expired, now.wall);
+                self.scheduler.enqueue(RepairTask {
+                    id,
+                    operation,
+                    reason,
+                    bytes: 0,
+                    epoch: None,
+                    since,
+                    tries: 0,
+                });
+            }
+        }
+        let delay_us = if has_more { 0 } else { self.options.expiry_interval_us };
+        self.expiry.due = now.monotonic.plus_us(delay_us);
+    }
+
+    // ---- tombstones ----
+
+    /// Returns when tombstones are looked for. What was found last comes first.
+    pub(super) fn gc_due(&self) -> Option<MonotonicUs> {
+        self.gc.next_due().filter(|_| !self.scheduler.has(Reason::Tombstone))
+    }
+
+    pub(super) fn poll_gc(&mut self, now: Now) {
+        let is_due = self.gc_due().is_some_and(|due| now.monotonic >= due);
+        let Some(scope) = self.scope.clone().filter(|_| is_due) else { return };
+        let ticket = self.ticket();
+        self.gc.stage = Stage::Scanning(ticket);
+        self.out.push(RepairEffect::Scan { ticket, scope, alive: self.alive.clone() });
+    }
+
+    /// Takes a survey that was for burials. Gives it back if it was not.
+    pub(super) fn on_gc_scan(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        scan: Result<RegisterScan, NoResponse>,
+    ) -> Option<Result<RegisterScan, NoResponse>> {
+        if !matches!(self.gc.stage, Stage::Scanning(of) if of == ticket) {
+            return Some(scan);
+        }
+        self.gc = TombstoneGc::new(now.monotonic.plus_us(self.options.gc_interval_us));
+        let (Ok(scan), Some(scope)) = (scan, self.scope.clone()) else { return None };
+        if !scan.pending_transfers.is_empty() {
+            self.out.push(RepairEffect::ResumeTransfers(scan.pending_transfers));
+        }
+        let (of_nothing, tombstones): (Vec<_>, Vec<_>) = scan
+            .gc_candidates
+            .into_iter()
+            .partition(|candidate| candidate.version == Version::default());
+        self.status.retained_tombstones = tombstones.len() as u64;
+        let silent = |node: &&NodeId| **node != scope.this && !self.alive.contains(node);
+        self.status.gc_blocked_by = scope.members.iter().find(silent).copied();
+        if self.status.gc_blocked_by.is_some() {
+            return None;
+        }
+        self.purge_tombstones(now, of_nothing);
+        if tombstones.is_empty() {
+            return None;
+        }
+        let mut waiting = BTreeMap::new();
+        for node in &scope.members {
+            let ticket = self.ticket();
+            waiting.insert(ticket, *node);
+            if *node == scope.this {
+                self.out.push(RepairEffect::Watermark { ticket });
+            } else {
+                let (group, epoch) = (scope.group.clone(), scope.epoch);
+                let request = RepairRequest::Watermark { group, epoch };
+                self.out.push(RepairEffect::Ask { ticket, to: *node, request });
+            }
+        }
+        let watermark = Version { time: u64::MAX, node: u64::MAX };
+        let more = scan.has_more_gc_candidates;
+        self.gc.stage =
+            Stage::AwaitingWatermarks { waiting, watermark, candidates: tombstones, more };
+        None
+    }
+
+    pub(super) fn on_own_watermark(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        watermark: Result<Version, NoResponse>,
+    ) {
+        self.on_watermark(now, ticket, watermark.map(RepairResponse::Watermark));
+    }
+
+    /// Takes a member's promise. Returns the answer if no such promise was expected.
+    pub(super) fn on_watermark(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        response: Result<RepairResponse, NoResponse>,
+    ) -> Option<Result<RepairResponse, NoResponse>> {
+        let Stage::AwaitingWatermarks { waiting, watermark, .. } = &mut self.gc.stage else {
+            return Some(response);
+        };
+        let Some(node) = waiting.remove(&ticket) else { return Some(response) };
+        let Ok(RepairResponse::Watermark(promised)) = response else {
+            // It may hold any older write: nothing is cleared away before it has promised.
+            self.status.gc_blocked_by = Some(node);
+            self.gc = TombstoneGc::new(now.monotonic.plus_us(self.options.gc_interval_us));
+            return None;
+        };
+        *watermark = promised.min(*watermark);
+        if !waiting.is_empty() {
+            return None;
+        }
+        let again = now.monotonic.plus_us(self.options.gc_interval_us);
+        let asked = std::mem::replace(&mut self.gc, TombstoneGc::new(again));
+        if let Stage::AwaitingWatermarks { watermark, candidates, more, .. } = asked.stage {
+            let all = candidates.len();
+            let (free, retained): (Vec<_>, Vec<_>) =
+                candidates.into_iter().partition(|candidate| candidate.version <= watermark);
+            self.status.retained_tombstones = retained.len() as u64;
+            if more && free.len() * 2 > all {
+                self.gc.due = now.monotonic.plus_us(self.options.soon_us);
+            }
+            self.purge_tombstones(now, free);
+        }
+        None
+    }
+
+    fn purge_tombstones(&mut self, now: Now, candidates: Vec<GcCandidate>) {
+        let epoch = self.scope.as_ref().map(|scope| scope.epoch);
+        let capacity = self.scheduler.capacity();
+        for GcCandidate { id, version } in candidates.into_iter().take(capacity) {
+            let (operation, reason) = (RegisterOp::PurgeTombstone(version), Reason::Tombstone);
+            let since = now.wall;
+            self.scheduler.enqueue(RepairTask {
+                id,
+                operation,
+                reason,
+                bytes: 0,
+                epoch,
+                since,
+                tries: 0,
+            });
+        }
+    }
+}

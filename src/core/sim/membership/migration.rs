@@ -1,0 +1,109 @@
+//! Nodes that walk between the cells of two groups, while some of them crash.
+
+use rand::Rng as _;
+
+use super::{S, Sim, config};
+use crate::{
+    group::advert::GroupAdvert,
+    membership::{AdminCommand, MembershipEvent, MembershipFaults},
+    world::Position,
+};
+
+/// The nodes that were started as super-peers, one on each side.
+const LEADERS: [usize; 2] = [0, 3];
+const NODES: usize = 7;
+/// How long the nodes may take to be where they belong.
+const CONVERGENCE_US: u64 = 300 * S;
+
+impl Sim {
+    fn all_adverts(&self) -> Vec<GroupAdvert> {
+        let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        processes.filter_map(|process| process.advert.clone()).collect()
+    }
+
+    /// Goes on for so long. Each node hears each second which groups there are, and goes where it likes.
+    fn run_with_adverts(&mut self, us: u64) {
+        let end = self.now + us;
+        while self.now < end {
+            self.run_until(self.now + S);
+            let adverts = self.all_adverts();
+            for n in 0..self.nodes.len() {
+                self.nodes[n].leave_requested = true;
+                if self.nodes[n].process.is_some() {
+                    self.step(n, MembershipEvent::AdvertsReceived(adverts.clone()));
+                }
+            }
+        }
+    }
+
+    /// Returns a node that belongs to the other group, which has a place for it.
+    fn misplaced(&self) -> Option<String> {
+        let adverts = self.all_adverts();
+        (0..self.nodes.len()).filter(|n| !LEADERS.contains(n)).find_map(|n| {
+            let here = self.nodes[n].process.as_ref()?.membership.this().position;
+            let Some(group) = self.group_of(n) else { return Some(format!("n{n} has no group")) };
+            let own = adverts.iter().find(|advert| advert.group == group)?;
+            let distance = |advert: &GroupAdvert| advert.site.distance_squared(here).sqrt();
+            let mut nearer =
+                adverts.iter().filter(|advert| distance(advert) < 0.89 * distance(own));
+            let nearer = nearer.find(|advert| advert.free_slots() > 0)?;
+            Some(format!("n{n} at {here:?} is in {group}, not in {}", nearer.group))
+        })
+    }
+}
+
+/// Sends nodes to and fro between two dedicated super-peers. Some crash and come back; then all rest. Returns who is in the wrong group
+/// after so long.
+fn run_migrations(seed: u64, migration: bool, limit_us: u64) -> Option<String> {
+    let mut settings = config(MembershipFaults::NONE);
+    settings.settings.migration = migration;
+    settings.voronoi_grouping = true;
+    settings.update_position_us = S;
+    settings.migration_cooldown_us = 3 * S;
+    settings.capacity = 4 + seed as u32 % 4;
+    let mut sim = Sim::new(seed, NODES, settings);
+    for leader in LEADERS {
+        sim.nodes[leader].permanent = true;
+        sim.start(leader);
+    }
+    sim.run_with_adverts(5 * S);
+    for n in (0..NODES).filter(|n| !LEADERS.contains(n)) {
+        sim.start(n);
+    }
+    sim.run_with_adverts(10 * S);
+    for _ in 0..12 {
+        let n = sim.rng.random_range(0..NODES);
+        let (x, y) = (sim.rng.random_range(0.0..3.0), sim.rng.random_range(0.0..1.0));
+        let node = sim.nodes[n].id;
+        if !LEADERS.contains(&n) {
+            sim.admin(n, AdminCommand::SetPosition { node, position: Position { x, y } });
+        }
+        if sim.rng.random_bool(0.2) && sim.nodes[n].process.is_some() {
+            sim.crash(n);
+            sim.run_with_adverts(2 * S);
+            sim.start(n);
+        }
+        let us = sim.rng.random_range(S / 2..6 * S);
+        sim.run_with_adverts(us);
+    }
+    sim.heal();
+    let end = sim.now + limit_us;
+    loop {
+        let problem = sim.divergence().or_else(|| sim.misplaced())?;
+        if sim.now > end {
+            return Some(problem);
+        }
+        sim.run_with_adverts(S);
+    }
+}
+
+/// Goal: whoever walks ends up in the group of its cell, wherever it was when it or others crashed, and no group gets a second history
+/// by that. Method: see [`run_migrations`]. Without migration some are left behind, so that the test would see it.
+#[test]
+fn moving_nodes_migrate_to_group_of_their_cell() {
+    for seed in 0..150 {
+        let misplaced = run_migrations(seed, true, CONVERGENCE_US);
+        assert_eq!(misplaced, None, "NOMAD_SEED={seed}");
+    }
+    assert!((0..20).any(|seed| run_migrations(seed, false, 30 * S).is_some()));
+}

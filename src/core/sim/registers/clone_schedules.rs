@@ -1,0 +1,265 @@
+//! Schedules in which state is used again (rules 16 to 20), for what random ones seldom reach, and what the registers do when
+//! they are told of starts.
+
+use crate::{
+    model::object::ObjectId,
+    register::{
+        PaxosMessage, RegisterEvent, RegisterFaults, RegisterMessage, RegisterOp, RegisterOutcome,
+        replicas,
+    },
+};
+use rand::{SeedableRng as _, rngs::SmallRng};
+
+use super::{
+    MS, Plan, PlantedBugs, S, World,
+    clients::safe_objects,
+    clones::BootBugs,
+    host::Disk,
+    scenario::{
+        Kind::{Prepare, Promise, Query},
+        Scenario, node, nodes,
+    },
+};
+use crate::sim::linearizability::{Action, Condition as ModelCondition};
+
+/// Four members that have all taken note of each other, and say nothing more by themselves.
+struct CloneScenario {
+    world: World,
+    id: ObjectId,
+    /// The object's replicas, and the member that is none.
+    replicas: [usize; 3],
+    other: usize,
+    /// The disk of the first replica, before there was an object.
+    old: Disk,
+}
+
+impl CloneScenario {
+    fn new(bugs: PlantedBugs) -> Self {
+        let mut rng = SmallRng::seed_from_u64(7);
+        let drawn = Plan::draw(&mut rng, bugs);
+        let plan = Plan {
+            machines: 4,
+            replication_factor: 3,
+            delay_us: MS,
+            fsync_us: 0,
+            clone_seed: Some(7),
+            ..drawn
+        };
+        let mut world = World::with_plan(rng, plan, bugs);
+        world.is_healed = true;
+        world.change_members(&[1, 2, 3], &[]);
+        world.run_until(world.now + 5 * S);
+        let now = world.table.configuration().clone();
+        assert!(!now.is_joint(), "{now:?}");
+        world.clones.as_mut().unwrap().is_silent = true;
+        let id = safe_objects().remove(0);
+        let set: Vec<_> = replicas(&id, &now.members, 3)
+            .into_iter()
+            .map(|node| world.index_of(node).unwrap())
+            .collect();
+        let other = (0..4).find(|n| !set.contains(n)).unwrap();
+        let old = world.machines[set[0]].disk.clone();
+        Self { world, id, replicas: set.try_into().unwrap(), other, old }
+    }
+
+    /// From now on these pairs alone have links.
+    fn link(&mut self, pairs: &[(usize, usize)]) {
+        let count = self.world.machines.len();
+        let all = (0..count).flat_map(|a| (a + 1..count).map(move |b| (a, b)));
+        let is_linked =
+            |pair: &(usize, usize)| pairs.iter().any(|(a, b)| (*a.min(b), *a.max(b)) == *pair);
+        self.world.cut = all.filter(|pair| !is_linked(pair)).collect();
+    }
+
+    fn handshake(&mut self, pairs: &[(usize, usize)]) {
+        self.world.cut.clear();
+        for (a, b) in pairs {
+            self.world.handshake(*a, *b);
+        }
+        self.world.run_until(self.world.now + S);
+    }
+
+    /// A client creates the object at a node, while these have links.
+    fn create(&mut self, by: usize, links: &[(usize, usize)]) {
+        self.link(links);
+        let token = self.world.oracle.token();
+        self.world.client_operation(
+            by,
+            &self.id.clone(),
+            Action::Write { token, condition: ModelCondition::Absent },
+        );
+        self.world.run_until(self.world.now + 2 * S);
+    }
+
+    /// The first replica ends, and its old disk is put back.
+    fn restore_disk(&mut self) {
+        let first = self.replicas[0];
+        self.world.crash(first);
+        self.world.restore_disk(first, self.old.clone());
+        self.world.start(first);
+    }
+
+    fn verdict(&mut self) -> Result<(), String> {
+        self.world.oracle.check()
+    }
+}
+
+/// All stop after one has heard how far the first one was, and has written something. Then the old disk is put back.
+fn restore_after_full_stop(bugs: PlantedBugs) -> Result<(), String> {
+    let mut scenario = CloneScenario::new(bugs);
+    let ([a, b, c], p) = (scenario.replicas, scenario.other);
+    scenario.create(a, &[(a, b)]);
+    scenario.handshake(&[(a, b)]);
+    scenario.world.write_batch(b);
+    for n in [b, c, p] {
+        scenario.world.crash(n);
+    }
+    scenario.restore_disk();
+    for n in [b, c, p] {
+        scenario.world.start(n);
+    }
+    scenario.handshake(&[(a, b), (b, c), (b, p), (c, p), (a, c), (a, p)]);
+    scenario.create(c, &[(a, c)]);
+    scenario.verdict()
+}
+
+/// The one that has acknowledged with it is down when the old disk comes, and those that are up were away before.
+fn restore_while_informed_peer_is_down(bugs: PlantedBugs) -> Result<(), String> {
+    let mut scenario = CloneScenario::new(bugs);
+    let ([a, b, c], p) = (scenario.replicas, scenario.other);
+    scenario.create(a, &[(a, b)]);
+    scenario.handshake(&[(a, b)]);
+    scenario.world.crash(b);
+    scenario.restore_disk();
+    scenario.handshake(&[(a, c), (a, p)]);
+    scenario.create(c, &[(a, c)]);
+    scenario.verdict()
+}
+
+/// One that was away takes note of the old state, and tells another that knows better.
+fn stale_peer_spreads_old_boot(bugs: PlantedBugs) -> Result<(), String> {
+    let mut scenario = CloneScenario::new(bugs);
+    let [a, b, c] = scenario.replicas;
+    scenario.create(a, &[(a, b)]);
+    scenario.handshake(&[(a, b)]);
+    scenario.restore_disk();
+    scenario.handshake(&[(a, c), (b, c), (a, b)]);
+    scenario.create(c, &[(a, c)]);
+    scenario.verdict()
+}
+
+/// A copy is started while the original runs, and has told nobody but a proposer that is no replica.
+fn clone_beside_running_original(bugs: PlantedBugs) -> Result<(), String> {
+    let mut scenario = CloneScenario::new(bugs);
+    let ([a, b, c], p) = (scenario.replicas, scenario.other);
+    scenario.create(p, &[(a, p), (b, p)]);
+    let copy = scenario.world.machines.len();
+    scenario.world.start_clone(a, scenario.old.clone(), false);
+    scenario.handshake(&[(copy, b), (copy, c)]);
+    let first = if scenario.world.machines.len() > copy { copy } else { a };
+    scenario.create(c, &[(first, c)]);
+    scenario.verdict()
+}
+
+/// The original stands still while its copy comes in, and wakes. A proposer has heard of nothing.
+fn proposer_unaware_of_clone(bugs: PlantedBugs) -> Result<(), String> {
+    let mut scenario = CloneScenario::new(bugs);
+    let ([a, b, c], p) = (scenario.replicas, scenario.other);
+    let copy = scenario.world.machines.len();
+    let disk = scenario.world.machines[a].disk.clone();
+    scenario.world.start_clone(a, disk, true);
+    scenario.handshake(&[(copy, b), (copy, c)]);
+    scenario.create(c, &[(copy, c)]);
+    scenario.world.clones.as_mut().unwrap().frozen = None;
+    scenario.world.thaw();
+    scenario.create(p, &[(a, p), (b, p)]);
+    scenario.verdict()
+}
+
+fn assert_detected(scenario: fn(PlantedBugs) -> Result<(), String>, bugs: PlantedBugs) {
+    scenario(PlantedBugs::NONE).unwrap();
+    let why = scenario(bugs).unwrap_err();
+    assert!(why.contains("is not linearizable"), "{why}");
+}
+
+fn boot_bugs(boots: BootBugs) -> PlantedBugs {
+    PlantedBugs { boots, ..PlantedBugs::NONE }
+}
+
+#[test]
+fn detects_volatile_durable_seq() {
+    assert_detected(
+        restore_after_full_stop,
+        boot_bugs(BootBugs { durable_seq_is_volatile: true, ..BootBugs::NONE }),
+    );
+}
+
+#[test]
+fn detects_eligibility_by_majority_ack() {
+    let core = RegisterFaults { eligible_by_majority: true, ..RegisterFaults::NONE };
+    assert_detected(restore_while_informed_peer_is_down, PlantedBugs { core, ..PlantedBugs::NONE });
+}
+
+#[test]
+fn detects_eligibility_without_acks() {
+    let core = RegisterFaults { eligible_at_once: true, ..RegisterFaults::NONE };
+    assert_detected(restore_while_informed_peer_is_down, PlantedBugs { core, ..PlantedBugs::NONE });
+}
+
+#[test]
+fn detects_gossip_overwriting_boot_records() {
+    assert_detected(
+        stale_peer_spreads_old_boot,
+        boot_bugs(BootBugs { gossip_overwrites_records: true, ..BootBugs::NONE }),
+    );
+}
+
+#[test]
+fn detects_clone_acked_while_original_runs() {
+    assert_detected(
+        clone_beside_running_original,
+        boot_bugs(BootBugs { acked_while_original_runs: true, ..BootBugs::NONE }),
+    );
+}
+
+#[test]
+fn detects_unshared_boot_records() {
+    assert_detected(
+        proposer_unaware_of_clone,
+        boot_bugs(BootBugs { boots_are_not_shared: true, ..BootBugs::NONE }),
+    );
+}
+
+#[test]
+fn new_boot_is_eligible_after_enough_acks() {
+    let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::NONE);
+    scenario.step(0, RegisterEvent::BootAcknowledged { nodes: nodes(&[1]) });
+    let late = scenario.submit_with_timeout(0, RegisterOp::Read, 1_000);
+    let waits = scenario.create(0, 1);
+    assert!(scenario.net.is_empty(), "it proposes nothing");
+    let read = scenario.read(1);
+    let asked = scenario.net.len();
+    scenario.deliver(1, 0, Query);
+    assert_eq!(scenario.net.len(), asked - 1, "it answers nothing");
+    scenario.advance(0, 2_000);
+    assert_eq!(scenario.ended[&(0, late)], RegisterOutcome::NotReady);
+    scenario.step(0, RegisterEvent::BootAcknowledged { nodes: nodes(&[1, 2]) });
+    scenario.deliver_all();
+    assert!(scenario.ended.contains_key(&(0, waits)) && scenario.ended.contains_key(&(1, read)));
+}
+
+#[test]
+fn responses_from_older_boot_are_discarded() {
+    let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::NONE);
+    let op = scenario.create(0, 1);
+    scenario.deliver(0, 1, Prepare);
+    let promise = scenario.lose(1, 0, Promise);
+    scenario.step(0, RegisterEvent::ResponsesInvalidated { node: node(1) });
+    scenario.receive(1, 0, promise);
+    let proposals = |(_, _, message): &(usize, usize, RegisterMessage)| {
+        matches!(message.body, PaxosMessage::Accept { .. })
+    };
+    assert!(!scenario.net.iter().any(proposals));
+    scenario.deliver_all();
+    assert!(matches!(scenario.ended[&(0, op)], RegisterOutcome::Written { .. }));
+}

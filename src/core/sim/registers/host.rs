@@ -1,0 +1,427 @@
+//! One machine: its disk, the jobs that are not on the disk yet, and its process, if one runs.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::{
+    boot::BootRegistry,
+    group::table::Configuration,
+    home::{HomeEpoch, OwnershipChange},
+    model::{
+        hlc::{HybridClock, Skew},
+        node_id::NodeId,
+        object::{ObjectId, Version},
+        time::{MonotonicUs, UnixMs},
+        trace::TraceContext,
+    },
+    register::{
+        Ballot, Declined, OpId, PaxosMessage, Register, RegisterEffect, RegisterEnv, RegisterEvent,
+        RegisterOp, RegisterOutcome, Registers, ShardOwner, ShardState, Value, is_replica,
+        is_rescanned,
+    },
+    state_machine::{StateMachine, Ticket},
+};
+use rand::Rng;
+
+use super::{
+    GROUP, MS, SimEvent, World,
+    clones::{BootBugs, BootRecords},
+};
+
+pub struct Machine {
+    pub id: NodeId,
+    pub incarnation: u64,
+    /// Its disk is lost, and its old claim is still in the group's table.
+    pub is_lost: bool,
+    pub disk: Disk,
+    pub jobs: VecDeque<Job>,
+    /// When the newest job is done.
+    pub busy_until: u64,
+    pub process: Option<Box<Process>>,
+    pub generation: u64,
+    pub wall_offset_ms: i64,
+    pub monotonic_offset: u64,
+    /// Fast writes that are not replicated yet. They are durable at once.
+    pub outbox: BTreeMap<ObjectId, Value>,
+    pub fast_clock: HybridClock,
+    /// This machine has promised to send no fast write of this version or an older one.
+    pub watermark: Version,
+    /// Whether the disk is known to be as the last process left it.
+    pub has_boot_marker: bool,
+}
+
+#[derive(Default, Clone)]
+pub struct Disk {
+    pub state: Option<ShardState>,
+    pub registers: BTreeMap<ObjectId, Register>,
+    /// The state that a node restarts with if it forgets its configurations.
+    pub first: Option<Configuration>,
+    pub boots: Option<BootRecords>,
+}
+
+/// Something that is to become durable. Jobs are done in order.
+pub enum Job {
+    Persist(Ticket, Option<ShardState>, Vec<(ObjectId, Option<Register>)>),
+    InstallConfiguration(ShardState),
+}
+
+pub struct Process {
+    pub registers: Registers,
+    pub boots: Option<BootRegistry>,
+    pub tick_at: u64,
+    pub ops: BTreeMap<OpId, PendingRequest>,
+    pub next_op: OpId,
+    pub next_ticket: Ticket,
+}
+
+/// What a request was made for.
+pub enum PendingRequest {
+    /// A client's operation, by its place in the object's history.
+    Client(ObjectId, usize),
+    /// A fast write on its way to the replicas.
+    Merge(ObjectId, Version),
+    /// Cleaning up.
+    Purge(ObjectId, Version),
+    /// A step towards another group, or from one: since when it is under way, and the highest number that the register had told then.
+    ChangeOwnership(ObjectId, OwnershipChange, (u64, HomeEpoch)),
+    /// A move.
+    Move(ObjectId),
+    /// Something that no history records.
+    Other,
+}
+
+/// What a process reads from its disk. It never reads what is still on the way to the disk: it has that in memory.
+pub struct DiskEnv<'a> {
+    disk: &'a Disk,
+    jobs: &'a VecDeque<Job>,
+    declines: Option<Declined>,
+}
+
+impl RegisterEnv for DiskEnv<'_> {
+    fn register(&self, id: &ObjectId) -> Result<Option<Register>, String> {
+        let is_pending = |job: &Job| match job {
+            Job::Persist(_, _, writes) => writes.iter().any(|(written, _)| written == id),
+            Job::InstallConfiguration(_) => true,
+        };
+        assert!(!self.jobs.iter().any(is_pending), "{id} is read while it is being written");
+        Ok(self.disk.registers.get(id).cloned())
+    }
+
+    fn store_refusal(&self) -> Option<(Declined, String)> {
+        self.declines.map(|what| (what, "the disk is full".into()))
+    }
+}
+
+impl Machine {
+    pub fn new(id: NodeId, wall_offset_ms: i64) -> Self {
+        Self {
+            fast_clock: HybridClock::for_outbox(id.tag(), None),
+            id,
+            incarnation: 1,
+            is_lost: false,
+            disk: Disk::default(),
+            jobs: VecDeque::new(),
+            busy_until: 0,
+            process: None,
+            generation: 0,
+            wall_offset_ms,
+            monotonic_offset: wall_offset_ms as u64 * 7_919 * MS,
+            outbox: BTreeMap::new(),
+            watermark: Version::default(),
+            has_boot_marker: false,
+        }
+    }
+
+    /// Gives the version of a fast write, above `base`.
+    pub fn fast_version(&mut self, wall: UnixMs, base: Option<Version>) -> Version {
+        self.fast_clock.tick_above(wall, base, Skew::default())
+    }
+
+    pub fn env(&self, declines: Option<Declined>) -> DiskEnv<'_> {
+        DiskEnv { disk: &self.disk, jobs: &self.jobs, declines }
+    }
+
+    /// Makes a job durable, and with it what was `registry` of the starts of others.
+    fn apply(&mut self, job: &Job, no_purge: bool, bugs: BootBugs) {
+        let registry = self.process.as_ref().and_then(|process| process.boots.as_ref());
+        if let Some(records) = &mut self.disk.boots {
+            records.on_batch_persisted(registry, bugs);
+        }
+        match job {
+            Job::Persist(_, state, writes) => {
+                if let Some(state) = state {
+                    self.disk.state = Some(state.clone());
+                }
+                for (id, register) in writes {
+                    match register {
+                        Some(register) => {
+                            self.disk.registers.insert(id.clone(), register.clone());
+                        }
+                        None => {
+                            self.disk.registers.remove(id);
+                        }
+                    }
+                }
+            }
+            Job::InstallConfiguration(state) => {
+                let configuration = &state.configuration;
+                self.disk.first.get_or_insert_with(|| configuration.clone());
+                if !configuration.is_joint() && !no_purge {
+                    self.disk.registers.retain(|id, _| is_replica(self.id, id, configuration));
+                }
+                self.disk.state = Some(state.clone());
+            }
+        }
+    }
+
+    /// The objects that a rescan has to look at.
+    fn to_rescan(&self, configuration: &Configuration) -> Vec<ObjectId> {
+        let held = self.disk.registers.iter();
+        let is_accepted = |held: &Register| held.accepted > Ballot::NONE || held.value.is_damaged();
+        let accepted = held.filter(|(_, held)| is_accepted(held)).map(|(id, _)| id);
+        accepted.filter(|id| is_rescanned(id, configuration)).cloned().collect()
+    }
+}
+
+impl World {
+    /// Starts a machine's process.
+    pub fn start(&mut self, n: usize) {
+        let machine = &mut self.machines[n];
+        if machine.process.is_some() {
+            return;
+        }
+        machine.generation += 1;
+        let boots = self.begin_boot(n);
+        let machine = &mut self.machines[n];
+        let owner =
+            ShardOwner { node: machine.id, group: GROUP.into(), incarnation: machine.incarnation };
+        let state = machine.disk.state.clone();
+        let greatest = machine.disk.registers.values().filter_map(|r| r.value.version()).max();
+        let registers = Registers::new(owner, state, greatest, self.plan.options.clone());
+        let due = registers.next_due();
+        machine.process = Some(Box::new(Process {
+            registers,
+            boots,
+            tick_at: u64::MAX,
+            ops: BTreeMap::new(),
+            next_op: 0,
+            next_ticket: Ticket(1),
+        }));
+        self.print_trace(n, || "starts".into());
+        self.report_boot_acks(n);
+        if due.is_some() {
+            let generation = Some(self.machines[n].generation);
+            self.schedule(0, n, generation, SimEvent::Tick);
+        }
+        let soon = self.rng.random_range(0..50 * MS);
+        self.schedule(soon, n, None, SimEvent::Learn);
+    }
+
+    /// Kills a machine's process. Some of its oldest jobs are durable, the others are lost.
+    pub fn crash(&mut self, n: usize) {
+        let persisted = self.rng.random_range(0..=self.machines[n].jobs.len());
+        self.print_trace(n, || format!("crashes, {persisted} more are kept"));
+        let no_purge = self.bugs.no_purge;
+        let forgets = self.bugs.epoch_is_not_durable && self.rng.random_bool(0.5);
+        let machine = &mut self.machines[n];
+        let jobs = std::mem::take(&mut machine.jobs);
+        for job in jobs.iter().take(persisted) {
+            self.oracle.on_persisted(job);
+            machine.apply(job, no_purge, self.bugs.boots);
+        }
+        if let (true, Some(state), Some(first)) =
+            (forgets, &mut machine.disk.state, &machine.disk.first)
+        {
+            state.configuration = first.clone();
+        }
+        machine.generation += 1;
+        machine.busy_until = 0;
+        let walls = self.wall_bounds();
+        if let Some(process) = self.machines[n].process.take() {
+            // Their outcomes stay unknown.
+            self.oracle.observe_clocks(process.ops.values(), walls);
+        }
+        self.oracle.crashes += 1;
+    }
+
+    /// The disk is lost. The machine comes back under another claim.
+    pub fn wipe(&mut self, n: usize) {
+        self.crash(n);
+        self.print_trace(n, || "loses its disk".into());
+        let lost: Vec<_> = std::mem::take(&mut self.machines[n].outbox).into_iter().collect();
+        self.oracle.lost(lost);
+        let machine = &mut self.machines[n];
+        machine.disk = Disk::default();
+        if !self.bugs.amnesia {
+            machine.incarnation += 1;
+            machine.is_lost = true;
+        }
+        self.oracle.wipes += 1;
+        self.start(n);
+    }
+
+    /// The oldest job of a machine is done.
+    pub fn on_stored(&mut self, n: usize) {
+        if let Some(ticket) = self.refuses_next(n) {
+            self.machines[n].jobs.pop_front();
+            return self.on_persist_refused(n, ticket);
+        }
+        let no_purge = self.bugs.no_purge;
+        let machine = &mut self.machines[n];
+        let Some(job) = machine.jobs.pop_front() else { return };
+        if let Job::Persist(_, _, writes) = &job {
+            for (id, register) in writes {
+                let before = machine.disk.registers.get(id);
+                if let (Some(before), Some(after)) = (before, register) {
+                    assert!(before.promised <= after.promised, "{id} promises less than before");
+                }
+            }
+        }
+        self.oracle.on_persisted(&job);
+        machine.apply(&job, no_purge, self.bugs.boots);
+        let event = match job {
+            Job::Persist(ticket, ..) => RegisterEvent::Persisted { ticket },
+            Job::InstallConfiguration(state) => {
+                let rescan = machine.to_rescan(&state.configuration);
+                RegisterEvent::ConfigurationInstalled { epoch: state.configuration.epoch, rescan }
+            }
+        };
+        self.step(n, event);
+    }
+
+    fn enqueue_job(&mut self, n: usize, job: Job) {
+        let wait =
+            if self.plan.fsync_us == 0 { 0 } else { self.rng.random_range(0..self.plan.fsync_us) };
+        let machine = &mut self.machines[n];
+        let done = (self.now + wait).max(machine.busy_until);
+        machine.busy_until = done;
+        machine.jobs.push_back(job);
+        let generation = Some(machine.generation);
+        self.schedule(done - self.now, n, generation, SimEvent::Stored);
+    }
+
+    /// Carries out one effect of a process.
+    pub fn execute(&mut self, n: usize, effect: RegisterEffect) {
+        match effect {
+            RegisterEffect::Persist { ticket, state, writes, .. } => {
+                let machine = &mut self.machines[n];
+                let process = machine.process.as_mut().unwrap();
+                assert_eq!(ticket, process.next_ticket, "tickets are given in order");
+                process.next_ticket.issue();
+                let is_installing =
+                    machine.jobs.iter().any(|job| matches!(job, Job::InstallConfiguration(_)));
+                assert!(!is_installing, "nothing is kept while a configuration is adopted");
+                if self.is_queue_full(n) {
+                    // Refused at once, before what is on its way is done.
+                    let generation = Some(self.machines[n].generation);
+                    return self.schedule(0, n, generation, SimEvent::Refused(ticket));
+                }
+                self.enqueue_job(n, Job::Persist(ticket, state, writes));
+            }
+            RegisterEffect::InstallConfiguration { state } => {
+                self.print_trace(n, || format!("adopts {}", state.configuration.epoch));
+                assert!(self.machines[n].jobs.is_empty(), "all is durable before an adoption");
+                self.enqueue_job(n, Job::InstallConfiguration(state));
+            }
+            RegisterEffect::Send { to, message, .. } => {
+                if !self.bugs.blind {
+                    self.assert_durable(n, &message.body);
+                }
+                self.send(n, to, &message);
+            }
+            RegisterEffect::End { op, ended } => self.end(n, op, ended),
+            RegisterEffect::Rescanned { epoch } => {
+                self.print_trace(n, || format!("has rescanned {epoch}"));
+                if self.is_unrecognized_clone(n) {
+                    return;
+                }
+                let (wait, incarnation) =
+                    (self.rng.random_range(0..30 * MS), self.machines[n].incarnation);
+                self.schedule(wait, n, None, SimEvent::Acknowledge { incarnation, epoch });
+            }
+            RegisterEffect::LeftBehind { epoch, oldest } => {
+                panic!("n{n} is left behind at {epoch}, the oldest is {oldest}")
+            }
+        }
+    }
+
+    /// Asserts that what a reply says is on the disk.
+    fn assert_durable(&self, n: usize, body: &PaxosMessage) {
+        let disk = &self.machines[n].disk;
+        let floor = disk.state.as_ref().map_or(Ballot::NONE, |state| state.floor);
+        let held = |id: &ObjectId| disk.registers.get(id);
+        let is_durable = match body {
+            PaxosMessage::Promise { id, ballot, .. } => {
+                let ceiling = disk.state.as_ref().map_or(Ballot::NONE, |state| state.ceiling);
+                held(id).map_or(floor, |held| held.promised).max(ceiling) >= *ballot
+            }
+            PaxosMessage::Accepted { id, ballot } => {
+                held(id).map_or(floor, |held| held.accepted) >= *ballot
+            }
+            PaxosMessage::Reading { value, .. } if value.is_damaged() => true,
+            PaxosMessage::Reading { id, accepted, .. } => {
+                held(id).map_or(floor, |held| held.accepted) >= *accepted
+            }
+            _ => true,
+        };
+        assert!(is_durable, "n{n} says what is not durable: {body:?}");
+    }
+
+    /// Sends a request to a machine's process.
+    pub fn begin(
+        &mut self,
+        n: usize,
+        id: &ObjectId,
+        operation: RegisterOp,
+        wait_us: u64,
+        pending: PendingRequest,
+    ) -> Option<OpId> {
+        if self.is_frozen(n) {
+            return None;
+        }
+        let deadline = MonotonicUs(self.now + self.machines[n].monotonic_offset + wait_us);
+        let process = self.machines[n].process.as_mut()?;
+        process.next_op += 1;
+        let op = process.next_op;
+        process.ops.insert(op, pending);
+        self.print_trace(n, || format!("begins {op} {id} {operation:?}"));
+        let trace = TraceContext::default();
+        self.step(n, RegisterEvent::Begin { op, id: id.clone(), operation, deadline, trace });
+        Some(op)
+    }
+
+    fn end(&mut self, n: usize, op: OpId, ended: RegisterOutcome) {
+        self.print_trace(n, || format!("ends {op} {ended:?}"));
+        let process = self.machines[n].process.as_mut().unwrap();
+        let Some(pending) = process.ops.remove(&op) else { panic!("n{n} ends {op} twice") };
+        let (now, walls) = (self.now, self.wall_bounds());
+        match pending {
+            PendingRequest::Client(id, index) => {
+                self.oracle.on_completed(&id, index, now, walls, &ended)
+            }
+            PendingRequest::Merge(id, version) => {
+                let outbox = &mut self.machines[n].outbox;
+                let is_it = outbox.get(&id).is_some_and(|held| held.version() == Some(version));
+                // Sometimes it is not deleted from the outbox in time. Then it is sent a second time.
+                if ended == RegisterOutcome::Done
+                    && is_it
+                    && (self.is_healed || self.rng.random_bool(0.8))
+                {
+                    outbox.remove(&id);
+                }
+                if let RegisterOutcome::FutureVersion { here } = ended {
+                    self.reversion(n, &id, version, here);
+                }
+            }
+            PendingRequest::Purge(id, version) => {
+                if ended == RegisterOutcome::Done {
+                    self.oracle.on_purged(&id, version);
+                }
+            }
+            PendingRequest::ChangeOwnership(id, step, before) => {
+                self.on_ownership_changed(&id, &step, before, ended)
+            }
+            PendingRequest::Move(id) => self.on_moved(id, &ended),
+            PendingRequest::Other => {}
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! The starts of both sides of a link (rules 16 to 20): what is said in the handshake and with each batch, and who is refused.
+//!
+//! Whoever goes on with a handshake after it has heard the other's start has durably taken note of it. Links whose node has no
+//! keeper, as those of some tests, say nothing of starts and ask for nothing.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use futures::StreamExt as _;
+use tracing::{error, warn};
+
+use super::{
+    LinksInner, connection,
+    handshake::{self, HandshakeError, HandshakeSide},
+    send_stream::{SendItem, SendStream},
+};
+use nomad_core::{
+    boot::{BootIntroduction, BootRecord, BootRejection, BootVerdict, DurableSeq, EndedBoot},
+    model::node_id::NodeId,
+};
+use nomad_ports::BootTracker;
+use nomad_proto::link::{Ended, Frames, Known, Refusal, Start, refusal};
+
+/// How long a node may take to say that it still runs.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The claim and the name of a start.
+pub(super) type BootId = (u64, u64);
+
+impl LinksInner {
+    /// Says what this node is.
+    pub(super) fn own_boot(&self) -> Option<Start> {
+        self.boots.get().map(|registry| to_wire(registry.introduce()))
+    }
+
+    /// Returns what is on record of a node.
+    pub(super) fn recorded_boot(&self, node: NodeId) -> Option<BootRecord> {
+        self.boots.get()?.record(node)
+    }
+
+    /// Looks at the start of a node that has proved who it is. If it may go on, this ends when that is durably noted.
+    pub(super) async fn check_boot(
+        &self,
+        node: NodeId,
+        announced: Option<Start>,
+        recorded: Option<BootRecord>,
+    ) -> Result<BootId, HandshakeError> {
+        let Some(registry) = self.boots.get() else { return Ok((0, 0)) };
+        let silent = || HandshakeError::Broken("it does not say how far its state is".into());
+        let announced = from_wire(announced.ok_or_else(silent)?);
+        let boot_id = (announced.incarnation, announced.boot);
+        match registry.verify(node, &announced, recorded) {
+            BootVerdict::Refused(known, why) => return Err(self.refuse(known, why)),
+            BootVerdict::Later(Some(known)) if self.is_still_running(&known).await => {
+                return Err(self.refuse(known, BootRejection::OriginalRunning));
+            }
+            BootVerdict::Overtaken => {
+                let reason =
+                    "other members know a later start of it, and have to say so themselves";
+                return Err(HandshakeError::Refused(reason.into()));
+            }
+            BootVerdict::Later(_) | BootVerdict::Same => {}
+        }
+        let not_acknowledged =
+            |reason| HandshakeError::Refused(format!("no note of it can be taken: {reason}"));
+        registry.acknowledge(node, announced).await.map_err(not_acknowledged)?;
+        Ok(boot_id)
+    }
+
+    fn refuse(&self, known: BootRecord, why: BootRejection) -> HandshakeError {
+        let node = known.node;
+        let line = format!(
+            "{node} is refused, because {why}. Stop it, and start it with --rejoin-as-new to have it come back as a new node"
+        );
+        if let Some(count) = self.admit_log_line(&line) {
+            error!(kept = known.durable_seq.store, logged = known.durable_seq.log, count, "{line}");
+        }
+        HandshakeError::Superseded { known, why }
+    }
+
+    /// Has met another node that holds this one's key: one of them is a copy of the other, and has to go. Both sides see which, from
+    /// what they have said of themselves.
+    pub(super) fn on_clone_detected(
+        &self,
+        ours: Option<Start>,
+        theirs: Option<Start>,
+    ) -> HandshakeError {
+        let node = self.own.node;
+        let (Some(registry), Some(ours), Some(theirs)) = (self.boots.get(), ours, theirs) else {
+            return HandshakeError::Refused(format!("it says that it is {node}, as this node is"));
+        };
+        let (ours, theirs) = (from_wire(ours), from_wire(theirs));
+        if ours.supersedes(&theirs) {
+            let line = format!(
+                "another node runs with the key of this one, {node}, and takes no part any more: one is a copy of the other. Stop it, \
+                 or start it with --rejoin-as-new to have it come back as a new node"
+            );
+            if let Some(count) = self.admit_log_line(&line) {
+                error!(
+                    kept = theirs.durable_seq.store,
+                    logged = theirs.durable_seq.log,
+                    count,
+                    "{line}"
+                );
+            }
+            return HandshakeError::Superseded {
+                known: ours.to_record(node),
+                why: BootRejection::OriginalRunning,
+            };
+        }
+        registry.refused_by(node, theirs.to_record(node), BootRejection::OriginalRunning);
+        HandshakeError::Refused(format!("this node is a copy of {node}, which runs there"))
+    }
+
+    /// Tells whether the start on record answers where its node was last. One that stands still does not.
+    async fn is_still_running(&self, known: &BootRecord) -> bool {
+        let Some(address) = self.table.address(known.node) else { return false };
+        let asked = tokio::time::timeout(LIVENESS_TIMEOUT, self.query_boot(&address, known.node));
+        let found = asked.await.ok().flatten();
+        found.is_some_and(|found| (found.claim, found.start) == (known.incarnation, known.boot))
+    }
+
+    /// Asks the node at an address for its start, by the first half of a handshake.
+    async fn query_boot(&self, address: &str, node: NodeId) -> Option<Start> {
+        let (sender, outgoing) = SendStream::new();
+        let hello = self.hello_as_opener(Some(node));
+        let message = Frames { hello: Some(hello.clone()), ..Frames::default() };
+        sender.try_send(SendItem::Message(Box::new(message))).ok()?;
+        let opened = connection::open(address, outgoing, &self.options).await;
+        let (_connection, mut messages) = opened.ok()?;
+        let response = messages.next().await?.ok()?;
+        let (theirs, proof) = (response.hello?, response.proof?);
+        let speaker = (HandshakeSide::Acceptor, response.start.as_ref());
+        handshake::verify(node, &proof, speaker, &hello, &theirs).ok()?;
+        response.start
+    }
+
+    /// Hears that a node has taken note of what this one has said of itself.
+    pub(super) fn on_boot_acknowledged(&self, by: NodeId, announced: Option<BootId>) {
+        if let (Some(registry), Some((incarnation, boot))) = (self.boots.get(), announced) {
+            registry.acknowledged_by(by, incarnation, boot);
+        }
+    }
+
+    /// Hears a refusal of a node that has proved who it is.
+    pub(super) fn on_refused(&self, by: NodeId, refusal: &Refusal) {
+        let known = refusal.known.as_ref().and_then(known_from_wire);
+        if refusal.reason() == refusal::Reason::Superseded
+            && let (Some(registry), Some(known)) = (self.boots.get(), known)
+        {
+            let why = rejection_from_wire(refusal.why());
+            if registry.refused_by(by, known, why) {
+                return;
+            }
+            let line = format!("{by}, which is no member of the group, refuses this node: {why}");
+            if let Some(count) = self.admit_log_line(&line) {
+                warn!(count, "{line}");
+            }
+        }
+    }
+}
+
+/// What is said of starts on one link.
+pub(super) struct LinkBoots {
+    registry: Option<Arc<dyn BootTracker>>,
+    /// Of the other side.
+    boot: BootId,
+    /// Up to which revision the other side has heard of other starts, and of everything.
+    sent_revisions: [AtomicU64; 2],
+}
+
+impl LinkBoots {
+    pub(super) fn new(registry: Option<Arc<dyn BootTracker>>, boot: BootId) -> Self {
+        Self { registry, boot, sent_revisions: Default::default() }
+    }
+
+    /// Adds what there is to say to a batch that leaves.
+    pub(super) fn annotate(&self, frames: &mut Frames) {
+        let Some(registry) = &self.registry else { return };
+        let (is_heartbeat, [boots, all]) = (frames.beat.is_some(), &self.sent_revisions);
+        let update = registry
+            .update_since(if is_heartbeat { all } else { boots }.load(SeqCst), is_heartbeat);
+        boots.store(update.revision, SeqCst);
+        if is_heartbeat {
+            all.store(update.revision, SeqCst);
+        }
+        frames.kept = update.durable_seq.store;
+        frames.logged = update.durable_seq.log;
+        frames.known = update.known.into_iter().map(known_to_wire).collect();
+    }
+
+    /// Hears what a batch says, before its frames are looked at. False: nothing of this link counts any more.
+    pub(super) fn on_batch(&self, from: NodeId, durable_seq: DurableSeq, known: &[Known]) -> bool {
+        let Some(registry) = &self.registry else { return true };
+        let known: Vec<_> = known.iter().filter_map(known_from_wire).collect();
+        registry.observe(from, self.boot, durable_seq, &known)
+    }
+}
+
+/// Says no to a state that others have gone on from.
+pub(super) fn refusal(known: BootRecord, why: BootRejection) -> Frames {
+    let refusal = Refusal {
+        reason: refusal::Reason::Superseded.into(),
+        detail: why.to_string(),
+        known: Some(known_to_wire(known)),
+        why: rejection_to_wire(why).into(),
+    };
+    Frames { refusal: Some(refusal), ..Frames::default() }
+}
+
+fn to_wire(announced: BootIntroduction) -> Start {
+    let BootIntroduction {
+        incarnation,
+        boot,
+        count,
+        history,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    } = announced;
+    let ended = |EndedBoot { boot, durable_seq: DurableSeq { store: store_seq, log: log_seq } }| {
+        Ended { start: boot, kept: store_seq, logged: log_seq }
+    };
+    let history = history.into_iter().map(ended).collect();
+    Start {
+        claim: incarnation,
+        start: boot,
+        count,
+        past: history,
+        kept: store_seq,
+        logged: log_seq,
+    }
+}
+
+fn from_wire(announced: Start) -> BootIntroduction {
+    let Start {
+        claim: incarnation,
+        start: boot,
+        count,
+        past: history,
+        kept: store_seq,
+        logged: log_seq,
+    } = announced;
+    let ended = |Ended { start: boot, kept: store_seq, logged: log_seq }| EndedBoot {
+        boot,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    };
+    let history = history.into_iter().map(ended).collect();
+    BootIntroduction {
+        incarnation,
+        boot,
+        count,
+        history,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    }
+}
+
+fn known_to_wire(known: BootRecord) -> Known {
+    let BootRecord {
+        node,
+        incarnation,
+        boot,
+        count,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    } = known;
+    Known {
+        node: node.key().to_vec(),
+        claim: incarnation,
+        start: boot,
+        count,
+        kept: store_seq,
+        logged: log_seq,
+    }
+}
+
+/// `None` = it names no node.
+fn known_from_wire(known: &Known) -> Option<BootRecord> {
+    let &Known {
+        ref node,
+        claim: incarnation,
+        start: boot,
+        count,
+        kept: store_seq,
+        logged: log_seq,
+    } = known;
+    let node = NodeId::from_key(node.as_slice().try_into().ok()?);
+    Some(BootRecord {
+        node,
+        incarnation,
+        boot,
+        count,
+        durable_seq: DurableSeq { store: store_seq, log: log_seq },
+    })
+}
+
+fn rejection_to_wire(why: BootRejection) -> refusal::Why {
+    match why {
+        BootRejection::Unknown => refusal::Why::Forked,
+        BootRejection::RolledBack => refusal::Why::Older,
+        BootRejection::OriginalRunning => refusal::Why::Runs,
+    }
+}
+
+fn rejection_from_wire(why: refusal::Why) -> BootRejection {
+    match why {
+        refusal::Why::Forked => BootRejection::Unknown,
+        refusal::Why::Older => BootRejection::RolledBack,
+        refusal::Why::Runs => BootRejection::OriginalRunning,
+    }
+}

@@ -1,0 +1,189 @@
+//! How a link comes to be: held and opened by this node, or accepted from another.
+
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, watch};
+use tracing::warn;
+
+use super::{
+    LinksInner, connection,
+    handshake::HandshakeError,
+    handshake_io::{FrameStream, refusal_frames},
+    left,
+    link::{Link, LinkState},
+    send_stream::{SendItem, SendStream},
+};
+use nomad_core::model::node_id::NodeId;
+use nomad_ports::{
+    Clock as _,
+    peer_transport::{LinkEnd, LinkError},
+};
+use nomad_proto::link::Frames;
+
+impl LinksInner {
+    /// See [`LinkConnector::hold`].
+    pub(super) async fn hold(self: &Arc<Self>, node: NodeId) -> LinkEnd {
+        let began = self.clock.monotonic();
+        let mut reason: Option<String> = None;
+        let mut address_changes = self.table.watch_addresses();
+        loop {
+            if let Some(link) = self.table.link(node) {
+                let mut state = link.watch();
+                let ended = state.wait_for(|state| *state != LinkState::Open).await;
+                if let Ok(LinkState::Ended(why)) = ended.as_deref() {
+                    self.table.remove(&link, why);
+                    reason = Some(why.to_string());
+                }
+                continue;
+            }
+            if let Some(reason) = reason {
+                let uptime = Some(left(self.clock.monotonic(), began));
+                return LinkEnd {
+                    uptime,
+                    error: LinkError::Unreachable { to: node.to_string(), reason },
+                };
+            }
+            address_changes.mark_unchanged();
+            let Some(address) = self.table.address(node) else {
+                return LinkEnd { uptime: None, error: self.unreachable(node) };
+            };
+            let opened = tokio::select! {
+                biased;
+                opened = self.open(&address, Some(node)) => opened,
+                () = self.address_changed(&mut address_changes, node, &address) => continue,
+            };
+            if self.table.link(node).is_some() {
+                continue;
+            }
+            let error = match opened {
+                Err(error) => error,
+                Ok(_) => {
+                    let reason = "it broke as soon as it stood".to_owned();
+                    LinkError::Unreachable { to: node.to_string(), reason }
+                }
+            };
+            self.table.on_connect_failed(node, &error.to_string());
+            return LinkEnd { uptime: None, error };
+        }
+    }
+
+    /// Waits until a node has another address than this one.
+    async fn address_changed(
+        &self,
+        address_changes: &mut watch::Receiver<u64>,
+        node: NodeId,
+        address: &str,
+    ) {
+        while self.table.address(node).as_deref() == Some(address) {
+            if address_changes.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Opens a link, unless one to the node that answers is open, and says which node it is.
+    pub(super) async fn open(
+        self: &Arc<Self>,
+        address: &str,
+        expected: Option<NodeId>,
+    ) -> Result<NodeId, LinkError> {
+        let dial_lock = {
+            let mut opening = self.opening.lock();
+            // Those that nobody waits for are of no use.
+            opening.retain(|_, dial_lock| Arc::strong_count(dial_lock) > 1);
+            Arc::clone(opening.entry(address.to_owned()).or_default())
+        };
+        let _dial_guard = dial_lock.lock().await;
+        let existing = expected.and_then(|node| self.table.link(node));
+        if let Some(link) = existing.or_else(|| self.table.link_at(address))
+            && expected.is_none_or(|expected| expected == link.node)
+        {
+            return Ok(link.node);
+        }
+        let limit = self.options.connect_timeout + self.options.handshake_timeout;
+        let late =
+            HandshakeError::Broken(format!("it did not finish the handshake within {limit:?}"));
+        let opened = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => Err(HandshakeError::Refused("this node is stopping".into())),
+            opened = tokio::time::timeout(limit, self.dial(address, expected)) => {
+                opened.unwrap_or(Err(late))
+            }
+        };
+        let to = match expected {
+            Some(node) => format!("{node} at {address}"),
+            None => address.to_owned(),
+        };
+        match opened {
+            Ok(node) => Ok(node),
+            Err(HandshakeError::Crossed(node)) => {
+                self.table.record_address(node, address);
+                Ok(node)
+            }
+            Err(HandshakeError::UnknownPeer(reason)) => {
+                self.log_unknown_peer(&format!("the node at {address}"), &reason);
+                Err(LinkError::ForeignPeer { to, reason })
+            }
+            Err(HandshakeError::Refused(reason) | HandshakeError::Broken(reason)) => {
+                Err(LinkError::Unreachable { to, reason })
+            }
+            Err(HandshakeError::Superseded { why, .. }) => {
+                Err(LinkError::Unreachable { to, reason: format!("it is refused: {why}") })
+            }
+        }
+    }
+
+    async fn dial(
+        self: &Arc<Self>,
+        address: &str,
+        expected: Option<NodeId>,
+    ) -> Result<NodeId, HandshakeError> {
+        let (sender, outgoing) = SendStream::new();
+        let recorded = expected.and_then(|node| self.recorded_boot(node));
+        let hello = self.hello_as_opener(expected);
+        let message = Frames { hello: Some(hello.clone()), ..Frames::default() };
+        let _ = sender.try_send(SendItem::Message(Box::new(message)));
+        let opened = connection::open(address, outgoing, &self.options).await;
+        let (connection, mut messages) = opened.map_err(HandshakeError::Broken)?;
+        let link = self
+            .handshake_outbound(address, (hello, recorded), expected, &mut messages, &sender)
+            .await?;
+        let (inner, node) = (Arc::clone(self), link.node);
+        self.tasks.spawn(async move { inner.run_link(link, messages, Some(connection)).await });
+        Ok(node)
+    }
+
+    /// Takes a stream that another node has opened through the handshake; `None` when it has come to nothing.
+    pub(super) async fn accept(
+        &self,
+        messages: &mut FrameStream,
+        sender: &mpsc::Sender<SendItem>,
+        proven: Box<dyn FnOnce() + Send>,
+    ) -> Option<Arc<Link>> {
+        let limit = self.options.handshake_timeout;
+        let late = HandshakeError::Broken(format!("the handshake took longer than {limit:?}"));
+        let handshake = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => Err(HandshakeError::Refused("the node is stopping".into())),
+            handshake = tokio::time::timeout(limit, self.handshake_inbound(messages, sender, proven)) => {
+                handshake.unwrap_or(Err(late))
+            }
+        };
+        let failure = match handshake {
+            Ok(link) => return Some(link),
+            Err(failure) => failure,
+        };
+        if let HandshakeError::UnknownPeer(reason) = &failure {
+            self.log_unknown_peer("a node that opened a link", reason);
+        }
+        let _ = sender.try_send(SendItem::Message(Box::new(refusal_frames(&failure))));
+        None
+    }
+
+    fn log_unknown_peer(&self, who: &str, reason: &str) {
+        let line = format!("{who} is not one of ours: {reason}");
+        if let Some(count) = self.admit_log_line(&line) {
+            warn!(network = %self.own.network, count, "{line}");
+        }
+    }
+}

@@ -1,0 +1,414 @@
+//! What waits to be sent on one link, and who waits for an answer. No IO: the link puts a lock around it.
+//!
+//! Two queues: small messages of the log and of the membership go before everything else, so that a large object does not
+//! hold up a heartbeat; neither can starve the other. Messages keep no order between the queues.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+    task::Waker,
+};
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::{inbound_limit::Work, options::LinkOptions};
+use nomad_core::model::time::MonotonicUs;
+use nomad_ports::peer_transport::Service;
+use nomad_proto::link::{Frame, frame::Kind};
+
+/// What a message counts beside its body.
+const OVERHEAD_BYTES: usize = 48;
+
+/// The most bytes of a message that goes first.
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
+/// How soon after a batch notices wait for their turn: where much is said, more is said at once.
+const COALESCE_US: u64 = 100;
+
+/// The most refusals that may wait for a node that does not read them, before it is cut off.
+const REFUSALS_MAX: usize = 4_096;
+
+/// What came back for a request.
+pub(super) type LinkResponse = Result<Bytes, String>;
+
+/// Why a message was not taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EnqueueError {
+    /// The link has ended.
+    Ended,
+    /// So many wait already.
+    Full(usize),
+}
+
+/// A message on its way out.
+pub(super) struct QueuedFrame {
+    pub(super) frame: Frame,
+    /// The time after which no caller waits for it any more.
+    pub(super) deadline: Option<MonotonicUs>,
+    /// The place of the request that it answers; given back when it is sent.
+    pub(super) permit: Option<Work>,
+}
+
+impl QueuedFrame {
+    fn size_bytes(&self) -> usize {
+        self.frame.body.len() + OVERHEAD_BYTES
+    }
+
+    fn is_response(&self) -> bool {
+        matches!(self.frame.kind(), Kind::Answer | Kind::Refused | Kind::Busy)
+    }
+
+    fn is_priority(&self) -> bool {
+        let is_small = self.frame.body.len() <= SMALL_BYTES_MAX;
+        let is_of_objects = [Service::Replica as u32, Service::Home as u32];
+        is_small && !is_of_objects.contains(&self.frame.service)
+    }
+}
+
+/// Who waits for the answer to a request.
+struct PendingRequest {
+    response: oneshot::Sender<LinkResponse>,
+    sent: Option<MonotonicUs>,
+}
+
+/// Messages that are sent at once.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) frames: Vec<Frame>,
+    pub(super) body_bytes: usize,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct SendQueue {
+    priority: VecDeque<QueuedFrame>,
+    bulk: VecDeque<QueuedFrame>,
+    /// Whether the next batch begins with `bulk`, whose front did not fit into the last one.
+    bulk_is_next: bool,
+    pending: HashMap<u64, PendingRequest>,
+    last_id: u64,
+    /// Requests and notices waiting, and their bytes.
+    own_count: usize,
+    own_bytes: usize,
+    /// Bytes of answers waiting.
+    response_bytes: usize,
+    refusal_count: usize,
+    /// Wakes whoever sends; set while there is nothing to send.
+    waker: Option<Waker>,
+    /// When the last batch left.
+    sent: MonotonicUs,
+    ended: Option<Arc<str>>,
+}
+
+impl SendQueue {
+    /// Takes a request.
+    pub(super) fn push_request(
+        &mut self,
+        mut item: QueuedFrame,
+        response: oneshot::Sender<LinkResponse>,
+        options: &LinkOptions,
+    ) -> Result<(u64, Option<Waker>), EnqueueError> {
+        if self.pending.len() >= options.outbound_requests_max {
+            return Err(EnqueueError::Full(self.pending.len()));
+        }
+        let id = self.last_id + 1;
+        item.frame.id = id;
+        let waker = self.push_outbound(item, options)?;
+        self.last_id = id;
+        self.pending.insert(id, PendingRequest { response, sent: None });
+        Ok((id, waker))
+    }
+
+    /// Takes a message of this node's own.
+    pub(super) fn push_outbound(
+        &mut self,
+        item: QueuedFrame,
+        options: &LinkOptions,
+    ) -> Result<Option<Waker>, EnqueueError> {
+        if self.ended.is_some() {
+            return Err(EnqueueError::Ended);
+        }
+        let bytes = self.own_bytes + item.size_bytes();
+        // One message is always taken, however the limits are set.
+        let is_over =
+            self.own_count >= options.queue_messages_max || bytes > options.queue_bytes_max;
+        if is_over && self.own_count > 0 {
+            return Err(EnqueueError::Full(self.own_count));
+        }
+        self.own_count += 1;
+        self.own_bytes = bytes;
+        self.push(item);
+        Ok(self.waker.take())
+    }
+
+    /// Takes answers. `None` once the other node has let too many refusals pile up.
+    pub(super) fn push_responses(
+        &mut self,
+        items: impl IntoIterator<Item = QueuedFrame>,
+    ) -> Option<Option<Waker>> {
+        if self.ended.is_some() {
+            return Some(None);
+        }
+        for item in items {
+            self.response_bytes += item.size_bytes();
+            self.refusal_count += usize::from(item.permit.is_none());
+            self.push(item);
+        }
+        (self.refusal_count <= REFUSALS_MAX).then(|| self.waker.take())
+    }
+
+    fn push(&mut self, item: QueuedFrame) {
+        if item.is_priority() { &mut self.priority } else { &mut self.bulk }.push_back(item);
+    }
+
+    /// Takes out what is to be sent next. Requests that nobody waits for any more are left out.
+    pub(super) fn batch(&mut self, now: MonotonicUs, batch_bytes: usize) -> Batch {
+        let (mut batch, mut bytes, mut took_bulk) = (Batch::default(), 0, false);
+        while let Some(size) = self.front(bytes, batch_bytes) {
+            if !batch.frames.is_empty() && bytes + size > batch_bytes {
+                break;
+            }
+            took_bulk |= self.bulk_is_next;
+            let Some(frame) = self.pop(now) else { continue };
+            bytes += size;
+            batch.body_bytes += frame.body.len();
+            batch.frames.push(frame);
+        }
+        self.bulk_is_next &= !took_bulk;
+        if !batch.frames.is_empty() {
+            self.sent = now;
+        }
+        batch
+    }
+
+    /// Chooses the queue, and returns the size of its front. The first one has half of a batch, then the rest.
+    fn front(&mut self, bytes: usize, batch_bytes: usize) -> Option<usize> {
+        self.bulk_is_next = match (self.priority.is_empty(), self.bulk.is_empty()) {
+            (_, true) => false,
+            (true, false) => true,
+            (false, false) => self.bulk_is_next || bytes >= batch_bytes / 2,
+        };
+        let queue = if self.bulk_is_next { &self.bulk } else { &self.priority };
+        queue.front().map(QueuedFrame::size_bytes)
+    }
+
+    fn pop(&mut self, now: MonotonicUs) -> Option<Frame> {
+        let queue = if self.bulk_is_next { &mut self.bulk } else { &mut self.priority };
+        let item = queue.pop_front()?;
+        self.bulk_is_next = false;
+        if item.is_response() {
+            self.response_bytes -= item.size_bytes();
+            self.refusal_count -= usize::from(item.permit.is_none());
+        } else {
+            self.own_count -= 1;
+            self.own_bytes -= item.size_bytes();
+        }
+        let QueuedFrame { mut frame, deadline, permit: _ } = item;
+        let left_us = deadline.map(|deadline| deadline.since(now));
+        if left_us == Some(0) {
+            return None;
+        }
+        if frame.kind() == Kind::Request {
+            self.pending.get_mut(&frame.id)?.sent = Some(now);
+            frame.limit_ms = left_us.unwrap_or(0).div_ceil(1000).min(u64::from(u32::MAX)) as u32;
+        }
+        Some(frame)
+    }
+
+    /// Returns who waits for this answer, if anybody does, and when its request was sent.
+    pub(super) fn take_pending(
+        &mut self,
+        id: u64,
+    ) -> Option<(oneshot::Sender<LinkResponse>, Option<MonotonicUs>)> {
+        self.pending.remove(&id).map(|request| (request.response, request.sent))
+    }
+
+    /// Says who is to be woken when there is something to send.
+    pub(super) fn register_waker(&mut self, waker: &Waker) {
+        match &mut self.waker {
+            Some(old) => old.clone_from(waker),
+            none => *none = Some(waker.clone()),
+        }
+    }
+
+    /// Tells whether notices are to be sent, and others are likely to join them in a moment. What goes first does not wait for them, nor
+    /// do questions and answers.
+    pub(super) fn should_coalesce(&self, now: MonotonicUs) -> bool {
+        let is_notification = |item: &QueuedFrame| item.frame.kind() == Kind::Notice;
+        self.priority.is_empty()
+            && self.bulk.front().is_some_and(is_notification)
+            && now.since(self.sent) < COALESCE_US
+    }
+
+    /// Returns who is to be woken because there is something to send beside the queue.
+    pub(super) fn take_waker(&mut self) -> Option<Waker> {
+        self.waker.take()
+    }
+
+    /// Ends it: all that wait learn that no answer will come. The first reason stays.
+    pub(super) fn close(&mut self, reason: &Arc<str>) -> Option<Waker> {
+        if self.ended.is_none() {
+            let waker = self.waker.take();
+            *self = Self { ended: Some(Arc::clone(reason)), ..Self::default() };
+            return waker;
+        }
+        None
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.ended.is_some()
+    }
+
+    /// Tells whether nothing waits: neither to be sent nor for an answer.
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.priority.is_empty() && self.bulk.is_empty()
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.priority.len() + self.bulk.len()
+    }
+
+    pub(super) fn pending_count(&self) -> usize {
+        self.pending.len()
+    }
+
+    pub(super) fn response_bytes(&self) -> usize {
+        self.response_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options() -> LinkOptions {
+        LinkOptions {
+            queue_messages_max: 4,
+            outbound_requests_max: 3,
+            ..LinkOptions::new("n", 1024)
+        }
+    }
+
+    fn item(service: Service, kind: Kind, len: usize) -> QueuedFrame {
+        let body = Bytes::from(vec![0; len]);
+        let frame = Frame { kind: kind.into(), service: service as u32, body, ..Frame::default() };
+        QueuedFrame { frame, deadline: None, permit: None }
+    }
+
+    fn notification(service: Service, len: usize) -> QueuedFrame {
+        item(service, Kind::Notice, len)
+    }
+
+    const NOW: MonotonicUs = MonotonicUs(1_000_000);
+
+    fn sizes(send_queue: &mut SendQueue, batch_bytes: usize) -> Vec<usize> {
+        send_queue.batch(NOW, batch_bytes).frames.iter().map(|frame| frame.body.len()).collect()
+    }
+
+    #[test]
+    fn priority_frames_overtake_without_starving_bulk() {
+        let mut send_queue = SendQueue::default();
+        let options = LinkOptions::new("n", 1024);
+        let mut tell = |service, len| {
+            send_queue.push_outbound(notification(service, len), &options).unwrap();
+        };
+        tell(Service::Replica, 2_000);
+        tell(Service::Replica, 3_000);
+        (0..40).for_each(|_| tell(Service::Log, 52));
+        let small = |count| vec![52; count];
+        // 1,000 bytes: ten small ones; the large one does not fit, and begins the next batch.
+        assert_eq!(sizes(&mut send_queue, 1_000), small(5));
+        assert_eq!(sizes(&mut send_queue, 1_000), [2_000]);
+        assert_eq!(sizes(&mut send_queue, 1_000), small(5));
+        assert_eq!(sizes(&mut send_queue, 1_000), [3_000]);
+        assert_eq!(sizes(&mut send_queue, 100_000), small(30));
+        assert!(send_queue.is_idle());
+    }
+
+    #[test]
+    fn coalesces_only_notifications_sent_in_quick_succession() {
+        let (mut send_queue, options) = (SendQueue::default(), options());
+        let should_coalesce =
+            |send_queue: &SendQueue, us| send_queue.should_coalesce(NOW.plus_us(us));
+        send_queue.push_outbound(notification(Service::Replica, 1), &options).unwrap();
+        assert!(!should_coalesce(&send_queue, 0), "the first one goes at once");
+        assert_eq!(sizes(&mut send_queue, 100), [1]);
+        assert!(!should_coalesce(&send_queue, 1), "there is nothing to send");
+        send_queue.push_outbound(notification(Service::Replica, 1), &options).unwrap();
+        assert!(
+            should_coalesce(&send_queue, COALESCE_US - 1)
+                && !should_coalesce(&send_queue, COALESCE_US)
+        );
+        send_queue.push_outbound(notification(Service::Log, 1), &options).unwrap();
+        assert!(!should_coalesce(&send_queue, 0), "the log does not wait");
+    }
+
+    #[test]
+    fn full_queue_rejects_until_drained() {
+        let (mut send_queue, options) = (SendQueue::default(), options());
+        for _ in 0..4 {
+            send_queue.push_outbound(notification(Service::Log, 10), &options).unwrap();
+        }
+        let refused = send_queue.push_outbound(notification(Service::Log, 10), &options);
+        assert_eq!(refused.unwrap_err(), EnqueueError::Full(4));
+        assert_eq!(send_queue.batch(NOW, 100_000).frames.len(), 4);
+        let large = options.queue_bytes_max;
+        send_queue.push_outbound(notification(Service::Replica, large), &options).unwrap();
+        let refused = send_queue.push_outbound(notification(Service::Replica, 1), &options);
+        assert_eq!(refused.unwrap_err(), EnqueueError::Full(1), "bytes count too");
+    }
+
+    #[test]
+    fn pending_requests_are_bounded_until_completed() {
+        let (mut send_queue, options) = (SendQueue::default(), options());
+        let ask = |send_queue: &mut SendQueue| {
+            let (sender, receiver) = oneshot::channel();
+            let item = item(Service::Log, Kind::Request, 1);
+            send_queue.push_request(item, sender, &options).map(|(id, _)| (id, receiver))
+        };
+        let (first, _one) = ask(&mut send_queue).unwrap();
+        let (second, mut two) = ask(&mut send_queue).unwrap();
+        let (_, _three) = ask(&mut send_queue).unwrap();
+        assert_eq!(ask(&mut send_queue).unwrap_err(), EnqueueError::Full(3));
+        send_queue.take_pending(first).unwrap();
+        assert_eq!(send_queue.batch(NOW, 100_000).frames.len(), 2, "nobody waits for the first");
+        send_queue.take_pending(second).unwrap().0.send(Ok(Bytes::new())).unwrap();
+        two.try_recv().unwrap().unwrap();
+        assert!(send_queue.take_pending(second).is_none(), "an answer counts once");
+    }
+
+    #[test]
+    fn close_fails_pending_and_rejects_new_frames() {
+        let (mut send_queue, options) = (SendQueue::default(), options());
+        let (sender, mut receiver) = oneshot::channel();
+        send_queue.push_request(item(Service::Log, Kind::Request, 1), sender, &options).unwrap();
+        send_queue.close(&"cut".into());
+        assert!(receiver.try_recv().is_err());
+        let refused = send_queue.push_outbound(notification(Service::Log, 1), &options);
+        assert_eq!(refused.unwrap_err(), EnqueueError::Ended);
+        assert!(send_queue.batch(NOW, 100).frames.is_empty() && send_queue.is_closed());
+    }
+
+    #[test]
+    fn expired_request_is_not_sent() {
+        let (mut send_queue, options) = (SendQueue::default(), options());
+        let (sender, _receiver) = oneshot::channel();
+        let late = QueuedFrame { deadline: Some(NOW), ..item(Service::Log, Kind::Request, 1) };
+        send_queue.push_request(late, sender, &options).unwrap();
+        let (sender, _receiver) = oneshot::channel();
+        let due = Some(NOW.plus_us(1_500));
+        let in_time = QueuedFrame { deadline: due, ..item(Service::Log, Kind::Request, 1) };
+        send_queue.push_request(in_time, sender, &options).unwrap();
+        let batch = send_queue.batch(NOW, 100_000);
+        assert_eq!(batch.frames.iter().map(|frame| frame.limit_ms).collect::<Vec<_>>(), [2]);
+    }
+
+    #[test]
+    fn refusal_backlog_over_limit_is_reported() {
+        let mut send_queue = SendQueue::default();
+        let refusals = |count| (0..count).map(|_| item(Service::Log, Kind::Busy, 1));
+        assert!(send_queue.push_responses(refusals(REFUSALS_MAX)).is_some());
+        assert!(send_queue.push_responses(refusals(1)).is_none());
+    }
+}

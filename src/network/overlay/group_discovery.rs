@@ -1,0 +1,207 @@
+//! What nodes tell each other about groups: announcements by gossip, and requests between two nodes.
+
+use std::sync::Arc;
+
+use libp2p::{
+    PeerId,
+    gossipsub::{self, MessageAcceptance},
+    request_response::{self, OutboundFailure, ResponseChannel},
+};
+
+use super::{
+    behaviour::OverlayRequest,
+    event_loop::SwarmLoop,
+    events::to_node_id,
+    state::{SearchHandle, SignedAnnouncement},
+};
+use nomad_core::{
+    group::{
+        advert::{Announcement, OverlayResponse},
+        advert_signature::SignedAdvert,
+    },
+    world::Position,
+};
+
+/// How often an offer is repeated; an offer lasts four times as long.
+const ANNOUNCE_INTERVAL_US: u64 = 15_000_000;
+/// The shortest time between two announcements.
+const ANNOUNCE_GAP_US: u64 = 400_000;
+/// The most questions that this node asks in a second, and in one search.
+pub(super) const REQUESTS_PER_S: f64 = 32.0;
+const ASKED_MAX: usize = 128;
+/// The most questions of one node that are answered in [`REQUEST_WINDOW_US`].
+const REQUESTS_MAX: u32 = 50;
+const REQUEST_WINDOW_US: u64 = 10_000_000;
+
+type DiscoveryEvent = request_response::Event<OverlayRequest, OverlayResponse>;
+
+impl SwarmLoop {
+    /// Announces what there is to announce.
+    pub(super) fn announce(&mut self) {
+        let now = self.now();
+        if now.since(self.published) < ANNOUNCE_GAP_US {
+            return;
+        }
+        let is_due = self.announce_at <= now;
+        let Some(announcement) = self.shared.next_announcement(is_due) else { return };
+        let bytes = match announcement.to_bytes() {
+            Ok(bytes) => bytes,
+            Err(error) => return tracing::warn!(%error, "an announcement cannot be written"),
+        };
+        let topic = self.names.topic.hash();
+        let sent = self.swarm.behaviour_mut().gossip.publish(topic, bytes);
+        self.published = now;
+        // Each node has a pause of its own, so that announcements spread out.
+        let spread = self.shared.node.tag() % (ANNOUNCE_INTERVAL_US / 10);
+        self.announce_at = now.plus_us(ANNOUNCE_INTERVAL_US - spread);
+        self.is_announce_undelivered = sent.is_err();
+        if let Err(error) = sent {
+            tracing::debug!(%error, "an announcement reached nobody");
+        }
+    }
+
+    pub(super) fn on_gossip(&mut self, event: gossipsub::Event) {
+        match event {
+            gossipsub::Event::Message { propagation_source, message_id, message } => {
+                let verdict = self.validate_announcement(&propagation_source, &message);
+                self.swarm.behaviour_mut().gossip.report_message_validation_result(
+                    &message_id,
+                    &propagation_source,
+                    verdict,
+                );
+            }
+            gossipsub::Event::Subscribed { .. } if self.is_announce_undelivered => {
+                let now = self.now();
+                (self.is_announce_undelivered, self.announce_at) = (false, now);
+                self.announce();
+            }
+            _ => {}
+        }
+    }
+
+    /// Decides whether an announcement counts, and whether others are to hear of it.
+    fn validate_announcement(
+        &self,
+        from: &PeerId,
+        message: &gossipsub::Message,
+    ) -> MessageAcceptance {
+        let source = message.source.and_then(|source| to_node_id(&source));
+        let Some((source, from)) = source.zip(to_node_id(from)) else {
+            return MessageAcceptance::Reject;
+        };
+        let Ok(decoded) = SignedAnnouncement::from_bytes(&message.data) else {
+            return MessageAcceptance::Reject;
+        };
+        if decoded.announcement.super_peer() != source {
+            tracing::debug!(%source, "an announcement for another node was rejected");
+            return MessageAcceptance::Reject;
+        }
+        if source == self.shared.node {
+            return MessageAcceptance::Ignore;
+        }
+        if let Announcement::Advert(advert) = &decoded.announcement {
+            let signed =
+                SignedAdvert { advert: advert.clone(), signature: decoded.signature.clone() };
+            if !self.shared.verify(from, source, &signed) {
+                return MessageAcceptance::Ignore;
+            }
+        }
+        if self.shared.on_announcement(decoded).should_forward() {
+            MessageAcceptance::Accept
+        } else {
+            MessageAcceptance::Ignore
+        }
+    }
+
+    /// Lets the number of allowed requests grow again, up to its limit.
+    pub(super) fn refill(&mut self, passed_us: u64) {
+        let grown = self.requests_left + REQUESTS_PER_S * passed_us as f64 / 1e6;
+        self.requests_left = grown.min(REQUESTS_PER_S);
+    }
+
+    /// Asks every connected node on behalf of every search, once.
+    pub(super) fn send_discovery_requests(&mut self) {
+        for search in self.shared.searches() {
+            for peer in self.connected() {
+                if self.requests_left < 1.0 {
+                    return;
+                }
+                if !may_ask(&search, peer) {
+                    continue;
+                }
+                self.requests_left -= 1.0;
+                let request = self.shared.build_request(search.near);
+                let id = self.swarm.behaviour_mut().ask.send_request(&peer, request);
+                self.asks.insert(id, Arc::clone(&search));
+            }
+        }
+    }
+
+    pub(super) fn on_discovery_event(&mut self, event: DiscoveryEvent) {
+        match event {
+            DiscoveryEvent::Message { peer, message, .. } => match message {
+                request_response::Message::Request { request, channel, .. } => {
+                    self.on_request(peer, &request, channel);
+                }
+                request_response::Message::Response { request_id, response } => {
+                    let search = self.asks.remove(&request_id);
+                    let node = self.peers.get(&peer).and_then(|peer| peer.node);
+                    if let (Some(search), Some(node)) = (search, node) {
+                        let reply = self.shared.sanitize_response(node, response);
+                        // A search that has ended, or cannot keep up, does without.
+                        let _ = search.responses.try_send((node, reply));
+                    }
+                }
+            },
+            DiscoveryEvent::OutboundFailure { peer, request_id, error, .. } => {
+                let Some(search) = self.asks.remove(&request_id) else { return };
+                tracing::debug!(%peer, %error, "a question was not answered");
+                if matches!(error, OutboundFailure::ConnectionClosed | OutboundFailure::DialFailure)
+                {
+                    // It is asked again when it is connected again.
+                    search.asked.lock().remove(&peer);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn on_request(
+        &mut self,
+        id: PeerId,
+        request: &OverlayRequest,
+        channel: ResponseChannel<OverlayResponse>,
+    ) {
+        let now = self.now();
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.close_at.is_none()) else {
+            return;
+        };
+        if now.since(peer.window_start) >= REQUEST_WINDOW_US {
+            (peer.window_start, peer.requests_in_window) = (now, 0);
+        }
+        peer.requests_in_window += 1;
+        if peer.requests_in_window > REQUESTS_MAX {
+            return;
+        }
+        let Position { x, y } = request.near;
+        let near = if x.is_finite() && y.is_finite() { request.near } else { Position::default() };
+        let response = self.shared.build_response(near, to_node_id(&id));
+        // One that has gone does not wait for it.
+        let _ = self.swarm.behaviour_mut().ask.send_response(channel, response);
+        // Who asks because it seeks is a find for this node's own search.
+        let node = to_node_id(&id);
+        if let (Some(node), Some(seeker)) = (node, request.seeker)
+            && seeker.node == node
+        {
+            let response = OverlayResponse { seeker: Some(seeker), ..OverlayResponse::default() };
+            for search in self.shared.searches() {
+                let _ = search.responses.try_send((node, response.clone()));
+            }
+        }
+    }
+}
+
+fn may_ask(search: &SearchHandle, peer: PeerId) -> bool {
+    let mut asked = search.asked.lock();
+    asked.len() < ASKED_MAX && asked.insert(peer)
+}

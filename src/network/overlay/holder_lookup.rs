@@ -1,0 +1,298 @@
+//! The swarm's part in finding and asking holders: searches in Kademlia, messages, and the roster of the nodes that are there.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    num::NonZeroUsize,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
+
+use libp2p::{
+    PeerId, kad,
+    request_response::{self, OutboundFailure, OutboundRequestId, ResponseChannel},
+    swarm::dial_opts::{DialOpts, PeerCondition},
+};
+use tokio::{sync::oneshot, task::JoinSet};
+
+use super::{
+    event_loop::{CONNECTED_LOW_WATER, SwarmLoop},
+    events::to_node_id,
+    holder_service::HolderCall,
+};
+use nomad_core::{
+    home::{
+        holder_message::HolderRequest,
+        known_peers::{KnownPeers, holders_among, is_partitioned},
+    },
+    model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
+};
+
+/// The most messages of this node that wait for their answers, and the most searches under way.
+const OUTBOUND_MAX: usize = 128;
+const SEARCHES_MAX: usize = 32;
+/// The most messages of others that are being answered.
+const INBOUND_MAX: usize = 512;
+/// How many nodes a search brings: the holders, and some for those of them that have gone.
+const FOUND_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("8 is above 0");
+/// How long a node may be gone before others hold in its place (home rule 15): it may only be started again.
+const ABSENCE_GRACE_US: u64 = 10_000_000;
+/// How long a node that may be cut off itself names the same holders as before, so that no claim is granted on either side that the other
+/// one cannot know of.
+const PARTITION_GRACE_US: u64 = 300_000_000;
+/// How long ago a node may have answered that counts as there. A silent one is found out by its connection only after a minute.
+const LIVENESS_WINDOW_US: u64 = 5_000_000;
+/// How long after its first contact a node only learns who is there, if its first search for neighbours does not end before. Until then it
+/// names no holders: those it knows of may be the wrong ones.
+const WARMUP_US: u64 = 5_000_000;
+/// How often it is looked whether it is back, and whether the others are there.
+const PROBE_INTERVAL_US: u64 = 2_000_000;
+
+type HolderRpcEvent = request_response::Event<Vec<u8>, Vec<u8>>;
+
+/// A node that was there a moment ago.
+struct AbsentPeer {
+    since: MonotonicUs,
+    next_dial: MonotonicUs,
+}
+
+/// What the swarm does about holders.
+#[derive(Default)]
+pub(super) struct HolderRpcState {
+    asks: HashMap<OutboundRequestId, oneshot::Sender<Result<Vec<u8>, String>>>,
+    searches: HashMap<kad::QueryId, (ObjectId, oneshot::Sender<Vec<NodeId>>)>,
+    /// Answers in the making.
+    pub served: JoinSet<(ResponseChannel<Vec<u8>>, Vec<u8>)>,
+    absent: BTreeMap<PeerId, AbsentPeer>,
+    /// When the others are asked again whether they are there.
+    next_probe: MonotonicUs,
+    /// Whether the routing table has changed since the roster was made.
+    is_stale: bool,
+    begun: Option<MonotonicUs>,
+    /// When the first node was met.
+    pub met: Option<MonotonicUs>,
+    is_bootstrapped: bool,
+}
+
+impl SwarmLoop {
+    /// Begins what callers wait for, as much as may be under way.
+    pub(super) fn take_calls(&mut self) {
+        while self.holder_state.asks.len() < OUTBOUND_MAX
+            && self.holder_state.searches.len() < SEARCHES_MAX
+        {
+            match self.shared.holders.next_call() {
+                Some(HolderCall::Find(id, reply)) => {
+                    let key = id.as_str().as_bytes().to_vec();
+                    let query = self.swarm.behaviour_mut().kad.get_n_closest_peers(key, FOUND_MAX);
+                    self.holder_state.searches.insert(query, (id, reply));
+                }
+                Some(HolderCall::Ask(node, packet, reply)) => {
+                    let Some(peer) = to_peer_id(node) else { continue };
+                    let traffic = &self.shared.holders.traffic;
+                    traffic.asked.fetch_add(1, Relaxed);
+                    traffic.bytes_out.fetch_add(packet.len() as u64, Relaxed);
+                    let ask = self.swarm.behaviour_mut().hold.send_request(&peer, packet);
+                    self.holder_state.asks.insert(ask, reply);
+                }
+                None => return,
+            }
+        }
+    }
+
+    pub(super) fn on_holder_event(&mut self, event: HolderRpcEvent) {
+        match event {
+            HolderRpcEvent::Message { peer, message, .. } => match message {
+                request_response::Message::Request { request, channel, .. } => {
+                    self.on_holder_request(peer, request, channel);
+                }
+                request_response::Message::Response { request_id, response } => {
+                    let (came, now) = (response.len() as u64, self.now());
+                    if let Some(peer) = self.peers.get_mut(&peer) {
+                        peer.responded_at = now;
+                    }
+                    self.shared.holders.traffic.bytes_in.fetch_add(came, Relaxed);
+                    self.complete_request(request_id, Ok(response));
+                }
+            },
+            HolderRpcEvent::OutboundFailure { peer, request_id, error, .. } => {
+                if matches!(error, OutboundFailure::DialFailure) {
+                    self.mark_absent(peer);
+                }
+                self.complete_request(request_id, Err(error.to_string()));
+            }
+            _ => {}
+        }
+    }
+
+    fn on_holder_request(
+        &mut self,
+        id: PeerId,
+        packet: Vec<u8>,
+        channel: ResponseChannel<Vec<u8>>,
+    ) {
+        // One that is refused, or has not said who it is, gets no answer.
+        let Some(from) = self.peers.get(&id).and_then(|peer| peer.node) else { return };
+        if self.holder_state.served.len() >= INBOUND_MAX {
+            return;
+        }
+        self.shared.holders.traffic.bytes_in.fetch_add(packet.len() as u64, Relaxed);
+        let shared = Arc::clone(&self.shared);
+        let served = async move { (channel, shared.serve_packet(from, packet).await) };
+        self.holder_state.served.spawn(served);
+    }
+
+    pub(super) fn on_served(&mut self, (channel, response): (ResponseChannel<Vec<u8>>, Vec<u8>)) {
+        self.shared.holders.traffic.bytes_out.fetch_add(response.len() as u64, Relaxed);
+        // One that has gone does not wait for it.
+        let _ = self.swarm.behaviour_mut().hold.send_response(channel, response);
+    }
+
+    fn complete_request(&mut self, ask: OutboundRequestId, response: Result<Vec<u8>, String>) {
+        if let Some(reply) = self.holder_state.asks.remove(&ask) {
+            let _ = reply.send(response);
+        }
+        self.take_calls();
+    }
+
+    pub(super) fn on_kad(&mut self, event: kad::Event) {
+        match event {
+            kad::Event::RoutingUpdated { .. } => self.holder_state.is_stale = true,
+            kad::Event::OutboundQueryProgressed {
+                result: kad::QueryResult::Bootstrap(_),
+                step,
+                ..
+            } => self.holder_state.is_bootstrapped |= step.last,
+            kad::Event::OutboundQueryProgressed { id, result, step, .. } if step.last => {
+                let Some((object, reply)) = self.holder_state.searches.remove(&id) else { return };
+                let found = match result {
+                    kad::QueryResult::GetClosestPeers(Ok(found)) => found.peers,
+                    kad::QueryResult::GetClosestPeers(Err(
+                        kad::GetClosestPeersError::Timeout { peers, .. },
+                    )) => peers,
+                    _ => Vec::new(),
+                };
+                let found = found.iter().filter_map(|found| to_node_id(&found.peer_id));
+                let nodes = found.chain([self.shared.node]);
+                let _ = reply.send(holders_among(&object, nodes));
+                self.take_calls();
+            }
+            _ => {}
+        }
+    }
+
+    // ---- who is there ----
+
+    /// Takes note that a node cannot be reached now.
+    pub(super) fn mark_absent(&mut self, peer: PeerId) {
+        // A network so large that connections are closed for their number: there, a closed one means nothing.
+        if self.connected().len() < CONNECTED_LOW_WATER {
+            let since = self.now();
+            let absent = AbsentPeer { since, next_dial: since.plus_us(PROBE_INTERVAL_US) };
+            self.holder_state.absent.entry(peer).or_insert(absent);
+            self.publish_absent();
+        }
+    }
+
+    pub(super) fn clear_absent(&mut self, peer: &PeerId) {
+        if self.holder_state.absent.remove(peer).is_some() {
+            self.publish_absent();
+        }
+    }
+
+    /// Lets reads know who cannot be reached.
+    fn publish_absent(&self) {
+        let absent = self.holder_state.absent.keys().filter_map(to_node_id).collect();
+        self.shared.holders.presence.lock().set_absent(absent);
+    }
+
+    /// Looks for those who are absent, and goes on without those who stay away.
+    pub(super) fn check_absent(&mut self, now: MonotonicUs) {
+        if self.holder_state.absent.is_empty() {
+            return;
+        }
+        self.probe_connected(now);
+        let ours = self.peers.values().filter(|peer| peer.node.is_some());
+        let (reachable, silent): (Vec<_>, Vec<_>) =
+            ours.partition(|peer| now.since(peer.responded_at) < LIVENESS_WINDOW_US);
+        let may_be_partitioned =
+            is_partitioned(reachable.len(), silent.len() + self.holder_state.absent.len());
+        let absence_us = if may_be_partitioned { PARTITION_GRACE_US } else { ABSENCE_GRACE_US };
+        let mut gone = Vec::new();
+        for (peer, absent) in &mut self.holder_state.absent {
+            if now.since(absent.since) >= absence_us {
+                gone.push(*peer);
+            } else if absent.next_dial <= now {
+                absent.next_dial = now.plus_us(PROBE_INTERVAL_US);
+                let back = DialOpts::peer_id(*peer)
+                    .condition(PeerCondition::DisconnectedAndNotDialing)
+                    .build();
+                // One that is being dialled is looked for already.
+                let _ = self.swarm.dial(back);
+            }
+        }
+        for peer in gone {
+            self.clear_absent(&peer);
+            self.forget_route(&peer);
+        }
+    }
+
+    /// Asks all connected nodes for an answer: while some are gone, it matters whether the others are there.
+    fn probe_connected(&mut self, now: MonotonicUs) {
+        if now < self.holder_state.next_probe {
+            return;
+        }
+        self.holder_state.next_probe = now.plus_us(PROBE_INTERVAL_US);
+        // To tell nothing is the shortest question.
+        let Ok(nothing) = postcard::to_allocvec(&HolderRequest::Losses(Vec::new())) else { return };
+        for peer in self.connected() {
+            self.swarm.behaviour_mut().hold.send_request(&peer, nothing.clone());
+        }
+    }
+
+    /// Takes a node out of the routing table.
+    pub(super) fn forget_route(&mut self, peer: &PeerId) {
+        self.swarm.behaviour_mut().kad.remove_peer(peer);
+        self.holder_state.is_stale = true;
+    }
+
+    /// Tells others which nodes there are, if that has changed.
+    pub(super) fn update_known_peers(&mut self, now: MonotonicUs) {
+        let begun = *self.holder_state.begun.get_or_insert(now);
+        let is_bootstrapped = self.holder_state.is_bootstrapped
+            || self.holder_state.met.is_some_and(|met| now.since(met) >= WARMUP_US)
+            || now.since(begun) >= PARTITION_GRACE_US;
+        if !is_bootstrapped {
+            return;
+        }
+        if std::mem::take(&mut self.holder_state.is_stale) {
+            self.make_known_peers();
+        }
+        self.shared
+            .holders
+            .is_bootstrapped
+            .send_if_modified(|known| !std::mem::replace(known, true));
+    }
+
+    fn make_known_peers(&mut self) {
+        let kad = &mut self.swarm.behaviour_mut().kad;
+        let mut nodes = Vec::new();
+        for bucket in kad.kbuckets() {
+            nodes.extend(bucket.iter().filter_map(|entry| to_node_id(entry.node.key.preimage())));
+        }
+        let (now, service) = (self.now(), &self.shared.holders);
+        let known_peers = KnownPeers::new(self.shared.node, nodes);
+        service.known_peers.send_if_modified(|known| {
+            let is_new = **known != known_peers;
+            if is_new {
+                let before = std::mem::replace(known, Arc::new(known_peers));
+                // The first ones are those that this node meets, not those that come.
+                if *service.is_bootstrapped.borrow() {
+                    service.presence.lock().on_peers_changed(now, before, known);
+                }
+            }
+            is_new
+        });
+    }
+}
+
+fn to_peer_id(node: NodeId) -> Option<PeerId> {
+    PeerId::from_bytes(&node.peer_id_bytes()).ok()
+}

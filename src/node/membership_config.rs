@@ -1,0 +1,109 @@
+//! What a node is when it starts, and how its membership behaves: both from the configuration.
+
+use std::{net::SocketAddr, time::Duration};
+
+use super::{advertise::advertised_address, identity::Identity, sockets::NodeSockets};
+use nomad_config::Config;
+use nomad_consensus::RaftTimes;
+use nomad_core::{
+    group::{Member, Settings, view::Founder},
+    membership::MembershipConfig,
+    model::address::HostPort,
+    world::World,
+};
+use nomad_ports::overlay::OverlaySources;
+
+/// How long a super-peer that can find others by multicast alone waits for a first answer. On a local network one comes within
+/// a second.
+const MULTICAST_WAIT: Duration = Duration::from_secs(2);
+
+/// Says what this node is.
+pub fn founder(
+    config: &Config,
+    permanent: bool,
+    identity: &Identity,
+    sockets: &NodeSockets,
+) -> Founder {
+    let hosts = &config.node.network_hostnames;
+    let peer_host = if permanent { &hosts.super_peer_server } else { &hosts.peer_server };
+    Founder {
+        permanent,
+        incarnation: 1,
+        capacity: config.node.max_peers as u32,
+        this: Member {
+            node: identity.node,
+            rest: advertised_address(sockets.rest_address).to_string(),
+            peer: advertise(peer_host.as_deref(), sockets.peer_address),
+            storage: advertise(hosts.group_storage_server.as_deref(), sockets.storage_address),
+            position: config.node.position,
+        },
+        world: World { width: config.node.world.width, height: config.node.world.height },
+        settings: Settings {
+            storage_mode: config.node.storage.storage_mode,
+            retrieval_mode: config.node.storage.retrieval_mode,
+            migration: config.node.group.migration,
+            replication_factor: config.node.storage.replication_factor as u32,
+        },
+    }
+}
+
+/// Returns the address that others are told: the one that is named, with the port that is bound where it names none.
+fn advertise(configured: Option<&str>, bound: SocketAddr) -> String {
+    match configured.and_then(HostPort::parse) {
+        Some(address) => address.or_port(bound.port()).to_string(),
+        None => advertised_address(bound).to_string(),
+    }
+}
+
+/// Says how its membership behaves.
+pub fn membership_config(
+    config: &Config,
+    settings: Settings,
+    sources: OverlaySources,
+    times: &RaftTimes,
+) -> MembershipConfig {
+    let us = |duration: Duration| duration.as_micros() as u64;
+    MembershipConfig {
+        voters: config.group.voters as u32,
+        voronoi_grouping: config.node.group.voronoi_grouping,
+        has_sources: sources != OverlaySources::Nothing,
+        discovery_window_us: us(config.bootstrap.discovery_window),
+        silence_us: match sources {
+            OverlaySources::Addresses => us(config.bootstrap.discovery_window),
+            _ => us(MULTICAST_WAIT),
+        },
+        provisional_poll_us: us(config.bootstrap.provisional_poll_interval),
+        election_timeout_us: us(config.bootstrap.election_timeout),
+        leader_lease_us: us(times.election_min),
+        health_check_us: us(config.schedule.health_check),
+        remove_after_us: us(config.group.remove_after),
+        quorum_loss_grace_us: us(config.group.quorum_loss_grace),
+        world: World { width: config.node.world.width, height: config.node.world.height },
+        update_position_us: us(config.schedule.update_position),
+        migration_cooldown_us: us(config.group.migration_cooldown),
+        margin: config.spatial.margin,
+        ..MembershipConfig::new(config.node.max_peers as u32, settings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advertised_host_always_gets_a_port() {
+        let bound = "0.0.0.0:6731".parse().unwrap();
+        for (configured, expected) in [
+            ("::1", "[::1]:6731"),
+            ("[::1]", "[::1]:6731"),
+            ("[fd00::7]:80", "[fd00::7]:80"),
+            ("10.0.0.7", "10.0.0.7:6731"),
+            ("node-0.example.org", "node-0.example.org:6731"),
+            ("node-0.example.org:80", "node-0.example.org:80"),
+        ] {
+            assert_eq!(advertise(Some(configured), bound), expected);
+        }
+        let bound = "127.0.0.1:6731".parse().unwrap();
+        assert_eq!(advertise(None, bound), "127.0.0.1:6731");
+    }
+}

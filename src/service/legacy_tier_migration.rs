@@ -1,0 +1,83 @@
+//! Objects that an earlier version kept in an overlay tier of its own, on the node that had taken them. They are brought to all the others:
+//! written anew in mode fast, and removed where they were once that is on disk.
+
+use std::{sync::Arc, time::Duration};
+
+use tracing::warn;
+
+use super::{Frontend, NodeService, ServiceCall, ServiceError};
+use nomad_actors::local_store::LocalStoreMsg;
+use nomad_core::{
+    group::{RetrievalMode, StorageMode},
+    model::{
+        backoff,
+        change::{Change, Condition, Content},
+        object::{Object, ObjectId, Tier},
+    },
+    read::listing::ListingQuery,
+};
+use nomad_runtime::{Outcome, RequestContext};
+
+/// How many objects are listed at a time.
+const PAGE_SIZE: usize = 256;
+/// The shortest and the longest pause before those are tried again that could not be written, in seconds.
+const BACKOFF_S: u64 = 1;
+const BACKOFF_S_MAX: u64 = 600;
+
+impl NodeService {
+    /// Brings them over. Ends once each of them is with the others, or cannot be.
+    pub async fn migrate_legacy_tier(self: Arc<Self>) {
+        for tries in 0.. {
+            if let Ok(0) = self.migrate_all().await {
+                return;
+            }
+            let backoff_s = backoff::exponential(BACKOFF_S, tries, BACKOFF_S_MAX);
+            tokio::time::sleep(Duration::from_secs(backoff_s)).await;
+        }
+    }
+
+    /// Tries it with each. Returns how many are left that may go later.
+    async fn migrate_all(self: &Arc<Self>) -> Result<usize, ServiceError> {
+        let (from, mut after, mut left) = ("embedded".into(), None, 0);
+        loop {
+            let query = ListingQuery { prefix: String::new(), after, limit: PAGE_SIZE };
+            let page =
+                self.reads.list(&from, RequestContext::default(), Tier::Overlay, query).await?;
+            for id in page.items.into_iter().map(|item| item.id) {
+                if let Err(error) = self.migrate_object(&id).await {
+                    tracing::debug!(%id, %error, "an object of the earlier overlay tier waits");
+                    left += 1;
+                }
+            }
+            let Some(next) = page.next else { return Ok(left) };
+            after = Some(next.to_string());
+        }
+    }
+
+    async fn migrate_object(self: &Arc<Self>, id: &ObjectId) -> Result<(), ServiceError> {
+        let kind = "BringEarlierObject";
+        let mut call = ServiceCall::begin(self, Frontend::Embedded, kind, None, None);
+        let (from, cx, tier) = (call.from, call.cx, Tier::Overlay);
+        let found = self.reads.get(from, cx, tier, id, RetrievalMode::Fast).await?.0;
+        let Some(object) = found else { return Ok(()) };
+        let Object { value, version, creation_time, expires_at, content_type, .. } = object;
+        let creation_time = Some(creation_time);
+        let content =
+            Content { value: value.clone(), creation_time, expires_at, content_type, spot: None };
+        let change = Change::Write { content, condition: Condition::Absent };
+        let written = call.write(Tier::Group, id, change, Some(StorageMode::Fast)).await?;
+        if let Err(refusal) = written {
+            let existing = call.get(Tier::Group, id, Some(RetrievalMode::Fast)).await?;
+            // One that is the same was brought before this node was stopped.
+            if existing.is_none_or(|existing| existing.value != value) {
+                warn!(%id, %refusal, "an object of the earlier overlay tier stays there, where nobody reads it: another one has its id");
+                return Ok(());
+            }
+        }
+        let change = Change::Delete { condition: Condition::Version(version) };
+        let make = |reply| LocalStoreMsg::Write { tier, id: id.clone(), change, reply };
+        let _ = self.store.ask(from, cx, make).await??;
+        call.end(Outcome::Done("brought"));
+        Ok(())
+    }
+}

@@ -1,0 +1,210 @@
+//! Reads objects: from this node what it has, from the other replicas what it has not, and by a quorum what must be
+//! linearizable.
+//!
+//! What this node can answer at once is read on the caller's own task, as a step of the `replica_reader`: a mailbox in between
+//! would cost more than the read. Only what has to wait, or reads much, goes through the mailbox. No read waits for the writer.
+//! What most reads do not need is boxed: the future of a request is copied from one room to the next, with room for all of its ways.
+
+mod group_list;
+mod group_read;
+mod quantile;
+mod remote_read;
+pub(crate) mod session;
+
+use std::{
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
+
+use self::group_read::{AbsenceQuorum, Hedge};
+use super::{HomePath, Provenance, ServiceError, Source, reads::session::SessionGuarantees};
+use nomad_actors::{
+    replica_reader::{LocalRead, ReplicaReaderMsg},
+    shared::{
+        group_view::GroupView,
+        local_read::{self, Fetched},
+    },
+};
+use nomad_core::{
+    group::RetrievalMode,
+    model::{
+        change::Written,
+        object::{Object, ObjectId, Tier, Version},
+        position::ObjectPosition,
+    },
+    register::Value,
+};
+use nomad_ports::{ObjectStore, PeerTransport, object_store::StoreError};
+use nomad_runtime::{ActorSystem, Address, AskError, RequestContext};
+
+/// How long a replica that has nothing of an object waits for others that may have, before it takes it to be absent.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The way to read. Cheap to clone.
+#[derive(Clone)]
+pub struct ReadPath {
+    pub(crate) actor: Address<ReplicaReaderMsg>,
+    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) system: ActorSystem,
+    pub(crate) view: GroupView,
+    transport: Arc<dyn PeerTransport>,
+    homes: HomePath,
+    hedge: Arc<Hedge>,
+    hedges: Arc<AtomicU64>,
+    session: SessionGuarantees,
+}
+
+impl ReadPath {
+    /// Reads through this actor, at once from the store that it reads, and from the other members of the group.
+    pub fn new(
+        system: ActorSystem,
+        actor: Address<ReplicaReaderMsg>,
+        store: Arc<dyn ObjectStore>,
+        (view, transport, homes): (GroupView, Arc<dyn PeerTransport>, HomePath),
+    ) -> Self {
+        let (hedge, hedges, session) = Default::default();
+        Self { actor, store, system, view, transport, homes, hedge, hedges, session }
+    }
+
+    /// Notes a fast write of this node, which its later reads are to show. `seen` is the version that was there before.
+    pub(super) fn record_own_write(&self, id: &ObjectId, written: Written, seen: Option<Version>) {
+        let view = self.view.load();
+        // What lives elsewhere is on no disk here once it has got there.
+        if view.is_federated() || !self.is_replica(id, &view) {
+            self.session.record_write(id, written, seen);
+        }
+    }
+
+    /// Returns how many reads asked a second member because the first was slow.
+    pub fn hedges(&self) -> u64 {
+        self.hedges.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    /// Reads an object, and says where it comes from if there are several groups.
+    ///
+    /// # Errors
+    /// When it had to wait and got no answer, or the store cannot read.
+    pub async fn get(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        tier: Tier,
+        id: &ObjectId,
+        mode: RetrievalMode,
+    ) -> Result<(Option<Object>, Option<Provenance>), ServiceError> {
+        // A request whose time is over already is not begun, as the shell does with messages.
+        let now = self.system.clock.monotonic();
+        if cx.deadline.is_some_and(|deadline| now >= deadline) {
+            let actor = Arc::clone(self.actor.name());
+            return Err(AskError::DeadlinePassed { actor }.into());
+        }
+        let (is_single_member, home) = {
+            let view = self.view.load();
+            let may_be_remote = tier == Tier::Group && view.is_federated() && !id.is_hidden();
+            let name = || view.group().map(|table| table.name.as_str().into());
+            (view.is_single_member(), may_be_remote.then(name).flatten())
+        };
+        let is_local = tier == Tier::Overlay || (is_single_member && home.is_none());
+        if mode == RetrievalMode::Safe && !is_local {
+            return Box::pin(self.read_safe(from, cx, id)).await;
+        }
+        let read = LocalRead { tier, id, mode };
+        let fetched = match read.read_inline(&self.system, &self.actor, &*self.store, (from, cx)) {
+            Err(StoreError::Reopening) => {
+                let id = id.clone();
+                let make = |reply| ReplicaReaderMsg::Get { tier, id, mode, reply };
+                self.actor.ask(from, cx, make).await??
+            }
+            Err(StoreError::Damaged { .. }) if tier == Tier::Group => {
+                return Box::pin(self.read_around_corruption(from, cx, id)).await;
+            }
+            response => response?,
+        };
+        let mut provenance = home.map(|home| Provenance::new(Some(home), Source::Local));
+        let fetched = match fetched {
+            Fetched::Nothing | Fetched::Away(_) if provenance.is_some() => {
+                let found = Box::pin(self.read_remote(from, cx, id, mode)).await?;
+                provenance = found.1;
+                match found.0 {
+                    Fetched::Live(object) => Fetched::Live(self.with_local_position(object)?),
+                    found => found,
+                }
+            }
+            Fetched::Nothing if !is_local => {
+                let view = self.view.load_full();
+                let found = if mode == RetrievalMode::Parallel {
+                    Box::pin(self.read_parallel(cx, id, &view)).await?
+                } else {
+                    Box::pin(self.read_hedged(cx, id, &view, AbsenceQuorum::All)).await?
+                };
+                if let Some(version) = found.version().filter(|_| self.is_replica(id, &view)) {
+                    self.session.record_read(id, version);
+                }
+                found
+            }
+            fetched => fetched,
+        };
+        match fetched {
+            Fetched::Live(object) => Ok((Some(object), provenance)),
+            Fetched::Gone(_) | Fetched::Nothing | Fetched::Away(_) => Ok((None, provenance)),
+        }
+    }
+
+    /// Returns the newest value of an object that this node can see without a quorum: its own, or where it has none of it,
+    /// that of a replica that does. `must_confirm`: it matters whether the object is there. A replica that has nothing of it may
+    /// lag behind; then it asks as many others as it takes to meet one that does not.
+    ///
+    /// # Errors
+    /// When nobody who may keep it answers.
+    pub async fn read_for_write(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        id: &ObjectId,
+        must_confirm: bool,
+    ) -> Result<Value, ServiceError> {
+        let fetched = local_read::find(&*self.store, id, self.system.clock.wall())?;
+        let view = self.view.load_full();
+        if view.is_federated() && !id.is_hidden() {
+            if matches!(fetched, Fetched::Live(_) | Fetched::Gone(_)) {
+                return Ok(fetched.into_value());
+            }
+            // Whoever writes an object of another group again and again need not look for it each time.
+            if !must_confirm && let Some(object) = self.homes.cached_remote_object(id) {
+                return Ok(Value::Live(self.with_local_position(object)?));
+            }
+            let found = Box::pin(self.read_remote(from, cx, id, RetrievalMode::Fast)).await?;
+            let (found, provenance) = found;
+            let Fetched::Live(object) = found else { return Ok(found.into_value()) };
+            let object = self.with_local_position(object)?;
+            if let Some(home) = provenance.and_then(|provenance| provenance.home) {
+                self.homes.location_cache.insert(&object, home);
+            }
+            return Ok(Value::Live(object));
+        }
+        if fetched != Fetched::Nothing {
+            return Ok(fetched.into_value());
+        }
+        let is_replica = self.is_replica(id, &view);
+        // It has shown a reader what it does not have.
+        let lags = is_replica && self.session.bound(id).is_some();
+        if is_replica && !lags && !must_confirm {
+            return Ok(Value::Absent);
+        }
+        let enough = if lags { AbsenceQuorum::All } else { AbsenceQuorum::Majority };
+        let read = Box::pin(self.read_hedged(cx, id, &view, enough));
+        if !is_replica || lags {
+            return Ok(read.await?.into_value());
+        }
+        // It may decide by itself when the others are slow.
+        let read = tokio::time::timeout(CONFIRM_TIMEOUT, read).await;
+        Ok(read.unwrap_or(Ok(Fetched::Nothing))?.into_value())
+    }
+
+    /// Puts an object that is not kept here to where this node has moved it: what others have may be older.
+    pub(super) fn with_local_position(&self, object: Object) -> Result<Object, StoreError> {
+        let waiting = self.store.outbox_move(&object.id)?.map(Box::new);
+        let moved = ObjectPosition::newer(waiting, self.homes.location_cache.position(&object.id));
+        Ok(Object { position: ObjectPosition::newer(object.position, moved), ..object })
+    }
+}

@@ -1,0 +1,184 @@
+//! Answers which objects are near a point or in an area: from this node alone where it keeps a copy of every object, else from all members
+//! of the group.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{StreamExt as _, future::join_all, stream};
+
+use crate::{ServiceError, reads::ReadPath};
+use nomad_actors::replica_reader::ReplicaReaderMsg;
+use nomad_core::{
+    group::RetrievalMode,
+    model::time::MonotonicUs,
+    read::listing::{ListingRequest, ListingResponse, covers},
+    register::error::ReplicationError,
+    spatial::{
+        Density, PlacedObject, SPATIAL_PAGE_MAX, SpatialMerge, SpatialPage, SpatialQuery,
+        covers_all_writes,
+    },
+};
+use nomad_runtime::RequestContext;
+
+/// How many objects are read at a time whose replicas differ.
+const READS_MAX: usize = 32;
+/// How many questions one page may take: what members name may turn out to stand elsewhere.
+const PARTS_MAX: usize = 8;
+/// How long to wait before asking again a node that has just started.
+const INDEX_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// What was found, and why there may be more.
+#[derive(Debug, Default)]
+pub struct GroupSpatialResult {
+    /// The objects.
+    pub page: SpatialPage,
+    /// Who has not answered; `None` = enough members have, for every object.
+    pub missing: Option<ServiceError>,
+}
+
+impl ReadPath {
+    /// Reads a page of the objects that a question wants.
+    ///
+    /// # Errors
+    /// When not even this node can answer.
+    pub async fn query_spatial(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        query: SpatialQuery,
+        mode: RetrievalMode,
+    ) -> Result<GroupSpatialResult, ServiceError> {
+        let mut whole = GroupSpatialResult::default();
+        let mut part = query.clone();
+        for _ in 0..query.limit.div_ceil(SPATIAL_PAGE_MAX) + PARTS_MAX {
+            part.limit = query.limit.saturating_sub(whole.page.items.len()).min(SPATIAL_PAGE_MAX);
+            let found =
+                self.query_spatial_part(from, cx, &part, mode == RetrievalMode::Safe).await?;
+            whole.missing = whole.missing.or(found.missing);
+            whole.page.items.extend(found.page.items);
+            whole.page.next = found.page.next;
+            if whole.page.next.is_none() || whole.page.items.len() >= query.limit {
+                break;
+            }
+            part.after.clone_from(&whole.page.next);
+        }
+        Ok(whole)
+    }
+
+    /// Reads a part that each member can answer at once.
+    async fn query_spatial_part(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+        query: &SpatialQuery,
+        is_safe: bool,
+    ) -> Result<GroupSpatialResult, ServiceError> {
+        let view = self.view.load_full();
+        let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
+        let (now, this) = (self.system.clock.wall(), view.this.node);
+        let own = self.query_local_index(cx, query).await?;
+        let configuration = table.configuration();
+        let is_single_member = table.entries.len() == 1;
+        if is_single_member || (!is_safe && covers(configuration, &[this].into())) {
+            return Ok(GroupSpatialResult { page: own, missing: None });
+        }
+        let mut merge = SpatialMerge::new(query.clone(), now);
+        merge.add_page(this, own);
+        let request = ListingRequest::Spatial { group: table.name.clone(), query: query.clone() };
+        let others = table.entries.keys().filter(|node| **node != this);
+        let mut asks: stream::FuturesUnordered<_> =
+            others.map(|node| self.ask_member(cx, &view, *node, &request)).collect();
+        while let Some((node, response)) = asks.next().await {
+            let is_taken = match response {
+                Some(ListingResponse::Spatial(Some(page))) => merge.add_page(node, page),
+                _ => false,
+            };
+            if !is_taken {
+                tracing::debug!(%node, "a member does not say where its objects stand");
+            }
+        }
+        drop(asks);
+        let is_complete = if is_safe {
+            covers_all_writes(configuration, merge.responded())
+        } else {
+            covers(configuration, merge.responded())
+        };
+        let (responded, members) = (merge.responded().len(), table.entries.len());
+        let mut missing =
+            (!is_complete).then(|| ReplicationError::TooFewMembers { responded, members }.into());
+        let disputed = merge.find_disputed(configuration);
+        let mut reads = stream::iter(disputed)
+            .map(async |newest| {
+                match self.read_safe(from, cx, &newest.id).await {
+                    Ok((object, _)) => (object.as_ref().and_then(PlacedObject::of), None),
+                    // What the members have said is the best that there is.
+                    Err(error) => (Some(newest), Some(error)),
+                }
+            })
+            .buffer_unordered(READS_MAX);
+        while let Some((hit, error)) = reads.next().await {
+            merge.resolve(hit);
+            missing = missing.or(error);
+        }
+        drop(reads);
+        Ok(GroupSpatialResult { page: merge.page(), missing })
+    }
+
+    /// Counts the objects of the group by where they stand: about, as long as they move.
+    ///
+    /// # Errors
+    /// When not even this node can answer.
+    pub async fn density(
+        &self,
+        from: &Arc<str>,
+        cx: RequestContext,
+    ) -> Result<Density, ServiceError> {
+        let view = self.view.load_full();
+        let Some(table) = view.group() else { return Err(ReplicationError::NotReady.into()) };
+        let (world, this) = (view.world, view.this.node);
+        let make = |reply| ReplicaReaderMsg::Density { world, reply };
+        let mut all = self.actor.ask(from, cx, make).await??;
+        let configuration = table.configuration();
+        if covers(configuration, &[this].into()) {
+            return Ok(all);
+        }
+        let request = ListingRequest::Density { group: table.name.clone() };
+        let others = table.entries.keys().filter(|node| **node != this);
+        let asked = others.map(|node| self.ask_member(cx, &view, *node, &request));
+        let mut responded = 1;
+        for (_, response) in join_all(asked).await {
+            if let Some(ListingResponse::Density(density)) = response {
+                responded += 1;
+                all.add(&density);
+            }
+        }
+        // Each object was counted at each of its replicas that has answered.
+        let members = configuration.members.len().max(1);
+        let replicas = members.min(configuration.replication_factor as usize).max(1);
+        all.scale(members as f64 / (responded * replicas) as f64);
+        Ok(all)
+    }
+
+    /// Returns the time that is so much later than now.
+    pub(crate) fn deadline_after_us(&self, us: u64) -> MonotonicUs {
+        self.system.clock.monotonic().plus_us(us)
+    }
+
+    /// Asks the own store, which may have been opened a moment ago.
+    async fn query_local_index(
+        &self,
+        cx: RequestContext,
+        query: &SpatialQuery,
+    ) -> Result<SpatialPage, ServiceError> {
+        loop {
+            if let Some(page) = self.store.spatial_query(query, self.system.clock.wall()) {
+                return Ok(page);
+            }
+            let now = self.system.clock.monotonic();
+            let left = cx.deadline.map_or(0, |deadline| deadline.since(now));
+            if Duration::from_micros(left) <= INDEX_RETRY_DELAY {
+                return Err(nomad_ports::object_store::StoreError::Reopening.into());
+            }
+            tokio::time::sleep(INDEX_RETRY_DELAY).await;
+        }
+    }
+}

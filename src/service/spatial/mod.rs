@@ -1,0 +1,5 @@
+//! Spatial queries, within the group and over all groups, and the world map.
+
+pub(crate) mod group_query;
+pub(crate) mod network_query;
+pub(crate) mod world_map;

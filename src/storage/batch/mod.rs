@@ -1,0 +1,311 @@
+//! Decides a batch of jobs: what each job changes, and its answer once that is durable.
+//!
+//! Every job sees what is kept and what earlier jobs of the batch have changed. Nothing is written here. A job makes all its
+//! changes or none: everything that can fail comes before the first change.
+
+mod location_records;
+mod outbox;
+mod registers;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tracing::warn;
+
+use super::{
+    format::{self, KEY_LOOSE, TAG_EXPIRY, TAG_METADATA, encode_object, expiry_key, object_key},
+    reader::StoreMetadata,
+    records::register_key,
+    spatial_index::PositionChanges,
+    table::RecordTable,
+};
+use nomad_core::{
+    home::holder_message::HolderResponse,
+    model::{
+        change::{Change, WriteDecision, Written},
+        hlc::HybridClock,
+        object::{Object, ObjectId, Tier, Version},
+        time::{Expiry, MonotonicUs, UnixMs},
+    },
+};
+use nomad_ports::{
+    holders::{CleanupJob, HolderDone, HolderJob},
+    object_store::{
+        Completion, JobDone, OutboxJob, Receipt, StoreError, StoreJob, SweepResult, WriteJob,
+        WriteResult,
+    },
+};
+
+/// A job, and since when it waits.
+pub struct QueuedJob {
+    pub job: StoreJob,
+    pub at: MonotonicUs,
+}
+
+/// An answer that waits for its batch to be durable.
+pub enum PendingResponse {
+    Write { done: Box<dyn Completion>, result: WriteResult, queued_us: u64 },
+    Sweep(Box<dyn FnOnce(Result<SweepResult, StoreError>) + Send>, Result<SweepResult, StoreError>),
+    Persisted(JobDone, Result<(), StoreError>),
+    Holder(HolderDone, Result<HolderResponse, StoreError>),
+}
+
+/// What the writes of a batch add up to.
+#[derive(Default)]
+pub struct StagedBatch {
+    /// What each key is to hold in the end. All items of a batch share one sequence number, so that a key must be in it
+    /// only once.
+    pub ops: BTreeMap<Vec<u8>, Option<Bytes>>,
+    /// Whether the clock is to be kept even when nothing else is.
+    pub persists_clock: bool,
+    /// Whether the batch is to be durable before it is answered, whatever the store's durability: others build on it.
+    pub needs_fsync: bool,
+    pub responses: Vec<PendingResponse>,
+    pub writes: u64,
+    pub register_writes: u64,
+    pub swept: u64,
+    /// Where objects stand once it is.
+    pub position_changes: PositionChanges,
+    /// What is known once the batch is written.
+    pub metadata: StoreMetadata,
+}
+
+impl StagedBatch {
+    /// Tells whether there is nothing to write.
+    pub fn is_empty(&self) -> bool {
+        self.ops.is_empty() && !self.persists_clock
+    }
+
+    /// Tells whether a sweep has come to its end.
+    pub fn is_sweep_finished(&self) -> bool {
+        let is_end = |response: &PendingResponse| matches!(response, PendingResponse::Sweep(_, Ok(swept)) if !swept.more);
+        self.responses.iter().any(is_end)
+    }
+}
+
+/// What a batch is decided with.
+pub struct BatchBuilder<'a, T> {
+    /// What is kept.
+    pub table: &'a T,
+    /// The store's versions.
+    pub clock: &'a mut HybridClock,
+    pub now: UnixMs,
+    /// Where a sweep goes on; empty = at the start.
+    pub sweep_from: &'a mut Vec<u8>,
+    /// Why nothing is taken that needs more room, if so.
+    pub no_space_reason: Option<&'a str>,
+    /// The most bytes that are kept for others.
+    pub held_max: u64,
+    pub staged: StagedBatch,
+}
+
+impl<T: RecordTable> BatchBuilder<'_, T> {
+    /// Decides all jobs, in their order.
+    pub fn run(mut self, batch: Vec<QueuedJob>, start: MonotonicUs) -> StagedBatch {
+        for QueuedJob { job, at } in batch {
+            let response = match job {
+                StoreJob::Write(WriteJob { tier, id, change, done }) => {
+                    let result = if done.is_abandoned() {
+                        Err(StoreError::Abandoned)
+                    } else {
+                        self.write(tier, &id, change)
+                    };
+                    PendingResponse::Write { done, result, queued_us: start.since(at) }
+                }
+                StoreJob::Sweep { limit, done } => PendingResponse::Sweep(done, self.sweep(limit)),
+                StoreJob::Registers(job) => {
+                    let (done, writes) = registers::ShardWrites::of(job);
+                    PendingResponse::Persisted(done, self.registers(writes))
+                }
+                StoreJob::Outbox(OutboxJob { change, done }) => {
+                    PendingResponse::Persisted(done, self.outbox(change))
+                }
+                StoreJob::Holder(HolderJob { request, implied, done }) => {
+                    PendingResponse::Holder(done, self.apply_holder_request(&request, &implied))
+                }
+                StoreJob::Cleanup(CleanupJob { cleanup, done }) => {
+                    PendingResponse::Persisted(done, self.tidy(&cleanup))
+                }
+                StoreJob::Flush(done) => {
+                    self.staged.persists_clock = true;
+                    PendingResponse::Persisted(done, Ok(()))
+                }
+            };
+            self.staged.responses.push(response);
+        }
+        self.staged
+    }
+
+    /// What a key holds, as far as the batch has been decided.
+    fn record(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        match self.staged.ops.get(key) {
+            Some(op) => Ok(op.clone()),
+            None => self.table.get(key),
+        }
+    }
+
+    fn object(&self, tier: Tier, id: &ObjectId) -> Result<Option<Object>, StoreError> {
+        let record = self.record(&object_key(tier, id.as_str()))?;
+        record.map(|record| format::decode_object(id, record)).transpose()
+    }
+
+    fn put(&mut self, key: Vec<u8>, record: impl Into<Bytes>) {
+        let before = self.record_len(&key);
+        self.replace(key, before, Some(record.into()));
+    }
+
+    /// Puts a record where there is none: to look for it would take as long as to write it.
+    fn add(&mut self, key: Vec<u8>, record: impl Into<Bytes>) {
+        self.replace(key, None, Some(record.into()));
+    }
+
+    fn remove(&mut self, key: Vec<u8>) {
+        let before = self.record_len(&key);
+        self.replace(key, before, None);
+    }
+
+    /// How long the record of a key is. One that cannot be read counts as none: what it is counted for is an estimate then.
+    fn record_len(&self, key: &[u8]) -> Option<usize> {
+        self.record(key).ok().flatten().map(|record| record.len())
+    }
+
+    /// Sets what a key is to hold, and counts what is live. `before`: the length of the record that it holds.
+    fn replace(&mut self, key: Vec<u8>, before: Option<usize>, after: Option<Bytes>) {
+        if key.first() != Some(&TAG_METADATA) {
+            let bytes = |len: Option<usize>| len.map_or(0, |len| (key.len() + len) as u64);
+            let live = self.staged.metadata.live_bytes + bytes(after.as_ref().map(Bytes::len));
+            self.staged.metadata.live_bytes = live.saturating_sub(bytes(before));
+        }
+        self.staged.ops.insert(key, after);
+    }
+
+    /// Says why there is no room, if there is none.
+    fn ensure_space(&self) -> Result<(), StoreError> {
+        self.no_space_reason
+            .map_or(Ok(()), |reason| Err(StoreError::ReadOnly { reason: reason.into() }))
+    }
+
+    fn write(&mut self, tier: Tier, id: &ObjectId, change: Change) -> WriteResult {
+        if matches!(change, Change::Write { .. }) {
+            self.ensure_space()?;
+        }
+        let has_registers = tier == Tier::Group && self.staged.metadata.has_registers;
+        if has_registers && self.record(&register_key(id))?.is_some() {
+            return Err(StoreError::Replicated { id: id.to_string() });
+        }
+        let stored = self.object(tier, id)?;
+        let current = stored.as_ref().filter(|object| !object.is_expired(self.now));
+        if let Err(refusal) = change.check(current) {
+            return Ok(Err(refusal));
+        }
+        let is_move = change.is_move();
+        let decision = change.apply(id, current, self.now.secs(), self.clock.tick(self.now));
+        if let Some(at) = stored.as_ref().and_then(|object| object.expires_at) {
+            self.remove(expiry_key(at.whole(), tier, id.as_str()));
+        }
+        self.staged.writes += 1;
+        Ok(Ok(match decision {
+            WriteDecision::Store { object, created } => {
+                self.put_object(tier, &object);
+                let moved = object.position.as_ref().map(|position| position.version);
+                let version = moved.filter(|_| is_move).unwrap_or(object.version);
+                Written::Stored { version, created }
+            }
+            WriteDecision::Remove => {
+                self.remove(object_key(tier, id.as_str()));
+                Written::Removed
+            }
+        }))
+    }
+
+    fn put_object(&mut self, tier: Tier, object: &Object) {
+        if let Some(at) = object.expires_at {
+            self.put(expiry_key(at.whole(), tier, object.id.as_str()), Bytes::new());
+        }
+        self.put(object_key(tier, object.id.as_str()), encode_object(object));
+        if tier == Tier::Group && !self.staged.metadata.is_loose {
+            self.staged.metadata.is_loose = true;
+            self.put(KEY_LOOSE.to_vec(), Bytes::new());
+        }
+    }
+
+    /// Removes up to `limit` expired objects, from where the last sweep ended: to walk again and again over what is left of
+    /// the entries before that would take longer with each batch.
+    fn sweep(&mut self, limit: usize) -> Result<SweepResult, StoreError> {
+        let mut start = std::mem::take(self.sweep_from);
+        if start.is_empty() {
+            start.push(TAG_EXPIRY);
+        }
+        let mut end = vec![TAG_EXPIRY];
+        end.extend_from_slice(&self.now.secs().0.saturating_add(1).to_be_bytes());
+        let mut swept = SweepResult::default();
+        let mut next = start.clone();
+        for entry in self.table.range(start, end) {
+            if swept.removed == limit {
+                swept.more = true;
+                *self.sweep_from = next;
+                break;
+            }
+            let index = entry?.0.to_vec();
+            next.clone_from(&index);
+            next.push(0);
+            // Another job of this batch has removed it.
+            if self.staged.ops.get(&index).is_some_and(Option::is_none) {
+                continue;
+            }
+            self.sweep_one(&index)?;
+            self.remove(index);
+            swept.removed += 1;
+        }
+        Ok(swept)
+    }
+
+    /// Removes the object that an index entry names, if the entry still matches it.
+    fn sweep_one(&mut self, index: &[u8]) -> Result<(), StoreError> {
+        let Some((at, tier, id)) = format::parse_expiry_key(index) else { return Ok(()) };
+        let stored = match self.object(tier, &id) {
+            // It stays for those who want to know why it does not read back, but is not looked at every time.
+            Err(error @ StoreError::Damaged { .. }) => {
+                warn!(%error, "an object that has expired cannot be removed");
+                None
+            }
+            stored => stored?,
+        };
+        if stored.is_some_and(|object| object.expires_at.map(Expiry::whole) == Some(at)) {
+            self.remove(object_key(tier, id.as_str()));
+            self.staged.swept += 1;
+        }
+        Ok(())
+    }
+
+    fn observe(&mut self, version: Option<Version>) {
+        if let Some(version) = version {
+            self.clock.observe(version);
+        }
+    }
+}
+
+impl PendingResponse {
+    /// Answers, with `failure` in place of the result when the batch did not become durable.
+    pub fn send(self, failure: Option<&StoreError>, commit_us: u64, batch_len: usize) {
+        match self {
+            Self::Write { done, result, queued_us } => {
+                let result = after(result, failure);
+                done.complete(Receipt { result, queued_us, commit_us, batch_len });
+            }
+            Self::Sweep(done, swept) => done(after(swept, failure)),
+            Self::Persisted(done, persisted) => done(after(persisted, failure)),
+            Self::Holder(done, response) => done(after(response, failure)),
+        }
+    }
+}
+
+/// What had no effect anyway keeps its own error: nothing about it is unknown.
+fn after<T>(result: Result<T, StoreError>, failure: Option<&StoreError>) -> Result<T, StoreError> {
+    match failure {
+        Some(failure) if result.is_ok() => Err(failure.clone()),
+        _ => result,
+    }
+}

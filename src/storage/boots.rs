@@ -1,0 +1,49 @@
+//! The records of what is remembered of other nodes' starts (rule 17): one for each node.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::table::RecordTable;
+use nomad_core::{
+    boot::{BootChanges, BootRecord},
+    model::node_id::NodeId,
+};
+use nomad_ports::object_store::{BootChangeSource, StoreError};
+
+const TAG_BOOT: u8 = 9;
+const RECORD_FORMAT: u8 = 1;
+
+pub fn key(node: NodeId) -> Vec<u8> {
+    [&[TAG_BOOT][..], &node.key()[..]].concat()
+}
+
+/// Adds what has changed to a batch, and returns up to which revision that is.
+pub fn add(batch: &mut BTreeMap<Vec<u8>, Option<Bytes>>, boots: &dyn BootChangeSource) -> u64 {
+    let BootChanges { known, forgotten, revision } = boots.changes();
+    batch.extend(forgotten.into_iter().map(|node| (key(node), None)));
+    for known in known {
+        // A record of numbers and 32 bytes always has a form.
+        let record = postcard::to_extend(&known, vec![RECORD_FORMAT]).unwrap_or_default();
+        batch.insert(key(known.node), Some(record.into()));
+    }
+    revision
+}
+
+/// Reads all of them.
+///
+/// # Errors
+/// Names the node whose record does not read back.
+pub fn read(table: &impl RecordTable) -> Result<Vec<BootRecord>, StoreError> {
+    let records = table.range(vec![TAG_BOOT], vec![TAG_BOOT + 1]);
+    let read = records.map(|found| {
+        let (key, record) = found?;
+        let known = match record.split_first() {
+            Some((&RECORD_FORMAT, known)) => postcard::from_bytes(known).ok(),
+            _ => None,
+        };
+        let reason = || format!("what is known of the node {key:02x?} does not read back");
+        known.ok_or_else(|| StoreError::Engine(reason()))
+    });
+    read.collect()
+}

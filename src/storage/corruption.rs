@@ -1,0 +1,100 @@
+//! Objects of the group tier that did not read back: each is named in the log once, and remembered until it has been written anew, so that
+//! repair finds it.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+use tracing::warn;
+
+use super::{reader, table::RecordTable};
+use nomad_core::{
+    model::object::{Object, ObjectId, Tier},
+    register::Register,
+};
+use nomad_ports::object_store::StoreError;
+
+/// The most objects that are remembered. Others are, once they are read after these.
+const TRACKED_MAX: usize = 1_024;
+
+/// What did not read back.
+#[derive(Debug, Default)]
+pub struct CorruptionTracker(Mutex<CorruptObjects>);
+
+#[derive(Debug, Default)]
+struct CorruptObjects {
+    ids: BTreeSet<ObjectId>,
+    count: u64,
+}
+
+impl CorruptionTracker {
+    /// Reads an object, expired or not.
+    ///
+    /// # Errors
+    /// As [`reading::object`].
+    pub fn object(
+        &self,
+        table: &impl RecordTable,
+        tier: Tier,
+        id: &ObjectId,
+    ) -> Result<Option<Object>, StoreError> {
+        let object = reader::object(table, tier, id);
+        if let Err(StoreError::Damaged { reason, .. }) = &object
+            && tier == Tier::Group
+        {
+            self.record(id, reason);
+        }
+        object
+    }
+
+    /// Reads a register, with as much of it as reads back.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn register(
+        &self,
+        table: &impl RecordTable,
+        id: &ObjectId,
+        is_loose: bool,
+    ) -> Result<Option<Register>, StoreError> {
+        match reader::register(table, id, is_loose) {
+            Err(StoreError::Damaged { reason, .. }) => {
+                self.record(id, &reason);
+                reader::damaged_register(table, id).map(Some)
+            }
+            Ok(Some(register)) if register.value.is_damaged() => {
+                self.record(id, "it was found damaged before");
+                Ok(Some(register))
+            }
+            register => register,
+        }
+    }
+
+    fn record(&self, id: &ObjectId, reason: &str) {
+        let mut found = self.0.lock();
+        if found.ids.len() < TRACKED_MAX && found.ids.insert(id.clone()) {
+            found.count += 1;
+            warn!(object = %id, reason, "an object does not read back from this disk; it is repaired from the other replicas");
+        }
+    }
+
+    /// Returns the objects that still do not read back.
+    pub fn remaining(&self, table: &impl RecordTable, is_loose: bool) -> Vec<ObjectId> {
+        let ids: Vec<_> = self.0.lock().ids.iter().cloned().collect();
+        let is_intact = |id: &ObjectId| match reader::register(table, id, is_loose) {
+            Ok(register) => register.is_none_or(|register| !register.value.is_damaged()),
+            Err(_) => false,
+        };
+        let (intact, left): (Vec<_>, Vec<_>) = ids.into_iter().partition(is_intact);
+        let mut found = self.0.lock();
+        for id in &intact {
+            found.ids.remove(id);
+        }
+        left
+    }
+
+    /// Returns how many were found since the start, and how many are remembered.
+    pub fn counts(&self) -> (u64, u64) {
+        let found = self.0.lock();
+        (found.count, found.ids.len() as u64)
+    }
+}

@@ -1,0 +1,142 @@
+//! The records of what this node keeps as a holder of objects: a page for each, and what they add up to.
+//!
+//! ```text
+//! 0a id          -> 01 check page      the check is XXH3 of the page, which is postcard's
+//! 01 "held"      -> how many pages there are, and their bytes
+//! ```
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::table::RecordTable;
+use nomad_core::{home::holder::LocationRecord, model::object::ObjectId};
+use nomad_ports::{holders::LocationUsage, object_store::StoreError};
+
+pub const TAG_HOLDER: u8 = 10;
+pub const KEY_HELD: &[u8] = b"\x01held";
+const LOCATION_FORMAT: u8 = 1;
+const CHECK_BYTES: usize = 8;
+/// From how many bytes on a reading of pages is complete.
+const READ_BYTES: usize = 4 << 20;
+
+pub fn location_key(id: &ObjectId) -> Vec<u8> {
+    [&[TAG_HOLDER][..], id.as_str().as_bytes()].concat()
+}
+
+/// Writes a page.
+///
+/// # Errors
+/// When it has no form.
+pub fn encode_location_record(page: &LocationRecord) -> Result<Bytes, StoreError> {
+    let mut record = vec![LOCATION_FORMAT];
+    record.extend_from_slice(&[0; CHECK_BYTES]);
+    let mut record = postcard::to_extend(page, record)
+        .map_err(|error| StoreError::Engine(format!("a page cannot be written: {error}")))?;
+    if let Some((head, page)) = record.split_at_mut_checked(1 + CHECK_BYTES) {
+        let check = xxh3_64(page).to_be_bytes();
+        head.iter_mut().skip(1).zip(check).for_each(|(to, byte)| *to = byte);
+    }
+    Ok(record.into())
+}
+
+/// Reads a page back, whole or not at all: a holder that has forgotten an entry would grant what it must not.
+///
+/// # Errors
+/// Names the object.
+pub fn decode_location_record(id: &ObjectId, record: &[u8]) -> Result<LocationRecord, StoreError> {
+    let read = || {
+        let rest = record.strip_prefix(&[LOCATION_FORMAT])?;
+        let (check, page) = rest.split_first_chunk::<CHECK_BYTES>()?;
+        (xxh3_64(page).to_be_bytes() == *check).then(|| postcard::from_bytes(page).ok())?
+    };
+    let reason = "what this node has of it as a holder does not read back";
+    read().ok_or_else(|| StoreError::Damaged { id: id.to_string(), reason: reason.into() })
+}
+
+pub fn encode_sum(sum: LocationUsage) -> Bytes {
+    [sum.records.to_be_bytes(), sum.bytes.to_be_bytes()].concat().into()
+}
+
+/// Reads what the pages add up to.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn sum(table: &impl RecordTable) -> Result<LocationUsage, StoreError> {
+    let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
+    let read = |record: Bytes| {
+        let (pages, bytes) = record.split_at_checked(8)?;
+        Some(LocationUsage { records: number(pages)?, bytes: number(bytes)? })
+    };
+    Ok(table.get(KEY_HELD)?.and_then(read).unwrap_or_default())
+}
+
+/// Reads the page of an object.
+///
+/// # Errors
+/// When the engine cannot read, or the page does not read back.
+pub fn page(table: &impl RecordTable, id: &ObjectId) -> Result<Option<LocationRecord>, StoreError> {
+    table.get(&location_key(id))?.map(|record| decode_location_record(id, &record)).transpose()
+}
+
+/// Reads pages in the order of their ids.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn pages(
+    table: &impl RecordTable,
+    after: Option<&ObjectId>,
+    limit: usize,
+) -> Result<Vec<(ObjectId, LocationRecord)>, StoreError> {
+    let start = after.map_or(vec![TAG_HOLDER], |after| [&location_key(after)[..], &[0]].concat());
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    for entry in table.range(start, vec![TAG_HOLDER + 1]) {
+        if found.len() == limit || bytes >= READ_BYTES {
+            break;
+        }
+        let (key, record) = entry?;
+        let id = ObjectId::read(key.get(1..).unwrap_or_default())
+            .map_err(|error| StoreError::Engine(error.to_string()))?;
+        match decode_location_record(&id, &record) {
+            Ok(page) => {
+                bytes += record.len();
+                found.push((id, page));
+            }
+            Err(error) => tracing::warn!(%error, "a holder's page is left out"),
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nomad_core::{
+        group::credentials::GroupCertificate,
+        home::{
+            HomeEpoch,
+            holder_message::{HomeClaim, ObjectClaim, Signed},
+        },
+        model::node_id::NodeId,
+    };
+
+    /// A holder that has forgotten what it has granted is worse than one that does not answer.
+    #[test]
+    fn location_record_round_trips_and_detects_corruption() {
+        let id = ObjectId::parse("a").unwrap();
+        let claim = HomeClaim { epoch: HomeEpoch::FIRST, group: "group-x".into() };
+        let founder = NodeId::from_key([1; 32]);
+        let certificate =
+            GroupCertificate { founder, incarnation: 1, key: [2; 32], signature: vec![3; 64] };
+        let payload = ObjectClaim { id: id.clone(), claim };
+        let claims = vec![Signed { payload, certificate, signature: vec![4; 64] }];
+        let page = LocationRecord { claims, record: None };
+        let record = encode_location_record(&page).unwrap();
+        assert_eq!(decode_location_record(&id, &record), Ok(page));
+        for at in 0..record.len() {
+            let mut changed = record.to_vec();
+            changed[at] ^= 0x10;
+            assert!(decode_location_record(&id, &changed).is_err(), "{at}");
+            assert!(decode_location_record(&id, &record[..at]).is_err(), "{at}");
+        }
+    }
+}

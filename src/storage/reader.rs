@@ -1,0 +1,357 @@
+//! The reads on the records, the same for every table.
+
+use std::iter::Peekable;
+
+use bytes::Bytes;
+use tracing::error;
+
+use super::{
+    format::{
+        self, KEY_LIVE, KEY_LOOSE, TAG_METADATA, decode_object, decode_unchecked, object_key,
+        tier_tag,
+    },
+    location_records::{self, TAG_HOLDER},
+    records::{
+        self, RegisterRecord, TAG_EXPIRING, TAG_OUTBOX, TAG_REGISTER, damaged_head, register_key,
+    },
+    table::{RecordResult, RecordTable},
+};
+use nomad_core::{
+    model::{
+        object::{Object, ObjectId, Tier, Version},
+        position::ObjectPosition,
+        time::{UnixMs, UnixSecs},
+    },
+    register::{GroupVersionVector, Register, ShardState, Value, shard_of},
+};
+use nomad_ports::{
+    holders::LocationUsage,
+    object_store::{Expired, ListingPage, ListingQuery, RegisterHead, StoreError},
+};
+
+/// The most records that one page of a listing looks at, however many of them have expired.
+const SCAN_MAX: usize = 100_000;
+/// From how many bytes on a page of the outbox is complete.
+const OUTBOX_PAGE_BYTES: usize = 4 << 20;
+
+/// What is known of the records as a whole, so that most reads and writes need not look.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StoreMetadata {
+    /// Whether there are registers.
+    pub has_registers: bool,
+    /// Whether there may be objects of the group tier without a register.
+    pub is_loose: bool,
+    /// Entries of the outbox, and their bytes.
+    pub outbox_entries: u64,
+    pub outbox_bytes: u64,
+    /// Whether an entry may come from another group.
+    pub has_salvaged: bool,
+    /// The bytes of all records of objects, with their keys.
+    pub live_bytes: u64,
+    /// What is kept for others.
+    pub held: LocationUsage,
+}
+
+impl StoreMetadata {
+    /// Looks. `is_loose` stays as the records say: it costs more to find out.
+    ///
+    /// # Errors
+    /// When the engine cannot read.
+    pub fn load(table: &impl RecordTable) -> Result<Self, StoreError> {
+        let first = table.range(vec![TAG_REGISTER], vec![TAG_REGISTER + 1]).next().transpose()?;
+        let counted = table.get(KEY_LIVE)?.and_then(|record| record[..].try_into().ok());
+        let mut metadata = Self {
+            has_registers: first.is_some(),
+            is_loose: table.get(KEY_LOOSE)?.is_some(),
+            live_bytes: counted
+                .map_or_else(|| live_bytes(table), |live| Ok(u64::from_be_bytes(live)))?,
+            held: location_records::sum(table)?,
+            ..Self::default()
+        };
+        for entry in table.range(vec![TAG_OUTBOX], vec![TAG_OUTBOX + 1]) {
+            let (key, record) = entry?;
+            metadata.outbox_entries += 1;
+            metadata.outbox_bytes += records::outbox_bytes(key.len() - 1, record.len());
+            metadata.has_salvaged |= records::is_salvaged(&record);
+        }
+        Ok(metadata)
+    }
+}
+
+/// Counts the bytes of the records of objects, where no earlier version has kept count.
+fn live_bytes(table: &impl RecordTable) -> Result<u64, StoreError> {
+    let records = table.range(vec![TAG_METADATA + 1], vec![TAG_EXPIRING + 1]);
+    let held = table.range(vec![TAG_HOLDER], vec![TAG_HOLDER + 1]);
+    records
+        .chain(held)
+        .map(|entry| entry.map(|(key, record)| (key.len() + record.len()) as u64))
+        .sum()
+}
+
+/// Reads an object, expired or not. If it has ever had a position, the newest one may stand in its register alone.
+pub fn object(
+    table: &impl RecordTable,
+    tier: Tier,
+    id: &ObjectId,
+) -> Result<Option<Object>, StoreError> {
+    let Some(mut object) = written_object(table, tier, id)? else { return Ok(None) };
+    if tier == Tier::Group
+        && object.position.is_some()
+        && let Some(record) = table.get(&register_key(id))?
+    {
+        let register = RegisterRecord::decode(id, &record)?;
+        let moved = register.position().map(|position| Box::new(position.clone()));
+        object.position = ObjectPosition::newer(object.position, moved);
+    }
+    Ok(Some(object))
+}
+
+/// Reads an object as it was written with its value.
+fn written_object(
+    table: &impl RecordTable,
+    tier: Tier,
+    id: &ObjectId,
+) -> Result<Option<Object>, StoreError> {
+    let record = table.get(&object_key(tier, id.as_str()))?;
+    record.map(|record| decode_object(id, record)).transpose()
+}
+
+pub fn list(
+    table: &impl RecordTable,
+    tier: Tier,
+    ListingQuery { prefix, after, limit }: &ListingQuery,
+    now: UnixMs,
+) -> Result<ListingPage, StoreError> {
+    let mut start = object_key(tier, prefix);
+    if let Some(after) = after {
+        start = start.max(key_after(object_key(tier, after)));
+    }
+    let mut page = ListingPage::default();
+    let mut last = None;
+    for (scanned, entry) in table.range(start, vec![tier_tag(tier) + 1]).enumerate() {
+        let (key, record) = entry?;
+        let id = parse_id(&key, 1)?;
+        if !id.as_str().starts_with(prefix) {
+            break;
+        }
+        if page.items.len() == *limit || scanned == SCAN_MAX {
+            page.next = last;
+            break;
+        }
+        // What has been damaged is still there: to read it says what is wrong.
+        let object = decode_unchecked(&id, record)?;
+        if !object.is_expired(now) {
+            page.items.push(object.meta());
+        }
+        last = Some(id);
+    }
+    Ok(page)
+}
+
+/// Reads a register. The two records that it is in have to be of one batch.
+pub fn register(
+    table: &impl RecordTable,
+    id: &ObjectId,
+    is_loose: bool,
+) -> Result<Option<Register>, StoreError> {
+    let record = match table.get(&register_key(id))? {
+        Some(record) => RegisterRecord::decode(id, &record)?,
+        None if is_loose => {
+            let Some(object) = written_object(table, Tier::Group, id)? else { return Ok(None) };
+            return RegisterRecord::loose(&object).into_register(id, Some(object)).map(Some);
+        }
+        None => return Ok(None),
+    };
+    let object = if record.is_live() { written_object(table, Tier::Group, id)? } else { None };
+    record.into_register(id, object).map(Some)
+}
+
+/// Returns what is left of a register that does not read back whole. Its ballots count only if it has accepted something.
+///
+/// # Errors
+/// When the engine cannot read.
+pub fn damaged_register(table: &impl RecordTable, id: &ObjectId) -> Result<Register, StoreError> {
+    let Some(record) = table.get(&register_key(id))? else {
+        return Ok(RegisterRecord::loose_without_object());
+    };
+    let nothing = Register { value: Value::Damaged(Version::default()), ..Register::default() };
+    Ok(RegisterRecord::decode(id, &record).map_or(nothing, RegisterRecord::without_object))
+}
+
+/// Lists registers. An object has a register if its record is of the kind for that. So registers and objects without one are
+/// read side by side.
+pub fn registers(
+    table: &impl RecordTable,
+    shard: u8,
+    after: Option<&ObjectId>,
+    limit: usize,
+    is_loose: bool,
+) -> Result<Vec<RegisterHead>, StoreError> {
+    let (mut start, end) = records::register_keys(shard);
+    let mut objects_start = vec![tier_tag(Tier::Group)];
+    if let Some(after) = after {
+        start = key_after([&start[..], after.as_str().as_bytes()].concat());
+        objects_start = key_after(object_key(Tier::Group, after.as_str()));
+    }
+    let mut registers = table.range(start, end).peekable();
+    let objects = is_loose.then(|| table.range(objects_start, vec![tier_tag(Tier::Group) + 1]));
+    let mut loose = objects.into_iter().flatten().filter(|entry| in_shard(entry, shard)).peekable();
+    let mut heads = Vec::new();
+    while heads.len() < limit {
+        let Some((id, record, is_register)) = next_entry(&mut registers, &mut loose)? else {
+            break;
+        };
+        heads.push(if is_register { register_head(id, &record) } else { loose_head(id, record) });
+    }
+    Ok(heads)
+}
+
+/// Takes the next register of `registers`, or the next object of `loose` (objects without a register), whichever comes first.
+fn next_entry(
+    registers: &mut Peekable<impl Iterator<Item = RecordResult>>,
+    loose: &mut Peekable<impl Iterator<Item = RecordResult>>,
+) -> Result<Option<(ObjectId, Bytes, bool)>, StoreError> {
+    loop {
+        let register_id = peek_id(registers, 2)?;
+        let loose_id = peek_id(loose, 1)?;
+        let is_register = match (&register_id, &loose_id) {
+            (None, None) => return Ok(None),
+            (Some(register_id), Some(loose_id)) if register_id == loose_id => {
+                loose.next();
+                continue;
+            }
+            (Some(register_id), Some(loose_id)) => register_id < loose_id,
+            (register_id, None) => register_id.is_some(),
+            (None, _) => false,
+        };
+        let entry = if is_register { registers.next() } else { loose.next() };
+        let (Some(entry), Some(id)) = (entry, if is_register { register_id } else { loose_id })
+        else {
+            return Ok(None);
+        };
+        return Ok(Some((id, entry?.1, is_register)));
+    }
+}
+
+fn peek_id(
+    entries: &mut Peekable<impl Iterator<Item = RecordResult>>,
+    skip: usize,
+) -> Result<Option<ObjectId>, StoreError> {
+    match entries.peek() {
+        None => Ok(None),
+        Some(Ok((key, _))) => parse_id(key, skip).map(Some),
+        Some(Err(error)) => Err(error.clone()),
+    }
+}
+
+fn register_head(id: ObjectId, record: &[u8]) -> RegisterHead {
+    match RegisterRecord::decode(&id, record) {
+        Ok(record) => record.head(id),
+        Err(_) => damaged_head(id),
+    }
+}
+
+fn loose_head(id: ObjectId, record: Bytes) -> RegisterHead {
+    match decode_object(&id, record) {
+        Ok(object) => RegisterRecord::loose(&object).head(id),
+        Err(_) => damaged_head(id),
+    }
+}
+
+/// Tells whether an object's record belongs to a shard. A record that cannot be read may not be skipped.
+fn in_shard(entry: &RecordResult, shard: u8) -> bool {
+    entry.as_ref().map_or(true, |(key, _)| {
+        ObjectId::read(key.get(1..).unwrap_or_default()).map_or(true, |id| shard_of(&id) == shard)
+    })
+}
+
+pub fn shard_state(table: &impl RecordTable, shard: u8) -> Result<Option<ShardState>, StoreError> {
+    let record = table.get(&records::shard_key(shard))?;
+    record.map(|record| records::decode_shard(shard, &record)).transpose()
+}
+
+pub fn expired(
+    table: &impl RecordTable,
+    now: UnixSecs,
+    after: Option<&Expired>,
+    limit: usize,
+) -> Result<Vec<Expired>, StoreError> {
+    let start = after.map_or(vec![TAG_EXPIRING], |after| {
+        key_after(records::expiring_key(after.expires_at, &after.id))
+    });
+    let mut end = vec![TAG_EXPIRING];
+    end.extend_from_slice(&now.0.saturating_add(1).to_be_bytes());
+    let mut found = Vec::new();
+    for entry in table.range(start, end) {
+        if found.len() == limit {
+            break;
+        }
+        let (key, version) = entry?;
+        let parsed = records::parse_expiring_key(&key).zip(format::decode_version(&version));
+        match parsed {
+            Some(((expires_at, id), version)) => found.push(Expired { id, version, expires_at }),
+            None => error!(?key, "an entry of the expiry index does not read back"),
+        }
+    }
+    Ok(found)
+}
+
+pub fn outbox_entry(table: &impl RecordTable, id: &ObjectId) -> Result<Option<Value>, StoreError> {
+    let record = table.get(&records::outbox_key(id))?;
+    record.map(|record| records::decode_outbox(id, &record)).transpose()
+}
+
+/// Reads where an object goes that a fast move is about.
+pub fn outbox_move(
+    table: &impl RecordTable,
+    id: &ObjectId,
+) -> Result<Option<ObjectPosition>, StoreError> {
+    let Some(value) = outbox_entry(table, &id.of_move())? else { return Ok(None) };
+    let moved = value.object().and_then(|entry| entry.position.as_ref());
+    Ok(moved.map(|moved| ObjectPosition::new(id, moved.spot.clone(), moved.version)))
+}
+
+pub fn outbox_version_vector(
+    table: &impl RecordTable,
+    id: &ObjectId,
+) -> Result<GroupVersionVector, StoreError> {
+    let record = table.get(&records::outbox_key(id))?;
+    let version_vector =
+        record.map(|record| records::decode_version_vector(id, &record)).transpose()?;
+    Ok(version_vector.unwrap_or_default())
+}
+
+pub fn outbox(
+    table: &impl RecordTable,
+    after: Option<&ObjectId>,
+    limit: usize,
+) -> Result<Vec<(ObjectId, Value)>, StoreError> {
+    let start = after.map_or(vec![TAG_OUTBOX], |after| key_after(records::outbox_key(after)));
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    for entry in table.range(start, vec![TAG_OUTBOX + 1]) {
+        if found.len() == limit || bytes >= OUTBOX_PAGE_BYTES {
+            break;
+        }
+        let (key, record) = entry?;
+        let id = parse_id(&key, 1)?;
+        match records::decode_outbox(&id, &record) {
+            Ok(value) => {
+                bytes += record.len();
+                found.push((id, value));
+            }
+            Err(error) => error!(%error, "a fast write cannot be replicated"),
+        }
+    }
+    Ok(found)
+}
+
+/// The first key behind `key`.
+fn key_after(mut key: Vec<u8>) -> Vec<u8> {
+    key.push(0);
+    key
+}
+
+fn parse_id(key: &[u8], skip: usize) -> Result<ObjectId, StoreError> {
+    ObjectId::read(key.get(skip..).unwrap_or_default())
+        .map_err(|error| StoreError::Engine(error.to_string()))
+}

@@ -1,0 +1,79 @@
+//! Offers of groups that strangers make up: they hide no group, and keep nobody from one.
+
+use futures::future::join_all;
+use nomad_core::{
+    group::{advert::GroupAdvert, founded_name},
+    model::time::UnixSecs,
+    world::Position,
+};
+
+use crate::support::{
+    RESPONSE_TIMEOUT,
+    cluster::{CONVERGE_TIMEOUT, Cluster, Role, wait_for_log},
+    hostile::HostileOverlay,
+};
+
+/// How many groups are made up, each by a fresh key, and how many at the same time.
+const FORGED: usize = 180;
+const BATCH_SIZE: usize = 20;
+
+/// The offer of a group of its own, which has room. Nobody answers at its address.
+fn advert(liar: &HostileOverlay, x: f64) -> GroupAdvert {
+    GroupAdvert {
+        group: founded_name(&liar.id),
+        super_peer: liar.id,
+        peer: "127.0.0.1:1".into(),
+        site: Position { x, y: 5.0 },
+        members: 1,
+        capacity: 100,
+        permanent: false,
+        since: UnixSecs(1),
+        is_published: false,
+        epoch: 1,
+        seq: 0,
+        world: nomad_core::world::World { width: 10.0, height: 10.0 },
+        extent: None,
+    }
+}
+
+/// Issue 14: a newcomer found nobody, and founded a group beside the one that was there.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forged_adverts_hide_no_group() {
+    let mut cluster = Cluster::new().env("NODE_POSITION_X", 0);
+    let view = cluster.add_group(Role::Peer, 3).await;
+    let (http, known) = (cluster.node(0).http(), cluster.node(0).overlay());
+    let hostile = || HostileOverlay::start(cluster.network(), &known);
+
+    let liar = hostile().await;
+    let forged = GroupAdvert { group: view.group.clone(), epoch: u64::MAX, ..advert(&liar, 9.0) };
+    liar.announce(forged);
+    cluster
+        .eventually("the forged offer is dropped", RESPONSE_TIMEOUT, async || {
+            (http.metric("nomad_offers_refused_total").await > 0).then_some(())
+        })
+        .await;
+    let matches_line = |line: &serde_json::Value| line["super_peer"] == liar.id.to_string();
+    wait_for_log(cluster.node(0), "of the forged offer", matches_line).await;
+
+    // They stand where the newcomer does. The last ones are the nearest to the group, so that it lists them.
+    for round in 0..FORGED / BATCH_SIZE {
+        let liars = join_all((0..BATCH_SIZE).map(|_| hostile())).await;
+        let x = 8.9 - round as f64 / 100.0;
+        liars.iter().for_each(|liar| liar.announce(advert(liar, x)));
+        cluster
+            .eventually("the offers are heard", RESPONSE_TIMEOUT, async || {
+                let groups = http.get("/nomad/v1/groups").await.page(200).text();
+                liars.iter().all(|liar| groups.contains(&liar.id.to_string())).then_some(())
+            })
+            .await;
+    }
+    // One stays, and answers the newcomer too.
+    let last = hostile().await;
+    last.announce(advert(&last, 9.0));
+
+    let newcomer = cluster.builder(Role::Peer).env("NODE_POSITION_X", 9);
+    cluster.add_all([newcomer]).await;
+    let now = cluster.wait_for_group(0..4, CONVERGE_TIMEOUT).await;
+    assert_eq!(now.group, view.group);
+    assert_eq!(cluster.group_history(3), [view.group], "it was in no other group");
+}

@@ -1,0 +1,4 @@
+pub mod boot;
+pub mod proto;
+pub mod lin;
+pub mod scen;

@@ -1,0 +1,80 @@
+use crate::{boot::Admit, proto::*};
+/// How far right clocks may differ, in the steps of the simulation.
+pub const SKEW: u32 = 60;
+/// name -> rules. "good*" must hold, everything else is broken on purpose (or a literal reading of the brief).
+pub fn rules(name: &str, rf: usize) -> Rules {
+    let mut r = Rules::good(rf);
+    match name {
+        "good" => {}
+        "good-nopiggy" => r.piggy = false,
+        "good-nodrop" => r.drop = DropRule::Off,
+        "good-noera-promised" => { r.era = false; r.rescan_promised = true; r.drop = DropRule::Off }
+        "noera" => { r.era = false; r.drop = DropRule::Off } // brief: ballot=(counter,node), rescan of held keys
+        "noera-drop" => { r.era = false; r.rescan_promised = true }
+        "bulk-pull" => r.bulk = Bulk::Pull,
+        "bulk-pullmin" => r.bulk = Bulk::PullMin,
+        "bulk-low" => r.bulk = Bulk::Low,
+        "bulk-low-nodrop" => { r.bulk = Bulk::Low; r.drop = DropRule::Off }
+        "bulk-low-nofloor" => r.bulk = Bulk::LowNoFloor,
+        "bulk-stated" => { r.bulk = Bulk::AsStated; r.drop = DropRule::Off }
+        "bulk-ifempty" => { r.bulk = Bulk::IfEmpty; r.drop = DropRule::Off }
+        "joint-new" => r.joint = JointQ::NewOnly,
+        "joint-old" => r.joint = JointQ::OldOnly,
+        "norescan" => r.rescan = false,
+        "ack-before-scan" => r.ack_before_scan = true,
+        "nodurable" => r.durable = false,
+        "nodurable-epoch" => r.durable_epoch = false,
+        "nodurable-ctr" => r.durable_ctr = false,
+        "noepoch" => r.epoch_check = false,
+        "piggy-cross" => { r.piggy_cross = true; r.era = false; r.rescan_promised = true; r.drop = DropRule::Off }
+        "piggy-cross-era" => r.piggy_cross = true,
+        "piggy-nopromise" => r.piggy_nopromise = true,
+        "unconfirmed" => r.confirm = false,
+        "read-any" => r.read_any = true,
+        "reeval" => r.reeval = true,
+        "tried-shortcut" => r.tried_shortcut = true,
+        "floor-volatile" => r.floor_volatile = true,
+        "dead-clears" => r.dead_clears = true,
+        "single-tried" => r.single_tried = true,
+        "dead-any-epoch" => r.dead_any_epoch = true,
+        "retry-nofloor" => r.floor_in_retry = false,
+        "drop-nofloor" => r.drop = DropRule::NoFloor,
+        "drop-flooracc" => r.drop = DropRule::FloorAcc,
+        "drop-majority" => r.drop = DropRule::Majority,
+        "skip-configs" => r.in_order = false, // jumps to the newest config, purge only what it sees
+        "nopurge" => r.purge = false,
+        "nopurge-nodrop" => { r.purge = false; r.drop = DropRule::Off }
+        "skip-nodrop" => { r.in_order = false; r.drop = DropRule::Off }
+        "good-starts" | "good-starts-backup" | "starts-any" => {}
+        "starts-none" => r.life.starts = false,
+        "starts-number" => r.life.past = false,
+        "starts-nomarks" => r.life.marks = false,
+        "starts-marks-volatile" => r.life.marks_durable = false,
+        "starts-noadmit" => r.life.admit = Admit::Off,
+        "starts-majority" => r.life.admit = Admit::Majority,
+        "starts-noagree" => r.life.agree = false,
+        "starts-hearsay" => r.life.hearsay = true,
+        "starts-words-stay" => r.life.words_end = false,
+        "starts-noruns" => r.life.runs = false,
+        "good-clocks" => r.skew = SKEW,
+        "clocks-one" => { r.skew = SKEW; r.expire = Expire::One }
+        "clocks-accept" => { r.skew = SKEW; r.expire = Expire::Accept }
+        "clocks-any-deadline" => { r.skew = SKEW; r.own_clock = false }
+        "clocks-noskew" => {}
+        "good-damage" | "good-damage-force" => {}
+        "damage-absent" => r.damage = Damage::Absent,
+        "damage-any-epoch" => r.damage = Damage::AnyEpoch,
+        "damage-counts" => r.damage = Damage::Counts,
+        "good-force" => {}
+        "force-majority" => r.force_sees_all = false,
+        "force-missing" => r.force_all_ack = false,
+        "force-old-ack" => r.force_new_ack = false,
+        "force-reduced" => r.force_reduced = true,
+        "force-unfenced" => r.fence = false,
+        "force-leave-to-marked" => r.leave_to_marked = true,
+        "force-mark-at-once" => r.mark_at_once = true,
+        "amnesia" | "perm-death" | "fast-nowm" => {}
+        _ => panic!("unknown scenario {name}"),
+    }
+    r
+}
