@@ -7,7 +7,7 @@ use crate::{
     membership::MembershipMsg,
     repair_sweeper::RepairSweeperMsg,
     replica_reader::LISTING_VERSION,
-    replica_writer::codec,
+    replica_writer::codec as register_codec,
     rpc::{codec, group_client, handler::PeerMessage},
     shared::local_read::{self, Fetched},
 };
@@ -32,8 +32,8 @@ fn check<T: Serialize + DeserializeOwned>(name: &str, version: u8) {
 
 #[test]
 fn register_messages_match() {
-    check_type("register-message", codec::VERSION, |message: RegisterMessage| {
-        codec::encode(shard_of(message.body.object()), &message).unwrap()
+    check_type("register-message", register_codec::VERSION, |message: RegisterMessage| {
+        register_codec::encode(shard_of(message.body.object()), &message).unwrap()
     });
 }
 

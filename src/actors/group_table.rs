@@ -5,7 +5,6 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use strum::IntoStaticStr;
-use tokio::task::JoinSet;
 
 use super::membership::MembershipMsg;
 use nomad_core::{
@@ -121,7 +120,6 @@ pub struct GroupTableArgs {
 /// The actor. Its tasks end with it, and with them what they owe.
 pub struct GroupTableActor {
     consensus: Arc<dyn Consensus>,
-    tasks: JoinSet<()>,
 }
 
 // ---- handler ----
@@ -132,15 +130,14 @@ impl Worker for GroupTableActor {
 
     fn start(args: &GroupTableArgs, cx: &ActorContext<'_, GroupTableMsg>) -> Result<Self, String> {
         cx.tick_after(RESUME_INTERVAL, GroupTableMsg::CheckLog);
-        Ok(Self { consensus: Arc::clone(&args.consensus), tasks: JoinSet::new() })
+        Ok(Self { consensus: Arc::clone(&args.consensus) })
     }
 
     fn handle(&mut self, cx: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
-        while self.tasks.try_join_next().is_some() {}
         match message {
             GroupTableMsg::Log { task, guard } => {
                 let consensus = Arc::clone(&self.consensus);
-                self.tasks.spawn(async move { guard.complete(run(&*consensus, *task).await) });
+                cx.tasks.spawn(async move { guard.complete(run(&*consensus, *task).await) });
                 Ok(Outcome::Done("begun"))
             }
             GroupTableMsg::Campaign => {
@@ -157,7 +154,7 @@ impl Worker for GroupTableActor {
                     return Ok(Outcome::Done("the log is well"));
                 }
                 let consensus = Arc::clone(&self.consensus);
-                self.tasks.spawn(async move {
+                cx.tasks.spawn(async move {
                     if let Err(error) = consensus.resume().await {
                         tracing::error!(%error, "the group's log cannot be opened; trying again");
                     }

@@ -19,6 +19,7 @@ pub mod membership;
 pub mod outbox;
 pub mod overlay;
 pub mod peer_links;
+pub mod position_updater;
 pub mod publisher;
 pub mod repair_sweeper;
 pub mod replica_reader;

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use tokio_util::task::AbortOnDropHandle;
 
 use nomad_ports::OverlayRun;
 use nomad_runtime::{ActorContext, ActorMessage, HandlerResult, Outcome, Traceable, Worker};
@@ -52,7 +51,6 @@ pub struct OverlayArgs {
 pub struct OverlayActor {
     /// Tells the end of this incarnation's run from that of an earlier one.
     generation: u64,
-    _watch: AbortOnDropHandle<()>,
 }
 
 // ---- handler ----
@@ -63,13 +61,9 @@ impl Worker for OverlayActor {
 
     fn start(args: &OverlayArgs, me: &ActorContext<'_, OverlayMsg>) -> Result<Self, String> {
         let generation = me.system.entropy.next_u64();
-        // A task of its own, so that its panic is seen.
-        let run = AbortOnDropHandle::new(tokio::spawn(args.run.run()));
-        let ended = run.map(move |ended| {
-            let reason = ended.unwrap_or_else(|error| error.to_string());
-            OverlayMsg::Ended { run_generation: generation, reason }
-        });
-        Ok(Self { generation, _watch: AbortOnDropHandle::new(me.pipe_to_self(me.request, ended)) })
+        let ended = move |reason| OverlayMsg::Ended { run_generation: generation, reason };
+        me.pipe_to_self(me.request, args.run.run().map(ended));
+        Ok(Self { generation })
     }
 
     fn handle(&mut self, _: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {

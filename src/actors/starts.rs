@@ -445,7 +445,7 @@ impl Worker for BootsActor {
         self.check_members(cx.system.clock.monotonic());
         let boots = Arc::clone(&self.args.boots);
         // Nobody waits for it.
-        drop(tokio::task::spawn_blocking(move || boots.persist_history()));
+        cx.tasks.spawn_blocking(move || boots.persist_history());
         Ok(Outcome::Done("looked"))
     }
 }

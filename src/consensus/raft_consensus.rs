@@ -2,11 +2,12 @@
 
 use std::{
     collections::BTreeSet,
+    panic::AssertUnwindSafe,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use openraft::error::{ClientWriteError, Fatal, RaftError};
 use parking_lot::{Mutex, RwLock};
 use tokio::{
@@ -342,9 +343,9 @@ impl RaftInner {
         observer::publish(&self.log_state, first);
         let observer = observer::run(Arc::clone(&context), self.log_state.clone());
         let tasks = vec![
-            tokio::spawn(observer).abort_handle(),
-            tokio::spawn(election::run(Arc::clone(&context))).abort_handle(),
-            tokio::spawn(election::end_pauses(Arc::clone(&context))).abort_handle(),
+            spawn_supervised(&context, &self.log_state, observer),
+            spawn_supervised(&context, &self.log_state, election::run(Arc::clone(&context))),
+            spawn_supervised(&context, &self.log_state, election::end_pauses(Arc::clone(&context))),
         ];
         self.set_running(Some(RunningLog { context, tasks }));
         Ok(())
@@ -422,6 +423,24 @@ impl RaftInner {
             ConsensusError::Failed { reason }
         })
     }
+}
+
+/// Spawns a task of the running log. If it panics, the log is published as failed, and the
+/// `group_table` actor reopens it.
+fn spawn_supervised(
+    context: &RaftContext,
+    log_state: &watch::Sender<LogState>,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> AbortHandle {
+    let (raft, log_state) = (context.raft.clone(), log_state.clone());
+    let supervised = async move {
+        if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+            // Stopped first, so that the observer does not publish it as healthy again.
+            let _ = raft.shutdown().await;
+            log_state.send_modify(|state| state.failed = Some("a task of the log panicked".into()));
+        }
+    };
+    tokio::spawn(supervised).abort_handle()
 }
 
 /// Takes a log up that was held back, once there are enough notes.

@@ -10,6 +10,7 @@ pub mod ledger;
 pub mod membership;
 pub mod model;
 pub mod outbox;
+pub mod position;
 pub mod read;
 pub mod register;
 pub mod repair;

@@ -1,46 +1,96 @@
-//! The end of a node's part in its group, when others have gone on from the state that it has (rule 16). What is left answers
-//! who asks for the node's status, and refuses everything else.
+//! The `fencing` actor: ends a node's part in its group once it is superseded, that is, once the other
+//! members have gone on from a later state than its own (rule 16). A fenced node reports its status
+//! and refuses everything else.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 use tracing::error;
 
-use super::boot::RefusalFile;
+use crate::{boot::RefusalFile, resources::Resources, tree};
 use nomad_api::{backend::NodePhase, server::admission::Admission};
 use nomad_consensus::RaftConsensus;
 use nomad_network::Links;
-use nomad_runtime::supervisor::ChildStopper;
+use nomad_runtime::{
+    ActorContext, ActorMessage, HandlerResult, Outcome, TaskScope, Traceable, Worker,
+    supervisor::stop_sibling,
+};
 
-/// What takes part in the group.
-pub struct Fencing {
-    pub superseded: watch::Receiver<Option<Arc<str>>>,
-    pub links: Arc<Links>,
-    pub log: RaftConsensus,
-    pub tree: ChildStopper,
-    pub phase: watch::Sender<NodePhase>,
-    pub admission: Arc<Admission>,
-    pub refusal_file: RefusalFile,
+#[derive(Debug)]
+pub enum FencingMsg {
+    Superseded { reason: Arc<str> },
 }
 
-impl Fencing {
-    /// Waits until the node is superseded, and ends its part then.
-    pub async fn wait(mut self) {
-        let reason = match self.superseded.wait_for(Option::is_some).await {
-            Ok(reason) => reason.clone().unwrap_or_default(),
-            Err(_) => return,
-        };
-        // First what others could count on.
+impl Traceable for FencingMsg {
+    fn kind(&self) -> &'static str {
+        "Superseded"
+    }
+}
+
+impl ActorMessage for FencingMsg {}
+
+#[derive(Clone)]
+pub struct FencingArgs {
+    superseded: watch::Receiver<Option<Arc<str>>>,
+    links: Arc<Links>,
+    log: RaftConsensus,
+    phase: watch::Sender<NodePhase>,
+    admission: Arc<Admission>,
+    refusal_file: RefusalFile,
+}
+
+impl FencingArgs {
+    pub fn new(node: &Resources, phase: watch::Sender<NodePhase>) -> Self {
+        Self {
+            superseded: node.boots.superseded(),
+            links: Arc::clone(&node.links),
+            log: node.log.clone(),
+            phase,
+            admission: Arc::clone(&node.limits.clients.admission),
+            refusal_file: node.boot.refusal.clone(),
+        }
+    }
+
+    /// Every step is idempotent: a restarted actor runs all of them again.
+    async fn fence(self, tasks: TaskScope, reason: Arc<str>) {
+        // First stop what other nodes and clients could rely on.
         self.links.stop();
         self.admission.close(&reason);
         let (refusal_file, text) = (self.refusal_file, Arc::clone(&reason));
         let _ = tokio::task::spawn_blocking(move || refusal_file.write(&text)).await;
         self.phase.send_replace(NodePhase::Superseded);
         error!(%reason, "this node takes no part any more");
-        for part in ["group", "network", "storage"] {
-            self.tree.stop(part);
+        for supervisor in tree::FENCED {
+            stop_sibling(&tasks, supervisor);
         }
         self.log.close().await;
         self.links.close().await;
+    }
+}
+
+pub struct Fencing(FencingArgs);
+
+impl Worker for Fencing {
+    type Msg = FencingMsg;
+    type Args = FencingArgs;
+
+    fn start(args: &FencingArgs, cx: &ActorContext<'_, FencingMsg>) -> Result<Self, String> {
+        let mut superseded = args.superseded.clone();
+        cx.pipe_to_self(cx.request, async move {
+            let reason =
+                superseded.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+            match reason {
+                Some(reason) => FencingMsg::Superseded { reason },
+                // The boot registry is gone: the node is stopping.
+                None => std::future::pending().await,
+            }
+        });
+        Ok(Self(args.clone()))
+    }
+
+    fn handle(&mut self, cx: &ActorContext<'_, FencingMsg>, message: FencingMsg) -> HandlerResult {
+        let FencingMsg::Superseded { reason } = message;
+        cx.tasks.spawn(self.0.clone().fence(cx.tasks.clone(), reason));
+        Ok(Outcome::Done("fencing"))
     }
 }

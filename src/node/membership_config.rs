@@ -79,9 +79,7 @@ pub fn membership_config(
         remove_after_us: us(config.group.remove_after),
         quorum_loss_grace_us: us(config.group.quorum_loss_grace),
         world: World { width: config.node.world.width, height: config.node.world.height },
-        update_position_us: us(config.schedule.update_position),
         migration_cooldown_us: us(config.group.migration_cooldown),
-        margin: config.spatial.margin,
         ..MembershipConfig::new(config.node.max_peers as u32, settings)
     }
 }

@@ -55,6 +55,16 @@ impl<N: Traceable> Traceable for DriverMessage<N> {
     }
 }
 
+/// The completion type of a state machine whose effects have no results.
+#[derive(Debug)]
+pub enum NoCompletion {}
+
+impl Traceable for NoCompletion {
+    fn kind(&self) -> &'static str {
+        match *self {}
+    }
+}
+
 /// A message of an actor that has a driver.
 pub trait DrivenMessage: ActorMessage {
     /// What its effects bring.
@@ -82,14 +92,13 @@ pub struct Driver<C: StateMachine> {
     /// When the actor itself wants to be woken, beside its core.
     wake_at: Option<MonotonicUs>,
     timer: Option<(MonotonicUs, AbortOnDropHandle<()>)>,
-    watches: Vec<AbortOnDropHandle<()>>,
 }
 
 impl<C: StateMachine> Driver<C> {
     /// Begins a life.
     pub fn new<M: DrivenMessage>(cx: &ActorContext<'_, M>, machine: C) -> Self {
         let generation = cx.system.entropy.next_u64();
-        Self { machine, generation, wake_at: None, timer: None, watches: Vec::new() }
+        Self { machine, generation, wake_at: None, timer: None }
     }
 
     /// Begins another life with another core: nothing reaches it any more of what is under way.
@@ -123,7 +132,7 @@ impl<C: StateMachine> Driver<C> {
                 me.tell(me.name(), RequestContext::default(), message(now));
             }
         };
-        self.watches.push(AbortOnDropHandle::new(tokio::spawn(watch)));
+        cx.tasks.spawn(watch);
     }
 
     /// Returns the core, to look at.
@@ -234,7 +243,8 @@ impl<C: StateMachine> Driver<C> {
         to_completion: impl Fn(Result<T, NoResponse>) -> M::Completion + Send + 'static,
     ) {
         let guard = self.completion_guard(cx, to_completion(Err(NoResponse)));
-        tokio::spawn(result.map(move |result| guard.complete(to_completion(result))));
+        cx.tasks
+            .spawn_to_completion(result.map(move |result| guard.complete(to_completion(result))));
     }
 
     /// Reads something on a thread that may wait; `news` says what it means.
@@ -245,7 +255,7 @@ impl<C: StateMachine> Driver<C> {
         to_completion: impl Fn(Result<T, NoResponse>) -> M::Completion + Send + 'static,
     ) {
         let guard = self.completion_guard(cx, to_completion(Err(NoResponse)));
-        tokio::task::spawn_blocking(move || guard.complete(to_completion(read())));
+        cx.tasks.spawn_blocking(move || guard.complete(to_completion(read())));
     }
 
     // ---- the timer ----

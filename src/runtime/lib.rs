@@ -4,22 +4,28 @@
 //! them: the deadline, the span, the trace record and the counters. Handlers are synchronous, so the compiler ensures that none
 //! awaits another actor. An actor around a state machine of `core` also uses a [`driver`].
 
+mod address;
 pub mod commit_span;
+mod context;
 pub mod driver;
-mod mailbox;
+mod host;
+mod message;
 mod restart;
 pub mod stats;
 mod status_cell;
+mod step;
 pub mod supervisor;
+mod task;
 #[doc(hidden)]
 pub mod testing;
 pub mod trace_recorder;
-pub mod worker;
 
+pub use address::{Address, AskError};
+pub use context::{ActorContext, ActorSystem};
+pub use host::{HandlerResult, Worker, worker, worker_at};
+pub use message::{ActorMessage, Reply, RequestContext};
 pub use nomad_core::model::trace::Traceable;
 pub use status_cell::StatusCell;
+pub use step::StepGuard;
+pub use task::TaskScope;
 pub use trace_recorder::{Outcome, TraceRecorder};
-pub use worker::{
-    ActorContext, ActorMessage, ActorSystem, Address, AskError, HandlerResult, Reply,
-    RequestContext, Worker, worker,
-};

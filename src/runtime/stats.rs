@@ -57,11 +57,11 @@ pub struct ActorStats {
     pub name: Arc<str>,
     /// The name of its supervisor, `None` for the root.
     pub parent: Option<Arc<str>>,
-    pub sent: AtomicU64,
-    pub taken: AtomicU64,
+    pub(crate) sent: AtomicU64,
+    pub(crate) taken: AtomicU64,
     pub handled: AtomicU64,
-    pub failed: AtomicU64,
-    pub dropped: AtomicU64,
+    pub(crate) failed: AtomicU64,
+    pub(crate) dropped: AtomicU64,
     times: Mutex<Latencies>,
     lifecycle: Mutex<Lifecycle>,
 }

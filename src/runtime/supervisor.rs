@@ -20,6 +20,7 @@ use super::{
     ActorSystem,
     stats::{ActorFailure, ActorRegistry, ActorStats},
 };
+use crate::TaskScope;
 use crate::restart::{RestartDecision, RestartIntensity, RestartTracker};
 
 type Spawned = Pin<Box<dyn Future<Output = Result<ActorCell, String>> + Send>>;
@@ -214,12 +215,7 @@ impl SupervisorState {
         match child.restarts.on_failure(now) {
             RestartDecision::RestartAfter { backoff_ms } => {
                 warn!(actor = %name, %cause, pause_ms = backoff_ms, "an actor failed and is started again");
-                let me = me.clone();
-                tokio::spawn(async move {
-                    tokio::time::sleep(Duration::from_millis(backoff_ms)).await;
-                    // A supervisor that has ended meanwhile starts nothing.
-                    let _ = me.send_message(SupervisorMsg::Restart(name));
-                });
+                me.send_after(Duration::from_millis(backoff_ms), || SupervisorMsg::Restart(name));
                 Ok(())
             }
             RestartDecision::Escalate => {
@@ -359,15 +355,11 @@ fn nested_with(
     })
 }
 
-/// Stops children of a root, while others go on.
-#[derive(Debug, Clone)]
-pub struct ChildStopper(ActorRef<SupervisorMsg>);
-
-impl ChildStopper {
-    /// Stops a child, with all below it.
-    pub fn stop(&self, name: &'static str) {
-        // A tree that has ended has none.
-        let _ = self.0.send_message(SupervisorMsg::Stop(name));
+/// Stops another child of a worker's supervisor for good, with all actors below it.
+pub fn stop_sibling(of: &TaskScope, name: &'static str) {
+    if let Some(supervisor) = of.actor.try_get_supervisor() {
+        // A supervisor that has ended has no children left.
+        let _ = supervisor.send_message(SupervisorMsg::Stop(name));
     }
 }
 
@@ -413,11 +405,6 @@ impl RootSupervisor {
         self.stats.on_stopped();
         let killed = || "the root supervisor was killed".to_owned();
         self.fatal.get().cloned().unwrap_or_else(killed)
-    }
-
-    /// Returns what stops some of the children for good.
-    pub fn stopper(&self) -> ChildStopper {
-        ChildStopper(self.actor.clone())
     }
 
     /// Stops all actors and waits until they have ended.

@@ -41,7 +41,7 @@ use nomad_core::{
     register::{GroupVersionVector, RegisterOutcome, SalvagedValue, Tombstone, Value},
 };
 use nomad_ports::ObjectStore;
-use nomad_runtime::{ActorSystem, Address, RequestContext};
+use nomad_runtime::{ActorSystem, Address, RequestContext, TaskScope};
 
 /// The version of the encoding of what is told of a conflict.
 const VERSION: u8 = 2;
@@ -102,7 +102,14 @@ pub struct ConflictResolver {
 }
 
 impl MergeSink for ConflictResolver {
-    fn merge(&self, cx: RequestContext, id: ObjectId, value: Value, ended: PendingMerge) {
+    fn merge(
+        &self,
+        tasks: &TaskScope,
+        cx: RequestContext,
+        id: ObjectId,
+        value: Value,
+        ended: PendingMerge,
+    ) {
         let resolver = self.clone();
         // The rare ways are boxed: each of their futures is some kilobytes.
         let merged = async move {
@@ -127,7 +134,7 @@ impl MergeSink for ConflictResolver {
                 Err(_) => MergeOutcome::NoQuorum,
             }
         };
-        tokio::spawn(merged.map(|end| ended.end(end)));
+        tasks.spawn_to_completion(merged.map(|end| ended.end(end)));
     }
 }
 

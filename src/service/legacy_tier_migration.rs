@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::FutureExt as _;
 use tracing::warn;
 
 use super::{Frontend, NodeService, ServiceCall, ServiceError};
@@ -16,13 +17,48 @@ use nomad_core::{
     },
     read::listing::ListingQuery,
 };
-use nomad_runtime::{Outcome, RequestContext};
+use nomad_runtime::{
+    ActorContext, ActorMessage, HandlerResult, Outcome, RequestContext, Traceable, Worker,
+};
 
 /// How many objects are listed at a time.
 const PAGE_SIZE: usize = 256;
 /// The shortest and the longest pause before those are tried again that could not be written, in seconds.
 const BACKOFF_S: u64 = 1;
 const BACKOFF_S_MAX: u64 = 600;
+
+#[derive(Debug)]
+pub enum LegacyMigrationMsg {
+    /// Every object has been migrated, or cannot be.
+    Finished,
+}
+
+impl Traceable for LegacyMigrationMsg {
+    fn kind(&self) -> &'static str {
+        "Finished"
+    }
+}
+
+impl ActorMessage for LegacyMigrationMsg {}
+
+/// The `legacy_migration` actor. A restarted one continues with the objects that are left.
+pub struct LegacyMigration;
+
+impl Worker for LegacyMigration {
+    type Msg = LegacyMigrationMsg;
+    type Args = Arc<NodeService>;
+
+    fn start(service: &Self::Args, cx: &ActorContext<'_, Self::Msg>) -> Result<Self, String> {
+        let migration = Arc::clone(service).migrate_legacy_tier();
+        cx.pipe_to_self(cx.request, migration.map(|()| LegacyMigrationMsg::Finished));
+        Ok(Self)
+    }
+
+    fn handle(&mut self, _: &ActorContext<'_, Self::Msg>, message: Self::Msg) -> HandlerResult {
+        let LegacyMigrationMsg::Finished = message;
+        Ok(Outcome::Done("migrated"))
+    }
+}
 
 impl NodeService {
     /// Brings them over. Ends once each of them is with the others, or cannot be.

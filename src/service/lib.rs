@@ -37,6 +37,7 @@ pub use self::{
         GroupLoss, HolderReport, HolderStatus, HomePath, Location, LocationRpcHandler, LossRefusal,
         RemoteGroups,
     },
+    legacy_tier_migration::LegacyMigration,
     options::{ReadOptions, WriteOptions},
     provenance::{Provenance, Source},
     reads::ReadPath,

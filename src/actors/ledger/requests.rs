@@ -100,13 +100,14 @@ impl LedgerActor {
             (&request, &response)
             && self.driver.machine().refer(*member, id) == ReferralVerdict::AskMember
         {
-            reply.send_later(self.verify_replica(cx, *member, id.clone()).map(
-                |holds| match holds {
+            cx.reply_later(
+                reply,
+                self.verify_replica(cx, *member, id.clone()).map(|holds| match holds {
                     Ok(true) => LedgerResponse::Done(true),
                     Ok(false) => LedgerResponse::NotHeld,
                     Err(_) => LedgerResponse::NotYet,
-                },
-            ));
+                }),
+            );
             return Outcome::Done("asked the member");
         }
         reply.end(response, Outcome::Done("answered"))
@@ -170,7 +171,7 @@ impl LedgerActor {
         };
         let request = LedgerRequest::Pages { group, after, limit: limit as u32 };
         let pending = self.ask_for_client(cx, node, &request);
-        reply.send_later(async move {
+        cx.reply_later(reply, async move {
             match pending.await? {
                 LedgerResponse::Page(page) => Ok(page),
                 _ => Err(unreachable_error(node, "it keeps no ledger of this group now")),
@@ -224,14 +225,17 @@ impl LedgerActor {
     ) {
         let LedgerLocation::At(ledger_node) = location else {
             let holds = self.verify_replica(cx, member, id.clone());
-            return reply.send_later(holds.map(move |holds| match holds {
-                Ok(false) => Err(not_held(&id)),
-                done => done,
-            }));
+            return cx.reply_later(
+                reply,
+                holds.map(move |holds| match holds {
+                    Ok(false) => Err(not_held(&id)),
+                    done => done,
+                }),
+            );
         };
         let request = LedgerRequest::Refer { group, id: id.clone(), member };
         let pending = self.ask_for_client(cx, ledger_node, &request);
-        reply.send_later(async move {
+        cx.reply_later(reply, async move {
             match pending.await? {
                 LedgerResponse::Done(entered) => Ok(entered),
                 LedgerResponse::NotHeld => Err(not_held(&id)),
@@ -273,7 +277,7 @@ impl LedgerActor {
         let group =
             self.driver.machine().scope().map(|site| site.group.clone()).unwrap_or_default();
         let pending = self.ask_for_client(cx, super_peer, &LedgerRequest::Forget { group, member });
-        reply.send_later(pending.map(move |response| response.and_then(forgotten)));
+        cx.reply_later(reply, pending.map(move |response| response.and_then(forgotten)));
         Outcome::Done("asked the super-peer")
     }
 }

@@ -23,7 +23,7 @@ use nomad_core::{
     state_machine::{NoResponse, Ticket},
 };
 use nomad_ports::{MembershipStore, peer_transport::LinkError};
-use nomad_runtime::{Address, RequestContext, driver::CompletionGuard};
+use nomad_runtime::{RequestContext, driver::CompletionGuard};
 
 /// The most states that wait to be kept. The core waits for each before it goes on, so that more are a defect.
 const PERSIST_QUEUE_MAX: usize = 64;
@@ -119,11 +119,11 @@ fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
 /// Keeps durable states, one after the other, in the order in which they came.
 pub(super) struct Persister {
     queue: mpsc::Sender<(MembershipHardState, CompletionGuard<MembershipMsg>, Ticket)>,
-    _task: AbortOnDropHandle<()>,
 }
 
 impl Persister {
-    pub(super) fn start(to: Arc<dyn MembershipStore>, actor: Address<MembershipMsg>) -> Self {
+    pub(super) fn start(to: Arc<dyn MembershipStore>, cx: &MembershipCx<'_>) -> Self {
+        let actor = cx.me.clone();
         let (queue, mut waiting) =
             mpsc::channel::<(MembershipHardState, CompletionGuard<MembershipMsg>, Ticket)>(
                 PERSIST_QUEUE_MAX,
@@ -146,7 +146,8 @@ impl Persister {
                 }
             }
         };
-        Self { queue, _task: AbortOnDropHandle::new(tokio::spawn(persist_loop)) }
+        cx.tasks.spawn(persist_loop);
+        Self { queue }
     }
 }
 
@@ -227,7 +228,7 @@ impl MembershipActor {
                     | MembershipReport::Dissolved { group, .. } => {
                         self.args.former_groups.mark_ended(group);
                         if matches!(report, MembershipReport::Dissolved { .. }) {
-                            self.announce_group_end(group);
+                            self.announce_group_end(cx, group);
                         }
                     }
                     MembershipReport::Removed { group, .. } => {
@@ -242,7 +243,7 @@ impl MembershipActor {
     }
 
     /// Has all nodes of the network hear that an open group has ended: what still names it stands for nothing (home rule 19).
-    fn announce_group_end(&self, group: &str) {
+    fn announce_group_end(&self, cx: &MembershipCx<'_>, group: &str) {
         let is_federated =
             |table: &&Arc<GroupTable>| table.name == group && table.configuration().is_federated();
         let (table, credentials) =
@@ -250,7 +251,7 @@ impl MembershipActor {
         if let (Some(_), Some(credentials)) = (table, credentials) {
             let (losses, node) =
                 (Arc::clone(&self.args.lost_groups), self.args.view.load().this.node);
-            tokio::task::spawn_blocking(move || losses.record_group_end(&credentials, node));
+            cx.tasks.spawn_blocking(move || losses.record_group_end(&credentials, node));
         }
     }
 
@@ -262,7 +263,7 @@ impl MembershipActor {
             rescans.wait_all_done(&group, epoch).await;
             guard.complete(MembershipEvent::Rescanned { epoch });
         };
-        self.rescan = Some(AbortOnDropHandle::new(tokio::spawn(done)));
+        self.rescan = Some(AbortOnDropHandle::new(cx.tasks.spawn(done)));
     }
 
     fn persist(&mut self, cx: &MembershipCx<'_>, ticket: Ticket, hard_state: MembershipHardState) {
@@ -301,7 +302,7 @@ impl MembershipActor {
         let (transport, timeout) =
             (Arc::clone(&self.args.transport), MembershipMsg::timeout(request));
         let trace = cx.request.trace;
-        tokio::spawn(async move {
+        cx.tasks.spawn_to_completion(async move {
             let service = MembershipMsg::SERVICE;
             let responded = match to {
                 Target::Node(node) => {

@@ -38,6 +38,7 @@ use nomad_core::{
         MembershipRequest, MembershipResponse, RequestId,
     },
     model::{node_id::NodeId, time::MonotonicUs},
+    position::{PositionUpdate, Surroundings},
     world::World,
 };
 use nomad_ports::{
@@ -108,6 +109,8 @@ pub enum MembershipMsg {
     },
     /// Tell: what this node keeps of its group is too old to go on from.
     LeftBehind,
+    /// Tell: a decision of `position_updater`.
+    Position(PositionUpdate),
     /// Tell: the process stops.
     Stop,
 }
@@ -130,6 +133,7 @@ impl Traceable for MembershipMsg {
             Self::Control { request, .. } => format!("{request:?}"),
             Self::Set { change, .. } => format!("{change:?}"),
             Self::PeerRequest { from, request: req, .. } => format!("{from}: {req:?}"),
+            Self::Position(update) => format!("{update:?}"),
             Self::Link(event) => format!("{event:?}"),
             Self::Driver(driver_message) => driver_message.detail(),
             Self::PersistFailed { reason } => reason.clone(),
@@ -216,6 +220,8 @@ pub struct MembershipArgs {
     pub extent_watch: watch::Receiver<GroupExtent>,
     /// Which groups were declared lost, or have ended.
     pub lost_groups: Arc<LostGroupStore>,
+    /// The input of `position_updater`, which this actor publishes.
+    pub surroundings: watch::Sender<Option<Surroundings>>,
 }
 
 // ---- state ----
@@ -274,7 +280,7 @@ impl Worker for MembershipActor {
         let mut lost = args.lost_groups.watch();
         let known_lost = Arc::clone(&lost.borrow_and_update());
         driver.watch(cx, lost, MembershipMsg::LostGroupsChanged);
-        let persister = effects::Persister::start(Arc::clone(&args.store), cx.me.clone());
+        let persister = effects::Persister::start(Arc::clone(&args.store), cx);
         let mut actor = Self {
             driver,
             args: args.clone(),
@@ -344,6 +350,7 @@ impl Worker for MembershipActor {
                 MembershipEvent::PublishedSince { group, epoch }
             }
             MembershipMsg::PersistFailed { reason } => return Err(reason),
+            MembershipMsg::Position(update) => MembershipEvent::Position(update),
             MembershipMsg::LeftBehind => MembershipEvent::LeftBehind,
             MembershipMsg::Stop => MembershipEvent::Stopping,
         };
@@ -438,6 +445,10 @@ impl MembershipActor {
     fn step(&mut self, cx: &MembershipCx<'_>, event: MembershipEvent) {
         let effects = self.driver.step(cx, event, &());
         self.publish_view(cx);
+        let surroundings = self.driver.machine().surroundings();
+        if *self.args.surroundings.borrow() != surroundings {
+            self.args.surroundings.send_replace(surroundings);
+        }
         for effect in effects {
             self.execute(cx, effect);
         }

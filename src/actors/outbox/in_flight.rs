@@ -10,14 +10,21 @@ use nomad_core::{
     outbox::{MergeOutcome, OutboxEvent},
     register::Value,
 };
-use nomad_runtime::{RequestContext, driver::CompletionGuard};
+use nomad_runtime::{RequestContext, TaskScope, driver::CompletionGuard};
 
 /// The way to the registers.
 pub trait MergeSink: Send + Sync + 'static {
     /// Lets the register of an object keep the newer of what it holds and `value`, until the deadline of `cx`, and says how
     /// that ended. Once that is said, nothing of it may begin any more: a round that is still under way then must not outlive
     /// the next one for the same object.
-    fn merge(&self, cx: RequestContext, id: ObjectId, value: Value, pending_merge: PendingMerge);
+    fn merge(
+        &self,
+        tasks: &TaskScope,
+        cx: RequestContext,
+        id: ObjectId,
+        value: Value,
+        pending_merge: PendingMerge,
+    );
 }
 
 /// The objects that are being merged, whichever life of the outbox has begun it.

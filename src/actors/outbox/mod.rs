@@ -459,7 +459,7 @@ impl OutboxActor {
         if let Some(pending_merge) =
             PendingMerge::begin(&self.args.active_merges, guard, id.clone())
         {
-            self.args.drain.merge(context, id, value, pending_merge);
+            self.args.drain.merge(cx.tasks, context, id, value, pending_merge);
         }
     }
 }

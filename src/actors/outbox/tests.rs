@@ -41,7 +41,14 @@ impl FakeRegisters {
 }
 
 impl MergeSink for FakeRegisters {
-    fn merge(&self, cx: RequestContext, id: ObjectId, value: Value, ended: PendingMerge) {
+    fn merge(
+        &self,
+        _: &nomad_runtime::TaskScope,
+        cx: RequestContext,
+        id: ObjectId,
+        value: Value,
+        ended: PendingMerge,
+    ) {
         assert!(cx.deadline.is_some());
         let end = self.with(|state| {
             state.begun += 1;

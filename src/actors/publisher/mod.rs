@@ -202,7 +202,7 @@ impl Worker for PublisherActor {
             PublisherMsg::Confirm { id, reply } => {
                 let guard = self.driver.optional_guard(cx);
                 let (args, clock) = (self.args.clone(), Arc::clone(&cx.system.clock));
-                tokio::spawn(async move {
+                cx.tasks.spawn_to_completion(async move {
                     let (bytes, is_done) = args.publish(&*clock, &id).await;
                     guard.complete(PublisherEvent::BytesSent { bytes });
                     reply.send(is_done);
@@ -264,7 +264,7 @@ impl PublisherActor {
                 let failed = PublisherEvent::Published { id: id.clone(), bytes: 0, is_done: false };
                 let guard = self.driver.completion_guard(cx, failed);
                 let (args, clock) = (self.args.clone(), Arc::clone(&cx.system.clock));
-                tokio::spawn(async move {
+                cx.tasks.spawn_to_completion(async move {
                     let (bytes, is_done) = args.publish(&*clock, &id).await;
                     guard.complete(PublisherEvent::Published { id, bytes, is_done });
                 });
@@ -272,7 +272,7 @@ impl PublisherActor {
             PublisherEffect::Handoff(handoff) => {
                 let failed = PublisherEvent::HandoffDone { handoff: handoff.clone(), bytes: 0 };
                 let (guard, args) = (self.driver.completion_guard(cx, failed), self.args.clone());
-                tokio::spawn(async move {
+                cx.tasks.spawn_to_completion(async move {
                     let (handoff, bytes) = args.hand_off(handoff).await;
                     guard.complete(PublisherEvent::HandoffDone { handoff, bytes });
                 });
@@ -280,7 +280,7 @@ impl PublisherActor {
             PublisherEffect::List { sweep, after } => {
                 let failed = PublisherEvent::ListFailed { sweep };
                 let (guard, args) = (self.driver.completion_guard(cx, failed), self.args.clone());
-                tokio::task::spawn_blocking(move || match args.own(after) {
+                cx.tasks.spawn_blocking(move || match args.own(after) {
                     Ok((ids, next)) => guard.complete(PublisherEvent::Listed { sweep, ids, next }),
                     Err(error) => warn!(%error, "the objects to publish cannot be read"),
                 });
@@ -288,7 +288,7 @@ impl PublisherActor {
             PublisherEffect::Search { backlog, after } => {
                 let guard = self.driver.completion_guard(cx, PublisherEvent::SearchFailed);
                 let args = self.args.clone();
-                tokio::task::spawn_blocking(move || match args.scan_backlog(&backlog, after) {
+                cx.tasks.spawn_blocking(move || match args.scan_backlog(&backlog, after) {
                     Ok((ids, next)) => guard.complete(PublisherEvent::Searched { ids, next }),
                     Err(error) => warn!(%error, "the objects to publish cannot be read"),
                 });
@@ -297,7 +297,7 @@ impl PublisherActor {
                 let ended = PublisherEvent::HolderScanned { handoffs: Vec::new(), next: None };
                 let (guard, args) = (self.driver.completion_guard(cx, ended), self.args.clone());
                 let at = cx.system.clock.wall();
-                tokio::task::spawn_blocking(move || {
+                cx.tasks.spawn_blocking(move || {
                     match args.scan_location_records(at, after.as_ref(), &before, &now) {
                         Ok((handoffs, next)) => {
                             guard.complete(PublisherEvent::HolderScanned { handoffs, next })

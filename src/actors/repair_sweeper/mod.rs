@@ -232,7 +232,7 @@ impl Worker for RepairSweeper {
             driver,
             args: args.clone(),
             scans: ScanCache::default(),
-            reads: BlockingReads::new(READS_RUNNING_MAX, READS_QUEUED_MAX),
+            reads: BlockingReads::new(cx.tasks, READS_RUNNING_MAX, READS_QUEUED_MAX),
         };
         actor.on_view_changed(cx);
         Ok(actor)
@@ -411,7 +411,7 @@ impl RepairSweeper {
                 let response = |watermark: Option<Version>| {
                     watermark.map_or(RepairResponse::Busy, RepairResponse::Watermark)
                 };
-                reply.send_later(self.args.registers.watermark().map(response));
+                cx.reply_later(reply, self.args.registers.watermark().map(response));
             }
         }
         Outcome::Done("taken on")
@@ -441,7 +441,7 @@ impl RepairSweeper {
         let latest = cx.system.clock.monotonic().plus_us(ROUND_TIMEOUT_US);
         let deadline = cx.request.deadline.unwrap_or(latest);
         let by = (Arc::clone(&self.args.registers), Arc::clone(&self.args.store));
-        reply.send_later(on_demand::repair(by, ids, cx.request.trace, deadline));
+        cx.reply_later(reply, on_demand::repair(by, ids, cx.request.trace, deadline));
         Outcome::Done("begun")
     }
 }

@@ -29,9 +29,8 @@ use nomad_core::{
 };
 use nomad_ports::{ObjectStore, object_store::StoreError};
 use nomad_runtime::{
-    ActorContext, ActorMessage, ActorSystem, Address, Outcome, Reply, RequestContext, Traceable,
-    Worker,
-    worker::{HandlerResult, StepGuard},
+    ActorContext, ActorMessage, ActorSystem, Address, HandlerResult, Outcome, Reply,
+    RequestContext, StepGuard, Traceable, Worker,
 };
 
 /// The most listings that run at a time, each of which may read a hundred thousand records, and the most that run or wait.
@@ -223,9 +222,9 @@ impl Worker for ReplicaReader {
 
     fn start(
         args: &ReplicaReaderArgs,
-        _: &ActorContext<'_, ReplicaReaderMsg>,
+        cx: &ActorContext<'_, ReplicaReaderMsg>,
     ) -> Result<Self, String> {
-        let listings = BlockingReads::new(LISTINGS_MAX, LISTINGS_WAITING_MAX);
+        let listings = BlockingReads::new(cx.tasks, LISTINGS_MAX, LISTINGS_WAITING_MAX);
         Ok(Self { store: Arc::clone(&args.store), listings })
     }
 

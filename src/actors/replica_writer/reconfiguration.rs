@@ -162,7 +162,7 @@ impl ReplicaWriter {
         let (from, trace) = (Arc::clone(cx.me.name()), cx.request.trace);
         let (outbox, guard) = (Arc::clone(&self.args.outbox), self.completion_guard(cx, "Carried"));
         let group = group.clone();
-        tokio::spawn(async move {
+        cx.tasks.spawn_to_completion(async move {
             let result = match outbox.get() {
                 Some(outbox) => {
                     let should_salvage =
@@ -237,7 +237,7 @@ impl ReplicaWriter {
         let (store, shard) = (Arc::clone(&self.args.store), self.args.shard);
         let guard = self.completion_guard(cx, "Listed");
         // May read a hundred thousand records: not in a handler.
-        tokio::task::spawn_blocking(move || {
+        cx.tasks.spawn_blocking(move || {
             let planned = plan_reconfiguration(&*store, shard, this, state);
             guard.complete(WriterCompletion::from_result("Listed", planned, |plan| {
                 WriterCompletion::Planned(Box::new(plan))

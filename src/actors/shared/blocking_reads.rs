@@ -4,19 +4,20 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-use nomad_runtime::Reply;
+use nomad_runtime::{Reply, TaskScope};
 
 /// The places of readings.
 pub struct BlockingReads {
     running: Arc<Semaphore>,
     slots: Arc<Semaphore>,
+    tasks: TaskScope,
 }
 
 impl BlockingReads {
     /// Lets `running_max` run at a time, and `slots_max` run or wait.
-    pub fn new(running_max: usize, slots_max: usize) -> Self {
+    pub fn new(tasks: &TaskScope, running_max: usize, slots_max: usize) -> Self {
         let slots = |count| Arc::new(Semaphore::new(count));
-        Self { running: slots(running_max), slots: slots(slots_max) }
+        Self { running: slots(running_max), slots: slots(slots_max), tasks: tasks.clone() }
     }
 
     /// Answers with what is read, unless whoever has asked has gone while the reading waited.
@@ -29,10 +30,10 @@ impl BlockingReads {
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<(), Reply<T>> {
         let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() else { return Err(reply) };
-        let running = Arc::clone(&self.running);
-        tokio::spawn(async move {
+        let (running, tasks) = (Arc::clone(&self.running), self.tasks.clone());
+        self.tasks.spawn_to_completion(async move {
             let Ok(permit) = running.acquire_owned().await else { return };
-            tokio::task::spawn_blocking(move || {
+            tasks.spawn_blocking(move || {
                 let _held = (slot, permit);
                 if !reply.is_closed() {
                     reply.send(read());

@@ -9,11 +9,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response, StatusCode};
 use http_body::Body;
 use hyper::body::Incoming;
 use socket2::SockRef;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    task::JoinHandle,
+};
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
     task::TaskTracker,
@@ -122,7 +126,10 @@ impl Traceable for ListenerMsg {
 
 // ---- arguments ----
 
-type ServeFn = dyn Fn(&CancellationToken, &TaskTracker) -> Result<(), String> + Send + Sync;
+/// Returns the accept loop of one socket.
+type ServeFn = dyn Fn(&CancellationToken, &TaskTracker) -> Result<BoxFuture<'static, ()>, String>
+    + Send
+    + Sync;
 
 /// What the actor is started with: how to serve each of its sockets.
 #[derive(Clone, Default)]
@@ -154,8 +161,7 @@ impl ListenerArgs {
                 stop: stop.clone(),
                 tracker: connections_open.clone(),
             };
-            tokio::spawn(accept.run());
-            Ok(())
+            Ok(accept.run().boxed())
         }));
         self
     }
@@ -175,10 +181,15 @@ impl Listener {
     ///
     /// # Errors
     /// When a socket cannot be used.
-    pub fn open(args: &ListenerArgs) -> Result<Self, String> {
+    pub fn open(
+        args: &ListenerArgs,
+        spawn: impl Fn(BoxFuture<'static, ()>) -> JoinHandle<()>,
+    ) -> Result<Self, String> {
         let (stop, connections) = (CancellationToken::new(), TaskTracker::new());
         let guard = stop.clone().drop_guard();
-        args.serve.iter().try_for_each(|serve| serve(&stop, &connections))?;
+        for serve in &args.serve {
+            spawn(serve(&stop, &connections)?);
+        }
         connections.close();
         Ok(Self { stop, connections, _guard: guard })
     }
@@ -190,22 +201,19 @@ impl Worker for Listener {
     type Msg = ListenerMsg;
     type Args = ListenerArgs;
 
-    fn start(args: &ListenerArgs, _: &ActorContext<'_, ListenerMsg>) -> Result<Self, String> {
-        Self::open(args)
+    fn start(args: &ListenerArgs, cx: &ActorContext<'_, ListenerMsg>) -> Result<Self, String> {
+        Self::open(args, |accept_loop| cx.tasks.spawn(accept_loop))
     }
 
     fn handle(
         &mut self,
-        _: &ActorContext<'_, ListenerMsg>,
+        cx: &ActorContext<'_, ListenerMsg>,
         message: ListenerMsg,
     ) -> Result<Outcome, String> {
         let ListenerMsg::Drain { reply } = message;
         self.stop.cancel();
         let connections = self.connections.clone();
-        tokio::spawn(async move {
-            connections.wait().await;
-            reply.send(());
-        });
+        cx.reply_later(reply, async move { connections.wait().await });
         Ok(Outcome::Done("draining"))
     }
 }

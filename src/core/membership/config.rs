@@ -63,12 +63,8 @@ pub struct MembershipConfig {
     pub rejoin_ban_us: u64,
     /// The world that this node stands in.
     pub world: World,
-    /// `schedule.updatePosition`.
-    pub update_position_us: u64,
     /// `group.migrationCooldown`.
     pub migration_cooldown_us: u64,
-    /// `spatial.margin`.
-    pub margin: f64,
     /// How long joins are gathered before they become one change.
     pub gather_us: u64,
     /// Mistakes put in on purpose.
@@ -147,9 +143,7 @@ impl MembershipConfig {
             suspect_after_us: 5 * S,
             rejoin_ban_us: 600 * S,
             world: World { width: 10.0, height: 10.0 },
-            update_position_us: 10 * S,
             migration_cooldown_us: 60 * S,
-            margin: 0.1,
             gather_us: 100_000,
             #[cfg(test)]
             faults: MembershipFaults::NONE,

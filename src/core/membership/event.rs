@@ -120,6 +120,8 @@ pub enum MembershipEvent {
     },
     /// Nodes go to the group of the cell that they stand in (`true`), or stay where they are.
     MigrationSet(bool),
+    /// A decision of the position updater.
+    Position(crate::position::PositionUpdate),
     /// The process stops, which is not a leave.
     Stopping,
     /// What this node keeps of its group's objects is too old to go on from: it comes back as a new member (rule 3).

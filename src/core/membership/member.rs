@@ -227,7 +227,6 @@ impl Membership {
         self.run_member_update();
         self.run_health();
         self.run_location();
-        self.run_migration(&table);
         if self.leads() {
             self.run_lead();
         }

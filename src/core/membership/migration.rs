@@ -1,60 +1,80 @@
-//! Nodes that walk. A member that stands in the cell of another group goes there, if migration is on. A super-peer that was started as
-//! one takes its group's site along instead; another one lets somebody else lead first.
+//! Migration of this node to the group of its cell: executes the decisions of the
+//! [position updater](crate::position).
 //!
-//! Nobody swings between two groups: the other site has to be nearer by a margin, at two looks in a row, and whoever has just come to a
-//! group stays for a while; for longer each time that it went away in vain.
+//! A node that has just joined a group stays for a cooldown, which doubles with each failed
+//! migration. A provisional super-peer transfers its leadership before it migrates. A permanent one
+//! never migrates; its group's site follows it instead.
 
 use super::{ActiveTime, AdminCommand, AdminError, Membership, MembershipReport, RequestId};
-use crate::group::{
-    advert::GroupAdvert,
-    table::{GroupTable, TableCommand},
+use crate::{
+    group::table::{GroupTable, TableCommand},
+    position::{OtherGroup, PositionDecision, PositionUpdate, Surroundings},
 };
 
-/// How far off its group's site a super-peer has to be before the site follows: as a part of the way to the next one.
-const MARGIN: f64 = 0.1;
-/// How long a super-peer stands off its group's site before the site follows.
-const SITE_DELAY_US: u64 = 60_000_000;
-/// How often the time is doubled for which a node stays that went away in vain.
+/// The most times that the cooldown is doubled.
 const DOUBLINGS_MAX: u32 = 5;
 
-/// A node that stands in the cell of another group than its own.
+/// The cell of another group, in which this node is positioned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignCell {
-    /// The group whose cell it is.
+    /// The name of that group.
     pub cell: String,
-    /// Whether that group has no place for it: then it stays.
+    /// Whether that group has no free slot, so that the node stays.
     pub is_full: bool,
 }
 
-/// What a node knows of its way through the cells.
 #[derive(Debug, Default)]
 pub(super) struct MigrationState {
-    check_at: ActiveTime,
     away: Option<ForeignCell>,
-    /// Whether the node has given itself the order to go there.
+    /// Whether the node's own admin command to migrate is in flight.
     is_migrating: bool,
-    /// Until when it stays in its group.
     cooldown_until: ActiveTime,
-    /// How often it went away in vain.
+    /// The number of consecutive failed migrations.
     failures: u32,
-    /// The group that it has left for another one. It comes back to it, if the other one does not take it.
+    /// The group that the node has left. It returns there if the target does not admit it.
     pub previous_group: Option<String>,
-    /// Since when this super-peer stands off the site.
-    off_since: Option<ActiveTime>,
 }
 
 impl RequestId {
-    /// The order that a node gives to itself. Those of others have greater numbers.
+    /// The id of an admin command that a node issues to itself. All other ids are greater.
     pub(super) const OWN: Self = Self(0);
 }
 
 impl Membership {
-    /// Returns the cell that this node stands in, if it is another group's and the node is to go there.
+    /// Returns the cell that this node should migrate to.
     pub fn away(&self) -> Option<&ForeignCell> {
         self.migration.away.as_ref().filter(|_| self.is_member())
     }
 
-    /// Nodes may go to the group of their cell from now on, or not.
+    /// Returns the input of the position updater; `None` unless this node is a member.
+    pub fn surroundings(&self) -> Option<Surroundings> {
+        let table = self.table().filter(|_| self.is_member())?;
+        let others = self.other_groups().map(|advert| OtherGroup {
+            name: advert.group.clone(),
+            super_peer: advert.super_peer,
+            site: advert.site,
+            is_full: advert.free_slots() == 0,
+            is_same_world: advert.world == self.world(),
+        });
+        Some(Surroundings {
+            position: self.this.position,
+            group: table.name.clone(),
+            site: table.site,
+            may_migrate: self.may_migrate(),
+            owns_site: self.owns_site(table),
+            others: others.collect(),
+        })
+    }
+
+    fn may_migrate(&self) -> bool {
+        self.config.settings.migration && !(self.leads() && self.permanent)
+    }
+
+    fn owns_site(&self, table: &GroupTable) -> bool {
+        let will_migrate = self.migration.away.as_ref().is_some_and(|away| !away.is_full);
+        self.leads() && table.super_peer == self.node() && !will_migrate
+    }
+
     pub(super) fn set_migration(&mut self, is_on: bool) {
         self.config.settings.migration = is_on;
         if !is_on {
@@ -62,29 +82,19 @@ impl Membership {
         }
     }
 
-    /// This node has come to a group.
+    /// Ends a migration, or the attempt at one, and starts the cooldown.
     pub(super) fn on_joined(&mut self) {
-        let now = self.clock.now();
         let own_group = self.hard_state.group.clone();
-        let meant = self
-            .migration
-            .away
-            .take()
-            .map(|away| away.cell)
-            .filter(|cell| Some(cell) == own_group.as_ref());
-        if let Some(group) = meant.clone() {
+        let target = self.migration.away.take().map(|away| away.cell);
+        let previous_group = self.migration.previous_group.take();
+        if let Some(group) = target.filter(|cell| Some(cell) == own_group.as_ref()) {
             self.report(MembershipReport::Migrated { group });
+            self.migration.failures = 0;
+        } else if previous_group.is_some() && previous_group == own_group {
+            self.migration.failures = self.migration.failures.saturating_add(1);
         }
-        let migration = &mut self.migration;
-        if meant.is_some() {
-            migration.failures = 0;
-        } else if migration.previous_group.is_some() && migration.previous_group == own_group {
-            migration.failures = migration.failures.saturating_add(1);
-        }
-        (migration.previous_group, migration.is_migrating, migration.off_since) =
-            (None, false, None);
+        self.migration.is_migrating = false;
         self.start_cooldown();
-        self.migration.check_at = now;
     }
 
     fn start_cooldown(&mut self) {
@@ -92,57 +102,60 @@ impl Membership {
         self.migration.cooldown_until = self.clock.now().plus(us);
     }
 
-    /// Returns the other group whose site is nearer to this node by the margin; of several the nearest.
-    fn nearer_group(&self, table: &GroupTable) -> Option<&GroupAdvert> {
-        let here = self.this.position;
-        let distance = |advert: &GroupAdvert| advert.site.distance_squared(here);
-        let is_in = |advert: &&GroupAdvert| {
-            let is_nearer = here.is_nearer_by_margin(advert.site, table.site, self.config.margin);
-            advert.world == self.world() && is_nearer
+    /// The update may be stale, so the conditions under which it was made are checked again.
+    pub(super) fn on_position_update(&mut self, update: PositionUpdate) {
+        let is_current = |name: &str| self.is_member() && name == update.group;
+        let Some(table) = self.table().filter(|table| is_current(&table.name)).cloned() else {
+            return;
         };
-        let nearer = self.other_groups().filter(is_in);
-        nearer
-            .min_by(|a, b| distance(a).total_cmp(&distance(b)).then_with(|| a.group.cmp(&b.group)))
+        match update.decision {
+            PositionDecision::SetSite(site) if self.owns_site(&table) => {
+                // No epoch has this number, so the key collides with no other proposal.
+                self.propose_once((self.node(), u64::MAX), TableCommand::SetSite { site });
+            }
+            PositionDecision::SetSite(_) => {}
+            _ if self.migration.is_migrating => {}
+            PositionDecision::ForeignCell { of, is_confirmed } if self.may_migrate() => {
+                self.on_foreign_cell(&table, of, is_confirmed);
+            }
+            PositionDecision::ForeignCell { .. } | PositionDecision::Stay => {
+                self.migration.away = None
+            }
+        }
     }
 
-    /// Looks now and then whose cell this node stands in, and goes there.
-    pub(super) fn run_migration(&mut self, table: &GroupTable) {
-        let is_on = self.config.settings.migration;
-        if !is_on || self.migration.is_migrating || !self.clock.is_due(self.migration.check_at) {
-            return;
-        }
-        self.migration.check_at = self.clock.now().plus(self.config.update_position_us);
-        let nearer = self.nearer_group(table).filter(|_| !(self.leads() && self.permanent));
-        let nearer = nearer
-            .map(|advert| (advert.super_peer, advert.group.clone(), advert.free_slots() == 0));
-        let last = self.migration.away.take();
-        let Some((to, cell, is_full)) = nearer else { return };
-        let last = last.filter(|last| last.cell == cell);
-        let stays = !self.clock.is_due(self.migration.cooldown_until);
-        // What the group itself has said counts for as long as it is not asked again.
-        let is_full = is_full || stays && last.as_ref().is_some_and(|last| last.is_full);
-        self.migration.away = Some(ForeignCell { cell, is_full });
-        let was_there = last.is_some();
+    fn on_foreign_cell(&mut self, table: &GroupTable, target: OtherGroup, is_confirmed: bool) {
+        let is_cooling_down = self.clock.now() < self.migration.cooldown_until;
+        // A refusal for lack of a slot overrides the advert until the node may ask again.
+        let was_refused = self.away().is_some_and(|away| away.cell == target.name && away.is_full);
+        let is_full = target.is_full || is_cooling_down && was_refused;
+        self.migration.away = Some(ForeignCell { cell: target.name, is_full });
         let is_busy =
             table.configuration().is_joint() || self.is_leaving() || self.leave_request.is_some();
-        // One that is alone takes its group along: see `uniting`.
+        // A single member merges its whole group instead: see `leader/group_merge.rs`.
         let is_single_member = table.entries.len() == 1;
-        if !was_there || is_full || stays || is_busy || is_single_member || !self.has_quorum_now() {
+        if !is_confirmed
+            || is_full
+            || is_cooling_down
+            || is_busy
+            || is_single_member
+            || !self.has_quorum_now()
+        {
             return;
         }
         self.migration.is_migrating = true;
         let command = match self.leads() {
             true => AdminCommand::SuperPeerLeave,
-            false => AdminCommand::Migrate { node: self.node(), to },
+            false => AdminCommand::Migrate { node: self.node(), to: target.super_peer },
         };
         self.on_admin(RequestId::OWN, command);
     }
 
-    /// The order that this node has given to itself was carried out, or was not.
+    /// Handles the result of the node's own admin command.
     pub(super) fn on_own_command(&mut self, result: Result<(), AdminError>) {
         self.migration.is_migrating = false;
         match result {
-            // Another change comes first: the next look is soon enough.
+            // Another change is in progress; the next check retries.
             Ok(())
             | Err(AdminError::Busy | AdminError::Table(_) | AdminError::NotLeader { .. }) => {}
             Err(error) => {
@@ -150,33 +163,12 @@ impl Membership {
                 if let Some(away) = &mut self.migration.away {
                     away.is_full |= is_full;
                 }
-                // A group that does not answer may be electing: that says nothing of the next time.
+                // A group that does not respond may be electing, which is no reason to back off.
                 if is_full || error == AdminError::Refused {
                     self.migration.failures = self.migration.failures.saturating_add(1);
                 }
                 self.start_cooldown();
             }
-        }
-    }
-
-    /// Lets the group's site follow its super-peer, once that stands elsewhere for long. An election alone moves no cell.
-    pub(super) fn run_site(&mut self, table: &GroupTable) {
-        let (this, here, site) = (self.node(), self.this.position, table.site);
-        let next = self
-            .other_groups()
-            .map(|advert| advert.site.distance_squared(site))
-            .fold(f64::INFINITY, f64::min);
-        let next = if next.is_finite() { next } else { 0.0 };
-        let is_off = here.distance_squared(site) > MARGIN.powi(2) * next;
-        let is_migrating = self.migration.away.as_ref().is_some_and(|away| !away.is_full);
-        if !is_off || is_migrating || table.super_peer != this {
-            self.migration.off_since = None;
-            return;
-        }
-        let since = *self.migration.off_since.get_or_insert(self.clock.now());
-        if self.clock.is_due(since.plus(SITE_DELAY_US)) {
-            // No epoch has this number, so that it meets no other note.
-            self.propose_once((this, u64::MAX), TableCommand::SetSite { site: here });
         }
     }
 }
@@ -185,7 +177,7 @@ impl Membership {
 mod tests {
     use super::*;
     use crate::{
-        group::Member,
+        group::{Member, advert::GroupAdvert},
         membership::{
             MembershipEffect, MembershipEvent, MembershipRequest, MembershipResponse,
             tests::harness::{
@@ -200,7 +192,7 @@ mod tests {
         Position { x, y: 0.0 }
     }
 
-    /// Node `this` of a group at 0, beside another one at 10. Nodes look each 10 s, and stay for a minute after they have come.
+    /// Node `this` of a group at 0, beside a group at 10. Checks are 10 s apart; the cooldown is 60 s.
     fn migrating_node(this: u8) -> Harness {
         let mut harness = Harness::new(this, &[1, 2, 3]);
         harness.step(MembershipEvent::MigrationSet(true));
@@ -209,7 +201,7 @@ mod tests {
         harness
     }
 
-    /// The other group has so many members of five.
+    /// Delivers an advert of the other group, with `members` of its five slots taken.
     fn receive_advert(harness: &mut Harness, members: u32) -> Vec<MembershipEffect> {
         harness.step(MembershipEvent::AdvertsReceived(vec![GroupAdvert {
             site: at(10.0),
@@ -223,7 +215,7 @@ mod tests {
         harness.write(&TableCommand::UpdateMember { member, incarnation: u64::from(n) })
     }
 
-    /// Whether it asks its super-peer to be moved.
+    /// Returns whether the node asks its super-peer to migrate it.
     fn requests_migration(effects: &[MembershipEffect]) -> bool {
         effects.iter().any(|effect| {
             let MembershipEffect::AskNode {
@@ -253,18 +245,18 @@ mod tests {
     fn node_migrates_after_two_checks_and_cooldown() {
         let mut harness = migrating_node(2);
         set_position(&mut harness, 2, 8.0);
-        assert!(!requests_migration(&harness.wait(55 * S)), "it has just come");
+        assert!(!requests_migration(&harness.wait(55 * S)), "the cooldown is running");
         let away = ForeignCell { cell: OTHER.into(), is_full: false };
         assert_eq!(harness.membership.away(), Some(&away));
-        // It comes and goes between two looks.
+        // It leaves the cell for one check.
         set_position(&mut harness, 2, 1.0);
         harness.wait(10 * S);
         set_position(&mut harness, 2, 8.0);
         let first = harness.wait(10 * S);
-        assert!(!requests_migration(&first), "only one look was there");
+        assert!(!requests_migration(&first), "one check does not confirm");
         let asked = harness.wait(10 * S);
         assert!(requests_migration(&asked));
-        // The super-peer has had a place reserved, and tells it to go.
+        // The super-peer has reserved a slot, and tells the node to switch.
         harness.receive(1, invite(20, OTHER));
         assert_eq!(harness.membership.migration.previous_group.as_deref(), Some(GROUP));
     }
@@ -279,7 +271,7 @@ mod tests {
         receive_advert(&mut harness, 4);
         let asked = harness.wait(11 * S);
         assert!(requests_migration(&asked));
-        // Somebody else was faster.
+        // Another node has taken the slot.
         let ticket = asked.iter().find_map(|effect| match effect {
             MembershipEffect::AskNode {
                 ticket, request: MembershipRequest::Admin { .. }, ..
@@ -290,7 +282,7 @@ mod tests {
         let ticket = ticket.unwrap();
         harness.step(MembershipEvent::Response { ticket, by: Some(node(1)), response });
         assert!(harness.membership.away().is_some_and(|away| away.is_full));
-        assert!(!requests_migration(&harness.wait(110 * S)), "it waits for twice as long");
+        assert!(!requests_migration(&harness.wait(110 * S)), "the cooldown has doubled");
         assert!(requests_migration(&harness.wait(30 * S)));
     }
 
@@ -309,7 +301,7 @@ mod tests {
                 _ => None,
             });
             let response = Ok(admin_result(Err(AdminError::NoResponse(node(20)))));
-            let ticket = ticket.expect("it waits for longer each time");
+            let ticket = ticket.expect("the cooldown has grown");
             harness.step(MembershipEvent::Response { ticket, by: Some(node(1)), response });
         }
     }
@@ -352,13 +344,17 @@ mod tests {
         assert_eq!(
             proposed_site(&harness.wait(120 * S)),
             None,
-            "that is less than a tenth of the way"
+            "within a tenth of the distance to the next site"
         );
         set_position(&mut harness, 1, 2.0);
         assert_eq!(proposed_site(&harness.wait(50 * S)), None);
         set_position(&mut harness, 1, 0.0);
         set_position(&mut harness, 1, 2.0);
-        assert_eq!(proposed_site(&harness.wait(50 * S)), None, "it was back in between");
+        assert_eq!(
+            proposed_site(&harness.wait(50 * S)),
+            None,
+            "it returned to the site in between"
+        );
         let effects = harness.wait(12 * S);
         assert_eq!(proposed_site(&effects), Some(at(2.0)));
         harness.write(&TableCommand::SetSite { site: at(2.0) });

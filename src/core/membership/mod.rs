@@ -378,6 +378,7 @@ impl Membership {
                 self.on_extent_reported(group, extent)
             }
             MembershipEvent::Admin { request_id, command } => self.on_admin(request_id, command),
+            MembershipEvent::Position(update) => self.on_position_update(update),
             MembershipEvent::MigrationSet(is_on) => self.set_migration(is_on),
             MembershipEvent::LeftBehind if self.is_member() => self.on_removed(),
             MembershipEvent::LeftBehind => {}

@@ -166,6 +166,17 @@ impl Links {
         Box::pin(self.inner.open(address, None))
     }
 
+    /// Runs [`identify`](Self::identify) on a task that ends with the links.
+    pub fn spawn_identify(&self, address: String) {
+        let inner = Arc::clone(&self.inner);
+        self.inner.tasks.spawn(async move {
+            let identified = inner.stop.run_until_cancelled(inner.open(&address, None)).await;
+            if let Some(Err(error)) = identified {
+                tracing::debug!(address, %error, "no clone of this node was found");
+            }
+        });
+    }
+
     /// Ends all links. They are made again, with new handshakes.
     pub fn reconnect_all(&self, reason: &str) {
         self.inner.table.close_all(reason);

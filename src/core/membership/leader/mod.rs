@@ -191,7 +191,6 @@ impl Membership {
         self.reject_blocked_commands(&table);
         self.mark_unreachable(&table);
         self.run_federation(&table);
-        self.run_site(&table);
         self.run_change(&table);
         self.run_admin(&table);
         self.run_transfer_target(&table);

@@ -9,6 +9,7 @@ use crate::{
         table::{Applied, MemberEntry, TableCommand},
     },
     membership::*,
+    position::{PositionEvent, PositionOptions, PositionUpdater},
     world::{Position, World},
 };
 
@@ -63,6 +64,7 @@ pub(in crate::membership) fn advert() -> GroupAdvert {
 /// One node's membership, and a clock.
 pub(in crate::membership) struct Harness {
     pub(in crate::membership) membership: Membership,
+    updater: PositionUpdater,
     pub(in crate::membership) now: u64,
     pub(in crate::membership) requests: u64,
     pub(in crate::membership) log: LogState,
@@ -94,14 +96,26 @@ impl Harness {
         };
         let config = MembershipConfig::new(5, settings());
         let membership = Membership::new(config, member_entry(this).member, false, hard_state, 7);
-        let mut harness = Self { membership, now: S, requests: 0, log: log.clone() };
+        let updater = PositionUpdater::new(PositionOptions { interval_us: 10 * S, margin: 0.1 });
+        let mut harness = Self { membership, updater, now: S, requests: 0, log: log.clone() };
         harness.step(MembershipEvent::Started { log });
         harness
     }
 
     pub(in crate::membership) fn step(&mut self, event: MembershipEvent) -> Vec<MembershipEffect> {
         self.now += 1_000;
-        self.membership.step(Now::at(MonotonicUs(self.now)), event, &())
+        self.step_now(event)
+    }
+
+    /// Steps membership and then the position updater, connected as their actors are.
+    fn step_now(&mut self, event: MembershipEvent) -> Vec<MembershipEffect> {
+        let now = Now::at(MonotonicUs(self.now));
+        let mut effects = self.membership.step(now, event, &());
+        let changed = PositionEvent::SurroundingsChanged(self.membership.surroundings());
+        for update in self.updater.step(now, changed, &()) {
+            effects.extend(self.membership.step(now, MembershipEvent::Position(update), &()));
+        }
+        effects
     }
 
     pub(in crate::membership) fn wait(&mut self, us: u64) -> Vec<MembershipEffect> {
@@ -109,11 +123,7 @@ impl Harness {
         let mut effects = Vec::new();
         while self.now < end {
             self.now += S / 2;
-            effects.extend(self.membership.step(
-                Now::at(MonotonicUs(self.now)),
-                MembershipEvent::Tick,
-                &(),
-            ));
+            effects.extend(self.step_now(MembershipEvent::Tick));
         }
         effects
     }

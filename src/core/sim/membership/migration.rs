@@ -6,12 +6,15 @@ use super::{S, Sim, config};
 use crate::{
     group::advert::GroupAdvert,
     membership::{AdminCommand, MembershipEvent, MembershipFaults},
+    position::{PositionEvent, PositionOptions, PositionUpdater},
+    state_machine::{Now, StateMachine as _},
     world::Position,
 };
 
 /// The nodes that were started as super-peers, one on each side.
 const LEADERS: [usize; 2] = [0, 3];
 const NODES: usize = 7;
+const POSITION_OPTIONS: PositionOptions = PositionOptions { interval_us: S, margin: 0.1 };
 /// How long the nodes may take to be where they belong.
 const CONVERGENCE_US: u64 = 300 * S;
 
@@ -31,8 +34,21 @@ impl Sim {
                 self.nodes[n].leave_requested = true;
                 if self.nodes[n].process.is_some() {
                     self.step(n, MembershipEvent::AdvertsReceived(adverts.clone()));
+                    self.step_position_updater(n);
                 }
             }
+        }
+    }
+
+    /// Steps a node's position updater, which is restarted now and then.
+    fn step_position_updater(&mut self, n: usize) {
+        let (now, is_restarted) = (Now::at(self.clock(n)), self.rng.random_bool(0.05));
+        let Some(process) = &mut self.nodes[n].process else { return };
+        let updater = process.position_updater.take().filter(|_| !is_restarted);
+        let updater = updater.unwrap_or_else(|| PositionUpdater::new(POSITION_OPTIONS));
+        let changed = PositionEvent::SurroundingsChanged(process.membership.surroundings());
+        for update in process.position_updater.insert(updater).step(now, changed, &()) {
+            self.step(n, MembershipEvent::Position(update));
         }
     }
 
@@ -58,7 +74,6 @@ fn run_migrations(seed: u64, migration: bool, limit_us: u64) -> Option<String> {
     let mut settings = config(MembershipFaults::NONE);
     settings.settings.migration = migration;
     settings.voronoi_grouping = true;
-    settings.update_position_us = S;
     settings.migration_cooldown_us = 3 * S;
     settings.capacity = 4 + seed as u32 % 4;
     let mut sim = Sim::new(seed, NODES, settings);

@@ -102,6 +102,8 @@ pub type InboundRequest = (usize, u64, Ticket, Option<(String, u64)>);
 /// A running process.
 pub struct Process {
     pub membership: Membership,
+    /// Present only in the runs that migrate nodes.
+    pub position_updater: Option<crate::position::PositionUpdater>,
     pub raft: Option<Raft>,
     pub boots: Option<BootRegistry>,
     pub open_tickets: BTreeSet<Ticket>,
@@ -363,6 +365,7 @@ impl Sim {
         let node = &mut self.nodes[n];
         node.process = Some(Process {
             membership,
+            position_updater: None,
             raft,
             boots,
             open_tickets: BTreeSet::new(),

@@ -1,0 +1,373 @@
+//! The resources that a node opens before its first actor runs, and that outlive every actor: data
+//! directory, sockets, links, overlay, store and Raft log. Everything that can prevent a start fails here.
+
+use std::{path::Path, sync::Arc};
+
+use tracing::{error, warn};
+
+use crate::{
+    DataDirError, SET_ASIDE, StartError, StartOptions,
+    boot::{self, Boot, Sequences},
+    data_dir::DataDir,
+    identity::Identity,
+    limits::NodeLimits,
+    membership_config,
+    membership_file::MembershipFile,
+    sockets::NodeSockets,
+    state_file::StateFile,
+    tree,
+};
+use nomad_actors::{
+    losses::LostGroupStore,
+    membership::MembershipMsg,
+    peer_links::PeerLinks,
+    shared::group_view::{GroupView, ViewCell},
+    starts::SharedBootRegistry,
+};
+use nomad_api::{
+    server::listener::{Listener, ListenerArgs},
+    startup::{StartupGrpcEdge, StartupResponder, StartupRestEdge},
+};
+use nomad_config::Config;
+use nomad_consensus::{RaftConsensus, RaftOptions, RaftTimes};
+use nomad_core::{
+    boot::BootRegistry,
+    group::view::{Founder, View},
+    home::lost_groups::LostGroups,
+    model::{hlc::Skew, node_id::NodeId},
+};
+use nomad_network::{
+    Libp2pOverlay, LinkOptions, Links, OverlayHooks, link::enable_keep_alive,
+    overlay::OverlayOptions,
+};
+use nomad_ports::{
+    Clock, GroupClock, MembershipStore as _, ObjectStore, OsEntropy, object_store::StoreError,
+    peer_transport::LinkEvent,
+};
+use nomad_runtime::{ActorSystem, Address, RequestContext, TraceRecorder, supervisor::ChildSpec};
+use nomad_storage::{FaultInjector, FjallStore, StoreOpenError, StoreOptions};
+
+pub struct Resources {
+    pub config: Config,
+    pub system: ActorSystem,
+    pub limits: NodeLimits,
+    pub founder: Founder,
+    pub view: GroupView,
+    pub identity: Identity,
+    pub sockets: NodeSockets,
+    /// Created before its actor, because the links report to it.
+    pub membership: Address<MembershipMsg>,
+    pub links: Arc<Links>,
+    pub peer_links: Arc<PeerLinks>,
+    pub peer_links_spec: ChildSpec,
+    pub overlay: Arc<Libp2pOverlay>,
+    pub store: Arc<FjallStore>,
+    pub log: RaftConsensus,
+    pub raft_times: RaftTimes,
+    pub boot: Boot,
+    pub boots: Arc<SharedBootRegistry>,
+    pub lost_groups: Arc<LostGroupStore>,
+    /// Last, so that its lock is released last.
+    pub data_dir: DataDir,
+}
+
+impl Resources {
+    pub async fn open(options: StartOptions) -> Result<Self, StartError> {
+        let StartOptions { config, permanent, rejoin_as_new, accept_restored, clock, faults } =
+            options;
+        let skew = Skew { max_ms: config.clock.max_skew.as_millis() as u64 };
+        let group_clock = GroupClock::new(clock, skew);
+        let system = actor_system(&config, group_clock.clone());
+        let limits = NodeLimits::open(&config, &system.clock);
+        let data_dir = DataDir::lock(config.node.data_dir.as_deref())?;
+        let dir = data_dir.path();
+        if rejoin_as_new && let Some(reason) = boot::refusal(dir)? {
+            let aside = data_dir.set_aside()?;
+            warn!(reason, aside = %aside.display(), "{SET_ASIDE}");
+        }
+        let identity = Identity::load_or_create(dir)?;
+        let sockets = NodeSockets::bind(config.node.listen, &config.node.ports, &*system.entropy)?;
+        let founder = membership_config::founder(&config, permanent, &identity, &sockets);
+        let view = ViewCell::new(View::discovering(&founder));
+
+        let membership = Address::new(&system, "membership", tree::GROUP);
+        let links = open_links(&config, &system, group_clock, &identity, &sockets, &membership)?;
+        let (peer_links, peer_links_spec) =
+            PeerLinks::new(&system, tree::GROUP, identity.node, links.clone());
+        let overlay =
+            Libp2pOverlay::bind(overlay_options(&config, &system, &identity, &limits, dir)).await?;
+
+        let _listening = serve_while_starting(&sockets, &limits, identity.node, &system)?;
+        let sequences = Sequences::default();
+        let store_options = store_options(&config, &system, identity.node, &sequences, dir, faults);
+        let store = tokio::task::spawn_blocking(|| FjallStore::open(store_options)).await;
+        let store = Arc::new(store.map_err(|panic| StartError::Actors(panic.to_string()))??);
+        let lost_groups = open_lost_groups(dir, &system.clock)?;
+        overlay.set_lost_group_store(lost_groups.clone());
+        overlay.set_location_store(store.clone());
+
+        // The log comes last, because it rejoins the group at once: a node that is still replaying a
+        // long journal must not count as a voter.
+        let raft_options = raft_options(&identity, &sequences, dir);
+        let raft_times = raft_options.times;
+        let log = RaftConsensus::open(raft_options, peer_links.clone()).await?;
+        let incarnation = current_incarnation(dir, &log).await?;
+        let boot = Boot::begin(dir, (identity.node, incarnation), &sequences, &*system.entropy)?;
+        let boots = open_boot_registry(&boot, &store, &view, sequences, dir, accept_restored)?;
+        overlay.set_hooks(overlay_hooks(&boot, &links));
+        log.start(boots.boot_acks()).await?;
+        links.set_boot_registry(boots.clone());
+        Ok(Self {
+            config,
+            system,
+            limits,
+            founder,
+            view,
+            identity,
+            sockets,
+            membership,
+            links,
+            peer_links,
+            peer_links_spec,
+            overlay,
+            store,
+            log,
+            raft_times,
+            boot,
+            boots,
+            lost_groups,
+            data_dir,
+        })
+    }
+}
+
+fn actor_system(config: &Config, clock: Arc<dyn Clock>) -> ActorSystem {
+    let entropy = Arc::new(OsEntropy);
+    let recorder = TraceRecorder::new(config.trace.records, Arc::clone(&clock), entropy.clone());
+    ActorSystem { clock, entropy, recorder: Arc::new(recorder), registry: Arc::default() }
+}
+
+fn open_links(
+    config: &Config,
+    system: &ActorSystem,
+    clock: Arc<GroupClock>,
+    identity: &Identity,
+    sockets: &NodeSockets,
+    membership: &Address<MembershipMsg>,
+) -> Result<Arc<Links>, StartError> {
+    let (membership, from) = (membership.clone(), Arc::<str>::from("peer_links"));
+    let on_event = move |event: LinkEvent| {
+        membership.tell(&from, RequestContext::default(), MembershipMsg::Link(event));
+    };
+    let options = LinkOptions {
+        name: config.node.name.clone().unwrap_or_default(),
+        guests_max: config.limits.group_links,
+        ..LinkOptions::new(&config.network.name, config.node.storage.max_object_bytes)
+    };
+    let entropy = Arc::clone(&system.entropy);
+    let links = Links::new(identity.key.clone(), options, clock, entropy, Arc::new(on_event))?;
+    // Lets inbound streams detect a dead connection too.
+    enable_keep_alive(&sockets.peer).map_err(|source| StartError::Bind {
+        listener: "peer",
+        address: sockets.peer_address,
+        key: "node.ports.peer",
+        source,
+    })?;
+    Ok(links)
+}
+
+fn overlay_options(
+    config: &Config,
+    system: &ActorSystem,
+    identity: &Identity,
+    limits: &NodeLimits,
+    dir: &Path,
+) -> OverlayOptions {
+    OverlayOptions {
+        keypair: identity.key.clone(),
+        network: config.network.name.clone(),
+        listen: config.node.listen,
+        port: config.node.ports.overlay,
+        hostname: config.node.network_hostnames.overlay_hostname.clone(),
+        peers: config.bootstrap.peers.clone(),
+        dns: config.bootstrap.dns.clone(),
+        mdns: config.bootstrap.mdns,
+        connections_max: limits.overlay_connections,
+        discovery_window: config.bootstrap.discovery_window,
+        dht_bootstrap: config.schedule.dht_bootstrap,
+        data_dir: Some(dir.to_owned()),
+        clock: Arc::clone(&system.clock),
+    }
+}
+
+fn overlay_hooks(boot: &Boot, links: &Arc<Links>) -> OverlayHooks {
+    let (verified, identifying) = (Arc::clone(links), Arc::clone(links));
+    OverlayHooks {
+        boot: boot.history.boot,
+        has_verified_link: Box::new(move |node| verified.has_verified_link(node)),
+        identify: Box::new(move |address| identifying.spawn_identify(address)),
+    }
+}
+
+fn store_options(
+    config: &Config,
+    system: &ActorSystem,
+    node: NodeId,
+    sequences: &Sequences,
+    dir: &Path,
+    faults: Option<FaultInjector>,
+) -> StoreOptions {
+    StoreOptions {
+        sequence: Arc::clone(&sequences.store),
+        durability: config.node.storage.durability,
+        cache_bytes: config.node.storage.cache_bytes,
+        min_free_bytes: config.node.storage.min_free_bytes,
+        health_check: config.schedule.health_check,
+        max_object_bytes: config.node.storage.max_object_bytes,
+        held_bytes_max: config.overlay.max_bytes,
+        node_tag: node.tag(),
+        clock: Arc::clone(&system.clock),
+        faults,
+        ..StoreOptions::new(dir.join("store"))
+    }
+}
+
+fn raft_options(identity: &Identity, sequences: &Sequences, dir: &Path) -> RaftOptions {
+    let founder = identity.clone();
+    RaftOptions {
+        times: RaftTimes::default(),
+        sequence: Arc::clone(&sequences.log),
+        credentials_factory: Some(Arc::new(move |incarnation| {
+            founder.create_group_credentials(incarnation)
+        })),
+        ..RaftOptions::new(dir.join("group"), identity.node)
+    }
+}
+
+/// Loads the boot records of the other members, for rollback and clone detection (rules 16 to 20).
+fn open_boot_registry(
+    boot: &Boot,
+    store: &Arc<FjallStore>,
+    view: &GroupView,
+    sequences: Sequences,
+    dir: &Path,
+    accept_restored: bool,
+) -> Result<Arc<SharedBootRegistry>, StoreOpenError> {
+    let unreadable = |error: StoreError| StoreOpenError::Engine {
+        dir: dir.to_owned(),
+        reason: error.to_string(),
+    };
+    if accept_restored {
+        error!(
+            "--accept-restored: what this node remembered of the state of other members is forgotten"
+        );
+        store.clear_boot_records().map_err(unreadable)?;
+    }
+    let (node, records) = (view.load().this.node, store.boot_records().map_err(unreadable)?);
+    let port: Arc<dyn ObjectStore> = store.clone();
+    let boots = SharedBootRegistry::new(
+        BootRegistry::new(node, boot.history.clone(), records),
+        boot.writer(),
+        move || sequences.durable_seq(),
+        Arc::downgrade(&port),
+        Arc::clone(view),
+    );
+    store.attach_boot_registry(boots.clone());
+    if boot.is_clone {
+        boots.supersede(&format!(
+            "superseded: {node} runs on this machine already, with another data directory, and {} is a copy of it. Stop one of \
+             them, or start this one with --rejoin-as-new to make it a new node",
+            dir.display()
+        ));
+    }
+    Ok(boots)
+}
+
+fn open_lost_groups(
+    dir: &Path,
+    clock: &Arc<dyn Clock>,
+) -> Result<Arc<LostGroupStore>, DataDirError> {
+    let file = StateFile::new(dir, "lost-groups.json");
+    let io = |source| DataDirError::Io { path: file.path().to_owned(), source };
+    let known: LostGroups = file.load().map_err(io)?.unwrap_or_default();
+    Ok(LostGroupStore::new(known, Box::new(move |known| file.save(known)), Arc::clone(clock)))
+}
+
+/// Responds on all listeners that the node is alive and starting, until the result is dropped.
+fn serve_while_starting(
+    sockets: &NodeSockets,
+    node_limits: &NodeLimits,
+    node: NodeId,
+    system: &ActorSystem,
+) -> Result<Listener, StartError> {
+    let starting = StartupResponder::new(node, Arc::clone(&system.recorder));
+    let grpc = StartupGrpcEdge(starting.clone());
+    let args = ListenerArgs::default()
+        .with(Arc::clone(&sockets.rest), node_limits.clients.clone(), StartupRestEdge(starting))
+        .with(Arc::clone(&sockets.storage), node_limits.clients.clone(), grpc.clone())
+        .with(Arc::clone(&sockets.peer), node_limits.nodes.clone(), grpc);
+    Listener::open(&args, tokio::spawn).map_err(StartError::Actors)
+}
+
+/// Returns the node's incarnation. A node that has lost its log gets a new one: with an empty log
+/// under the same incarnation it could vote twice in a term.
+async fn current_incarnation(dir: &Path, log: &RaftConsensus) -> Result<u64, DataDirError> {
+    let file = MembershipFile::new(dir);
+    let io = |source| DataDirError::Io { path: dir.join("membership.json"), source };
+    let mut hard_state = file.load().map_err(io)?.unwrap_or_default();
+    let is_lost = hard_state.group.is_some() && !log.has_group().await;
+    if let Some(group) = hard_state.group.take_if(|_| is_lost) {
+        let incarnation = hard_state.incarnation;
+        warn!(
+            group,
+            claim = incarnation,
+            "no log of the node's group is here: it comes back as a new member"
+        );
+        hard_state.incarnation += 1;
+        file.save(&hard_state).map_err(io)?;
+    }
+    Ok(hard_state.incarnation)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr};
+
+    use nomad_config::PortsConfig;
+    use nomad_ports::SystemClock;
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpStream,
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn node_reports_starting_until_store_opens() {
+        let (clock, entropy) = (Arc::new(SystemClock::new()), Arc::new(OsEntropy));
+        let recorder = Arc::new(TraceRecorder::new(128, clock.clone(), entropy.clone()));
+        let system = ActorSystem { clock, entropy, recorder, registry: Arc::default() };
+        let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        let sockets = NodeSockets::bind(ip, &PortsConfig::default(), &OsEntropy).unwrap();
+        let node_limits = NodeLimits::open(&Config::default(), &system.clock);
+        let node = NodeId::from_key([7; 32]);
+        let listening = serve_while_starting(&sockets, &node_limits, node, &system).unwrap();
+        let ask = async |path: &str| {
+            let mut stream = TcpStream::connect(sockets.rest_address).await.unwrap();
+            let request =
+                format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.unwrap();
+            response
+        };
+        let alive = ask("/healthz").await;
+        assert!(alive.starts_with("HTTP/1.1 200") && alive.contains(&node.to_string()), "{alive}");
+        for path in ["/readyz", "/nomad/v1/objects/a", "/metrics"] {
+            let refused = ask(path).await;
+            assert!(refused.starts_with("HTTP/1.1 503"), "{refused}");
+            assert!(refused.contains("the node is starting"), "{refused}");
+        }
+        drop(listening);
+    }
+}

@@ -1,0 +1,161 @@
+//! The children of `edge`, `rest` and `grpc`, and the backend that serves their requests.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::{EDGE, network::NetworkActors};
+use crate::resources::Resources;
+use nomad_api::{
+    backend::{Backend, Network, NetworkState, NodePhase, service_limits},
+    grpc,
+    metrics::{
+        Metrics, NodeInfo, StoreStatsFn,
+        group::BootCollector,
+        homes::{HomesCollector, SettlingCollector},
+        overlay::OverlayCollector,
+        storage::StorageCollector,
+    },
+    rest,
+    server::{
+        connection_limit::ConnectionCollector,
+        listener::{Listener, ListenerArgs, ListenerMsg},
+    },
+};
+use nomad_network::{GrpcProbe, Libp2pOverlay, Links};
+use nomad_ports::{ObjectStore as _, Overlay as _, PeerTransport as _, peer_transport::LinkFlow};
+use nomad_runtime::{Address, supervisor::ChildSpec, worker};
+use nomad_service::{NodeService, Storage, latency::OperationLatencies};
+
+pub fn wire(
+    node: &Resources,
+    backend: &Arc<Backend>,
+) -> (Vec<Address<ListenerMsg>>, Vec<ChildSpec>) {
+    let Resources { system, sockets, limits, .. } = node;
+    let rest = rest::edge(Arc::clone(backend)).listen(
+        ListenerArgs::default(),
+        Arc::clone(&sockets.rest),
+        limits.clients.clone(),
+    );
+    let grpc = grpc::storage_edge(Arc::clone(backend)).listen(
+        ListenerArgs::default(),
+        Arc::clone(&sockets.storage),
+        limits.clients.clone(),
+    );
+    let peer_edge = grpc::peer_edge(Arc::clone(backend), Some(node.links.clone()));
+    let grpc = peer_edge.listen(grpc, Arc::clone(&sockets.peer), limits.nodes.clone());
+    let listener = |(name, args)| worker::<Listener>(system, name, EDGE, args);
+    [("rest", rest), ("grpc", grpc)].into_iter().map(listener).unzip()
+}
+
+pub fn backend(
+    node: &Resources,
+    storage: Storage,
+    network_actors: &NetworkActors,
+    phase: watch::Receiver<NodePhase>,
+) -> Arc<Backend> {
+    let Resources { system, config, view, .. } = node;
+    let clients = &node.limits.clients;
+    let store = Arc::clone(&node.store);
+    let store_stats: StoreStatsFn = Arc::new(move || (store.health(), store.stats()));
+    let (filter, log) = (storage.member_filter.clone(), node.log.clone());
+    let network =
+        network_status(&node.overlay, &node.links, move || filter.refused() + log.refused());
+    let latencies = Arc::<OperationLatencies>::default();
+    let metrics = Metrics::new(
+        Arc::clone(&system.registry),
+        Arc::clone(&store_stats),
+        Arc::clone(&clients.admission),
+        (Arc::clone(view), network.clone()),
+        Arc::clone(&latencies),
+    );
+    let metrics = with_collectors(metrics, node, &storage, network_actors);
+    let service = Arc::new(NodeService {
+        system: system.clone(),
+        store: storage.writer,
+        reads: storage.reads,
+        writes: storage.writes,
+        map: Arc::clone(&network_actors.map),
+        view: Arc::clone(view),
+        membership: node.membership.clone(),
+        ledger: storage.ledger,
+        sweeper: storage.sweeper,
+        probe: Arc::new(GrpcProbe),
+        limits: service_limits(config),
+        latencies,
+    });
+    Arc::new(Backend {
+        service,
+        storage_stats: storage.stats,
+        network,
+        boots: Arc::clone(&node.boots),
+        phase,
+        config: config.clone(),
+        admission: Arc::clone(&clients.admission),
+        connection_slots: Arc::clone(&clients.connection_slots),
+        metrics,
+        store_stats,
+        started: system.clock.monotonic(),
+    })
+}
+
+fn with_collectors(
+    metrics: Metrics,
+    node: &Resources,
+    storage: &Storage,
+    network: &NetworkActors,
+) -> Metrics {
+    metrics
+        .with_collector(Box::new(StorageCollector {
+            system: node.system.clone(),
+            stats: storage.stats.clone(),
+            reads: storage.reads.clone(),
+        }))
+        .with_collector(Box::new(OverlayCollector {
+            clock: Arc::clone(&node.system.clock),
+            publisher: Arc::clone(&network.publisher_status),
+            holders: node.overlay.clone(),
+            store: node.store.clone(),
+        }))
+        .with_collector(Box::new(BootCollector(Arc::clone(&node.boots))))
+        .with_collector(Box::new(HomesCollector(Arc::clone(&network.homes_status))))
+        .with_collector(Box::new(SettlingCollector(Arc::clone(&network.settler_status))))
+        .with_collector(Box::new(ConnectionCollector(Arc::clone(
+            &node.limits.clients.connection_slots,
+        ))))
+        .with_collector(Box::new(NodeInfo {
+            node_id: node.identity.node.to_string(),
+            name: node.config.node.name.clone().unwrap_or_default(),
+        }))
+}
+
+/// Returns the accessors through which status and metrics read the overlay and the links.
+fn network_status(
+    overlay: &Arc<Libp2pOverlay>,
+    links: &Arc<Links>,
+    refused: impl Fn() -> u64 + Send + Sync + 'static,
+) -> Network {
+    let (known, state, links) = (Arc::clone(overlay), Arc::clone(overlay), Arc::clone(links));
+    Network {
+        known_groups: Arc::new(move |near| known.known(near)),
+        state: Arc::new(move || {
+            let links = links.link_stats();
+            let sum = |of: fn(&LinkFlow) -> u64| links.iter().map(|link| of(&link.sent)).sum();
+            NetworkState {
+                overlay: state.state(),
+                names: links
+                    .iter()
+                    .filter_map(|link| Some((link.node, link.name.clone()?)))
+                    .collect(),
+                links: links.iter().filter(|link| link.up_since.is_some()).count() as u64,
+                non_member_messages: refused(),
+                checksum_failures: links.iter().map(|link| link.checksum_failures).sum(),
+                sent: LinkFlow {
+                    messages: sum(|sent| sent.messages),
+                    bytes: sum(|sent| sent.bytes),
+                    batches: sum(|sent| sent.batches),
+                },
+            }
+        }),
+    }
+}

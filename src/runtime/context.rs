@@ -1,0 +1,81 @@
+//! The actor system, and the context that a handler receives beside its message.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use tokio::task::JoinHandle;
+
+use crate::{
+    ActorMessage, Address, Reply, RequestContext, TaskScope, TraceRecorder, stats::ActorRegistry,
+};
+use nomad_ports::{Clock, Entropy};
+
+/// The resources that all actors of a node share.
+#[derive(Clone)]
+pub struct ActorSystem {
+    pub clock: Arc<dyn Clock>,
+    pub entropy: Arc<dyn Entropy>,
+    pub recorder: Arc<TraceRecorder>,
+    /// The node's actors by name. ractor's own registry is unused: it is process-global, and one
+    /// process may run several nodes.
+    pub registry: Arc<ActorRegistry>,
+}
+
+impl ActorSystem {
+    /// Starts a trace for background work.
+    pub fn new_context(&self) -> RequestContext {
+        RequestContext { trace: self.recorder.new_trace(), deadline: None }
+    }
+}
+
+/// The context of one handler call.
+pub struct ActorContext<'a, M: ActorMessage> {
+    /// The request that messages sent by the handler belong to.
+    pub request: RequestContext,
+    pub me: &'a Address<M>,
+    pub system: &'a ActorSystem,
+    pub tasks: &'a TaskScope,
+}
+
+impl<M: ActorMessage> ActorContext<'_, M> {
+    /// Returns the same context for another request.
+    pub fn with_request(&self, request: RequestContext) -> ActorContext<'_, M> {
+        ActorContext { request, ..*self }
+    }
+
+    /// Sends a message as part of the current request. Returns `false` if the actor is down.
+    pub fn tell<N: ActorMessage>(&self, to: &Address<N>, message: N) -> bool {
+        to.tell(self.me.name(), self.request, message)
+    }
+
+    /// Responds to an ask with the result of `response`, which must end by a deadline.
+    pub fn reply_later<T: Send + 'static>(
+        &self,
+        reply: Reply<T>,
+        response: impl Future<Output = T> + Send + 'static,
+    ) {
+        self.tasks.spawn_to_completion(response.map(|response| reply.send(response)));
+    }
+
+    /// Sends the result of `work` to this actor, as part of `request`.
+    pub fn pipe_to_self(
+        &self,
+        request: RequestContext,
+        work: impl Future<Output = M> + Send + 'static,
+    ) -> JoinHandle<()> {
+        let me = self.me.clone();
+        self.tasks.spawn(work.map(move |message| {
+            me.tell(me.name(), request, message);
+        }))
+    }
+
+    /// Sends a message to this actor after a delay, as part of the current request.
+    pub fn tell_self_after(&self, delay: Duration, message: M) {
+        self.pipe_to_self(self.request, tokio::time::sleep(delay).map(|()| message));
+    }
+
+    /// Sends a message to this actor after a delay, as the start of a new trace.
+    pub fn tick_after(&self, delay: Duration, message: M) -> JoinHandle<()> {
+        self.pipe_to_self(self.system.new_context(), tokio::time::sleep(delay).map(|()| message))
+    }
+}
