@@ -1,4 +1,4 @@
-//! `nomad actors`: the live tree as a table, each actor below its supervisor, the causes of its restarts below it.
+//! `nomad actors`: the supervision tree as a table, with restart causes below each actor.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::{
     objects::pretty,
 };
 
-/// How many causes of restarts are shown per actor, the newest ones.
+/// Number of most recent restart causes shown per actor.
 const CAUSES_SHOWN: usize = 3;
 
 const HEADINGS: [&str; 9] = [
@@ -63,7 +63,6 @@ struct Percentiles {
     p99: u64,
 }
 
-/// Shows the actors.
 pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
     let request = CliRequest::get("/nomad/debug/actors", "list the node's actors");
     let response = client.send(request).await?;
@@ -73,7 +72,7 @@ pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, 
     }
 }
 
-/// A line of the table, and what stands under it.
+/// A table row and the note lines printed below it.
 struct Row {
     cells: [String; 9],
     notes: Vec<String>,
@@ -89,7 +88,7 @@ fn table(tree: &Tree) -> String {
     for actor in tree.actors.iter().filter(is_root) {
         add_subtree(tree, actor, 0, &mut shown, &mut rows);
     }
-    // Nobody is lost, even in a circle.
+    // Actors in a parent cycle have no root but must still be shown.
     for actor in &tree.actors {
         add_subtree(tree, actor, 0, &mut shown, &mut rows);
     }
@@ -136,7 +135,7 @@ fn row(actor: &Actor, depth: usize) -> Row {
     Row { cells, notes: notes.collect() }
 }
 
-/// The lines of all rows, each with its notes below it.
+/// Renders each row followed by its notes.
 fn render_rows(rows: &[Row]) -> String {
     let cells: Vec<_> = rows.iter().map(|row| &row.cells).collect();
     let mut text = String::new();

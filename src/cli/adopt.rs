@@ -1,4 +1,5 @@
-//! `nomad adopt`: declares a group lost for good. Says first what that means, and asks.
+//! `nomad adopt`: declares a group permanently lost, after showing the inventory and asking for
+//! confirmation.
 
 use std::fmt::Write as _;
 
@@ -35,7 +36,7 @@ struct LostObjectsJson {
     at_least: bool,
 }
 
-/// Declares it lost, or only counts.
+/// Declares the group lost; with `--dry-run`, only prints the inventory.
 pub(super) async fn run(client: &ApiClient, args: &AdoptArgs) -> Result<Vec<u8>, CliError> {
     let counted: LossJson = client.send(adopt_request(args, true)).await?.json()?;
     if args.dry_run {
@@ -44,7 +45,7 @@ pub(super) async fn run(client: &ApiClient, args: &AdoptArgs) -> Result<Vec<u8>,
     if !args.yes && counted.lost_since.is_none() {
         print_status(counted.inventory_text().trim_end());
         let confirmation = format!(
-            "declare {} lost for good? Others take these objects over; it cannot be undone",
+            "declare {} lost for good? Other groups take these objects over; this cannot be undone",
             one_line(&counted.group)
         );
         if !is_confirmed(&confirmation)? {
@@ -63,7 +64,7 @@ fn adopt_request(args: &AdoptArgs, dry_run: bool) -> CliRequest {
 }
 
 impl LossJson {
-    /// Says what is left of the group's objects, and what is missing.
+    /// Describes which of the group's objects survive and which are missing.
     fn inventory_text(&self) -> String {
         let LostObjectsJson { copies, bytes: size, without_value, unpublished, deleted, at_least } =
             self.objects;
@@ -82,9 +83,9 @@ impl LossJson {
         for (count, what) in [
             (
                 without_value,
-                "are known, but the group alone has their values: they can be written anew",
+                "are known, but only the lost group has their values: they can be overwritten",
             ),
-            (unpublished, "may be there and were never published: they count as deleted"),
+            (unpublished, "may exist but were never published: they count as deleted"),
             (deleted, "are deleted, and stay so"),
         ] {
             if count > 0 {
@@ -92,20 +93,19 @@ impl LossJson {
             }
         }
         text.push_str(
-            "what the group had changed in its last seconds is missing from these copies\n",
+            "changes from the group's last seconds are missing from these copies\n",
         );
         if self.counted_by < self.nodes {
             let silent = self.nodes - self.counted_by;
             let _ = writeln!(
                 text,
-                "{silent} of {} nodes have not counted: they do not answer",
+                "{silent} of {} nodes did not respond and are missing from this count",
                 self.nodes
             );
         }
         text
     }
 
-    /// Says what was done.
     fn result_text(&self) -> String {
         let mut text = format!(
             "{} is lost: any node can change its objects from now on\n",
@@ -114,7 +114,7 @@ impl LossJson {
         if self.untold > 0 {
             let _ = writeln!(
                 text,
-                "{} nodes do not answer; they are told as soon as they do",
+                "{} nodes are unreachable; they will be notified when they are back",
                 self.untold
             );
         }
@@ -139,6 +139,6 @@ mod tests {
             assert!(inventory.contains(text), "{text}: {inventory}");
         }
         assert!(!inventory.contains("never published"));
-        assert!(loss.result_text().contains("2 nodes do not answer"));
+        assert!(loss.result_text().contains("2 nodes are unreachable"));
     }
 }

@@ -1,4 +1,4 @@
-//! Commands and flags, as clap reads them. What they mean together is checked where they are used.
+//! Command and flag definitions for clap. Each command validates its own flag combinations.
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
@@ -27,13 +27,13 @@ pub(super) struct Cli {
     pub command: Command,
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Run a node until it is told to stop
+    /// Run a node until it is stopped
     #[command(after_help = help::START)]
     Start(StartArgs),
-    /// Run a whole network on this machine until it is told to stop
+    /// Run a whole network on this machine until it is stopped
     #[command(after_help = help::DEV)]
     Dev(DevArgs),
     /// Check and show configuration
@@ -51,16 +51,16 @@ pub(super) enum Command {
     /// List objects, without their values
     #[command(after_help = help::LIST)]
     List(ListArgs),
-    /// Replace an object that exists
+    /// Replace an existing object
     #[command(after_help = help::UPDATE)]
     Update(UpdateArgs),
     /// Delete objects
     #[command(after_help = help::DELETE)]
     Delete(DeleteArgs),
-    /// Show a node: its place, its group, its store
+    /// Show a node's position, group and store
     #[command(after_help = help::STATUS)]
     Status(StatusArgs),
-    /// Show in which group an object lives, and which nodes know
+    /// Show an object's home group, replicas and holders
     #[command(after_help = help::LOCATE)]
     Locate(LocateArgs),
     /// List the objects near a point, nearest first
@@ -69,43 +69,44 @@ pub(super) enum Command {
     /// List the objects in an area
     #[command(after_help = help::WITHIN)]
     Within(WithinArgs),
-    /// Move an object to another place in the world; its value and its version stay
+    /// Change an object's position, leaving its value and version unchanged
     #[command(after_help = help::MOVE)]
     Move(MoveArgs),
-    /// Have an object live in another group from now on
+    /// Transfer an object to another home group
     #[command(after_help = help::MOVE_HOME)]
     MoveHome(MoveHomeArgs),
-    /// Declare a group lost for good, so that others take its objects over
+    /// Declare a group permanently lost, so that other groups take over its objects
     #[command(after_help = help::ADOPT)]
     Adopt(AdoptArgs),
-    /// Show, take back or drop values that had to go because others stay
+    /// List, restore or drop values that lost a conflict
     #[command(after_help = help::LOST)]
     Lost {
         #[command(subcommand)]
         command: LostCommand,
     },
-    /// Take a node out of its group
+    /// Remove a node from its group
     #[command(after_help = help::LEAVE)]
     Leave(LeaveArgs),
-    /// Show the world: the cell of each group, and who stands in it
+    /// Show each group's cell and the nodes in it
     #[command(after_help = help::WORLD)]
     World(ShowArgs),
-    /// Show where a node stands, or have it stand elsewhere
+    /// Show or set a node's position
     #[command(after_help = help::POSITION)]
     Position(PositionArgs),
-    /// Compare a node's copies of objects with those of the others now, and repair what differs
+    /// Run anti-entropy now: compare a node's replicas with the other members' and repair
+    /// differences
     #[command(after_help = help::REPAIR)]
     Repair(RepairArgs),
-    /// Show or change what a node logs
+    /// Show or set a node's log level
     #[command(after_help = help::LOG_LEVEL)]
     LogLevel(LogLevelArgs),
-    /// Show a node's actors as a tree: state, mailbox, times, restarts and their causes
+    /// Show a node's actor tree: state, mailbox, latencies, restarts and their causes
     #[command(after_help = help::ACTORS)]
     Actors(ShowArgs),
-    /// Show what requests did: who sent what to whom, how long it waited and ran, how it ended
+    /// Show request traces: the messages between actors, with wait time, run time and outcome
     #[command(after_help = help::TRACE, args_conflicts_with_subcommands = true)]
     Trace(TraceArgs),
-    /// Disturb a node to see what it does
+    /// Inject faults into a node
     #[command(after_help = help::DEBUG)]
     Debug {
         #[command(subcommand)]
@@ -114,7 +115,7 @@ pub(super) enum Command {
     /// Write all objects of a node's group to standard output
     #[command(after_help = help::SNAPSHOT)]
     Snapshot(ConnectionArgs),
-    /// Put the objects of a snapshot on standard input back
+    /// Restore objects from a snapshot on standard input
     #[command(after_help = help::RESTORE)]
     Restore(ConnectionArgs),
     /// Load a node and report throughput and latency percentiles
@@ -122,7 +123,7 @@ pub(super) enum Command {
     /// Print a completion script for a shell
     #[command(after_help = help::COMPLETIONS)]
     Completions {
-        /// The shell
+        /// Shell to generate the script for
         shell: Shell,
     },
 }
@@ -130,23 +131,24 @@ pub(super) enum Command {
 /// `nomad start`.
 #[derive(Debug, Args)]
 pub(super) struct StartArgs {
-    /// What the node is in its group
+    /// The node's role in its group
     #[arg(short = 't', long = "type", value_enum, default_value_t)]
     pub role: RoleArg,
     #[command(flatten)]
     pub config: ConfigFile,
-    /// Where the node keeps its identity and objects [default: the first free nomad-data/node-N]
+    /// Directory for the node's identity and objects [default: the first free nomad-data/node-N]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Overlay address of a node to start from: a multiaddr or HOST:PORT; may be given several times, in place of
+    /// Overlay address of a bootstrap node: a multiaddr or HOST:PORT; repeatable, replaces
     /// bootstrap.peers
     #[arg(long, value_name = "ADDR")]
     pub bootstrap: Vec<String>,
-    /// If the node cannot go on with its data directory, set the content aside there and come back as a new node
+    /// If the node cannot continue with its data directory, move the contents aside within it and
+    /// rejoin as a new node
     #[arg(long)]
     pub rejoin_as_new: bool,
-    /// Forget how far other members were known to be: for all nodes of a group that is put back from backups of
-    /// different moments, once
+    /// Reset rollback detection for the other members; use once on every node of a group that is
+    /// restored from backups taken at different times
     #[arg(long, conflicts_with = "rejoin_as_new")]
     pub accept_restored: bool,
 }
@@ -154,13 +156,14 @@ pub(super) struct StartArgs {
 /// `nomad dev`.
 #[derive(Debug, Args)]
 pub(super) struct DevArgs {
-    /// How many peers
+    /// Number of peers
     #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(0..=100))]
     pub peers: u32,
-    /// How many super-peers
+    /// Number of super-peers
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(0..=100))]
     pub super_peers: u32,
-    /// Keep the network's data below this directory [default: a directory that goes with the network]
+    /// Store the network's data under this directory [default: a temporary directory, removed on
+    /// exit]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -170,17 +173,17 @@ pub(super) struct DevArgs {
 /// The role that a node is started in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(super) enum RoleArg {
-    /// Becomes a super-peer only where there is none
+    /// Becomes a super-peer only if there is none
     #[default]
     Peer,
     /// Always leads a group
     SuperPeer,
 }
 
-/// Which file to read.
+/// The configuration file flag.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ConfigFile {
-    /// Configuration file [default: configs/config.yaml, if it is there]
+    /// Configuration file [default: configs/config.yaml, if it exists]
     #[arg(short = 'c', long = "config", value_name = "FILE")]
     pub file: Option<PathBuf>,
 }
@@ -188,33 +191,33 @@ pub(super) struct ConfigFile {
 /// `nomad config ..`.
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
-    /// Print the effective configuration, or everything that is wrong with it
+    /// Print the effective configuration, or all of its errors
     #[command(after_help = help::CONFIG_CHECK)]
     Check(ConfigFile),
 }
 
-/// Which node a command talks to, and how long it waits.
+/// Target node and timeout of a client command.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Node")]
 pub(super) struct ConnectionArgs {
-    /// REST base of the node, such as http://127.0.0.1:8080 [env: NOMAD_URL]
+    /// REST base URL of the node, such as http://127.0.0.1:8080 [env: NOMAD_URL]
     #[arg(long)]
     pub url: Option<RestBase>,
-    /// Data directory of a node that runs on this machine [default: the lowest nomad-data/node-N that runs]
+    /// Data directory of a node on this machine [default: the lowest running nomad-data/node-N]
     #[arg(long, value_name = "DIR", conflicts_with = "url")]
     pub data_dir: Option<PathBuf>,
-    /// Longest time to wait for the answer
+    /// Maximum time to wait for a response
     #[arg(long, default_value = "10s", value_parser = duration, value_name = "DURATION")]
     pub timeout: Duration,
 }
 
-/// What an object's value is, and where it comes from.
+/// An object's id, value and attributes.
 #[derive(Debug, Args)]
 pub(super) struct ContentArgs {
     /// The object's id: 1 to 1024 bytes of UTF-8
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub id: String,
-    /// The value; - or nothing reads standard input
+    /// The value; read from standard input if - or omitted
     #[arg(allow_negative_numbers = true)]
     pub value: Option<OsString>,
     /// Read the value from this file; - is standard input
@@ -226,30 +229,30 @@ pub(super) struct ContentArgs {
     /// Expire at this Unix time in seconds
     #[arg(long, value_name = "SECONDS")]
     pub expires: Option<u64>,
-    /// Media type of the value, kept with it
+    /// Media type to store with the value
     #[arg(long, value_name = "TYPE", value_parser = header_value)]
     pub content_type: Option<HeaderValue>,
-    /// Where the object is to stand: X,Y or X,Y,Z [default: where it does, if it is there]
+    /// Position of the object: X,Y or X,Y,Z [default: its current position, if any]
     #[arg(long, value_name = "X,Y", allow_hyphen_values = true)]
     pub at: Option<Spot>,
-    /// When the write is acknowledged [default: the node's]
+    /// When the write is acknowledged [default: the node's setting]
     #[arg(long, value_parser = storage_mode())]
     pub mode: Option<StorageMode>,
 }
 
-/// What questions about places have in common.
+/// Flags shared by the spatial queries.
 #[derive(Debug, Args)]
 pub(super) struct SpatialArgs {
-    /// Most objects to list
+    /// Maximum number of objects to list
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub limit: u32,
-    /// Only objects whose ids begin with this
+    /// Only objects with this id prefix
     #[arg(long)]
     pub prefix: Option<String>,
-    /// What has to be in the answer [default: the node's]
+    /// Consistency of the result [default: the node's setting]
     #[arg(long, value_parser = spatial_mode())]
     pub mode: Option<RetrievalMode>,
-    /// Lines for people, or a document
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
@@ -259,10 +262,10 @@ pub(super) struct SpatialArgs {
 /// `nomad nearby`.
 #[derive(Debug, Args)]
 pub(super) struct NearbyArgs {
-    /// The point
+    /// Center of the search
     #[arg(value_name = "X,Y", allow_hyphen_values = true)]
     pub from: PointArg,
-    /// Only objects that are at most so far away
+    /// Only objects within this distance
     #[arg(long, allow_hyphen_values = true)]
     pub radius: Option<f64>,
     #[command(flatten)]
@@ -273,10 +276,10 @@ pub(super) struct NearbyArgs {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("area").required(true)))]
 pub(super) struct WithinArgs {
-    /// A rectangle
+    /// Bounding box
     #[arg(long, value_name = "MINX,MINY,MAXX,MAXY", group = "area", allow_hyphen_values = true)]
     pub bbox: Option<String>,
-    /// A file with the corners of a polygon, as JSON: [[x,y],..]
+    /// JSON file with the corners of a polygon: [[x,y],..]
     #[arg(long, value_name = "FILE", group = "area")]
     pub polygon: Option<PathBuf>,
     #[command(flatten)]
@@ -289,13 +292,13 @@ pub(super) struct MoveArgs {
     /// The object's id
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub id: String,
-    /// Where to: X,Y or X,Y,Z
+    /// New position: X,Y or X,Y,Z
     #[arg(value_name = "X,Y", allow_hyphen_values = true)]
     pub to: Spot,
-    /// When the move is acknowledged [default: the node's]
+    /// When the move is acknowledged [default: the node's setting]
     #[arg(long, value_parser = storage_mode())]
     pub mode: Option<StorageMode>,
-    /// How to print what was done
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
@@ -307,7 +310,7 @@ pub(super) struct MoveArgs {
 pub(super) struct PutArgs {
     #[command(flatten)]
     pub content: ContentArgs,
-    /// How to print what was done
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
@@ -319,23 +322,23 @@ pub(super) struct PutArgs {
 pub(super) struct UpdateArgs {
     #[command(flatten)]
     pub content: ContentArgs,
-    /// Replace only this version
+    /// Replace the object only if it has this version
     #[arg(long, value_name = "VERSION", value_parser = version)]
     pub if_version: Option<String>,
-    /// How to print what was done
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
 
-/// Which objects a command is about.
+/// The objects that a command applies to.
 #[derive(Debug, Args)]
 pub(super) struct SelectionArgs {
     /// The objects' ids
     #[arg(value_name = "ID", required_unless_present = "prefix", value_parser = NonEmptyStringValueParser::new())]
     pub ids: Vec<String>,
-    /// All objects whose ids begin with this, in place of ids
+    /// Select all objects with this id prefix instead of listing ids
     #[arg(long, conflicts_with = "ids", value_parser = NonEmptyStringValueParser::new())]
     pub prefix: Option<String>,
 }
@@ -345,10 +348,11 @@ pub(super) struct SelectionArgs {
 pub(super) struct GetArgs {
     #[command(flatten)]
     pub which: SelectionArgs,
-    /// raw = the value's bytes and nothing else; json = the object, its value in base64
+    /// Output format: raw = only the value's bytes; json = the whole object, with the value in
+    /// base64
     #[arg(long, value_enum, default_value_t)]
     pub output: GetOutput,
-    /// How replicas are asked [default: the node's]
+    /// Read mode [default: the node's setting]
     #[arg(long, value_parser = retrieval_mode())]
     pub mode: Option<RetrievalMode>,
     #[command(flatten)]
@@ -358,13 +362,13 @@ pub(super) struct GetArgs {
 /// `nomad list`.
 #[derive(Debug, Args)]
 pub(super) struct ListArgs {
-    /// Only objects whose ids begin with this
+    /// Only objects with this id prefix
     #[arg(long)]
     pub prefix: Option<String>,
-    /// Most objects to list
+    /// Maximum number of objects to list
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub limit: u32,
-    /// A table for people, or a document
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
@@ -376,23 +380,23 @@ pub(super) struct ListArgs {
 pub(super) struct DeleteArgs {
     #[command(flatten)]
     pub which: SelectionArgs,
-    /// Delete only this version, of one object
+    /// Delete a single object only if it has this version
     #[arg(long, value_name = "VERSION", value_parser = version, conflicts_with = "prefix")]
     pub if_version: Option<String>,
-    /// Ask no question before several objects are deleted
+    /// Delete multiple objects without asking for confirmation
     #[arg(long)]
     pub yes: bool,
-    /// How to print what was done
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
 
-/// A command that shows one document.
+/// Flags of commands that show one document.
 #[derive(Debug, Args)]
 pub(super) struct ShowArgs {
-    /// A page for people, or the node's document
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
@@ -402,7 +406,7 @@ pub(super) struct ShowArgs {
 /// `nomad status`.
 #[derive(Debug, Args)]
 pub(super) struct StatusArgs {
-    /// Only tell whether the node is ready: exit code 0 if it is, 4 if not
+    /// Only check readiness: exit code 0 if the node is ready, 4 if not
     #[arg(long, conflicts_with = "output")]
     pub check: bool,
     #[command(flatten)]
@@ -425,7 +429,7 @@ pub(super) struct MoveHomeArgs {
     /// The object's id
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub id: String,
-    /// The group's name, as nomad status shows it
+    /// Name of the target group, as shown by nomad status
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub group: String,
     #[command(flatten)]
@@ -435,13 +439,13 @@ pub(super) struct MoveHomeArgs {
 /// `nomad adopt`.
 #[derive(Debug, Args)]
 pub(super) struct AdoptArgs {
-    /// The group's name, as nomad locate shows it for one of its objects
+    /// Name of the lost group, as shown by nomad locate for one of its objects
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub group: String,
-    /// Only count what is left of its objects
+    /// Only count the group's surviving objects
     #[arg(long, conflicts_with = "yes")]
     pub dry_run: bool,
-    /// Ask no question
+    /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
     #[command(flatten)]
@@ -451,13 +455,13 @@ pub(super) struct AdoptArgs {
 /// `nomad lost ..`.
 #[derive(Debug, Subcommand)]
 pub(super) enum LostCommand {
-    /// List them
+    /// List the entries
     #[command(after_help = help::LOST)]
     List(ShowArgs),
-    /// Print a value
+    /// Print an entry's value
     #[command(after_help = help::LOST)]
     Get(LostArgs),
-    /// Put a value back under its object's id, in place of what is there, and drop the entry
+    /// Restore an entry's value to its object, overwriting the current value, and drop the entry
     #[command(after_help = help::LOST)]
     Take(LostArgs),
     /// Drop an entry
@@ -468,7 +472,7 @@ pub(super) enum LostCommand {
 /// One entry of the lost-and-found.
 #[derive(Debug, Args)]
 pub(super) struct LostArgs {
-    /// The entry, as nomad lost list shows it
+    /// The entry, as shown by nomad lost list
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub entry: String,
     #[command(flatten)]
@@ -478,13 +482,13 @@ pub(super) struct LostArgs {
 /// `nomad leave`.
 #[derive(Debug, Args)]
 pub(super) struct LeaveArgs {
-    /// Longest time to wait until the node has left
+    /// Maximum time to wait for the node to leave
     #[arg(long, default_value = "60s", value_parser = duration, value_name = "DURATION")]
     pub within: Duration,
-    /// Leave only if this pod of Kubernetes goes for good, because its StatefulSet was scaled down
+    /// Leave only if this Kubernetes pod is being removed because its StatefulSet was scaled down
     #[arg(long, requires = "stateful_set")]
     pub if_scaled_down: bool,
-    /// Where that StatefulSet is described, as kubectl proxy does it
+    /// URL of that StatefulSet, as served by kubectl proxy
     #[arg(long, value_name = "URL", env = "NOMAD_STATEFULSET")]
     pub stateful_set: Option<RestBase>,
     #[command(flatten)]
@@ -494,7 +498,7 @@ pub(super) struct LeaveArgs {
 /// `nomad position`.
 #[derive(Debug, Args)]
 pub(super) struct PositionArgs {
-    /// Where the node is to stand, inside the world: two numbers with a comma between them
+    /// New position of the node, inside the world's bounds
     #[arg(value_name = "X,Y", allow_hyphen_values = true)]
     pub to: Option<PointArg>,
     #[command(flatten)]
@@ -504,7 +508,7 @@ pub(super) struct PositionArgs {
 /// `nomad repair`.
 #[derive(Debug, Args)]
 pub(super) struct RepairArgs {
-    /// Longest time to wait until it is through
+    /// Maximum time to wait for the repair to finish
     #[arg(long, default_value = "10m", value_parser = duration, value_name = "DURATION")]
     pub within: Duration,
     #[command(flatten)]
@@ -514,7 +518,8 @@ pub(super) struct RepairArgs {
 /// `nomad log-level`.
 #[derive(Debug, Args)]
 pub(super) struct LogLevelArgs {
-    /// What to log from now on: off, error, warn, info, debug or trace, and target=level pairs behind commas
+    /// New log level: off, error, warn, info, debug or trace, optionally followed by
+    /// comma-separated target=level pairs
     pub level: Option<String>,
     #[command(flatten)]
     pub connection: ConnectionArgs,
@@ -527,32 +532,33 @@ pub(super) struct TraceArgs {
     pub command: Option<TraceCommand>,
     #[command(flatten)]
     pub only: TraceFilter,
-    /// Most steps to show; the newest ones are
+    /// Maximum number of steps to show, counted from the newest
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub limit: u32,
-    /// Go on with what happens from now on, until interrupted
+    /// Keep printing new steps until interrupted
     #[arg(long)]
     pub follow: bool,
-    /// Trees for people, or the records: one document, with --follow one per line
+    /// Output format: text = one tree per request; json = one document, or one record per line with
+    /// --follow
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
 
-/// Which steps are wanted.
+/// Filters on trace steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(super) struct TraceFilter {
     /// Only requests that touched this object
     #[arg(long, value_name = "ID")]
     pub object: Option<String>,
-    /// Only this request: the Nomad-Request-Id of its answer
+    /// Only this request, identified by the Nomad-Request-Id header of its response
     #[arg(long, value_name = "ID")]
     pub request: Option<String>,
     /// Only steps from or to this actor
     #[arg(long, value_name = "NAME")]
     pub actor: Option<String>,
-    /// Also what nodes do of themselves, such as their ticks, and not only what clients have asked for
+    /// Include background work such as timer ticks, not only client requests
     #[arg(long)]
     pub all: bool,
 }
@@ -560,7 +566,7 @@ pub(super) struct TraceFilter {
 /// `nomad trace ..`.
 #[derive(Debug, Subcommand)]
 pub(super) enum TraceCommand {
-    /// Record the next steps with what their messages say; show or end such a recording
+    /// Start, show or stop a capture of the next steps with their message contents
     #[command(after_help = help::TRACE_CAPTURE)]
     Capture(CaptureArgs),
 }
@@ -568,15 +574,15 @@ pub(super) enum TraceCommand {
 /// `nomad trace capture`.
 #[derive(Debug, Args)]
 pub(super) struct CaptureArgs {
-    /// Begin a capture of this many steps, in place of an earlier one that is complete
+    /// Start a capture of this many steps, replacing an earlier one that is complete
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub limit: Option<u32>,
-    /// End the capture and forget it
+    /// Stop the capture and discard it
     #[arg(long, conflicts_with = "limit")]
     pub stop: bool,
     #[command(flatten)]
     pub only: TraceFilter,
-    /// How to print
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
     #[command(flatten)]
@@ -586,10 +592,10 @@ pub(super) struct CaptureArgs {
 /// `nomad debug ..`.
 #[derive(Debug, Subcommand)]
 pub(super) enum DebugCommand {
-    /// Kill an actor as a fault would; its supervisor starts it again
+    /// Kill an actor to simulate a crash; its supervisor restarts it
     #[command(after_help = help::DEBUG_KILL)]
     Kill {
-        /// The actor's name, as nomad actors shows it
+        /// The actor's name, as shown by nomad actors
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         actor: String,
         #[command(flatten)]
@@ -602,7 +608,7 @@ pub(super) enum DebugCommand {
 pub(super) struct BenchCommand {
     #[command(flatten)]
     pub load: BenchArgs,
-    /// Data directory of a node that runs on this machine [default: the lowest nomad-data/node-N that runs]
+    /// Data directory of a node on this machine [default: the lowest running nomad-data/node-N]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 }
@@ -615,7 +621,7 @@ pub(super) enum Output {
     Json,
 }
 
-/// How `nomad get` prints.
+/// Output format of `nomad get`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(super) enum GetOutput {
     #[default]
@@ -623,7 +629,7 @@ pub(super) enum GetOutput {
     Json,
 }
 
-/// The words of a write's mode, each with what it means.
+/// Parser for write modes, with help for each value.
 fn storage_mode() -> impl TypedValueParser<Value = StorageMode> {
     PossibleValuesParser::new([
         PossibleValue::new("fast").help("Once durable on this node"),
@@ -632,21 +638,21 @@ fn storage_mode() -> impl TypedValueParser<Value = StorageMode> {
     .try_map(|text| text.parse::<StorageMode>())
 }
 
-/// The words of a read's mode, each with what it means.
+/// Parser for read modes, with help for each value.
 fn retrieval_mode() -> impl TypedValueParser<Value = RetrievalMode> {
     PossibleValuesParser::new([
         PossibleValue::new("fast").help("The nearest replica that has it"),
-        PossibleValue::new("safe").help("What a quorum of the replicas agrees on"),
+        PossibleValue::new("safe").help("Quorum read"),
         PossibleValue::new("parallel").help("All replicas at once; the first that has it"),
     ])
     .try_map(|text| text.parse::<RetrievalMode>())
 }
 
-/// The words of the mode of a question about places, each with what it means.
+/// Parser for spatial query modes, with help for each value.
 fn spatial_mode() -> impl TypedValueParser<Value = RetrievalMode> {
     PossibleValuesParser::new([
-        PossibleValue::new("fast").help("What is known now"),
-        PossibleValue::new("safe").help("Every write that was acknowledged before"),
+        PossibleValue::new("fast").help("May miss recent writes"),
+        PossibleValue::new("safe").help("Includes every write acknowledged before the query"),
     ])
     .try_map(|text| text.parse::<RetrievalMode>())
 }
@@ -670,13 +676,13 @@ fn header_value(text: &str) -> Result<HeaderValue, String> {
 }
 
 fn version(text: &str) -> Result<String, String> {
-    // As it may have been copied from an ETag.
+    // The version may have been copied from an ETag, quotes included.
     let bare = text.trim_matches('"');
     let is_valid =
         !bare.is_empty() && bare.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"');
     match is_valid {
         true => Ok(bare.to_owned()),
-        false => Err("it must be a version as nomad put or the ETag gives it".to_owned()),
+        false => Err("it must be a version from the output of nomad put or from an ETag".to_owned()),
     }
 }
 

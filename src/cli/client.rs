@@ -1,5 +1,5 @@
-//! The client commands' way to a node: one HTTP/1.1 request at a time, its answer whole, its errors as the node wrote
-//! them.
+//! REST client of the CLI: sends one HTTP/1.1 request at a time, reads the whole response, and
+//! passes on the node's errors.
 
 use std::{fmt, time::Duration};
 
@@ -16,18 +16,19 @@ use serde_json::Value;
 
 use super::{bench::RestBase, error::CliError};
 
-/// The largest answer that is read: the largest object in base64, and then some.
+/// Maximum response size: the largest object in base64, plus slack.
 const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// What is encoded in a path or a query. A dot is, because `.` and `..` mean something in a path.
+/// Characters encoded in a path or query. Includes the dot, because `.` and `..` are special in a
+/// path.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~').remove(b':');
 
-/// Writes a text as one segment of a path, or one value of a query.
+/// Percent-encodes a path segment or query value.
 pub(super) fn encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
 }
 
-/// One node.
+/// Client for one node.
 #[derive(Debug, Clone)]
 pub(super) struct ApiClient {
     base: RestBase,
@@ -35,42 +36,38 @@ pub(super) struct ApiClient {
     client: Client<HttpConnector, Full<Bytes>>,
 }
 
-/// What to ask.
 #[derive(Debug)]
 pub(super) struct CliRequest {
     method: Method,
     path: String,
     headers: HeaderMap,
     body: Bytes,
-    /// What the user wants, as in "cannot get x".
+    /// The user's intent for error messages, as in "cannot get x".
     action: String,
 }
 
 impl CliRequest {
-    /// A request of a path that is encoded already. `what` completes "cannot ..".
+    /// `path` must already be encoded. `action` completes "cannot ..".
     pub(super) fn new(method: Method, path: impl Into<String>, action: impl Into<String>) -> Self {
         let (path, action) = (path.into(), action.into());
         Self { method, path, headers: HeaderMap::new(), body: Bytes::new(), action }
     }
 
-    /// A `GET` of such a path.
     pub(super) fn get(path: impl Into<String>, what: impl Into<String>) -> Self {
         Self::new(Method::GET, path, what)
     }
 
-    /// Adds a header.
     pub(super) fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self
     }
 
-    /// Sets the body.
     pub(super) fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
         self
     }
 
-    /// Adds the parameters that are given to the path.
+    /// Appends the parameters that have a value to the query string.
     pub(super) fn query<'a>(
         mut self,
         parameters: impl IntoIterator<Item = (&'a str, Option<String>)>,
@@ -84,7 +81,7 @@ impl CliRequest {
     }
 }
 
-/// A successful answer.
+/// A successful response.
 #[derive(Debug)]
 pub(super) struct CliResponse {
     pub headers: HeaderMap,
@@ -93,17 +90,16 @@ pub(super) struct CliResponse {
 }
 
 impl CliResponse {
-    /// A header's text, if it is there.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// The version that the answer names.
+    /// The version in the `ETag` header.
     pub(super) fn version(&self) -> Option<&str> {
         self.header(header::ETAG.as_str()).map(|tag| tag.trim_matches('"'))
     }
 
-    /// The body as this type.
+    /// Parses the body as JSON.
     pub(super) fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T, CliError> {
         serde_json::from_slice(&self.body).map_err(|error| CliError::UnexpectedResponse {
             url: self.url.clone(),
@@ -112,11 +108,11 @@ impl CliResponse {
     }
 }
 
-/// An error that the node answered.
+/// An error response from the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CliRefusal {
     pub status: StatusCode,
-    /// The error's code, if the answer is a problem document.
+    /// The error code, if the response is a problem document.
     pub code: Option<String>,
     pub detail: String,
     pub request: Option<String>,
@@ -127,7 +123,7 @@ impl CliRefusal {
         let document: Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |name: &str| document.get(name).and_then(Value::as_str).map(str::to_owned);
         let header = headers.get("nomad-request-id").and_then(|id| id.to_str().ok());
-        let plain = || format!("it answered {status}");
+        let plain = || format!("the node returned {status}");
         Self {
             status,
             code: text("code"),
@@ -149,24 +145,24 @@ impl fmt::Display for CliRefusal {
 }
 
 impl ApiClient {
-    /// Talks to the node at this base. Connects when the first request is sent.
+    /// Connects lazily, on the first request.
     pub(super) fn new(base: RestBase, timeout: Duration) -> Self {
         let client = Client::builder(TokioExecutor::new()).build_http();
         Self { base, timeout, client }
     }
 
-    /// Returns the way to another node, at `host:port`.
+    /// Returns a client for another node, at `host:port`.
     pub(super) fn with_authority(&self, authority: &str) -> Self {
         let base = RestBase::at(authority);
         Self { base, timeout: self.timeout, client: self.client.clone() }
     }
 
-    /// Sends a request and reads the whole answer; an error that the node answers is an error here.
+    /// Sends a request and reads the whole response. A status other than 2xx is an error.
     pub(super) async fn send(&self, request: CliRequest) -> Result<CliResponse, CliError> {
         self.send_within(request, self.timeout).await
     }
 
-    /// As `send`, for a request that the node may hold back for so long before it answers.
+    /// Like `send`, with the timeout extended by `wait`.
     pub(super) async fn send_long_poll(
         &self,
         request: CliRequest,
@@ -209,7 +205,7 @@ impl ApiClient {
     }
 
     fn connection_error(&self, error: &(dyn std::error::Error + 'static)) -> CliError {
-        // The last cause is the system's; those above it say only "client error (Connect)".
+        // The innermost cause is the OS error; the outer ones only say "client error (Connect)".
         let mut last = error;
         while let Some(cause) = last.source() {
             last = cause;
@@ -256,6 +252,6 @@ mod tests {
         let read = |body: &str| CliRefusal::read(StatusCode::NOT_FOUND, &headers, body.as_bytes());
         let problem = r#"{"title":"t","detail":"no such object","code":"NOT_FOUND"}"#;
         assert_eq!(read(problem).to_string(), "no such object (NOT_FOUND, request 4bf9)");
-        assert_eq!(read("<html>").to_string(), "it answered 404 Not Found (4bf9)");
+        assert_eq!(read("<html>").to_string(), "the node returned 404 Not Found (4bf9)");
     }
 }

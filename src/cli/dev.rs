@@ -1,7 +1,7 @@
-//! `nomad dev`: a whole network in this process, on loopback, to try things out.
+//! `nomad dev`: a whole network in this process, on loopback, for experiments.
 //!
-//! The first node starts alone; the others are given its overlay address. The command then waits, for a limited time,
-//! until every node has its place, and shows where everything is.
+//! The first node starts alone; the others bootstrap from its overlay address. The command waits a
+//! limited time for all nodes to join a group, then prints their addresses.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,14 +27,14 @@ use super::{
 use nomad_config::{Config, Loaded, Origin, Position};
 use nomad_node::{Node, StartOptions};
 
-/// How long the nodes may take to find their places before the network is shown as it is.
+/// Time to wait for the groups to converge before the network is shown anyway.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a node looks for a group before it founds one.
+/// Time a node spends discovering groups before it founds one.
 const DISCOVERY_WINDOW: Duration = Duration::from_secs(1);
-/// The most nodes of one network: each has its own store, threads and listeners.
+/// Maximum network size: each node has its own store, threads and listeners.
 const NODES_MAX: u32 = 100;
 
-/// Runs a network until it is told to stop, or one of its nodes gives up.
+/// Runs a network until a signal arrives or one of its nodes fails.
 pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
     let count = args.super_peers + args.peers;
     match count {
@@ -50,23 +50,22 @@ pub(super) fn run(args: DevArgs) -> Result<ExitCode, CliError> {
     start::run_logged(&plan.config, async |signals| serve(&plan, count, &dir, signals).await)
 }
 
-/// What all nodes have in common.
+/// Settings shared by all nodes.
 struct DevPlan {
     config: Config,
-    /// How many nodes there are.
     count: usize,
-    /// The first nodes are super-peers, as many as this.
+    /// The first `super_peers` nodes are super-peers.
     super_peers: usize,
 }
 
-/// Where the network's data is.
+/// The network's data directory.
 struct DataDir {
     path: PathBuf,
     is_temporary: bool,
 }
 
 impl DataDir {
-    /// Takes the directory that the user names, else makes one that goes with the network.
+    /// Creates the named directory, or a temporary one that is removed on drop.
     fn create(named: Option<PathBuf>) -> Result<Self, CliError> {
         let is_temporary = named.is_none();
         let name = || std::env::temp_dir().join(format!("nomad-dev-{}", std::process::id()));
@@ -80,13 +79,13 @@ impl DataDir {
 impl Drop for DataDir {
     fn drop(&mut self) {
         if self.is_temporary {
-            // What cannot be removed is left to the system, which clears its temporary directory.
+            // Best effort: the system cleans up its temporary directory eventually.
             let _ = std::fs::remove_dir_all(&self.path);
         }
     }
 }
 
-/// Sets what makes the nodes a network of their own, whatever else runs on this machine.
+/// Isolates the network from other nodes on this machine.
 fn prepare(loaded: &mut Loaded, dir: &DataDir) {
     let is_default = |path| loaded.origins.of(path) == Origin::Default;
     let (log_is_default, name_is_default) = (is_default("log.level"), is_default("network.name"));
@@ -101,7 +100,7 @@ fn prepare(loaded: &mut Loaded, dir: &DataDir) {
     config.bootstrap.peers = Vec::new();
     config.bootstrap.dns = Vec::new();
     if window_is_default {
-        // In one process all hear of each other at once.
+        // Nodes in one process discover each other immediately.
         config.bootstrap.discovery_window = DISCOVERY_WINDOW;
     }
     if log_is_default {
@@ -126,13 +125,13 @@ impl DevPlan {
         StartOptions { permanent: index < self.super_peers, ..StartOptions::new(config) }
     }
 
-    /// How many groups there will be at least: one for each super-peer, and as many as the members need.
+    /// Minimum number of groups: one per super-peer, and enough to hold all nodes.
     fn groups(&self, count: usize) -> usize {
         count.div_ceil(self.config.node.max_peers.max(1)).max(self.super_peers)
     }
 }
 
-/// Places node after node on a spiral from the middle of the world to its border, so that none stand in the same place.
+/// Positions nodes on a spiral from the center of the world to its border, so that no two coincide.
 fn spiral_position(index: usize, count: usize, config: &Config) -> Position {
     let (world, middle) = (&config.node.world, config.node.world.centre());
     let golden = PI * (3.0 - 5.0_f64.sqrt());
@@ -177,15 +176,15 @@ async fn serve(
             if dir.is_temporary {
                 let _ = std::fs::remove_dir_all(&dir.path);
             }
-            // At once means now: nothing is flushed, no thread is waited for.
+            // Exit immediately: flush nothing, join no thread.
             std::process::exit(code)
         }
         _ = join_all(nodes.into_iter().map(Node::stop)) => ended,
     }
 }
 
-/// Starts all nodes and waits until they have found their places, or the time for that is over. The nodes that have
-/// started are in `nodes`, also after an error.
+/// Starts all nodes and waits for convergence or its timeout. `nodes` holds the started nodes, even
+/// after an error.
 async fn start_nodes(
     plan: &DevPlan,
     count: usize,
@@ -218,7 +217,7 @@ async fn start_nodes(
     if !wait_for_convergence(nodes, groups_max).await {
         let limit = humantime::format_duration(CONVERGENCE_TIMEOUT);
         print_status(&format!(
-            "not every node has found its place within {limit}; the network goes on"
+            "not every node has joined its group within {limit}; the network keeps running"
         ));
     }
     Ok(())
@@ -262,7 +261,7 @@ fn has_converged(nodes: &[Node], groups_max: usize) -> bool {
     members.len() <= groups_max && members.values().all(agree)
 }
 
-/// Waits until a node gives up, and says which and why.
+/// Waits for the first node to fail, and returns its index and reason as a message.
 async fn first_exit(nodes: &mut [Node]) -> String {
     let ends = nodes.iter_mut().enumerate().map(|(index, node)| {
         Box::pin(async move { format!("node {index} has ended: {}", node.ended().await) })
@@ -270,7 +269,7 @@ async fn first_exit(nodes: &mut [Node]) -> String {
     select_all(ends).await.0
 }
 
-/// Where every node is, and what to do with them.
+/// Renders the nodes' addresses and example commands.
 fn page(nodes: &[Node]) -> String {
     const HEADINGS: [&str; 7] = ["node", "state", "group", "REST", "peer", "storage", "overlay"];
     let mut rows = vec![HEADINGS.map(str::to_owned).to_vec()];

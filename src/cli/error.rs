@@ -1,4 +1,4 @@
-//! What can end a command. Each text names the value and the way out; each error knows its exit code.
+//! CLI errors and their exit codes. Each message names the value and the remedy.
 
 use std::{io, path::PathBuf, process::ExitCode, time::Duration};
 
@@ -10,135 +10,115 @@ use super::{
 };
 use nomad_config::ConfigErrors;
 
-/// Anything that has no code of its own.
+/// Any error without a more specific code.
 const FAILED: u8 = 1;
-/// The user wrote something wrongly: on the command line, or in the configuration.
+/// Invalid command line or configuration.
 const USAGE: u8 = 2;
-/// What is wanted is not there, or a condition does not hold.
+/// Not found, or a precondition failed.
 const PRECONDITION_FAILED: u8 = 3;
-/// No node answers, or it cannot do it at the moment.
+/// No node is reachable, or it is temporarily unavailable.
 const UNAVAILABLE: u8 = 4;
 
-/// How a node says that the same may work a moment later.
+/// Statuses that indicate a retry may succeed.
 const TRANSIENT_STATUSES: [StatusCode; 3] =
     [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 
-/// Why a command did not do what it was told.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CliError {
-    /// No node is named, and none runs here.
+    /// No node was specified, and none runs locally.
     #[error(
         "no node runs in {}: start one with nomad start, or name one with --url http://HOST:PORT (or NOMAD_URL) or --data-dir DIR", .dir.display()
     )]
     NoNode {
-        /// The directory that was looked into.
         dir: PathBuf,
     },
-    /// None runs in the data directory that is named.
+    /// No node runs in the specified data directory.
     #[error(
         "no node runs with the data directory {}: {reason}; start one with nomad start --data-dir, or name one with --url http://HOST:PORT", .dir.display()
     )]
     NoNodeIn {
-        /// The data directory.
         dir: PathBuf,
-        /// How that is known.
         reason: String,
     },
-    /// The environment's URL is none.
+    /// `NOMAD_URL` is not a valid URL.
     #[error("environment variable NOMAD_URL: {0}")]
     BadUrl(super::bench::PlanError),
     /// A part of the request cannot be sent.
     #[error("{what} cannot be part of a request: {reason}")]
     InvalidRequest {
-        /// Which part.
         what: &'static str,
-        /// Why.
         reason: String,
     },
-    /// There is no connection to the node.
-    #[error("no answer from the node at {url}: {reason}; check that it runs there")]
+    /// The connection to the node failed.
+    #[error("no response from the node at {url}: {reason}; check that it runs there")]
     Connection {
-        /// Where it was looked for.
         url: RestBase,
-        /// What the system said.
         reason: String,
     },
-    /// The node took too long.
+    /// The request timed out; its outcome is unknown.
     #[error(
-        "no answer from the node at {url} within {}; whether it did what it was told is unknown; --timeout allows it more time",
+        "no response from the node at {url} within {}; the outcome is unknown; --timeout allows more time",
         humantime::format_duration(*.waited)
     )]
     Timeout {
-        /// Where the node is.
         url: RestBase,
-        /// How long it was waited for.
         waited: Duration,
     },
-    /// The answer is none of ours.
-    #[error("the answer of {url} is not that of a nomad node: {reason}; check the address")]
+    /// The response is not from a nomad node.
+    #[error("the response from {url} is not that of a nomad node: {reason}; check the address")]
     UnexpectedResponse {
-        /// What was asked.
         url: String,
-        /// What is wrong with the answer.
         reason: String,
     },
-    /// The node refused.
+    /// The node returned an error.
     #[error("cannot {what}: {refused}{hint}")]
     Refused {
-        /// What it was asked to do.
+        /// The attempted action.
         what: String,
-        /// What it said.
         refused: Box<CliRefusal>,
-        /// What to do instead; empty or begins with `; `.
+        /// Suggested alternative; empty or begins with `; `.
         hint: &'static str,
     },
-    /// Some of several objects are not there; each was named before.
+    /// Some of several objects were not found; each has already been reported.
     #[error("{missing} of {count} objects are not there")]
     SomeMissing {
-        /// How many are not.
         missing: usize,
-        /// How many are wanted.
         count: usize,
     },
-    /// A prefix means no object.
+    /// A prefix matches no object.
     #[error("there is no object whose id begins with {prefix:?}")]
     NoneSelected {
-        /// The prefix.
         prefix: String,
     },
-    /// A prefix means more objects than one command takes on.
+    /// A prefix matches more objects than one command handles.
     #[error("the ids of more than {max} objects begin with {prefix:?}; give a longer prefix")]
     TooManySelected {
-        /// The prefix.
         prefix: String,
-        /// The limit.
         max: usize,
     },
-    /// An object that lives nowhere.
+    /// The object has no home in any group.
     #[error("there is no object {id:?}")]
     NoObject {
-        /// Its id.
         id: String,
     },
-    /// The question whether to delete was not answered with yes.
-    #[error("nothing was deleted: the answer was not yes; --yes deletes without a question")]
+    /// The user did not confirm the deletion.
+    #[error("nothing was deleted: not confirmed; --yes skips the confirmation")]
     NotConfirmed,
-    /// The question whether a group is lost was not answered with yes.
+    /// The user did not confirm that the group is lost.
     #[error(
-        "the group was not declared lost: the answer was not yes; --yes declares it without a question"
+        "the group was not declared lost: not confirmed; --yes skips the confirmation"
     )]
     NotAdopted,
     /// There is no such entry in the lost-and-found.
     #[error("there is no {key:?} in the lost-and-found; nomad lost list shows what is there")]
     NotFound {
-        /// Its name.
         key: String,
     },
-    /// A version can only be that of one object.
-    #[error("--if-version is the version of one object; delete the others apart")]
+    /// `--if-version` was given with several ids.
+    #[error("--if-version applies to one object; delete the others separately")]
     VersionWithMultipleIds,
-    /// A capture is narrowed down, but not begun.
-    #[error("a capture needs --limit, the number of steps that it ends with")]
+    /// Capture filters were given without `--limit`.
+    #[error("a capture needs --limit, the number of steps to record")]
     CaptureWithoutLimit,
     /// No value is given.
     #[error("no value: give it as an argument, with --file FILE, or on standard input")]
@@ -148,101 +128,88 @@ pub(super) enum CliError {
     Input {
         /// File or standard input.
         from: String,
-        /// What the system said.
         source: io::Error,
     },
-    /// The value is larger than any node takes.
-    #[error("the value in {from} has more than {bytes_max} bytes, the most that any node takes")]
+    /// The value exceeds the largest size that a node can accept.
+    #[error("the value in {from} has more than {bytes_max} bytes, the most that any node accepts")]
     TooLarge {
         /// File or standard input.
         from: String,
-        /// The limit.
         bytes_max: u64,
     },
     /// The output cannot be written.
     #[error("cannot write to standard output: {0}")]
     Output(#[from] io::Error),
-    /// The configuration is bad.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
     /// The load run failed.
     #[error(transparent)]
     Bench(#[from] BenchError),
-    /// Not one request of the load run succeeded.
+    /// Every request of the load run failed.
     #[error("not one request succeeded")]
     BenchAllFailed,
-    /// The node takes longer to leave than the user waits.
+    /// The node has not left within `--within`.
     #[error(
-        "the node has not left {group} within {}; it goes on leaving: nomad status shows how far it is, --within waits longer",
+        "the node has not left {group} within {}; it is still leaving: nomad status shows the progress, --within waits longer",
         humantime::format_duration(*.within)
     )]
     StillLeaving {
-        /// The group.
         group: String,
-        /// How long it was waited for.
         within: Duration,
     },
-    /// A snapshot is no snapshot, or not all of one.
+    /// The snapshot is malformed or truncated.
     #[error("the snapshot cannot be read at line {line}: {reason}")]
     BadSnapshot {
-        /// The line, from 1 on.
+        /// One-based line number.
         line: u64,
-        /// What is wrong with it.
         reason: String,
     },
-    /// The comparisons take longer than the user waits.
+    /// The repair has not finished within `--within`.
     #[error(
-        "it is not through within {}; it goes on: nomad status shows how far it is, --within waits longer",
+        "the repair has not finished within {}; it continues: nomad status shows the progress, --within waits longer",
         humantime::format_duration(*.within)
     )]
     StillRepairing {
-        /// How long it was waited for.
         within: Duration,
     },
-    /// A network of no nodes.
+    /// `nomad dev` was asked for zero nodes.
     #[error("--peers 0 and --super-peers 0 make a network of no nodes")]
     NoNodes,
-    /// A network that this command does not run.
+    /// `nomad dev` was asked for too many nodes.
     #[error("a network of {count} nodes is more than the {max} that run in one process")]
     TooManyNodes {
-        /// How many are wanted.
         count: u32,
-        /// How many there may be.
         max: u32,
     },
-    /// A network's node does not start.
+    /// A node of `nomad dev` failed to start.
     #[error("node {index} of the network does not start: {reason}")]
     DevNodeStart {
-        /// Which one.
         index: usize,
-        /// Why.
         reason: String,
     },
-    /// A directory cannot be made.
+    /// A directory cannot be created.
     #[error("cannot make the directory {}: {source}", .dir.display())]
     Directory {
-        /// The directory.
         dir: PathBuf,
-        /// What the system said.
         source: io::Error,
     },
-    /// The process cannot be set up.
+    /// Process setup failed.
     #[error("cannot {what}: {reason}")]
     Setup {
-        /// What was to be done.
+        /// Completes "cannot ..".
         what: &'static str,
-        /// Why not.
         reason: String,
     },
 }
 
 impl CliError {
-    /// Makes an error of what kept the process from being set up: it could not do `what`.
+    /// Returns a mapper to a setup error; `what` completes "cannot ..".
     pub(super) fn setup<E: std::fmt::Display>(what: &'static str) -> impl Fn(E) -> Self {
         move |error| Self::Setup { what, reason: error.to_string() }
     }
 
-    /// Tells scripts apart what happened; `nomad --help` lists the codes.
+    /// The exit code; `nomad --help` lists the codes.
     pub(super) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::BadUrl(_)
@@ -272,17 +239,17 @@ impl CliError {
         })
     }
 
-    /// Whether the node says that the same may work a moment later.
+    /// Whether a retry may succeed.
     pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Refused { refused, .. } if TRANSIENT_STATUSES.contains(&refused.status))
     }
 
-    /// Whether the node says that there is no such thing.
+    /// Whether the node returned 404.
     pub(super) fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused { refused, .. } if refused.status == StatusCode::NOT_FOUND)
     }
 
-    /// Whether the reader of the output has gone, which is no failure: `nomad trace | head -1`.
+    /// Whether the reader of the output has gone, which is not a failure: `nomad trace | head -1`.
     pub(super) fn is_broken_pipe(&self) -> bool {
         let error = match self {
             Self::Output(error) | Self::Bench(BenchError::Output(error)) => error,

@@ -1,4 +1,4 @@
-//! How figures and foreign texts are written for people.
+//! Human-readable formatting of numbers, times, tables and untrusted text.
 
 use std::{
     io::{Write as _, stderr},
@@ -22,7 +22,7 @@ pub(super) fn bytes(count: u64) -> String {
     ByteSize(count).display().iec().to_string()
 }
 
-/// A number of things, each of which is called `thing`.
+/// Formats a count with its noun, adding "s" unless the count is 1.
 pub(super) fn pluralize(count: u64, thing: &str) -> String {
     format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
 }
@@ -32,7 +32,7 @@ pub(super) fn duration(seconds: u64) -> String {
     humantime::format_duration(Duration::from_secs(seconds)).to_string()
 }
 
-/// A point in time as a node's document writes it: a text, or milliseconds since 1970.
+/// Formats a timestamp from a node's JSON: a string, or Unix time in milliseconds.
 pub(super) fn time(at: &Value) -> String {
     match at {
         Value::String(text) => one_line(text),
@@ -45,19 +45,19 @@ pub(super) fn time(at: &Value) -> String {
     }
 }
 
-/// Tells how far it is, on standard error.
+/// Prints a status line on standard error.
 pub(super) fn print_status(text: &str) {
-    // Where nobody reads it, there is nobody to tell.
+    // A closed standard error is not a failure.
     let _ = writeln!(stderr(), "nomad: {text}");
 }
 
-/// A text of somebody else's as part of one line: control characters would move the cursor, or worse.
+/// Replaces control characters in untrusted text, which could otherwise drive the terminal.
 pub(super) fn one_line(text: &str) -> String {
     text.replace(|letter: char| letter.is_control(), " ")
 }
 
-/// Rows as lines, in columns that are as wide as their widest cell, two spaces apart. The first `texts` columns begin on the
-/// left, those behind them are numbers and end on the right.
+/// Lays out rows in columns as wide as their widest cell, two spaces apart. The first `texts`
+/// columns are left-aligned; the rest are numbers and right-aligned.
 pub(super) fn columns<R: AsRef<[String]>>(rows: &[R], texts: usize) -> Vec<String> {
     let mut widths = Vec::new();
     for row in rows {

@@ -1,4 +1,4 @@
-//! What `--help` says beyond the flags: the groups of commands, and examples.
+//! `--help` text other than the flags: command groups and examples.
 
 use clap::{Command, CommandFactory as _};
 
@@ -24,7 +24,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
         ],
     ),
     (
-        "Look into a node",
+        "Inspect and operate a node",
         &[
             "status",
             "world",
@@ -49,10 +49,10 @@ Examples:
   nomad get item:99                     print the object's value
   nomad status                          show the node
 
-Commands other than start and dev find the node by --url, NOMAD_URL or --data-dir, else take the lowest
-nomad-data/node-N in the working directory that runs. nomad COMMAND --help says more.
-Exit codes: 0 done, 1 failed, 2 bad usage or bad configuration, 3 not found or a condition that did not hold,
-4 no answer or not available now.";
+Commands other than start and dev find the node by --url, NOMAD_URL or --data-dir, or else use the lowest
+running nomad-data/node-N in the working directory. See nomad COMMAND --help for details.
+Exit codes: 0 success, 1 failure, 2 invalid usage or configuration, 3 not found or precondition failed,
+4 no response or temporarily unavailable.";
 
 pub(super) const START: &str = "\
 Examples:
@@ -62,19 +62,19 @@ Examples:
   nomad start --bootstrap 10.0.0.1:4001 --bootstrap 10.0.0.2:4001
   NODE_PORTS_REST=8080 nomad start
 
-Every key of the configuration can be set from the environment. The node logs one line \"Node running\"
-with its addresses when it serves. SIGTERM and SIGINT stop it in order, a second one at once; SIGHUP has it
-read log.level again.";
+Every configuration key can be set from the environment. Once it serves, the node logs \"Node running\"
+with its addresses. SIGTERM or SIGINT stops it gracefully, a second signal immediately. SIGHUP reloads
+log.level.";
 
 pub(super) const DEV: &str = "\
 Examples:
   nomad dev
   nomad dev --peers 8 --super-peers 2
-  nomad dev --data-dir dev-data         keeps its objects and groups for the next time
+  nomad dev --data-dir dev-data         persist objects and groups across runs
 
-All nodes run in this process, on 127.0.0.1 with free ports, as a network of their own. The table says
-where each one listens. The configuration is read as nomad start reads it; ports, directories, addresses
-and the ways to find other nodes are set by this command. Ctrl-C stops all nodes, a second one at once.";
+All nodes run in this process, on free ports of 127.0.0.1, as an isolated network. A table shows their
+addresses. The configuration is read as for nomad start, but this command sets ports, directories,
+addresses and discovery. Ctrl-C stops all nodes gracefully, a second Ctrl-C immediately.";
 
 pub(super) const CONFIG: &str = "\
 Example:
@@ -86,7 +86,8 @@ Examples:
   nomad config check -c configs/config.yaml
   NODE_WORLD_WIDTH=100.0 nomad config check
 
-What differs from the defaults says where it came from. Warnings and problems go to standard error.";
+Values that differ from the defaults are annotated with their source. Warnings and errors go to standard
+error.";
 
 pub(super) const PUT: &str = "\
 Examples:
@@ -95,16 +96,16 @@ Examples:
   nomad put player:3 ada --at 0.5,0.25
   date | nomad put now
 
-It creates, and fails if the object exists; nomad update replaces. Values that begin with a dash
-go behind --, as in: nomad put item:1 -- --value";
+Fails if the object exists; use nomad update to replace it. Put values that begin with a dash
+after --, as in: nomad put item:1 -- --value";
 
 pub(super) const UPDATE: &str = "\
 Examples:
   nomad update item:99 '{\"x\":2}'
   nomad update map:7 --file map.bin --if-version \"$VERSION\"
 
-It fails if the object does not exist; nomad put creates. The new expiry is the one given, none if
-there is none. nomad get --output json shows the version.";
+Fails if the object does not exist; use nomad put to create it. The expiry is replaced too: without --ttl
+or --expires the object never expires. nomad get --output json shows the version.";
 
 pub(super) const GET: &str = "\
 Examples:
@@ -113,7 +114,7 @@ Examples:
   nomad get item:99 --output json --mode safe
   nomad get --prefix item: --output json
 
-The values of several objects come one after the other, with nothing between them; so do their documents.";
+The values, or JSON documents, of several objects are printed in sequence without a separator.";
 
 pub(super) const LIST: &str = "\
 Examples:
@@ -128,7 +129,7 @@ Examples:
   nomad delete item:1 item:2 item:3
   nomad delete --prefix item: --yes
 
-Before it deletes several objects it asks; --yes answers that.";
+Asks for confirmation before deleting several objects, unless --yes is given.";
 
 pub(super) const STATUS: &str = "\
 Examples:
@@ -141,28 +142,28 @@ Examples:
   nomad locate item:99
   nomad locate item:99 --output json
 
-An object lives in one group of the network, its home. Any node reads and writes it there.";
+Each object belongs to one group, its home. It can be read and written through any node.";
 
 pub(super) const NEARBY: &str = "\
 Examples:
   nomad nearby 0.5,0.3 --radius 0.1
   nomad nearby 0.5,0.3 --limit 10 --prefix player:
 
-The distance is the one in the plane.";
+Distance is measured in the plane; height is ignored.";
 
 pub(super) const WITHIN: &str = "\
 Examples:
   nomad within --bbox 0,0,0.5,0.5
   echo '[[0,0],[0.5,0],[0,0.5]]' > corner.json && nomad within --polygon corner.json
 
-The border belongs to an area.";
+An area includes its border.";
 
 pub(super) const MOVE: &str = "\
 Examples:
   nomad move player:3 0.5,0.3
   nomad move bird:1 0.1,0.2,35 --mode safe
 
-The world reaches from 0,0 to node.world.width,node.world.height; the third number is the height. A move changes
+The world spans 0,0 to node.world.width,node.world.height; the third number is the height. A move changes
 neither the value nor its version.";
 
 pub(super) const MOVE_HOME: &str = "\
@@ -170,49 +171,51 @@ Examples:
   nomad move-home item:99 group-5kAXWHr5
   curl http://127.0.0.1:8080/nomad/v1/groups       list the groups
 
-It returns when the object lives there. It is read and written on the way; a write may wait for a moment.";
+Returns when the transfer is complete. The object stays readable and writable meanwhile, but a write may
+be delayed briefly.";
 
 pub(super) const ADOPT: &str = "\
 Examples:
-  nomad adopt group-5kAXWHr5 --dry-run       count what is left of its objects
-  nomad adopt group-5kAXWHr5                 ask, then declare it lost
+  nomad adopt group-5kAXWHr5 --dry-run       count its surviving objects
+  nomad adopt group-5kAXWHr5                 confirm, then declare it lost
 
-For a group whose machines will not come back. Any node of another group can be told. From then on the newest published copy of each
-object counts, and any node can change it again. This cannot be undone. If members of the group come back all the same, they join
-another group, and what they have is compared: nomad lost list.";
+Use this when a group's machines will not come back. Run it against any node of another group. The newest
+published copy of each object becomes its value, and any node can write it again. This cannot be undone.
+If members of the lost group do return, they join another group and their objects are compared with the
+current ones: see nomad lost list.";
 
 pub(super) const LOST: &str = "\
 Examples:
   nomad lost list
   nomad lost get ENTRY > value
-  nomad lost take ENTRY                      put it back, in place of what is there
+  nomad lost take ENTRY                      restore it, overwriting the current value
   nomad lost drop ENTRY
 
-A value comes here when another one of the same object stays: two groups that became one had both changed it, or a group that was declared
-lost has come back. It is kept for seven days.";
+The lost-and-found holds conflict losers for seven days. A conflict arises when two merged groups had both
+changed an object, or when a group that was declared lost returns.";
 
 pub(super) const LEAVE: &str = "\
 Examples:
   nomad leave
   nomad leave --url http://127.0.0.1:8080 --within 5m
 
-The node goes on running without a group, and looks for none until it is started again or asked into one
-with addPeer. Stopping a node is not leaving: it comes back as the same member.
-If it has not left in time, the exit code is 1, and nomad status shows how it goes on.";
+The node keeps running without a group, and joins none until it is restarted or added with addPeer.
+Stopping a node is not leaving: it comes back as the same member.
+If the node has not left in time, the exit code is 1, and nomad status shows the progress.";
 
 pub(super) const WORLD: &str = "\
 Examples:
   nomad world
   nomad world --output json | jq '.cells[] | {group, corners}'
 
-The same as a picture that follows what happens: the page /nomad/world of any node, in a browser.";
+For a live map, open /nomad/world on any node in a browser.";
 
 pub(super) const POSITION: &str = "\
 Examples:
-  nomad position                        where the node stands
-  nomad position 2.5,4                  has it stand there, until it is started again
+  nomad position                        show the node's position
+  nomad position 2.5,4                  set it until the node restarts
 
-With node.group.migration on, a node that stands in the cell of another group goes to that group.";
+With node.group.migration on, a node positioned in another group's cell migrates to that group.";
 
 pub(super) const SNAPSHOT: &str = "\
 Examples:
@@ -220,31 +223,31 @@ Examples:
   kubectl exec nomad-0 -- nomad snapshot | gzip > objects.snapshot.gz
   nomad snapshot | sed 1d | jq -r '.object.id // empty'
 
-It has each object as it was at some moment while the command ran: all that was acknowledged before is in it. A fast
-write that another member took in the last moment may be missing.";
+Each object is saved as it was at some moment while the command ran, so the snapshot includes writes that
+were acknowledged before. Only a very recent fast write accepted by another member may be missing.";
 
 pub(super) const RESTORE: &str = "\
 Examples:
   nomad restore < objects.snapshot
   zcat objects.snapshot.gz | nomad restore --url http://127.0.0.1:8080
 
-Objects that are there stay as they are, so a restore that was interrupted can be run again. The others get new
-versions, and are on most of their replicas when it is done.";
+Existing objects are left unchanged, so an interrupted restore can be run again. Restored objects get new
+versions, and are on a majority of their replicas when the command returns.";
 
 pub(super) const REPAIR: &str = "\
 Examples:
   nomad repair
   nomad repair --url http://127.0.0.1:8080 --within 1h
 
-Each node does this of itself every schedule.repair. It shows on standard error how far it is.";
+Each node also does this automatically every schedule.repair. Progress goes to standard error.";
 
 pub(super) const LOG_LEVEL: &str = "\
 Examples:
   nomad log-level
   nomad log-level info,nomad=debug
-  kill -HUP PID                         go back to the level of the configuration, which is read again
+  kill -HUP PID                         reload the level from the configuration
 
-It holds until it is changed again or the node ends.";
+The level applies until it is changed again or the node stops.";
 
 pub(super) const ACTORS: &str = "\
 Examples:
@@ -259,15 +262,15 @@ Examples:
   nomad trace --actor replica_writer-0 --follow
   nomad trace capture --limit 100 --object item:99
 
-It shows what clients have asked for; --all adds what the nodes do of themselves. A step is a message that
-an actor handled. --limit counts steps, so the oldest request shown may lack some. Filters add up.";
+Shows client requests; --all adds the nodes' background work. A step is one message handled by an actor.
+--limit counts steps, so the oldest request shown may be incomplete. A step must match all filters.";
 
 pub(super) const TRACE_CAPTURE: &str = "\
 Examples:
-  nomad trace capture --limit 100                     begin
-  nomad trace capture --limit 100 --object item:99    begin, this object only
-  nomad trace capture                                 show what it has
-  nomad trace capture --stop                          end it
+  nomad trace capture --limit 100                     start
+  nomad trace capture --limit 100 --object item:99    start, for this object only
+  nomad trace capture                                 show the captured steps
+  nomad trace capture --stop                          stop and discard
 
 The node must allow it: debug.allowCapture: true, or DEBUG_ALLOWCAPTURE=true.";
 
@@ -287,7 +290,7 @@ Examples:
   nomad completions zsh > ~/.zfunc/_nomad
   nomad completions fish > ~/.config/fish/completions/nomad.fish";
 
-/// The whole command line, its top-level help in groups.
+/// The complete clap command, with its top-level help in groups.
 pub(super) fn command() -> Command {
     let command = Cli::command();
     let template = template(&command);

@@ -1,4 +1,4 @@
-//! `nomad leave`: tells a node to leave its group, and waits until it has.
+//! `nomad leave`: asks a node to leave its group, and waits until it has.
 
 use std::time::Duration;
 
@@ -12,17 +12,16 @@ use super::{
 };
 use http::Method;
 
-/// How long to wait before looking again.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Leaves; what happens is told on standard error, the result is returned.
+/// Prints progress on standard error and returns the result text.
 pub(super) async fn run(client: &ApiClient, args: &LeaveArgs) -> Result<Vec<u8>, CliError> {
     if args.if_scaled_down && !stateful_set::drops_this_pod(args).await? {
         return Ok(b"the pod is to come back: its node stays in its group\n".to_vec());
     }
     let StatusPage { group, .. } = client.send(status::status_request()).await?.json()?;
     let Some(group) = group else {
-        // The node itself says why it has none.
+        // Send the request anyway, so that the node can explain why it has no group.
         client.send(leave_request()).await?;
         return Ok(b"the node has no group\n".to_vec());
     };
@@ -39,7 +38,8 @@ fn leave_request() -> CliRequest {
     CliRequest::new(Method::POST, "/nomad/v1/leave", "leave the group")
 }
 
-/// Tells the node to leave, again while it cannot yet: others may be on their way out, or the group elects.
+/// Requests the leave and polls until it is done. Retries transient errors: other members may be
+/// leaving, or an election may be running.
 async fn until_left(client: &ApiClient, group: &str) -> Result<(), CliError> {
     let (mut is_requested, mut last_progress) = (false, String::new());
     loop {
@@ -65,13 +65,13 @@ async fn until_left(client: &ApiClient, group: &str) -> Result<(), CliError> {
     }
 }
 
-/// Tells an answer apart from what may be otherwise a moment later.
+/// Turns a transient error or timeout into an inner `Err`; other errors stay outer.
 fn split_transient(
     response: Result<CliResponse, CliError>,
 ) -> Result<Result<CliResponse, String>, CliError> {
     match response {
         Err(error) if error.is_transient() || matches!(error, CliError::Timeout { .. }) => {
-            // Without the id of the request, which is another one each time.
+            // Omit the request id, which differs on each attempt.
             Ok(Err(match error {
                 CliError::Refused { refused, .. } => refused.detail,
                 error => error.to_string(),

@@ -1,8 +1,8 @@
-//! The command line: arguments, runtime, exit code. What a node does is in `node`; the client commands talk to one over
-//! REST, as any other client does.
+//! The command line: arguments, runtime and exit code. The node itself is in `node`; client
+//! commands talk to it over REST like any other client.
 //!
-//! Invariants: nothing panics because a reader of standard output has gone; each error has its exit code in `error.rs`; what a
-//! command prints on standard output is its result and nothing else.
+//! Invariants: a closed standard output never causes a panic; each error has its exit code in
+//! `error.rs`; a command prints only its result on standard output.
 
 mod actors;
 mod adopt;
@@ -52,7 +52,7 @@ use self::{
 };
 use nomad_config::{self as config, Loaded, ProcessEnv, Sources};
 
-/// Does what the arguments of this process say, and returns its exit code.
+/// Runs the command in the process arguments and returns its exit code.
 pub fn run() -> ExitCode {
     let parsed = help::command()
         .try_get_matches()
@@ -60,7 +60,7 @@ pub fn run() -> ExitCode {
     let cli = match parsed {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version come this way too, with exit code 0. A reader that has gone wants none of it.
+            // Help and version also arrive here, with exit code 0. A closed output is ignored.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
@@ -176,7 +176,7 @@ fn dispatch(command: Command) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs a command that talks to a node, and prints what it gives.
+/// Runs a client command and prints its result.
 fn run_and_print(
     connection: &ConnectionArgs,
     command: impl AsyncFnOnce(ApiClient) -> Result<Vec<u8>, CliError>,
@@ -214,7 +214,7 @@ fn load_config(
 async fn kill(client: &ApiClient, actor: &str) -> Result<Vec<u8>, CliError> {
     let path = format!("/nomad/debug/actors/{}/kill", encode(actor));
     client.send(CliRequest::new(Method::POST, path, format!("kill {actor:?}"))).await?;
-    Ok(format!("killed {actor}; nomad actors shows what became of it\n").into_bytes())
+    Ok(format!("killed {actor}; nomad actors shows its state\n").into_bytes())
 }
 
 fn cwd() -> Result<std::path::PathBuf, CliError> {

@@ -20,7 +20,7 @@ struct ObjectsPage<T> {
     next: Option<String>,
 }
 
-/// An object without its bytes. Times are in seconds since 1970.
+/// An object's metadata. Times are Unix seconds.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ListedObject {
@@ -32,7 +32,6 @@ struct ListedObject {
     version: String,
 }
 
-/// Lists the objects.
 pub(super) async fn run(client: &ApiClient, args: &ListArgs) -> Result<Vec<u8>, CliError> {
     let (prefix, limit) = (args.prefix.as_deref().unwrap_or_default(), args.limit as usize);
     match args.output {
@@ -66,7 +65,8 @@ pub(super) async fn find<T: DeserializeOwned>(
         let page: ObjectsPage<T> = client.send(request).await?.json()?;
         found.extend(page.items);
         cursor = page.next;
-        // A page may be empty although there is a next one: only an object too many says that there are more.
+        // A page may be empty and still have a successor, so only an extra object proves that there
+        // are more.
         if cursor.is_none() || found.len() > limit {
             let more = found.len() > limit;
             found.truncate(limit);

@@ -1,4 +1,4 @@
-//! `nomad locate` and `nomad move-home`: where an object lives, and its move to another group.
+//! `nomad locate` and `nomad move-home`: shows an object's home, and transfers it to another group.
 
 use std::fmt::Write as _;
 
@@ -66,7 +66,8 @@ struct PublishedJson {
     kind: String,
 }
 
-/// Shows where an object lives. Who knows of one that is not there is shown too.
+/// Shows an object's home, replicas and holders. The holders are shown even if the object does not
+/// exist.
 pub(super) async fn locate(
     client: &ApiClient,
     args: &LocateArgs,
@@ -84,7 +85,7 @@ pub(super) async fn locate(
     exists.then_some(()).ok_or_else(|| CliError::NoObject { id: one_line(&args.id) })
 }
 
-/// Has an object live in another group.
+/// Transfers an object to another group.
 pub(super) async fn move_home(
     client: &ApiClient,
     args: &MoveHomeArgs,
@@ -97,7 +98,7 @@ pub(super) async fn move_home(
     Ok(format!("{} lives in {}\n", one_line(&args.id), one_line(&args.group)).into_bytes())
 }
 
-/// Says since when a group is the home, by the number of that time.
+/// Formats the start of an ownership from its home epoch.
 fn since(epoch: &str) -> String {
     match epoch.parse().map(HomeEpoch) {
         Ok(HomeEpoch::FIRST) => ", since the object was created".to_owned(),

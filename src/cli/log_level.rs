@@ -1,4 +1,4 @@
-//! `nomad log-level`: shows or changes what a node logs.
+//! `nomad log-level`: shows or sets a node's log level.
 
 use http::{HeaderValue, Method, header};
 use serde::Deserialize;
@@ -18,7 +18,7 @@ struct LogLevel {
     level: String,
 }
 
-/// Changes the level if one is given, and shows what it is then.
+/// Sets the level if one is given, and returns the effective level.
 pub(super) async fn run(client: &ApiClient, args: &LogLevelArgs) -> Result<Vec<u8>, CliError> {
     let request = match &args.level {
         None => CliRequest::get(PATH, "get the log level"),

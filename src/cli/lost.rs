@@ -1,4 +1,4 @@
-//! `nomad lost`: the values that had to go because others stay.
+//! `nomad lost`: the lost-and-found, which holds conflict losers.
 
 use std::fmt::Write as _;
 
@@ -50,19 +50,17 @@ impl LostSide {
 }
 
 impl LostPage {
-    /// Says how many there are; `None` = none.
+    /// The number of entries as text; `None` if there are none.
     pub(super) fn count(&self) -> Option<String> {
         let more = if self.next.is_some() { "more than " } else { "" };
         (!self.items.is_empty()).then(|| format!("{more}{}", self.items.len()))
     }
 }
 
-/// Asks for the first page.
 pub(super) fn first_page() -> CliRequest {
     CliRequest::get("/nomad/v1/lost", "list the lost-and-found")
 }
 
-/// Lists them.
 pub(super) async fn list(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
     let response = client.send(first_page()).await?;
     match args.output {
@@ -88,12 +86,11 @@ fn page(found: &LostPage) -> String {
     page
 }
 
-/// Prints a value.
 pub(super) async fn get(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>, CliError> {
     Ok(value(client, args).await?.body.into())
 }
 
-/// Puts a value back under its object's id, and drops the entry.
+/// Restores an entry's value to its object, and drops the entry.
 pub(super) async fn take(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>, CliError> {
     let id = find(client, &args.entry).await?.id;
     let response = value(client, args).await?;
@@ -111,7 +108,7 @@ pub(super) async fn take(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>,
         }
     }
     match client.send(put).await {
-        // It is deleted already.
+        // Already deleted.
         Err(error) if is_deletion && error.is_not_found() => {}
         sent => drop(sent?),
     }
@@ -120,7 +117,6 @@ pub(super) async fn take(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>,
     Ok(format!("{} {done}\n", one_line(&id)).into_bytes())
 }
 
-/// Drops an entry.
 pub(super) async fn discard(client: &ApiClient, args: &LostArgs) -> Result<Vec<u8>, CliError> {
     client.send(entry_request(Method::DELETE, args, "drop")).await?;
     Ok(format!("{} is dropped\n", one_line(&args.entry)).into_bytes())
@@ -135,7 +131,7 @@ fn entry_request(method: Method, args: &LostArgs, verb: &str) -> CliRequest {
     CliRequest::new(method, format!("/nomad/v1/lost/{}", encode(&args.entry)), what)
 }
 
-/// Finds an entry by its name.
+/// Finds an entry by its key.
 async fn find(client: &ApiClient, key: &str) -> Result<LostEntry, CliError> {
     let mut cursor = None;
     loop {

@@ -1,4 +1,4 @@
-//! `nomad nearby` and `nomad within`: which objects are near a point, or in an area.
+//! `nomad nearby` and `nomad within`: spatial queries.
 
 use std::{fs, io::Read as _};
 
@@ -14,7 +14,7 @@ use super::{
     objects::{MODE, pretty},
 };
 
-/// The longest file with a polygon.
+/// Maximum size of a polygon file.
 const AREA_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Deserialize)]
@@ -41,7 +41,7 @@ struct FoundPoint {
 /// Lists the objects near a point.
 pub(super) async fn nearby(client: &ApiClient, args: &NearbyArgs) -> Result<Vec<u8>, CliError> {
     let make_request = || {
-        CliRequest::get("/nomad/v1/nearby", "ask what is nearby").query([
+        CliRequest::get("/nomad/v1/nearby", "run the nearby query").query([
             ("x", Some(args.from.x.to_string())),
             ("y", Some(args.from.y.to_string())),
             ("radius", args.radius.map(|radius| radius.to_string())),
@@ -52,7 +52,7 @@ pub(super) async fn nearby(client: &ApiClient, args: &NearbyArgs) -> Result<Vec<
 
 /// Lists the objects in an area.
 pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<u8>, CliError> {
-    let what = "ask what is within";
+    let what = "run the within query";
     if let Some(file) = &args.polygon {
         let from = file.display().to_string();
         let read = |source| CliError::Input { from: from.clone(), source };
@@ -72,7 +72,7 @@ pub(super) async fn within(client: &ApiClient, args: &WithinArgs) -> Result<Vec<
     fetch_all(client, &args.spatial, make_request).await
 }
 
-/// Reads page after page, up to the limit.
+/// Fetches pages until the limit is reached.
 async fn fetch_all(
     client: &ApiClient,
     args: &SpatialArgs,
@@ -108,7 +108,7 @@ async fn fetch_all(
         }
     }
     if !is_complete {
-        print_status("some members or groups have not answered: there may be more");
+        print_status("some members or groups did not respond: the result may be incomplete");
     }
     Ok(match args.output {
         Output::Json => pretty(&Value::Array(shown)),

@@ -1,7 +1,8 @@
-//! Which node a command talks to: the one that is named, else the lowest that runs in the working directory.
+//! Finds a command's target node: the one specified, else the lowest-numbered one running in the
+//! working directory.
 //!
-//! A node that serves leaves `addresses.json` in its data directory. One that was killed leaves it behind, so the entry
-//! counts only while its process lives.
+//! A serving node writes `addresses.json` to its data directory. A killed node leaves the file
+//! behind, so it counts only while its process is alive.
 
 use std::{
     ffi::OsString,
@@ -16,14 +17,13 @@ use serde::Deserialize;
 
 use super::{args::ConnectionArgs, bench::RestBase, error::CliError, format::print_status};
 
-/// Where nodes without a data directory of their own keep theirs.
+/// Parent of the default data directories.
 const DATA_ROOT: &str = "nomad-data";
 
-/// What a running node has left in its data directory.
+/// Contents of a running node's `addresses.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Addresses {
-    /// Its process.
     pub pid: i32,
     /// `host:port` of its REST listener.
     pub rest: String,
@@ -31,7 +31,7 @@ pub(super) struct Addresses {
     pub storage: String,
 }
 
-/// Names the node's REST listener. What the command line names comes before what the environment (`nomad_url`) names.
+/// Finds the node's REST listener. Flags take precedence over the environment (`nomad_url`).
 pub(super) fn find(
     connection: &ConnectionArgs,
     nomad_url: Option<OsString>,
@@ -58,7 +58,8 @@ pub(super) fn find(
     })
 }
 
-/// The node that runs with this data directory, else the lowest that runs below `cwd`, and its data directory.
+/// Returns the directory and addresses of the node running in `data_dir`, else of the
+/// lowest-numbered one under `cwd`.
 pub(super) fn running(
     data_dir: Option<&Path>,
     cwd: &Path,
@@ -77,13 +78,13 @@ pub(super) fn running(
     found.ok_or_else(|| CliError::NoNode { dir: cwd.join(DATA_ROOT) })
 }
 
-/// The first directory before this one that a killed node has left.
+/// The first lower-numbered directory that a killed node has left behind.
 fn killed_before(dir: &Path) -> Option<PathBuf> {
     let before = numbered(dir.parent()?).into_iter().take_while(|other| other != dir);
     before.into_iter().find(|other| other.join("addresses.json").exists())
 }
 
-/// The directories `node-N`, by N.
+/// The `node-N` directories, sorted by N.
 fn numbered(root: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(root).into_iter().flatten().flatten();
     let mut dirs: Vec<(u64, PathBuf)> = entries
@@ -96,7 +97,7 @@ fn numbered(root: &Path) -> Vec<PathBuf> {
     dirs.into_iter().map(|(_, dir)| dir).collect()
 }
 
-/// The addresses of the node that runs with this data directory, or why there is none.
+/// The addresses of the node running in `dir`, or the reason why there is none.
 fn read(dir: &Path) -> Result<Addresses, String> {
     let text = std::fs::read(dir.join("addresses.json"))
         .map_err(|error| format!("its addresses.json: {error}"))?;
@@ -109,11 +110,11 @@ fn read(dir: &Path) -> Result<Addresses, String> {
 }
 
 fn is_alive(pid: i32) -> bool {
-    // Zero and below name groups of processes.
+    // Zero and negative ids denote process groups.
     let Some(pid) = Pid::from_raw(pid).filter(|pid| pid.as_raw_nonzero().get() > 0) else {
         return false;
     };
-    // Another user's process may not be signalled, but it lives.
+    // `EPERM` means that the process exists but belongs to another user.
     matches!(test_kill_process(pid), Ok(()) | Err(Errno::PERM))
 }
 
@@ -123,7 +124,7 @@ mod tests {
 
     use super::*;
 
-    /// A process id that no process has: above the highest that Linux gives.
+    /// An unused process id: above Linux's maximum.
     const DEAD_PID: i32 = i32::MAX;
 
     fn node(root: &Path, name: &str, pid: i32, port: u16) {
@@ -165,7 +166,7 @@ mod tests {
         };
         assert_eq!(find(None, None, None).unwrap(), "http://127.0.0.1:9");
         assert_eq!(find(None, Some("elsewhere"), None).unwrap(), "http://127.0.0.1:4");
-        // A flag counts more than the environment, which counts more than what happens to run here.
+        // Precedence: flags, then the environment, then local nodes.
         assert_eq!(find(None, None, Some("http://a:1")).unwrap(), "http://a:1");
         assert_eq!(
             find(None, Some("elsewhere"), Some("http://a:1")).unwrap(),

@@ -18,7 +18,7 @@ use super::{
     selection::Selection,
 };
 
-/// The largest value that a node can be configured to take.
+/// The largest value that a node can be configured to accept.
 const VALUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
@@ -27,10 +27,9 @@ pub(super) const MODE: HeaderName = HeaderName::from_static("nomad-mode");
 pub(super) const POSITION: HeaderName = HeaderName::from_static("nomad-position");
 pub(super) const POSITION_DETAIL: HeaderName = HeaderName::from_static("nomad-position-detail");
 
-/// Ids that another path of the older API shadows.
+/// Ids shadowed by other routes of the `/nomad/storage` API.
 const SHADOWED: [&str; 3] = ["health", "peer-ledger", "object-ledger"];
 
-/// Creates an object and says so.
 pub(super) async fn put(client: &ApiClient, args: &PutArgs) -> Result<Vec<u8>, CliError> {
     let request =
         write(&args.content, "put")?.header(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
@@ -39,7 +38,6 @@ pub(super) async fn put(client: &ApiClient, args: &PutArgs) -> Result<Vec<u8>, C
     Ok(format_result(&response, &args.content.id, "created", args.output))
 }
 
-/// Replaces an object and says so.
 pub(super) async fn update(client: &ApiClient, args: &UpdateArgs) -> Result<Vec<u8>, CliError> {
     let (condition, hint) = match &args.if_version {
         Some(version) => (quoted(version)?, ""),
@@ -50,7 +48,6 @@ pub(super) async fn update(client: &ApiClient, args: &UpdateArgs) -> Result<Vec<
     Ok(format_result(&response, &args.content.id, "updated", args.output))
 }
 
-/// Moves an object and says so.
 pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u8>, CliError> {
     let MoveArgs { id, to, mode, output, .. } = args;
     let body = json!({ "x": to.at.x, "y": to.at.y, "z": to.z }).to_string();
@@ -80,7 +77,7 @@ pub(super) async fn move_to(client: &ApiClient, args: &MoveArgs) -> Result<Vec<u
     })
 }
 
-/// Deletes objects and says so of each.
+/// Deletes the selected objects and reports each.
 pub(super) async fn delete(
     client: &ApiClient,
     args: &DeleteArgs,
@@ -105,7 +102,7 @@ async fn delete_one(client: &ApiClient, args: &DeleteArgs, id: &str) -> Result<V
     Ok(format_result(&response, id, "deleted", args.output))
 }
 
-/// Reads objects, one after the other: their values as they are, or all of each as JSON.
+/// Prints the selected objects in order, as raw values or as JSON.
 pub(super) async fn get(
     client: &ApiClient,
     args: &GetArgs,
@@ -125,7 +122,8 @@ async fn get_one(client: &ApiClient, args: &GetArgs, id: &str) -> Result<Vec<u8>
                 request = request.header(MODE, header_value(&mode)?);
             }
             let mut value = client.send(request).await?.body.to_vec();
-            // People see the value and then their prompt; files and pipes get the bytes as they are.
+            // On a terminal, end with a newline before the prompt. Files and pipes get the exact
+            // bytes.
             if stdout().is_terminal() && !value.ends_with(b"\n") {
                 value.push(b'\n');
             }
@@ -147,7 +145,7 @@ async fn get_one(client: &ApiClient, args: &GetArgs, id: &str) -> Result<Vec<u8>
     }
 }
 
-/// The node's own mode of reading.
+/// The node's default read mode.
 async fn default_mode(client: &ApiClient) -> Result<String, CliError> {
     let status =
         client.send(CliRequest::get("/nomad/v1/status", "ask for the node's mode")).await?;
@@ -156,7 +154,7 @@ async fn default_mode(client: &ApiClient) -> Result<String, CliError> {
     Ok(mode.unwrap_or("fast").to_owned())
 }
 
-/// The object that the answer holds, with the fields that may be absent when they are empty.
+/// Parses the object in a response, filling in fields that the node omits when empty.
 fn object(response: &CliResponse) -> Result<Value, CliError> {
     let mut object: serde_json::Map<String, Value> = response.json()?;
     for name in ["creationTime", "lastModified", "ttl"] {
@@ -194,7 +192,7 @@ fn write(content: &ContentArgs, verb: &str) -> Result<CliRequest, CliError> {
     Ok(request)
 }
 
-/// Whether a value is given at all, which is known before any node is looked for.
+/// Checks that a value is given, before any node is looked up.
 pub(super) fn check(content: &ContentArgs) -> Result<(), CliError> {
     match (&content.value, &content.file) {
         (None, None) if !has_input() => Err(CliError::NoValue),
@@ -227,7 +225,8 @@ fn read(input: impl Read, from: String) -> Result<Vec<u8>, CliError> {
     }
 }
 
-/// Whether something was put into standard input: a terminal would leave the user waiting, `/dev/null` has nothing.
+/// Whether standard input is a pipe, file or socket. A terminal would block, and `/dev/null` is
+/// empty.
 fn has_input() -> bool {
     fstat(stdin()).is_ok_and(|stat| {
         let kind = FileType::from_raw_mode(stat.st_mode);
@@ -246,7 +245,7 @@ fn header_value(text: &str) -> Result<HeaderValue, CliError> {
     })
 }
 
-/// Adds a hint where a condition did not hold.
+/// Adds a hint to a failed precondition.
 fn with_hint(error: CliError, hint: &'static str) -> CliError {
     match error {
         CliError::Refused { what, refused, .. }
@@ -282,7 +281,7 @@ fn format_result(response: &CliResponse, id: &str, what: &str, output: Output) -
     }
 }
 
-/// JSON for people too.
+/// Pretty-printed JSON with a trailing newline.
 pub(super) fn pretty(value: &Value) -> Vec<u8> {
     format!("{value:#}\n").into_bytes()
 }

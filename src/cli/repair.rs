@@ -1,4 +1,4 @@
-//! `nomad repair`: has a node compare its replicas with those of the others now, and shows how far it is.
+//! `nomad repair`: triggers anti-entropy on a node and reports progress.
 
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use super::{
     status::{self, RepairJson, StatusPage},
 };
 
-/// How long to wait before looking again.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Deserialize)]
@@ -21,7 +20,7 @@ struct RepairBegun {
     members: u64,
 }
 
-/// Repairs; what happens is told on standard error, the result is returned.
+/// Prints progress on standard error and returns the result text.
 pub(super) async fn run(client: &ApiClient, args: &RepairArgs) -> Result<Vec<u8>, CliError> {
     let before = fetch_repair_status(client).await?;
     let request = CliRequest::new(Method::POST, "/nomad/v1/repair", "repair");

@@ -1,4 +1,5 @@
-//! Several objects at once: which ones a command line means, the question before they are deleted, and the same work on each.
+//! Multi-object commands: resolves the selection, confirms deletion, and runs an operation on each
+//! object.
 
 use std::io::{BufRead as _, Read as _, Write as _, stderr, stdin};
 
@@ -7,18 +8,18 @@ use serde::Deserialize;
 
 use super::{args::SelectionArgs, client::ApiClient, error::CliError, format::print_status, list};
 
-/// The most objects that one prefix may mean.
+/// Maximum number of objects that a prefix may match.
 const SELECTED_MAX: usize = 1_000_000;
-/// How many objects are worked on at the same time.
+/// Number of objects processed concurrently.
 const CONCURRENCY: usize = 8;
-/// The longest answer to a question that is read.
+/// Maximum length of a reply to a confirmation prompt.
 const INPUT_BYTES_MAX: u64 = 64;
 
-/// The objects that a command is about.
+/// The objects that a command applies to.
 #[derive(Debug)]
 pub(super) struct Selection {
     ids: Vec<String>,
-    /// What their ids begin with, if they were found by that.
+    /// The prefix, if the ids were selected by one.
     prefix: Option<String>,
 }
 
@@ -27,7 +28,7 @@ struct ListedId {
     id: String,
 }
 
-/// Asks a question, and tells whether the answer is yes.
+/// Prompts for confirmation and returns whether the user said yes.
 pub(super) fn is_confirmed(message: &str) -> Result<bool, CliError> {
     let _ = write!(stderr(), "nomad: {message} [y/N] ");
     let mut input = String::new();
@@ -37,7 +38,7 @@ pub(super) fn is_confirmed(message: &str) -> Result<bool, CliError> {
 }
 
 impl Selection {
-    /// Finds out which objects are meant.
+    /// Resolves the arguments to a list of ids.
     pub(super) async fn of(client: &ApiClient, args: &SelectionArgs) -> Result<Self, CliError> {
         let Some(prefix) = args.prefix.clone() else {
             return Ok(Self { ids: args.ids.clone(), prefix: None });
@@ -53,7 +54,7 @@ impl Selection {
         }
     }
 
-    /// Asks whether they are to be deleted, unless it is one that is named.
+    /// Asks for confirmation, unless a single object was given by id.
     pub(super) fn confirm_deletion(&self) -> Result<(), CliError> {
         let count = self.ids.len();
         let message = match &self.prefix {
@@ -66,8 +67,8 @@ impl Selection {
         if is_confirmed(&message)? { Ok(()) } else { Err(CliError::NotConfirmed) }
     }
 
-    /// Does the same with each, and writes what comes of it, in their order. One of several that is not there holds up none of
-    /// the others.
+    /// Runs `work` on each object and writes the results in order. One missing object among several
+    /// does not stop the others.
     pub(super) async fn each(
         &self,
         work: impl AsyncFn(&str) -> Result<Vec<u8>, CliError>,
@@ -78,7 +79,7 @@ impl Selection {
         while let Some(result) = results.next().await {
             match result {
                 Ok(bytes) => write(&bytes)?,
-                // It has gone since it was listed.
+                // Deleted since it was listed.
                 Err(error) if error.is_not_found() && self.prefix.is_some() => {}
                 Err(error) if error.is_not_found() && count > 1 => {
                     print_status(&error.to_string());

@@ -1,23 +1,23 @@
-//! The signals that this process takes: SIGTERM and SIGINT end what runs in it, SIGHUP is for whoever takes it over, and SIGUSR1,
-//! SIGUSR2 and SIGALRM, which would end it by default, do nothing.
+//! Signal handling. SIGTERM and SIGINT stop the process, as does SIGHUP unless a caller takes it
+//! over. SIGUSR1, SIGUSR2 and SIGALRM, which terminate by default, are ignored.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::error::CliError;
 
-/// The signals of a process that serves.
+/// The signal streams of a serving process.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// Ends it too, unless somebody has taken it over.
+    /// Also stops the process, unless taken over.
     hangup: Option<Signal>,
 }
 
 impl Signals {
-    /// Takes them over from the system's defaults.
+    /// Installs the handlers.
     pub(super) fn open() -> Result<Self, CliError> {
         let open = |kind| signal(kind).map_err(CliError::setup("listen for signals"));
-        // The system's default does not come back when these are dropped.
+        // Dropping the streams does not restore the default action.
         for kind in [SignalKind::user_defined1(), SignalKind::user_defined2(), SignalKind::alarm()]
         {
             let _ = open(kind)?;
@@ -29,12 +29,13 @@ impl Signals {
         })
     }
 
-    /// Hands SIGHUP over: from here on it ends nothing.
+    /// Hands SIGHUP over to the caller; it no longer stops the process.
     pub(super) fn take_hangup(&mut self) -> Option<Signal> {
         self.hangup.take()
     }
 
-    /// Waits for the next one that ends the process, and returns the exit code that a shell would give for it.
+    /// Waits for the next terminating signal, and returns the exit code that a shell would report
+    /// for it.
     pub(super) async fn next(&mut self) -> i32 {
         let hangup = async {
             match &mut self.hangup {

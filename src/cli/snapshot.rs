@@ -1,7 +1,7 @@
-//! `nomad snapshot` and `nomad restore`: the objects of a node's group as a file, and back into any group.
+//! `nomad snapshot` and `nomad restore`: export a group's objects, and import them into any group.
 //!
-//! The file is text. Each line is a JSON document: first what it is, then an object a line, last how many there were. So a file that
-//! is cut off is known as such.
+//! The format is JSON lines: a header, one line per object, and a trailer with the object count,
+//! which reveals truncation.
 
 use std::{pin::pin, time::Duration};
 
@@ -24,11 +24,11 @@ use nomad_core::model::object::Version;
 
 /// The format that is written, and the only one that is read.
 const FORMAT: u32 = 1;
-/// How many objects are on their way at the same time.
+/// Number of objects in flight.
 const CONCURRENCY: usize = 16;
-/// The longest line: the largest object in base64, and what is around it.
+/// Maximum line length: the largest object in base64, plus its metadata.
 const LINE_BYTES_MAX: u64 = 96 * 1024 * 1024;
-/// How often a node is asked that is not available at the moment, and the pause between: ten seconds in all.
+/// Attempts and delay for a temporarily unavailable node: ten seconds in total.
 const ATTEMPTS_MAX: u32 = 40;
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -38,30 +38,29 @@ const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum SnapshotLine {
-    /// The first one.
+    /// The header.
     Snapshot { format: u32, group: Option<String>, at: u64 },
-    /// One for each object.
     Object(SavedObject),
-    /// The last one.
+    /// The trailer.
     End { objects: u64 },
 }
 
-/// An object with all that a client can say of it.
+/// An object with all client-settable attributes.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SavedObject {
     id: String,
-    /// Its version in the group that it comes from. It gets a new one.
+    /// Version in the source group. A restore assigns a new one.
     version: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
-    /// In seconds since 1970.
+    /// Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<u64>,
-    /// Where it stands: x,y or x,y,z.
+    /// `x,y` or `x,y,z`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     position: Option<String>,
-    /// What was told with its position, in base64.
+    /// The position's payload, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     position_detail: Option<String>,
     /// In base64.
@@ -83,16 +82,15 @@ struct ListedObject {
     content_type: Option<String>,
 }
 
-/// What became of an object that was to be put back.
+/// Outcome of restoring one object.
 enum RestoreOutcome {
     Restored,
     AlreadyExists,
     Expired,
 }
 
-// ---- out ----
 
-/// Writes all objects to standard output, each as it is at some moment from now on.
+/// Writes all objects to standard output, each as of some moment during the call.
 pub(super) async fn save(client: &ApiClient) -> Result<(), CliError> {
     let StatusPage { group, at, .. } = client.send(status::status_request()).await?.json()?;
     write(&SnapshotLine::Snapshot { format: FORMAT, group, at })?;
@@ -126,9 +124,10 @@ fn write(line: &SnapshotLine) -> Result<(), CliError> {
     output::write(&text)
 }
 
-/// Reads an object that was listed, in that version or a newer one. `None`: it has gone since.
+/// Reads a listed object at the listed version or newer. `None` if it has been deleted since.
 ///
-/// A fast write may be on the asked node alone, where a safe read does not look, and a fast read may find an older copy.
+/// Tries both modes: a safe read misses a fast write that only this node has, and a fast read may
+/// return a stale copy.
 async fn read(client: &ApiClient, listed: &ListedObject) -> Result<Option<SavedObject>, CliError> {
     let mut found: Option<SavedObject> = None;
     for mode in ["fast", "safe"] {
@@ -157,14 +156,14 @@ async fn read(client: &ApiClient, listed: &ListedObject) -> Result<Option<SavedO
     Ok(found)
 }
 
-/// Versions in their order; one that cannot be read is older than all.
+/// Parses a version for comparison; an invalid one sorts before all others.
 fn parse_version(version: &str) -> Option<Version> {
     version.parse().ok()
 }
 
 impl SavedObject {
     fn of(listed: &ListedObject, response: &CliResponse) -> Self {
-        // Of an object without a type, the answer has one all the same.
+        // The response has a content type even if the object has none.
         let of_bytes =
             |kind: &&str| listed.content_type.is_some() || *kind != "application/octet-stream";
         let kind = response.header(header::CONTENT_TYPE.as_str()).filter(of_bytes);
@@ -180,9 +179,8 @@ impl SavedObject {
     }
 }
 
-// ---- back ----
 
-/// Puts the objects on standard input back. What is there stays as it is.
+/// Restores the objects on standard input. Existing objects are left unchanged.
 pub(super) async fn restore(client: &ApiClient) -> Result<Vec<u8>, CliError> {
     let lines = SnapshotReader::begin(BufReader::new(stdin())).await?;
     let objects = stream::try_unfold(lines, async |mut lines| {
@@ -255,13 +253,13 @@ async fn restore_object(
     }
 }
 
-/// The node's time in seconds since 1970.
+/// The node's time in Unix seconds.
 async fn node_time_secs(client: &ApiClient) -> Result<u64, CliError> {
     let StatusPage { at, .. } = client.send(status::status_request()).await?.json()?;
     Ok(at / 1000)
 }
 
-/// Asks again while the node is not available, within limits: it may be electing, or have too much to do.
+/// Retries transient errors, such as an election or overload, a bounded number of times.
 async fn send_with_retry(
     client: &ApiClient,
     make_request: impl Fn() -> CliRequest,
@@ -275,7 +273,7 @@ async fn send_with_retry(
     client.send(make_request()).await
 }
 
-/// Reads a snapshot line by line, and finds out whether it is whole.
+/// Reads a snapshot line by line, and checks that it is complete.
 struct SnapshotReader<R> {
     from: R,
     line: u64,
@@ -290,7 +288,7 @@ impl<R: AsyncBufRead + Unpin> SnapshotReader<R> {
             SnapshotLine::Snapshot { format, .. } => {
                 Err(lines.refuse(format!("its format is {format}, this version reads {FORMAT}")))
             }
-            _ => Err(lines.refuse("its first line is not there".to_owned())),
+            _ => Err(lines.refuse("the header line is missing".to_owned())),
         }
     }
 
@@ -312,7 +310,7 @@ impl<R: AsyncBufRead + Unpin> SnapshotReader<R> {
         let read = (&mut self.from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await;
         read.map_err(|source| CliError::Input { from: "standard input".to_owned(), source })?;
         if line.is_empty() {
-            return Err(self.refuse("it ends before its last line: a part is missing".to_owned()));
+            return Err(self.refuse("it is truncated: the last line is missing".to_owned()));
         }
         serde_json::from_slice(&line).map_err(|error| self.refuse(error.to_string()))
     }

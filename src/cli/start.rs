@@ -1,4 +1,5 @@
-//! `nomad start`: configuration, log, node, signals.
+//! `nomad start`: loads the configuration, sets up logging, and runs the node until a signal
+//! arrives.
 
 use std::{pin::pin, process::ExitCode};
 
@@ -18,7 +19,7 @@ use nomad_config::{Config, Loaded};
 use nomad_node::{Node, StartOptions};
 use nomad_telemetry as telemetry;
 
-/// Runs a node until it is told to stop, or gives up.
+/// Runs a node until it is signalled or fails.
 pub(super) fn run(args: StartArgs) -> Result<ExitCode, CliError> {
     let data_dir = args.data_dir.map(|dir| ("node.dataDir".to_owned(), dir, "--data-dir"));
     let bootstrap = args.bootstrap.into_iter();
@@ -44,7 +45,7 @@ pub(super) fn run(args: StartArgs) -> Result<ExitCode, CliError> {
     })
 }
 
-/// Runs what serves until a signal: with a runtime of its own, and the log of the configuration.
+/// Runs `serve` on a new runtime, with logging configured and signal handlers installed.
 pub(super) fn run_logged(
     config: &Config,
     serve: impl AsyncFnOnce(&mut Signals) -> Result<ExitCode, CliError>,
@@ -64,12 +65,12 @@ pub(super) fn run_logged(
             () = guard.flush() => code,
         }
     });
-    // A thread that still blocks, say on a disk that hangs, does not hold up the exit.
+    // A blocked thread, say on a hung disk, must not delay the exit.
     runtime.shutdown_background();
     code
 }
 
-/// Takes `log.level` from the configuration again at each SIGHUP. All else that has changed there waits for the next start.
+/// Reloads `log.level` on each SIGHUP. Other configuration changes need a restart.
 async fn reread_log_level(
     mut hangup: Signal,
     read: impl Fn() -> Result<Loaded, CliError> + Send + 'static,
@@ -92,7 +93,7 @@ async fn serve(options: StartOptions, signals: &mut Signals) -> ExitCode {
     }
 }
 
-/// Runs one node to its end. `None`: it is to come back as a new one.
+/// Runs one node until it stops. `None` means that it should rejoin as a new node.
 async fn serve_one(options: StartOptions, signals: &mut Signals) -> Option<ExitCode> {
     let rejoins = options.rejoin_as_new;
     let started = tokio::select! {
@@ -140,7 +141,7 @@ async fn serve_one(options: StartOptions, signals: &mut Signals) -> Option<ExitC
     };
     tokio::select! {
         biased;
-        // At once means now: nothing is flushed, no thread is waited for.
+        // Exit immediately: flush nothing, join no thread.
         code = signals.next() => std::process::exit(code),
         never = &mut alive => match never {},
         () = stopped => code,
@@ -163,7 +164,7 @@ fn log_running(node: &Node) {
     );
 }
 
-/// Says why the node ends. A log that is turned off does not swallow it.
+/// Reports why the node stops, on standard error if logging is off.
 pub(super) fn fail(reason: &str) {
     if tracing::enabled!(Level::ERROR) {
         error!("{reason}");

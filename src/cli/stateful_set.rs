@@ -1,5 +1,5 @@
-//! Whether a pod of Kubernetes that is being stopped goes for good. Kubernetes does not tell the pod, but anybody who asks how many
-//! pods its StatefulSet is to have.
+//! Detects whether a terminating Kubernetes pod is being removed by a scale-down. Kubernetes does
+//! not tell the pod, so this reads the StatefulSet's replica count.
 
 use serde::Deserialize;
 
@@ -9,16 +9,16 @@ use super::{
     error::CliError,
 };
 
-/// The name of a pod is that of its machine, as the pod sees it.
+/// A pod's name is its hostname.
 const HOSTNAME_PATH: &str = "/proc/sys/kernel/hostname";
 
-/// What is read of a StatefulSet.
+/// The fields of a StatefulSet that are needed here.
 #[derive(Debug, Deserialize)]
 struct StatefulSet {
     spec: StatefulSetSpec,
 }
 
-/// Which pods there are to be.
+/// The desired range of pod ordinals.
 #[derive(Debug, Deserialize)]
 struct StatefulSetSpec {
     replicas: u64,
@@ -32,7 +32,8 @@ struct Ordinals {
 }
 
 impl StatefulSetSpec {
-    /// Whether a pod is one too many. A set that is scaled to none is at rest: all of its pods come back as they were.
+    /// Whether the pod's ordinal is above the desired range. Scaling to zero only suspends the set:
+    /// all its pods come back as they were.
     fn drops(&self, pod: &str) -> bool {
         let ordinal = pod.rsplit('-').next().and_then(|number| number.parse::<u64>().ok());
         let end = self.ordinals.start.saturating_add(self.replicas);
@@ -40,7 +41,7 @@ impl StatefulSetSpec {
     }
 }
 
-/// Asks whether this pod's place is gone.
+/// Whether the StatefulSet has been scaled down to exclude this pod.
 pub(super) async fn drops_this_pod(args: &LeaveArgs) -> Result<bool, CliError> {
     let Some(address) = &args.stateful_set else { return Ok(false) };
     let pod =

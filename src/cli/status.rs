@@ -1,4 +1,4 @@
-//! `nomad status`: the status document as a page for people.
+//! `nomad status`: renders the status document as text.
 
 use std::fmt::{self, Write as _};
 
@@ -13,8 +13,8 @@ use super::{
     objects::pretty,
 };
 
-/// What the page shows of the status document. What is absent is shown as empty, so that a node of another version can
-/// be looked at too.
+/// The displayed fields of the status document. Missing fields default to empty, so that nodes of
+/// other versions can be shown too.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct StatusPage {
@@ -97,7 +97,7 @@ pub(super) struct PositionJson {
 }
 
 impl PositionJson {
-    /// Returns it with four decimals at most, for a table.
+    /// Rounds to at most four decimals, for a table.
     pub(super) fn rounded(&self) -> Self {
         let round = |number: f64| (number * 1e4).round() / 1e4;
         Self { x: round(self.x), y: round(self.y) }
@@ -165,22 +165,21 @@ struct LedgerJson {
     under_replicated_since: Option<u64>,
 }
 
-/// Where the status document is.
 pub(super) fn status_request() -> CliRequest {
     CliRequest::get("/nomad/v1/status", "get the node's status")
 }
 
-/// Shows the node, or tells whether it is ready.
+/// Shows the status; with `--check`, only checks readiness.
 pub(super) async fn run(client: &ApiClient, args: &StatusArgs) -> Result<Vec<u8>, CliError> {
     if args.check {
-        client.send(CliRequest::get("/readyz", "call the node ready")).await?;
+        client.send(CliRequest::get("/readyz", "confirm that the node is ready")).await?;
         return Ok(b"ready\n".to_vec());
     }
     let response = client.send(status_request()).await?;
     match args.show.output {
         Output::Json => Ok(pretty(&response.json()?)),
         Output::Text => {
-            // Of the whole group, whichever member has found them. A node that has no group has none to tell of.
+            // The lost-and-found is group-wide. A node without a group has none.
             let lost = client.send(lost::first_page()).await.ok();
             let lost = lost.and_then(|response| response.json::<LostPage>().ok());
             Ok(page(&response.json()?, &lost.unwrap_or_default()).into_bytes())
@@ -195,7 +194,7 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     };
     let yes_no = |is: bool| if is { "yes" } else { "no" };
     row("node", named(status.name.as_deref(), &status.node_id));
-    // The state of a role mostly says the role too: provisional-super-peer.
+    // The state usually includes the role, as in `provisional-super-peer`.
     let role = match status.state.contains(&status.role) {
         true => status.state.clone(),
         false => format!("{}, {}", status.role, status.state),
@@ -206,7 +205,7 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     row(
         "running",
         format!(
-            "as process {}, for {}, version {}, {} of memory, {} in hand, {} of {} connections",
+            "as process {}, for {}, version {}, {} of memory, {} in flight, {} of {} connections",
             status.pid,
             duration(status.uptime_seconds),
             status.version,
@@ -239,7 +238,7 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     let count = status.members.len();
     let group = match (&status.group, &status.awaited_group) {
         (None, None) => "none".to_owned(),
-        (None, Some(group)) => format!("none, waits for a place in {group}"),
+        (None, Some(group)) => format!("none, waiting to join {group}"),
         (Some(group), _) => format!(
             "{group}, epoch {}, term {}, {super_peer}, {count} of {} members",
             status.epoch, status.term, status.capacity
@@ -304,7 +303,7 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     let repair = &status.repair;
     let under_for = |at: u64| format!(" for {}", duration(status.at.saturating_sub(at) / 1000));
     let under_for = status.ledger.under_replicated_since.map(under_for).unwrap_or_default();
-    // A member that is down keeps its copies, and may come back with them.
+    // A member that is down still has its copies, and may return with them.
     let away = status.members.iter().filter(|member| member.state != "alive").count();
     let away = match away {
         0 => String::new(),
@@ -319,7 +318,7 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     let repairs = format!("{under}, {} to repair{}", repair.left, since(status.at, repair.oldest));
     row("replicas", repairs);
     if let Some(count) = lost.count() {
-        row("lost", format!("{count} values had to go because others stay: nomad lost list"));
+        row("lost", format!("{count} values lost a conflict: nomad lost list"));
     }
     if !status.members.is_empty() {
         page.push('\n');
@@ -328,16 +327,16 @@ fn page(status: &StatusPage, lost: &LostPage) -> String {
     page
 }
 
-/// A node's id, behind its name if it has one.
+/// A node's id, preceded by its name if it has one.
 fn named(name: Option<&str>, id: &str) -> String {
     name.map(|name| format!("{name} ")).unwrap_or_default() + id
 }
 
-/// Says how many of those who vote are there, and how many members may still be lost.
+/// Describes how many voters are up and how many failures the group tolerates.
 fn majority(status: &StatusPage) -> String {
     let voters = status.members.iter().filter(|member| member.voter);
     let (up, all) = voters.fold((0, 0), |(up, all), member| {
-        // A node that reaches itself says that it lives.
+        // A node always reports itself as alive.
         (up + u64::from(member.state == "alive"), all + 1)
     });
     match status.majority {
@@ -353,15 +352,15 @@ fn majority(status: &StatusPage) -> String {
     }
 }
 
-/// Says when this node's writes reach its disk.
+/// Describes the node's fsync policy.
 fn fsync(durability: &str) -> String {
     match durability.split_once("fsync=") {
         Some((_, when)) => format!("fsync {when}"),
-        None => "fsync before each answer".to_owned(),
+        None => "fsync before each response".to_owned(),
     }
 }
 
-/// Says for how long the oldest of some things waits, if there are any.
+/// Describes the age of the oldest pending item, if any.
 fn since(now: u64, oldest: Option<u64>) -> String {
     let age = |at: u64| format!(", the oldest for {}", duration(now.saturating_sub(at) / 1000));
     oldest.map(age).unwrap_or_default()
@@ -432,7 +431,7 @@ mod tests {
 node       edge-1 12D3KooWabc
 role       peer
 ready      no: writes are refused: disk full
-running    as process 77, for 1h 2m 5s, version 0.1.0, 1.0 MiB of memory, 1 request in hand, 3 of 69 connections
+running    as process 77, for 1h 2m 5s, version 0.1.0, 1.0 MiB of memory, 1 request in flight, 3 of 69 connections
 network    nomad, 2 other groups known, overlay /ip4/10.0.0.1/tcp/4001/p2p/12D3KooWabc
 bootstrap  no node answers at 10.0.0.9:4001, for 7s: Connection refused
 position   (5, 2.5), in the cell of group-b, which is full: the node stays
@@ -440,10 +439,10 @@ group      g-abc, epoch 3, term 2, led by 12D3KooWdef, 3 of 5 members
 majority   2 of 2 voters are up, the group can lose 1 now
 change     under way, joining 12D3KooWghi, lost 12D3KooWjkl, waits for 12D3KooWabc, 12D3KooWdef
 settings   writes fast, reads safe, 3 replicas, migration off
-store      read-only, 2.0 MiB on disk, 1.0 MiB of it live, fsync before each answer, 7 writes, 3 fsyncs, 0 waiting, 0 recoveries, 2 damaged objects to repair
+store      read-only, 2.0 MiB on disk, 1.0 MiB of it live, fsync before each response, 7 writes, 3 fsyncs, 0 waiting, 0 recoveries, 2 damaged objects to repair
 outbox     3 fast writes not replicated yet, 2.0 KiB, the oldest for 5s
 replicas   2 objects under-replicated for 7s (copies on members that are not there are counted: 1), 1 to repair, the oldest for 1s
-lost       2 values had to go because others stay: nomad lost list
+lost       2 values lost a conflict: nomad lost list
 
 member      state  votes  position  seen       REST            peer            storage         node
 super-peer  alive  yes    (1, 1)    2s ago     10.0.0.2:80     10.0.0.2:81     10.0.0.2:82     edge-2 12D3KooWdef
@@ -465,7 +464,7 @@ peer        dead   no     (0, 0)    never      c [2J                            
         for line in [
             "role       peer, discovering",
             "ready      no: looking for a group",
-            "group      none, waits for a place in group-x",
+            "group      none, waiting to join group-x",
             "outbox     0 fast writes not replicated yet, 0 B",
             "replicas   the super-peer counts those that are under-replicated, 0 to repair",
         ] {

@@ -1,4 +1,4 @@
-//! `nomad world` and `nomad position`: the groups' cells with who stands in them, and where a node stands.
+//! `nomad world` and `nomad position`: the groups' cells and nodes, and a node's position.
 
 use std::str::FromStr;
 
@@ -17,7 +17,7 @@ use super::{
 const HEADINGS: [&str; 8] =
     ["group", "stands at", "members", "node", "role", "state", "position", "in the cell of"];
 
-/// Two numbers with a comma between them, as a command takes them.
+/// An `X,Y` argument.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct PointArg {
     pub x: f64,
@@ -58,7 +58,7 @@ struct CellJson {
     members: u64,
     capacity: u64,
     site: PositionJson,
-    /// None where another group stands in the same place.
+    /// Empty if another group has the same site.
     corners: Option<Vec<IgnoredAny>>,
     nodes: Option<Vec<NodeJson>>,
 }
@@ -74,7 +74,6 @@ struct NodeJson {
     cell: Option<String>,
 }
 
-/// Shows the world.
 pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, CliError> {
     let response = client.send(CliRequest::get("/nomad/v1/world", "show the world")).await?;
     match args.output {
@@ -83,7 +82,7 @@ pub(super) async fn run(client: &ApiClient, args: &ShowArgs) -> Result<Vec<u8>, 
     }
 }
 
-/// Has the node stand somewhere, if a place is given, and shows where it stands.
+/// Sets the node's position if one is given, and returns the current position.
 pub(super) async fn position(client: &ApiClient, args: &PositionArgs) -> Result<Vec<u8>, CliError> {
     const PATH: &str = "/nomad/v1/position";
     let request = match &args.to {
@@ -117,7 +116,7 @@ fn page(world: &WorldPage) -> String {
     let mut lines = columns(&rows, HEADINGS.len());
     lines.extend(world.lost.iter().map(|LostGroupJson { group, silent_ms }| {
         let (group, seconds) = (one_line(group), silent_ms / 1_000);
-        format!("{group} had objects, and is not heard of for {seconds} s\n")
+        format!("{group} had objects, and has been silent for {seconds} s\n")
     }));
     lines.concat()
 }
@@ -151,7 +150,7 @@ group-a  (1, 2)           2 of 5   one              super-peer  alive  (1, 2)
                                    n2               peer        dead   (9, 2.5)  group-b
 group-b  (8, 2)           1 of 5   does not answer
 group-c  (8, 2), no cell  1 of 5   does not answer
-group-d had objects, and is not heard of for 80 s
+group-d had objects, and has been silent for 80 s
 ";
         assert_eq!(shown, expected);
     }

@@ -1,4 +1,4 @@
-//! What command lines mean, and which are refused, with the value named.
+//! Tests of command-line parsing and its error messages.
 
 use clap::FromArgMatches as _;
 

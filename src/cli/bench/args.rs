@@ -1,4 +1,4 @@
-//! The flags of `nomad bench` and how they become a [`BenchPlan`].
+//! Flags of `nomad bench` and their conversion to a [`BenchPlan`].
 
 use clap::{Args, ValueEnum};
 
@@ -17,7 +17,7 @@ pub enum BenchProtocol {
     Grpc,
 }
 
-/// How the report is printed.
+/// Output format of the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum OutputFormat {
     /// A table for people.
@@ -30,51 +30,52 @@ pub enum OutputFormat {
 const EXAMPLES: &str = "\
 Examples:
   nomad bench --preload
-      gRPC, 90 % get and 10 % put, as fast as the answers come
+      gRPC, 90 % get and 10 % put, at maximum throughput
   nomad bench --protocol rest --mix put=1 --value-size 1KiB --concurrency 16
       durable creates over REST
   nomad bench --preload --mix move=9,nearby=1 --world 100x100
-      objects that move in a world of that size, and questions who is near
+      moves and nearby queries in a world of that size
   nomad bench --preload --rate 2000 --duration 1m --output json
       latency at 2000 requests per second, as JSON";
 
 /// Loads a node and reports throughput and latency percentiles.
 ///
-/// Without --rate, each worker sends its next request when the last one is answered (closed loop, plain service
-/// times). With --rate, requests have a timetable and latency counts from the intended start (open loop).
+/// Without --rate, each worker sends its next request when the previous one completes (closed loop,
+/// plain service times). With --rate, requests follow a schedule and latency counts from the
+/// intended start (open loop).
 #[derive(Debug, Clone, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct BenchArgs {
     /// Protocol to load [default: rest when only a URL is given, else grpc].
     #[arg(long, value_enum)]
     pub protocol: Option<BenchProtocol>,
-    /// REST base of the node, such as http://127.0.0.1:8080.
+    /// REST base URL of the node, such as http://127.0.0.1:8080.
     #[arg(long, env = "NOMAD_URL")]
     pub url: Option<String>,
-    /// gRPC storage listener of the node; found like the REST base when absent.
+    /// gRPC storage listener of the node; if omitted, discovered like the REST base URL.
     #[arg(long, value_name = "HOST:PORT")]
     pub storage: Option<String>,
     /// REST API to use: raw bytes under /nomad/v1/objects, or JSON under /nomad/storage.
     #[arg(long, value_enum, default_value_t)]
     pub api: BenchApi,
-    /// The load, but for its target.
+    /// The load parameters, except for the target.
     #[command(flatten)]
     pub load: BenchPlan,
-    /// How to print the report.
+    /// Output format of the report.
     #[arg(long, value_enum, default_value_t)]
     pub output: OutputFormat,
-    /// Print progress each second even when standard error is no terminal.
+    /// Print progress each second even if standard error is not a terminal.
     #[arg(long)]
     pub progress: bool,
 }
 
 impl BenchArgs {
-    /// The REST base that is given; an empty environment variable gives none.
+    /// The REST base URL, if given. An empty environment variable counts as unset.
     fn url(&self) -> Option<&String> {
         self.url.as_ref().filter(|url| !url.is_empty())
     }
 
-    /// The protocol that the flags ask for.
+    /// The protocol selected by the flags.
     pub fn protocol(&self) -> BenchProtocol {
         self.protocol.unwrap_or(match (self.url(), &self.storage) {
             (Some(_), None) => BenchProtocol::Rest,
@@ -82,12 +83,14 @@ impl BenchArgs {
         })
     }
 
-    /// The plan that the flags describe. `find` is asked for the address when the flags name none: a REST base or
-    /// `host:port` of a storage listener, as [`BenchArgs::protocol`] needs; its error is a text for the user.
+    /// Builds the plan from the flags. If they name no address, `find` supplies it: a REST base URL
+    /// or the `host:port` of a storage listener, depending on [`BenchArgs::protocol`]. Its error is
+    /// shown to the user.
     ///
     /// # Errors
     ///
-    /// [`BenchError::NoTarget`] with the text of `find`; [`BenchError::InvalidPlan`] with everything that is wrong.
+    /// [`BenchError::NoTarget`] with the error of `find`; [`BenchError::InvalidPlan`] with all
+    /// problems.
     pub fn plan(
         &self,
         find: impl FnOnce(&BenchArgs) -> Result<String, String>,
@@ -128,7 +131,7 @@ mod tests {
 
     fn parse(flags: &[&str]) -> Result<BenchArgs, String> {
         let argv = ["bench"].iter().chain(flags);
-        // Whatever NOMAD_URL says where the tests run is none of their business.
+        // Ignore `NOMAD_URL` from the environment of the test run.
         let command = Cli::command().mut_arg("url", |arg| arg.env(None));
         let matches = command.try_get_matches_from(argv).map_err(|error| error.to_string())?;
         Ok(Cli::from_arg_matches(&matches).unwrap().bench)

@@ -1,4 +1,4 @@
-//! `nomad bench` as a command: progress on standard error, the report on standard output.
+//! Output of `nomad bench`: progress on standard error, the report on standard output.
 
 use std::{
     fmt::Write as _,
@@ -14,13 +14,14 @@ use super::{
     run_until,
 };
 
-/// Runs the load that `args` describe and writes the report to `out`. `find` gives the address when the flags name none
-/// (see [`BenchArgs::plan`]). When `stop` completes (the user's Ctrl-C), the report covers what was measured so far.
+/// Runs the load that `args` describe and writes the report to `out`. `find` supplies the address
+/// if the flags name none (see [`BenchArgs::plan`]). If `stop` completes (Ctrl-C), the report
+/// covers what was measured so far.
 ///
 /// # Errors
 ///
-/// As [`BenchArgs::plan`] and [`super::run`], and [`BenchError::Output`]. Failed requests are part of the report; the
-/// caller may look at `report.overall.count` for whether anything succeeded.
+/// As [`BenchArgs::plan`] and [`super::run`], plus [`BenchError::Output`]. Failed requests are part
+/// of the report; `report.overall.count` shows whether any succeeded.
 pub async fn execute(
     args: &BenchArgs,
     find: impl FnOnce(&BenchArgs) -> Result<String, String>,
@@ -37,7 +38,7 @@ pub async fn execute(
     })
     .await?;
     if is_terminal {
-        // Removes the progress line. Progress is a courtesy: a closed standard error stops no run.
+        // Clear the progress line. Best effort: a closed standard error must not fail the run.
         let _ = write!(stderr(), "\r\x1b[K");
     }
     match args.output {
@@ -51,7 +52,7 @@ pub async fn execute(
     Ok(report)
 }
 
-/// One progress line: overwritten in place on a terminal, else a line of its own.
+/// Prints one progress line; on a terminal it overwrites the previous one.
 fn show(progress: Progress, is_terminal: bool) {
     let line = line(progress);
     let _ = match is_terminal {
@@ -76,7 +77,7 @@ fn line(progress: Progress) -> String {
 }
 
 impl BenchReport {
-    /// The report as a table for people.
+    /// Formats the report as a table.
     pub fn text(&self) -> String {
         let plan = &self.plan;
         let mut text = String::new();
@@ -134,8 +135,8 @@ impl BenchReport {
                     .to_owned()
             }
             (LatencyKind::Service, _) => {
-                "latency is plain service time of a closed loop: what a stall kept from \
-                                          being sent is not in it; use --rate for that"
+                "latency is plain service time of a closed loop: requests that a stall delayed \
+                 are not counted; use --rate for that"
                     .to_owned()
             }
         }

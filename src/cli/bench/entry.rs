@@ -1,4 +1,4 @@
-//! `nomad bench` as a command: finds the node, runs the load, judges the outcome.
+//! Entry point of `nomad bench`: finds the node, runs the load, and fails if no request succeeded.
 
 use std::io::stdout;
 
@@ -18,11 +18,11 @@ pub(crate) fn run(args: BenchCommand) -> Result<(), CliError> {
     runtime(Builder::new_multi_thread())?.block_on(async {
         let BenchCommand { load: mut args, data_dir } = args;
         if data_dir.is_some() {
-            // The environment may name another node; the flag counts more.
+            // `--data-dir` takes precedence over `NOMAD_URL`.
             args.url = None;
         }
         let named = match args.protocol() {
-            // It is REST by its URL alone, or by its name.
+            // REST may have been selected by `--protocol`, without a URL.
             BenchProtocol::Rest => args.url.as_ref().is_some_and(|url| !url.is_empty()),
             BenchProtocol::Grpc => args.storage.is_some(),
         };
@@ -40,7 +40,7 @@ pub(crate) fn run(args: BenchCommand) -> Result<(), CliError> {
                 .await?
         };
         let stop = async {
-            // Where the signal cannot be had, it ends the process.
+            // If the handler cannot be installed, Ctrl-C terminates the process by default.
             if tokio::signal::ctrl_c().await.is_err() {
                 std::future::pending().await
             }
@@ -50,11 +50,11 @@ pub(crate) fn run(args: BenchCommand) -> Result<(), CliError> {
     })
 }
 
-/// The address to load: a REST base, or the storage listener of the node that REST leads to.
+/// Finds the target: a REST base URL, or the storage listener of the node at that URL.
 async fn find(protocol: BenchProtocol, connection: ConnectionArgs) -> Result<String, CliError> {
     let cwd = cwd()?;
     let base = match (&connection.url, protocol) {
-        // Its own file says more than its REST listener.
+        // A local node's `addresses.json` names the storage listener directly.
         (None, BenchProtocol::Grpc) => {
             let (_, addresses) = node_address::running(connection.data_dir.as_deref(), &cwd)?;
             return Ok(addresses.storage);

@@ -1,16 +1,16 @@
-//! What can end a load run before its time. Errors of single requests are counted in the report instead.
+//! Errors that abort a load run. Errors of single requests are counted in the report instead.
 
 use std::io;
 
 use super::plan_error::PlanError;
 
-/// Why a load run did not happen or did not finish.
+/// A load run failed to start or to finish.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// The plan contradicts itself or leaves a limit; nothing was sent.
+    /// The plan is inconsistent or out of range; nothing was sent.
     #[error("this load cannot run: {}", join(.0))]
     InvalidPlan(Vec<PlanError>),
-    /// Neither an address was given nor a running node found.
+    /// No address was given and no running node was found.
     #[error("no target: {0}")]
     NoTarget(String),
     /// The target did not accept the first connections.
@@ -18,7 +18,6 @@ pub enum BenchError {
     Connect {
         /// Host and port.
         address: String,
-        /// What the system answered.
         reason: String,
     },
     /// A key of the key space could not be written.
@@ -26,12 +25,11 @@ pub enum BenchError {
     Preload {
         /// The first key that failed.
         key: String,
-        /// The error's code, as it would stand in a report.
+        /// The error code, as it would appear in a report.
         code: String,
-        /// The error's text.
         detail: String,
     },
-    /// A worker ended without its result: a defect of the load generator.
+    /// A worker ended without a result: a bug in the load generator.
     #[error("a load worker died: {0}")]
     WorkerDied(String),
     /// The report could not be written.
@@ -40,7 +38,7 @@ pub enum BenchError {
 }
 
 impl BenchError {
-    /// The process exit code for this error: 2 for a plan that cannot run, 4 where no node answers, else 1.
+    /// The process exit code: 2 for an invalid plan, 4 if no node is reachable, else 1.
     pub fn exit_code(&self) -> u8 {
         match self {
             BenchError::InvalidPlan(_) => 2,

@@ -1,4 +1,4 @@
-//! The gRPC side: `GroupStorageService` over a few tonic channels that all workers share.
+//! gRPC client: `GroupStorageService` over a few tonic channels shared by all workers.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ use nomad_proto::{
     },
 };
 
-/// Room in a message for everything but the value.
+/// Allowance for everything in a message except the value.
 const MESSAGE_EXTRA_BYTES: usize = 1024 * 1024;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -143,14 +143,14 @@ fn read_bytes(
     match object {
         Some(object) if is_found => Ok(object.value.len() as u64),
         None if is_found => {
-            let detail = format!("get {:?} answered result=true without an object", op.key);
+            let detail = format!("get {:?} returned result=true without an object", op.key);
             Err(OpFailure::from_response(BAD_RESPONSE, detail))
         }
         _ => Ok(0),
     }
 }
 
-/// A status that tonic made itself has a cause; one that the node sent has none.
+/// A status generated locally by tonic has a source; one sent by the node has none.
 fn failure(status: Status) -> OpFailure {
     let Some(cause) = std::error::Error::source(&status) else {
         return OpFailure::from_response(code_name(status.code()), status.message());
@@ -164,7 +164,7 @@ fn failure(status: Status) -> OpFailure {
     }
 }
 
-/// A code as the contract writes it, such as `NOT_FOUND`.
+/// The code as the API contract spells it, such as `NOT_FOUND`.
 fn code_name(code: Code) -> String {
     format!("{code:?}").to_shouty_snake_case()
 }

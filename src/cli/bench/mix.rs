@@ -1,4 +1,4 @@
-//! The operations of a load run and how often each is sent.
+//! The operations of a load run and their weights.
 
 use std::{fmt, str::FromStr};
 
@@ -8,7 +8,7 @@ use super::plan_error::PlanError;
 
 const MAX_WEIGHT: u32 = 1_000_000;
 
-/// What a request does to its object.
+/// The kind of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OpKind {
@@ -20,16 +20,16 @@ pub enum OpKind {
     Update,
     /// Removes an object that this run has put.
     Delete,
-    /// Moves an object of the preloaded key space to a random place.
+    /// Moves an object of the preloaded key space to a random position.
     Move,
-    /// Asks for the ten objects nearest to a random point.
+    /// Queries the ten objects nearest to a random point.
     Nearby,
-    /// Asks for the objects in a hundredth of the world.
+    /// Queries the objects in a hundredth of the world.
     Within,
 }
 
 impl OpKind {
-    /// Every operation, in the order of reports.
+    /// All operations, in report order.
     pub const ALL: [OpKind; 7] = [
         OpKind::Get,
         OpKind::Put,
@@ -54,27 +54,20 @@ impl OpKind {
     }
 }
 
-/// How often each operation is sent, as weights.
+/// Relative frequency of each operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Mix {
-    /// Weight of get.
     pub get: u32,
-    /// Weight of put.
     pub put: u32,
-    /// Weight of update.
     pub update: u32,
-    /// Weight of delete.
     pub delete: u32,
-    /// Weight of move.
     pub moves: u32,
-    /// Weight of nearby.
     pub nearby: u32,
-    /// Weight of within.
     pub within: u32,
 }
 
 impl Mix {
-    /// Nothing.
+    /// All weights zero.
     pub const NONE: Mix =
         Mix { get: 0, put: 0, update: 0, delete: 0, moves: 0, nearby: 0, within: 0 };
     /// Reads only.
@@ -82,7 +75,7 @@ impl Mix {
     /// Creates only.
     pub const PUTS: Mix = Mix { put: 1, ..Mix::NONE };
 
-    /// Whether objects have to stand somewhere.
+    /// Whether objects must be written with a position.
     pub fn needs_positions(&self) -> bool {
         self.moves > 0 || self.nearby > 0 || self.within > 0
     }
@@ -131,7 +124,7 @@ impl Mix {
         }
     }
 
-    /// The first thing that is wrong with the mix, if any.
+    /// The first validation error, if any.
     pub(super) fn problem(&self) -> Option<PlanError> {
         let too_heavy = OpKind::ALL.iter().map(|kind| self.weight(*kind)).find(|w| *w > MAX_WEIGHT);
         if let Some(weight) = too_heavy {

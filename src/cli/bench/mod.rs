@@ -1,12 +1,13 @@
 //! `nomad bench`: a load generator over REST or gRPC, as a library and as a command.
 //!
-//! A [`BenchPlan`] says what to send; [`run`] sends it and returns a [`BenchReport`]. Without a rate the load is a closed loop:
-//! each worker sends its next request when the last one is answered, and latency is plain service time. With a rate it
-//! is an open loop: every request has an intended start time, and its latency counts from there, so that a server that
-//! stalls cannot hide the requests which it kept from being sent.
+//! A [`BenchPlan`] describes the load; [`run`] sends it and returns a [`BenchReport`]. Without a
+//! rate the load is a closed loop: each worker sends its next request when the previous one
+//! completes, and latency is plain service time. With a rate it is an open loop: latency counts
+//! from each request's intended start, which avoids coordinated omission.
 //!
-//! Invariants: nothing is retried, so an error is an error and is counted; memory is bounded whatever the server does
-//! (histograms of fixed size, a limited number of error codes); a server that goes away ends no run.
+//! Invariants: nothing is retried, so every error is counted; memory is bounded whatever the server
+//! does (fixed-size histograms, a limited number of error codes); a server that goes away does not
+//! end the run.
 
 mod args;
 mod client;
@@ -45,9 +46,9 @@ pub use target::{BenchApi, BenchTarget, RestBase, StorageAddress};
 ///
 /// # Errors
 ///
-/// [`BenchError::InvalidPlan`] before anything is sent; [`BenchError::Connect`] when the target does not accept the
-/// first connections; [`BenchError::Preload`] when the key space cannot be filled. Errors of single requests are no
-/// error here: they are counted in the report.
+/// [`BenchError::InvalidPlan`] before anything is sent; [`BenchError::Connect`] if the target does
+/// not accept the first connections; [`BenchError::Preload`] if the key space cannot be filled.
+/// Errors of single requests are only counted in the report.
 pub async fn run(
     plan: BenchPlan,
     progress: impl FnMut(Progress),
@@ -55,11 +56,7 @@ pub async fn run(
     run_until(plan, pending(), progress).await
 }
 
-/// Like [`run`], but ends early, with the report of what was measured so far, when `stop` completes.
-///
-/// # Errors
-///
-/// As [`run`].
+/// Like [`run`], but ends early with a partial report when `stop` completes.
 pub async fn run_until(
     plan: BenchPlan,
     stop: impl Future<Output = ()>,
@@ -78,11 +75,8 @@ pub async fn run_until(
     }
 }
 
-/// Only fills the key space of `plan`: writes every key once, replacing what is there.
-///
-/// # Errors
-///
-/// As [`run`].
+/// Only fills the key space of `plan`: writes every key once, overwriting existing objects. Fails
+/// like [`run`].
 pub async fn fill(plan: BenchPlan, progress: impl FnMut(Progress)) -> Result<(), BenchError> {
     plan.validate()?;
     match plan.target.clone() {

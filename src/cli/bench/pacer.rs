@@ -1,7 +1,8 @@
-//! The timetable of an open loop, and the thread that releases requests when they are due.
+//! The schedule of an open loop, and the thread that releases requests when they are due.
 //!
-//! Tokio's timers are exact to a millisecond only, which would be charged to the server as latency. So a thread waits
-//! on a channel with a timeout, which the system wakes within some tens of microseconds, and hands out permits.
+//! Tokio's timers have millisecond resolution, and the error would be charged to the server as
+//! latency. Instead, a thread waits on a channel with a timeout, which is accurate to tens of
+//! microseconds, and hands out permits.
 
 use std::{
     sync::{
@@ -16,10 +17,11 @@ use tokio::{sync::Semaphore, time::Instant};
 
 use super::clock;
 
-/// The pacer never waits less, so that a high rate is released in small groups and leaves the processor to the load.
+/// Minimum wait, so that a high rate is released in small bursts and the pacer leaves the CPU to
+/// the load.
 const SHORTEST_WAIT: Duration = Duration::from_micros(50);
 
-/// When each request of an open loop is meant to start, counted from the start of the load.
+/// Intended start times of an open loop's requests, relative to the start of the load.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Timetable {
     /// Requests per second, above 0.
@@ -34,18 +36,18 @@ impl Timetable {
         Timetable { rate, total: (rate * length.as_secs_f64()).ceil() as u64 }
     }
 
-    /// When request `index`, from 0, is meant to start.
+    /// Intended start of request `index` (zero-based).
     pub(super) fn intended(&self, index: u64) -> Duration {
         Duration::try_from_secs_f64(index as f64 / self.rate).unwrap_or(Duration::MAX)
     }
 
-    /// How many requests are meant to have started once `elapsed` has passed; at most `total`.
+    /// Number of requests due after `elapsed`; at most `total`.
     pub(super) fn due(&self, elapsed: Duration) -> u64 {
         let due = (elapsed.as_secs_f64() * self.rate).floor() as u64;
         due.saturating_add(1).min(self.total)
     }
 
-    /// How many requests are meant to start from `from` on and before `to`.
+    /// Number of requests whose intended start is in `from..to`.
     pub(super) fn between(&self, from: Duration, to: Duration) -> u64 {
         let before =
             |moment: Duration| ((moment.as_secs_f64() * self.rate).ceil() as u64).min(self.total);
@@ -53,7 +55,7 @@ impl Timetable {
     }
 }
 
-/// The releasing thread. It stops when it is dropped.
+/// The thread that releases requests. Stops when dropped.
 pub(super) struct Pacer {
     stop: Option<SyncSender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -108,7 +110,7 @@ mod tests {
             let timetable = Timetable::new(rate, Duration::from_secs(4));
             for index in 0..timetable.total.min(5000) {
                 let intended = timetable.intended(index);
-                // A nanosecond to each side, since the start itself is rounded to one.
+                // One nanosecond to each side, because the start is rounded to nanoseconds.
                 let after = intended + Duration::from_nanos(1);
                 assert!(timetable.due(after) > index, "rate {rate}, request {index}");
                 if let Some(before) = intended.checked_sub(Duration::from_nanos(1)) {

@@ -1,4 +1,4 @@
-//! What a load run sends, to whom, for how long. Value types and their checks only; no IO.
+//! The plan of a load run: target, operations and duration. Value types and validation only; no IO.
 
 use std::time::Duration;
 
@@ -20,15 +20,15 @@ const MAX_RATE: f64 = 10_000_000.0;
 const MAX_PREFIX_BYTES: usize = 512;
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// The mode that each request asks for; the node's own default when absent.
+/// The mode of each request; the node's default if absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// One replica, soonest answer.
+    /// One replica, lowest latency.
     Fast,
     /// A quorum of the replicas.
     Safe,
-    /// All replicas at once for get; writes, which have no such mode, ask for safe.
+    /// All replicas at once for get; writes have no such mode and use safe.
     Parallel,
 }
 
@@ -43,17 +43,18 @@ impl Mode {
     }
 }
 
-/// One load run, and its flags. [`BenchPlan::new`] gives the defaults of `nomad bench`.
+/// The parameters of a load run, also used as flags. [`BenchPlan::new`] gives the defaults of
+/// `nomad bench`.
 #[derive(Debug, Clone, Args)]
 pub struct BenchPlan {
-    /// Who is loaded.
-    // Which flags name it depends on the protocol: see `BenchArgs::plan`.
+    /// The node under load.
+    // The flags that set it depend on the protocol: see `BenchArgs::plan`.
     #[arg(skip = BenchTarget::Grpc { storage: StorageAddress(String::new()) })]
     pub target: BenchTarget,
     /// Weights of get, put, update, delete, move, nearby and within.
     #[arg(long, default_value = "get=90,put=10", value_name = "OP=WEIGHT,..")]
     pub mix: Mix,
-    /// The sides of the node's world, in which objects stand that are moved or looked for.
+    /// Size of the node's world, used for the positions of moves and spatial queries.
     #[arg(long, default_value = "10x10", value_parser = world_sides, value_name = "WIDTHxHEIGHT")]
     pub world: (f64, f64),
     /// Size of each written value: bytes, or with a unit KiB, MiB or GiB.
@@ -62,10 +63,11 @@ pub struct BenchPlan {
     /// Number of keys that get and update choose from.
     #[arg(long = "keys", default_value_t = 10_000, value_name = "KEYS")]
     pub key_count: u64,
-    /// Write all keys before measuring. Without it they must be there from an earlier run with the same --key-prefix.
+    /// Write all keys before measuring. Otherwise they must exist from an earlier run with the same
+    /// --key-prefix.
     #[arg(long)]
     pub preload: bool,
-    /// Most requests in flight.
+    /// Maximum number of requests in flight.
     #[arg(long, default_value_t = 64)]
     pub concurrency: usize,
     /// Number of connections [default: 1 for grpc, the concurrency for rest].
@@ -77,19 +79,19 @@ pub struct BenchPlan {
     /// How long to load before measuring.
     #[arg(long, default_value = "2s", value_parser = humantime::parse_duration)]
     pub warmup: Duration,
-    /// Requests per second in total (open loop) [default: as fast as the answers come].
+    /// Total requests per second (open loop) [default: unlimited, closed loop].
     #[arg(long)]
     pub rate: Option<f64>,
-    /// When a request without an answer counts as an error.
+    /// Time after which a request without a response counts as an error.
     #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
-    /// Mode to ask for [default: the node's]. With parallel, writes ask for safe.
+    /// Request mode [default: the node's setting]. With parallel, writes use safe.
     #[arg(long, value_enum)]
     pub mode: Option<Mode>,
-    /// What every key begins with.
+    /// Prefix of all keys.
     #[arg(long, default_value = "bench")]
     pub key_prefix: String,
-    /// Decides keys, values and the order of operations.
+    /// Random seed for keys, values and the order of operations.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
 }

@@ -1,8 +1,8 @@
-//! What can be wrong with a load plan. Each text names the value and a way out.
+//! Validation errors of a load plan. Each message names the value and the remedy.
 
 use std::time::Duration;
 
-/// One reason why a plan is refused.
+/// A reason for rejecting a plan.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum PlanError {
     /// An entry of a mix is not `name=weight`.
@@ -14,7 +14,7 @@ pub enum PlanError {
     /// A mix names an operation twice.
     #[error("mix names {0:?} twice")]
     MixRepeated(String),
-    /// A weight is no whole number in range.
+    /// A weight is not an integer in range.
     #[error("mix weight {0:?} is not a whole number from 0 to 1000000")]
     MixWeight(String),
     /// All weights are zero.
@@ -25,25 +25,20 @@ pub enum PlanError {
         "mix has delete={delete} and put={put}: a delete removes what this run has put, so give put at least that weight"
     )]
     MixDeletesTooMuch {
-        /// Weight of delete.
         delete: u32,
-        /// Weight of put.
         put: u32,
     },
     /// Values above the limit.
     #[error("value size {size_bytes} is above {size_bytes_max} bytes")]
     ValueTooLarge {
-        /// Size asked for.
         size_bytes: usize,
-        /// Largest size allowed.
         size_bytes_max: usize,
     },
-    /// The REST base is no usable URL.
+    /// The REST base is not a usable URL.
     #[error("{url:?} is not a REST base such as http://127.0.0.1:8080: {reason}")]
     Url {
         /// The URL as given.
         url: String,
-        /// What is wrong with it.
         reason: String,
     },
     /// The gRPC address is not `host:port`.
@@ -54,11 +49,8 @@ pub enum PlanError {
     OutOfRange {
         /// The plan's field, as the command line names it.
         name: &'static str,
-        /// The value given.
         value: u64,
-        /// Smallest value allowed.
         min: u64,
-        /// Largest value allowed.
         max: u64,
     },
     /// A time span is out of range.
@@ -66,11 +58,8 @@ pub enum PlanError {
     SpanOutOfRange {
         /// The plan's field, as the command line names it.
         name: &'static str,
-        /// The value given.
         value: Duration,
-        /// Shortest span allowed.
         min: Duration,
-        /// Longest span allowed.
         max: Duration,
     },
     /// The rate is not a usable number.
@@ -81,9 +70,7 @@ pub enum PlanError {
         "connections is {connections} and concurrency {concurrency}: HTTP/1.1 carries one request at a time, so for rest leave connections out or give both the same value"
     )]
     RestConnections {
-        /// Connections asked for.
         connections: usize,
-        /// Workers asked for.
         concurrency: usize,
     },
     /// The prefix cannot be part of an object id.

@@ -1,5 +1,5 @@
-//! Counts and times what the workers did. Histograms have a fixed size and are shared by many workers, so memory does
-//! not grow with the run's length, its concurrency or its errors.
+//! Counters and latency histograms of a run. Histograms have a fixed size and are shared by many
+//! workers, so memory does not grow with run length, concurrency or errors.
 
 use std::{
     borrow::Cow,
@@ -12,16 +12,16 @@ use hdrhistogram::Histogram;
 
 use super::{client::OpFailure, mix::OpKind};
 
-/// Latencies below this many nanoseconds are not told apart.
+/// Histogram resolution in nanoseconds.
 const LOWEST_NS: u64 = 100;
 /// Latencies above ten minutes are recorded as ten minutes.
 const HIGHEST_NS: u64 = 600_000_000_000;
 /// Three significant digits: an error below 0.1 %.
 const SIGNIFICANT_DIGITS: u8 = 3;
-/// More error codes than this are counted together.
+/// Error codes beyond this many are counted under `OTHER`.
 const ERROR_CODES_MAX: usize = 32;
 const OTHER: &str = "OTHER";
-/// Longest error text that is kept.
+/// Maximum length of a stored error text.
 const EXAMPLE_CHARS_MAX: usize = 300;
 
 /// One histogram of latencies in nanoseconds.
@@ -50,7 +50,7 @@ impl Latencies {
     }
 }
 
-/// When one operation happened.
+/// Timing of one operation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timing {
     /// From the intended start (open loop) or the real one (closed loop) to the end.
@@ -63,12 +63,12 @@ pub(super) struct Timing {
     pub ended_in_window: bool,
 }
 
-/// What is known about one kind of operation.
+/// Statistics of one kind of operation.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OpRecord {
     pub ok_count: u64,
     pub error_count: u64,
-    /// Successes that ended inside the window: what throughput is computed from.
+    /// Successes that ended inside the window; the basis of throughput.
     pub ended_in_window: u64,
     pub sent_bytes: u64,
     pub received_bytes: u64,
@@ -90,7 +90,7 @@ impl OpRecord {
     }
 }
 
-/// One error code: how often, and the first text seen with it.
+/// Count and first message of one error code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ErrorRecord {
     pub count: u64,
@@ -102,13 +102,12 @@ pub(super) struct ErrorRecord {
 pub(super) struct BenchRecorder {
     pub ops: BTreeMap<OpKind, OpRecord>,
     pub errors: BTreeMap<Cow<'static, str>, ErrorRecord>,
-    /// All successes and errors, measured or not: for progress.
+    /// Totals including warm-up, for progress output.
     pub done_total: u64,
     pub error_total: u64,
 }
 
 impl BenchRecorder {
-    /// Records a success.
     pub(super) fn succeeded(&mut self, kind: OpKind, timing: Timing, sent: u64, received: u64) {
         self.done_total += 1;
         if !timing.is_measured && !timing.ended_in_window {
@@ -129,7 +128,7 @@ impl BenchRecorder {
         }
     }
 
-    /// Records an error. Its latency is not recorded: a quick refusal must not look like a quick answer.
+    /// Records an error, without its latency: a fast rejection must not look like a fast response.
     pub(super) fn failed(&mut self, kind: OpKind, is_measured: bool, failure: OpFailure) {
         self.error_total += 1;
         if is_measured {
@@ -161,7 +160,7 @@ impl BenchRecorder {
     }
 }
 
-/// The recorders of a run. Workers are spread over a few of them, so that a lock is almost never waited for.
+/// The recorders of a run, sharded to keep lock contention low.
 pub(super) struct RecorderShards(Vec<Mutex<BenchRecorder>>);
 
 impl RecorderShards {

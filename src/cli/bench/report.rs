@@ -1,4 +1,5 @@
-//! What a load run measured. The JSON form has stable keys: keys may be added, none is renamed or removed.
+//! The report of a load run. Its JSON keys are stable: keys may be added, but not renamed or
+//! removed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,18 +13,18 @@ use super::{
     target::{BenchApi, BenchTarget},
 };
 
-/// What the latencies of a report count.
+/// Definition of latency in a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum LatencyKind {
-    /// Closed loop: from sending a request to its answer. A slow server also slows the sending down, so requests that
-    /// it kept from being sent are not in the figures.
+    /// Closed loop: from sending a request to its response. A slow server also slows the sender, so
+    /// requests that were never sent are not counted (coordinated omission).
     Service,
-    /// Open loop: from a request's intended start to its answer, without coordinated omission.
+    /// Open loop: from a request's intended start to its response, without coordinated omission.
     Response,
 }
 
-/// The part of the plan that a reader needs to judge the figures.
+/// The plan parameters needed to interpret the results.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PlanSummary {
@@ -35,7 +36,7 @@ pub struct PlanSummary {
     pub target: String,
     /// Weights of the operations.
     pub mix: Mix,
-    /// The mode asked for; `null` is the node's default.
+    /// The requested mode; `null` is the node's default.
     pub mode: Option<Mode>,
     /// Bytes per value.
     pub value_bytes: usize,
@@ -43,7 +44,7 @@ pub struct PlanSummary {
     pub keys: u64,
     /// Whether the key space was written first.
     pub preload: bool,
-    /// Most requests in flight.
+    /// Maximum number of requests in flight.
     pub concurrency: usize,
     /// Connections opened.
     pub connections: usize,
@@ -60,7 +61,6 @@ pub struct PlanSummary {
 /// Percentiles in microseconds. All are 0 when nothing was measured.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize)]
 pub struct LatencyReport {
-    /// Smallest.
     pub min: f64,
     /// Arithmetic mean.
     pub mean: f64,
@@ -73,7 +73,6 @@ pub struct LatencyReport {
     /// 99.9th percentile.
     #[serde(rename = "p999")]
     pub p99_9: f64,
-    /// Largest.
     pub max: f64,
 }
 
@@ -96,7 +95,7 @@ impl LatencyReport {
     }
 }
 
-/// One kind of operation, or all of them.
+/// Results of one kind of operation, or of all together.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OpReport {
@@ -132,13 +131,13 @@ impl OpReport {
     }
 }
 
-/// How an open loop kept to its timetable.
+/// Adherence of an open loop to its schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct OpenLoopReport {
     /// Requests that were meant to start in the measured window.
     pub scheduled: u64,
-    /// Those that were never sent because all workers were waiting. If this is not 0, the server or the concurrency was
-    /// too small for the rate, and the true percentiles are worse than the ones reported.
+    /// Requests never sent because all workers were busy. If not 0, the rate was too high for the
+    /// server or the concurrency, and the true percentiles are worse than reported.
     pub unsent: u64,
 }
 
@@ -146,11 +145,10 @@ pub struct OpenLoopReport {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BenchReport {
-    /// What was run.
     pub plan: PlanSummary,
     /// Length of the measured window; shorter than planned when the run was stopped.
     pub measured_ms: u64,
-    /// What `latencyUs` counts.
+    /// Definition of `latencyUs`.
     pub latency_kind: LatencyKind,
     /// All operations together.
     pub overall: OpReport,
@@ -164,7 +162,7 @@ pub struct BenchReport {
     pub open_loop: Option<OpenLoopReport>,
 }
 
-/// What the clock says about a run.
+/// The measured window of a run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Measured {
     /// Length of the measured window.
@@ -207,7 +205,7 @@ impl BenchReport {
         }
     }
 
-    /// What one operation measured; `None` when the run sent none of it.
+    /// Results of one operation; `None` if the run sent none.
     pub fn operation(&self, kind: OpKind) -> Option<&OpReport> {
         self.operations.get(kind.name())
     }

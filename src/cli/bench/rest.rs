@@ -1,6 +1,6 @@
-//! The REST side: one HTTP/1.1 connection per worker, kept alive, with nothing between the worker and hyper.
+//! REST client: one keep-alive HTTP/1.1 connection per worker, directly on hyper.
 //!
-//! The connection is driven inside the worker's own task, so a request costs no switch between tasks.
+//! The connection is driven inside the worker's task, so a request costs no task switch.
 
 use std::{
     future::{Future, poll_fn},
@@ -30,7 +30,7 @@ use super::{
     workload::BenchOperation,
 };
 
-/// How many connections are opened at the same time before a run.
+/// Maximum number of concurrent connects before a run.
 const CONCURRENT_CONNECTS_MAX: usize = 64;
 
 /// Opens one connection per worker.
@@ -57,7 +57,7 @@ pub(super) async fn connect_all(
         .await
 }
 
-/// What all REST workers of a run have in common.
+/// State shared by all REST workers of a run.
 struct Shared {
     authority: String,
     host: HeaderValue,
@@ -69,7 +69,7 @@ struct Shared {
 /// One worker's HTTP client.
 pub(super) struct RestClient {
     shared: Arc<Shared>,
-    // Taken out while a request is under way, so that a request dropped half-way takes its connection with it.
+    // Taken out while a request is in flight, so that cancelling the request drops its connection.
     connection: Option<Connection>,
 }
 
@@ -84,7 +84,7 @@ impl RestClient {
         }
     }
 
-    /// The open connection, or a new one in place of one that the server has closed in the meantime.
+    /// Returns the open connection, or reconnects if the server has closed it.
     async fn connection(&mut self) -> Result<Connection, OpFailure> {
         if let Some(mut connection) = self.connection.take()
             && connection.is_open().await
@@ -106,7 +106,7 @@ impl Client for RestClient {
     }
 }
 
-/// A connection and what drives it.
+/// A connection and the future that drives it.
 struct Connection {
     sender: SendRequest<Full<Bytes>>,
     driver: Pin<Box<http1::Connection<TokioIo<TcpStream>, Full<Bytes>>>>,
@@ -127,13 +127,13 @@ impl Connection {
         Ok(Connection { sender, driver: Box::pin(driver) })
     }
 
-    /// Whether the server has not closed the connection since the last answer.
+    /// Whether the connection is still open since the last response.
     async fn is_open(&mut self) -> bool {
         let driver = &mut self.driver;
         poll_fn(|cx| Poll::Ready(driver.as_mut().poll(cx).is_pending())).await
     }
 
-    /// Sends a request and reads the whole answer, at most `limit_bytes` of it.
+    /// Sends a request and reads the whole response, up to `limit_bytes`.
     async fn exchange(
         &mut self,
         request: Request<Full<Bytes>>,
@@ -156,8 +156,8 @@ impl Connection {
                 if is_driver_done {
                     return Poll::Pending;
                 }
-                // The driver may have brought the answer, so the work is polled once more after it; when it is not
-                // done, both have left their wakers.
+                // The driver may have delivered the response, so poll the work again. If it is
+                // still pending, both have registered their wakers.
                 match driver.as_mut().poll(cx) {
                     Poll::Ready(_) => is_driver_done = true,
                     Poll::Pending => return work.as_mut().poll(cx),
@@ -172,7 +172,7 @@ async fn read_body(body: Incoming, limit_bytes: usize) -> Result<Bytes, OpFailur
     match Limited::new(body, limit_bytes).collect().await {
         Ok(body) => Ok(body.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {
-            let detail = format!("an answer of more than {limit_bytes} bytes");
+            let detail = format!("response of more than {limit_bytes} bytes");
             Err(OpFailure { code: BAD_RESPONSE.into(), detail, is_connection_lost: true })
         }
         Err(error) => Err(OpFailure::connection(error_chain(&*error))),
@@ -199,8 +199,8 @@ mod tests {
         workload::{ValuePool, Workload},
     };
 
-    /// Accepts connections one after the other and gives each of them the next script: for each answer in it, one
-    /// request is read; then the connection is closed.
+    /// Serves one script per connection, in order: reads a request for each response in the script,
+    /// then closes the connection.
     async fn scripted(scripts: Vec<Vec<String>>) -> (SocketAddr, JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -1,4 +1,4 @@
-//! The two REST APIs of the contract as a load worker uses them: operation to request, answer to outcome. No IO.
+//! Maps operations to requests, and responses to outcomes, for both REST APIs. No IO.
 
 use std::borrow::Cow;
 
@@ -20,19 +20,19 @@ use super::{
     workload::BenchOperation,
 };
 
-/// What is escaped in an id; the others may stand in a path segment as they are.
+/// Characters escaped in an id; the others are valid in a path segment.
 const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
 
-/// The largest answer that is read: the value as base64, and room for the rest or for an error's text.
+/// Maximum response size: the value in base64, plus slack for other fields or an error text.
 pub(super) fn response_limit_bytes(value_size_bytes: usize) -> usize {
     value_size_bytes.saturating_mul(4) / 3 + 64 * 1024
 }
 
-/// One of the two APIs, at its place.
+/// One of the two APIs, with its path prefix and mode.
 pub(super) struct RestApi {
     pub api: BenchApi,
-    /// What stands before `/nomad`.
+    /// The path before `/nomad`.
     pub path_prefix: String,
     pub mode: Option<Mode>,
 }
@@ -128,7 +128,7 @@ impl RestApi {
         (method, format!("{}/nomad/{path}", self.path_prefix))
     }
 
-    /// What an answer means for its operation.
+    /// Maps a response to the outcome of its operation.
     pub(super) fn interpret(
         &self,
         op: &BenchOperation,
@@ -162,11 +162,11 @@ fn json(body: &impl Serialize) -> Result<Bytes, OpFailure> {
 fn parse<'a, T: Deserialize<'a>>(body: &'a Bytes) -> Result<T, OpFailure> {
     serde_json::from_slice(body).map_err(|error| {
         let text = String::from_utf8_lossy(body);
-        OpFailure::from_response(BAD_RESPONSE, format!("{error} in answer {text:?}"))
+        OpFailure::from_response(BAD_RESPONSE, format!("{error} in response {text:?}"))
     })
 }
 
-/// The node's error code, or the bare status of an answer that has none.
+/// The node's error code, or the HTTP status if the response has none.
 fn problem(status: StatusCode, body: &Bytes) -> OpFailure {
     match serde_json::from_slice::<ProblemBody>(body) {
         Ok(problem) => OpFailure::from_response(problem.code, problem.detail),
@@ -177,7 +177,7 @@ fn problem(status: StatusCode, body: &Bytes) -> OpFailure {
     }
 }
 
-/// Number of bytes that a base64 text stands for.
+/// Decoded length of a base64 text, in bytes.
 fn decoded_len(text: &str) -> u64 {
     let padding = text.bytes().rev().take_while(|byte| *byte == b'=').count();
     ((text.len() - padding) * 3 / 4) as u64

@@ -27,7 +27,7 @@ use super::{
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// What a run is doing.
+/// The phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BenchPhase {
     /// Writing the key space.
@@ -38,14 +38,13 @@ pub enum BenchPhase {
     Measure,
 }
 
-/// A look at a run in progress.
+/// A progress sample.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Progress {
-    /// What the run is doing.
     pub phase: BenchPhase,
     /// Time since the phase began.
     pub elapsed: Duration,
-    /// How long the phase takes; `None` where that is not known (filling).
+    /// Planned length of the phase; `None` while filling.
     pub planned: Option<Duration>,
     /// Successful requests since the run began.
     pub done: u64,
@@ -55,7 +54,7 @@ pub struct Progress {
     pub per_second: f64,
 }
 
-/// When the load begins, when it counts, when it ends.
+/// Start of the load, start of the measurement, and end.
 #[derive(Debug)]
 pub(super) struct Window {
     pub begin: Instant,
@@ -65,7 +64,6 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// A window that begins at `begin`.
     pub(super) fn new(begin: Instant, plan: &BenchPlan) -> Window {
         let measure_from = begin + plan.warmup;
         Window {
@@ -76,7 +74,7 @@ impl Window {
         }
     }
 
-    /// No request starts later.
+    /// No request starts after this.
     pub(super) fn end(&self) -> Instant {
         self.cut.get().copied().unwrap_or(self.planned_end)
     }
@@ -97,7 +95,7 @@ impl Window {
     }
 }
 
-/// The workers of one run and what they have recorded.
+/// The workers of one run and their recorders.
 struct WorkerPool<C> {
     plan: Arc<BenchPlan>,
     workers: Vec<BenchWorker<C>>,
@@ -146,7 +144,7 @@ pub(super) async fn fill<C: Client>(
     fill_keys(&mut pool, pin!(pending()), &mut progress).await.map(|_| ())
 }
 
-/// Writes every key of the key space once. `false` when `stop` came first.
+/// Writes every key of the key space once. Returns `false` if `stop` completed first.
 async fn fill_keys<C: Client>(
     pool: &mut WorkerPool<C>,
     mut stop: Pin<&mut impl Future<Output = ()>>,
@@ -175,7 +173,7 @@ async fn fill_keys<C: Client>(
     Ok(true)
 }
 
-/// Warms up and measures. `pace` starts the releasing of an open loop's requests.
+/// Warms up and measures. `start_pacer` starts releasing the requests of an open loop.
 async fn measure<C: Client>(
     pool: WorkerPool<C>,
     window: Arc<Window>,

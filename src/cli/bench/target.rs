@@ -1,4 +1,4 @@
-//! Where the load goes: the two kinds of address and their parsing.
+//! Load targets: REST and gRPC addresses and their parsing.
 
 use std::{fmt, str::FromStr};
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::plan_error::PlanError;
 use nomad_core::model::address::is_host_and_port;
 
-/// Which of the two REST APIs carries the load.
+/// The REST API under load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BenchApi {
@@ -25,7 +25,7 @@ pub enum BenchApi {
 pub struct RestBase {
     /// `host:port`, to connect to and for the `Host` header.
     pub(super) authority: String,
-    /// What stands before `/nomad`; empty or without a trailing slash.
+    /// The path before `/nomad`; may be empty, has no trailing slash.
     pub(super) path_prefix: String,
 }
 
@@ -84,19 +84,16 @@ impl fmt::Display for StorageAddress {
     }
 }
 
-/// Who is loaded, and in which protocol.
+/// The node under load and its protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BenchTarget {
     /// A REST listener.
     Rest {
-        /// Where it is.
         base: RestBase,
-        /// Which API of it is used.
         api: BenchApi,
     },
     /// A gRPC storage listener (`GroupStorageService`).
     Grpc {
-        /// Where it is.
         storage: StorageAddress,
     },
 }

@@ -1,5 +1,5 @@
-//! A request timeout that costs next to nothing: one timer per worker, moved only when it fires, instead of one timer
-//! per request.
+//! A cheap request timeout: one timer per worker, reset only when it fires, instead of one per
+//! request.
 
 use std::{
     future::{Future, poll_fn},
@@ -23,8 +23,8 @@ impl Watchdog {
         Watchdog { timer: Box::pin(sleep(limit)), limit }
     }
 
-    /// Runs `work`, which began at `started`; `None` when it took longer than the limit. `started` must not go back
-    /// from one call to the next.
+    /// Runs `work`, which began at `started`; `None` on timeout. `started` must not decrease
+    /// between calls.
     pub(super) async fn watch<F: Future>(
         &mut self,
         started: Instant,

@@ -1,4 +1,4 @@
-//! One load worker: sends operations one after the other over its client and records how they ended.
+//! A load worker: sends operations sequentially and records their outcomes.
 
 use std::{
     borrow::Cow,
@@ -26,12 +26,12 @@ use super::{
     workload::{BenchOperation, Workload},
 };
 
-/// How long a worker waits after it lost its connection, so that a node that is gone is not asked in a busy loop.
+/// Backoff after a lost connection, so that a dead node is not retried in a busy loop.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
-/// Requests of the timetable's last moments may start this much after the end.
+/// Requests due just before the end may start this long after it.
 const END_GRACE: Duration = Duration::from_millis(10);
 
-/// What the workers of an open loop share.
+/// State shared by the workers of an open loop.
 pub(super) struct Schedule {
     pub timetable: Timetable,
     /// One permit for each request that is due.
@@ -52,7 +52,6 @@ impl Schedule {
     }
 }
 
-/// One worker.
 pub(super) struct BenchWorker<C> {
     pub id: usize,
     client: C,
@@ -98,8 +97,8 @@ impl<C: Client> BenchWorker<C> {
                 break;
             }
             if intended < window.measure_from && started >= window.measure_from {
-                // A backlog of the warm-up is dropped, else a server over its capacity would answer nothing else while
-                // it is measured.
+                // Drop the warm-up backlog, or an overloaded server would serve nothing else during
+                // the measurement.
                 continue;
             }
             let op = self.workload.next();
@@ -137,12 +136,12 @@ impl<C: Client> BenchWorker<C> {
         let result = self.watchdog.watch(started, self.client.call(op)).await;
         result.unwrap_or_else(|| {
             let detail =
-                format!("no answer to {} {:?} in {:?}", op.kind.name(), op.key, self.timeout);
+                format!("no response to {} {:?} in {:?}", op.kind.name(), op.key, self.timeout);
             Err(OpFailure { code: Cow::Borrowed(TIMEOUT), detail, is_connection_lost: false })
         })
     }
 
-    /// Records one ended operation; `intended` is its intended start in an open loop.
+    /// Records a completed operation; `intended` is its intended start in an open loop.
     async fn record(
         &mut self,
         op: &BenchOperation,
@@ -177,7 +176,7 @@ impl<C: Client> BenchWorker<C> {
     }
 }
 
-/// A create over REST is refused with either code, depending on the API.
+/// Over REST, a duplicate create fails with either code, depending on the API.
 fn is_already_exists(failure: &OpFailure) -> bool {
     failure.code == "ALREADY_EXISTS" || failure.code == "FAILED_PRECONDITION"
 }

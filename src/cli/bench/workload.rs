@@ -1,5 +1,5 @@
-//! Decides what one worker sends next. Pure and seeded: the same plan and worker number give the same operations,
-//! whatever the server answers (only deletes depend on which puts succeeded).
+//! Generates a worker's operations. Pure and seeded: the same plan and worker number give the same
+//! operations regardless of the responses, except that deletes depend on which puts succeeded.
 
 use std::collections::VecDeque;
 
@@ -11,32 +11,32 @@ use super::{
     plan::BenchPlan,
 };
 
-/// How many of its own objects a worker remembers for deletion.
+/// Number of its own objects that a worker remembers for deletion.
 const DELETABLE_MAX: usize = 1024;
-/// Values are cut from a pool of this many random bytes more than one value needs.
+/// Size of the value pool in addition to one value.
 const POOL_EXTRA_BYTES: usize = 64 * 1024;
 
 /// One request to send.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct BenchOperation {
-    /// What it does.
     pub kind: OpKind,
     /// The object's id.
     pub key: String,
-    /// The value to write; empty for what writes none.
+    /// The value to write; empty for operations that write none.
     pub value: Bytes,
-    /// Where the object is to stand, or what is asked about.
+    /// The object's position, or the origin of a spatial query.
     pub at: Option<(f64, f64)>,
-    /// How far what is asked about reaches from there.
+    /// Width and height of a `within` query.
     pub size: (f64, f64),
-    /// The number of an object that this worker creates or deletes.
+    /// Serial number of an object that this worker creates or deletes.
     own: u64,
 }
 
-/// How large a part of each side of the world `within` asks about.
+/// Side of a `within` query, as a fraction of the world's side.
 const QUERY_SIDE_FRACTION: f64 = 0.1;
 
-/// Random bytes that all values are cut from, so that no two values are alike and none is computed while measuring.
+/// Random bytes that values are sliced from, so that values differ and none is generated while
+/// measuring.
 #[derive(Debug, Clone)]
 pub(super) struct ValuePool {
     bytes: Bytes,
@@ -66,7 +66,7 @@ pub(super) struct Workload {
     values: ValuePool,
     rng: StdRng,
     created_count: u64,
-    // invariant: at most REMEMBERED_MAX, oldest first.
+    // invariant: at most DELETABLE_MAX, oldest first.
     deletable: VecDeque<u64>,
 }
 
@@ -108,7 +108,7 @@ impl Workload {
         self.operation(kind, shared_key(&self.shared_prefix, index), 0)
     }
 
-    /// Learns that `op` succeeded, so that what it created can be deleted.
+    /// Records that `op` succeeded, so that an object it created can be deleted later.
     pub(super) fn succeeded(&mut self, op: &BenchOperation) {
         if op.kind == OpKind::Put && self.mix.delete > 0 {
             if self.deletable.len() == DELETABLE_MAX {

@@ -1,4 +1,4 @@
-//! The object commands against a server that answers as it is told and remembers what it was asked.
+//! Tests of the object commands against a mock server that records requests.
 
 use std::{cell::RefCell, convert::Infallible, sync::Arc};
 
@@ -16,10 +16,10 @@ use crate::{
     help,
 };
 
-/// What a request was: its method and path, its headers as `name: value`, its body.
+/// Method and path, headers as `name: value`, and body.
 type RecordedRequest = (String, Vec<String>, Vec<u8>);
 
-/// A node that gives every request the same answer.
+/// A node that returns the same response to every request.
 struct MockNode {
     client: ApiClient,
     requests: Arc<Mutex<Vec<RecordedRequest>>>,
@@ -62,7 +62,7 @@ impl MockNode {
         Self { client, requests, server }
     }
 
-    /// Runs a command line, and returns what it printed and what it asked.
+    /// Runs a command line and returns its output and the requests it sent.
     async fn run(&self, line: &[&str]) -> (Result<String, CliError>, Vec<RecordedRequest>) {
         let matches = help::command().get_matches_from([&["nomad"], line].concat());
         let written = RefCell::new(Vec::new());
@@ -191,7 +191,7 @@ async fn get_prints_raw_bytes_or_json() {
     assert!(has_header(&requests[0], "nomad-mode: parallel"), "{requests:?}");
     let (printed, requests) = node.run(&["get", "a", "--output", "json"]).await;
     let document: Value = serde_json::from_str(&printed.unwrap()).unwrap();
-    // What is empty may be absent in the node's answer, but not in ours.
+    // The node may omit empty fields, but the CLI prints them.
     let whole = json!({"id": "a", "creationTime": 7, "lastModified": 0, "ttl": 0, "value": ""});
     assert_eq!(document, whole);
     assert_eq!(requests[0].0, "GET /nomad/storage/get/a");
@@ -219,7 +219,7 @@ async fn unreachable_or_foreign_server_is_named_in_error() {
     let (printed, _) = node.run(&["get", "a", "--output", "json"]).await;
     let error = printed.unwrap_err().to_string();
     assert!(error.contains("/nomad/storage/get/a is not that of a nomad node"), "{error}");
-    // A port that was just given up: nobody listens there.
+    // A port that was just released has no listener.
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
     let base = format!("http://127.0.0.1:{port}").parse().unwrap();
     let nobody = ApiClient::new(base, std::time::Duration::from_secs(30));

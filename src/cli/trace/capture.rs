@@ -1,4 +1,4 @@
-//! `nomad trace capture`: begins, shows and ends a recording of steps with what their messages say.
+//! `nomad trace capture`: starts, shows and stops a recording of steps with their message contents.
 
 use http::{HeaderValue, Method, StatusCode, header};
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use crate::{
     objects::pretty,
 };
 
-/// Does what the flags say: begin, end, or show.
+/// Starts, stops or shows the capture, depending on the flags.
 pub(crate) async fn run(client: &ApiClient, args: &CaptureArgs) -> Result<Vec<u8>, CliError> {
     if args.stop {
         client.send(CliRequest::new(Method::DELETE, PATH, "end the capture")).await?;

@@ -1,20 +1,23 @@
-//! Following a trace: steps are held until their request is answered, so that it is shown as one tree.
+//! Buffer for `nomad trace --follow`: holds steps until their request completes, so that it prints
+//! as one tree.
 //!
-//! Invariant: what is held is bounded, in time and in number, and every step comes out once.
+//! Invariant: the buffer is bounded in time and size, and every step is emitted once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::step::TraceStep;
 use nomad_core::model::time::MonotonicUs;
 
-/// How long a request that got no further step is held, such as one of the node's own, which no edge answers.
+/// Idle time after which a request is emitted anyway. Background work, for example, never gets a
+/// response step.
 const BUFFERED_MAX_US: u64 = 1_000_000;
-/// The most requests that are held.
+/// Maximum number of buffered requests.
 const REQUESTS_MAX: usize = 1000;
-/// How many of the newest steps are remembered as taken; only a request that is still going on comes again.
+/// Number of recent steps remembered for deduplication. Only steps of requests in flight are
+/// repeated.
 const SEEN_MAX: usize = 100_000;
 
-/// What was not shown yet.
+/// Steps not yet shown.
 #[derive(Debug, Default)]
 pub(super) struct StepBuffer {
     requests: BTreeMap<String, PendingRequest>,
@@ -28,8 +31,8 @@ struct PendingRequest {
 }
 
 impl StepBuffer {
-    /// Takes the steps of one answer of the node, in which some of an earlier one can come again, and returns those of
-    /// the requests that are complete.
+    /// Buffers the steps of one response, which may repeat earlier ones, and returns the steps of
+    /// completed requests.
     pub(super) fn step(&mut self, now: MonotonicUs, steps: Vec<TraceStep>) -> Vec<TraceStep> {
         for step in steps {
             if self.mark_seen(step.seq) {
@@ -48,7 +51,7 @@ impl StepBuffer {
         complete.flat_map(|(_, pending)| pending.steps).collect()
     }
 
-    /// Tells whether the step with this `seq` comes for the first time.
+    /// Returns whether `seq` is new.
     pub(super) fn mark_seen(&mut self, seq: u64) -> bool {
         let is_new = self.seen.insert(seq);
         if self.seen.len() > SEEN_MAX {
@@ -57,7 +60,7 @@ impl StepBuffer {
         is_new
     }
 
-    /// Takes steps and returns all that is held with them.
+    /// Adds `steps` and drains the whole buffer.
     pub(super) fn flush(&mut self, now: MonotonicUs, steps: Vec<TraceStep>) -> Vec<TraceStep> {
         let mut all = self.step(now, steps);
         all.extend(

@@ -1,4 +1,4 @@
-//! `nomad trace`: what the node recorded of its requests, as trees or as it wrote it.
+//! `nomad trace`: the node's recorded requests, as trees or as raw records.
 
 pub(super) mod capture;
 mod follow;
@@ -27,9 +27,9 @@ use super::{
 use nomad_ports::{Clock as _, SystemClock};
 
 const PATH: &str = "/nomad/debug/trace";
-/// How long the node may hold back an answer that has nothing to tell yet.
+/// Time the node may hold a long poll that has no new steps.
 const LONG_POLL_WAIT: Duration = Duration::from_secs(1);
-/// How many steps are taken at once while following.
+/// Maximum number of steps per poll while following.
 const FOLLOWED_MAX: u32 = 1000;
 
 /// Runs `nomad trace`.
@@ -47,7 +47,7 @@ pub(super) async fn run(client: &ApiClient, args: &TraceArgs) -> Result<(), CliE
             }
             if steps.is_empty() {
                 let hint =
-                    if args.only.all { "" } else { "; --all looks at the node's own work too" };
+                    if args.only.all { "" } else { "; --all includes the node's background work" };
                 let _ = writeln!(stderr(), "no step that was recorded matches{hint}");
             }
             tree::render(&steps).into_bytes()
@@ -55,7 +55,8 @@ pub(super) async fn run(client: &ApiClient, args: &TraceArgs) -> Result<(), CliE
     })
 }
 
-/// What the other members of the node's group recorded of a request. Those that do not answer are named.
+/// Fetches the request's steps from the other group members. Reports unreachable members on
+/// standard error.
 async fn fetch_member_steps(client: &ApiClient, args: &TraceArgs) -> Vec<TraceStep> {
     let status = client.send(CliRequest::get("/nomad/v1/status", "show the members")).await;
     let Ok(status) = status.and_then(|response| response.json::<StatusPage>()) else {
@@ -87,7 +88,7 @@ async fn fetch_member_steps(client: &ApiClient, args: &TraceArgs) -> Vec<TraceSt
     futures::future::join_all(fetches).await.concat()
 }
 
-/// Shows the last steps, then what happens, until the process is told to end.
+/// Shows the latest steps, then follows new ones until interrupted.
 async fn follow(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
     let clock = SystemClock::new();
     let (mut buffer, mut after) = (StepBuffer::default(), None);
@@ -101,20 +102,20 @@ async fn follow(client: &ApiClient, args: &TraceArgs) -> Result<(), CliError> {
         let now = clock.monotonic();
         output::write(&match (args.output, is_first) {
             (Output::Json, _) => lines(&mut buffer, &page),
-            // What is there when it begins is shown at once, however whole it is.
+            // The initial backlog is shown at once, even if incomplete.
             (Output::Text, true) => spaced(&buffer.flush(now, page.steps())),
             (Output::Text, false) => spaced(&buffer.step(now, page.steps())),
         })?;
     }
 }
 
-/// Trees with an empty line behind each, so that more can follow.
+/// Renders trees with a trailing blank line, so that more can follow.
 fn spaced(steps: &[TraceStep]) -> Vec<u8> {
     let trees = tree::render(steps);
     if trees.is_empty() { Vec::new() } else { (trees + "\n").into_bytes() }
 }
 
-/// The records that are new, one a line.
+/// Renders the new records, one per line.
 fn lines(buffer: &mut StepBuffer, page: &TracePage) -> Vec<u8> {
     let is_new = |record: &&Value| {
         record.get("seq").and_then(Value::as_u64).is_none_or(|seq| buffer.mark_seen(seq))
@@ -132,7 +133,7 @@ fn trace_request(only: &TraceFilter, limit: u32, after: Option<u64>) -> CliReque
         ("object", only.object.clone()),
         ("request", only.request.clone()),
         ("actor", only.actor.clone()),
-        // A request that is named is shown, whoever wanted it.
+        // A request selected by id is shown even if it is background work.
         ("own", (!only.all && only.request.is_none()).then(|| "false".to_owned())),
         ("limit", Some(limit.to_string())),
         ("after", after.map(|seq| seq.to_string())),

@@ -1,40 +1,40 @@
-//! A recorded step as the node writes it.
+//! JSON form of a recorded trace step.
 
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::format::time;
 
-/// Steps as `GET /nomad/debug/trace` and `GET /nomad/debug/trace/capture` give them.
+/// Response of `GET /nomad/debug/trace` and `GET /nomad/debug/trace/capture`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct TracePage {
-    /// The steps, by `seq`.
+    /// The steps, sorted by `seq`.
     #[serde(alias = "steps")]
     pub records: Vec<Value>,
-    /// What to name as `after` to get those that follow.
+    /// The `after` cursor for the next page.
     pub next: Option<u64>,
-    /// How many steps a capture keeps.
+    /// Capacity of the capture, in steps.
     pub limit: u64,
-    /// How many it has.
+    /// Steps captured so far.
     #[serde(rename = "kept")]
     pub captured: u64,
 }
 
 impl TracePage {
-    /// The steps, as far as they can be read.
+    /// The steps that parse; others are skipped.
     pub(super) fn steps(&self) -> Vec<TraceStep> {
         self.records.iter().filter_map(|record| TraceStep::deserialize(record).ok()).collect()
     }
 }
 
-/// One message that was handled, or one request that was answered.
+/// One handled message, or one completed request.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct TraceStep {
-    /// Its place in the order of recording.
+    /// Sequence number in recording order.
     pub seq: u64,
-    /// When it began.
+    /// Start time.
     pub at: Value,
     pub request: String,
     pub span: String,
@@ -46,22 +46,23 @@ pub(super) struct TraceStep {
     pub object: Option<String>,
     pub wait_micros: u64,
     pub run_micros: u64,
-    /// How many jobs shared its batch.
+    /// Number of jobs in its batch.
     pub batch: Option<u64>,
     pub outcome: String,
     pub detail: Option<String>,
-    /// The end of the id of the member that recorded it; empty for the node that was asked.
+    /// Name or id suffix of the member that recorded it; empty for the queried node.
     #[serde(skip)]
     pub node: String,
 }
 
 impl TraceStep {
-    /// Sorts steps by when they began, as far as the node's times tell, else by when they ended.
+    /// Sorts by start time, then by node and completion order.
     pub(super) fn sort_key(&self) -> (String, &str, u64) {
         (time(&self.at), &self.node, self.seq)
     }
 
-    /// Whether it is an edge's answer to a client, which is recorded after all that it waited for.
+    /// Whether this is the response to a client, which is recorded after all the steps it waited
+    /// for.
     pub(super) fn is_response(&self) -> bool {
         self.from == "client"
     }

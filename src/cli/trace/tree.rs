@@ -1,4 +1,4 @@
-//! Steps as trees for people: a request a tree, the step that caused another above it.
+//! Renders trace steps as one tree per request, with each step below its cause.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ pub(super) fn render(steps: &[TraceStep]) -> String {
     pages.join("\n")
 }
 
-/// A step and how deep it stands in its request.
+/// A step and its depth in the tree.
 type NestedStep<'a> = (usize, &'a TraceStep);
 
-/// One request: a line about all of it, and its steps.
+/// Renders one request: a summary line, then its steps.
 fn request(mut steps: Vec<&TraceStep>) -> String {
     steps.sort_by_cached_key(|step| step.sort_key());
     let nested_steps = nested(&steps);
@@ -43,7 +43,7 @@ fn request(mut steps: Vec<&TraceStep>) -> String {
     text
 }
 
-/// Each step below the one that caused it. A step whose cause is not among them stands at the top.
+/// Orders steps depth-first. A step whose parent is missing becomes a root.
 fn nested<'a>(steps: &[&'a TraceStep]) -> Vec<NestedStep<'a>> {
     let spans: BTreeSet<&str> = steps.iter().map(|step| &*step.span).collect();
     let mut children: BTreeMap<&str, Vec<&'a TraceStep>> = BTreeMap::new();
@@ -56,7 +56,7 @@ fn nested<'a>(steps: &[&'a TraceStep]) -> Vec<NestedStep<'a>> {
     }
     let mut nested = Vec::new();
     let mut done = BTreeSet::new();
-    // Behind the tops come all others: those in a circle have no top, and nobody is lost.
+    // Steps in a parent cycle have no root, so visit all steps after the roots.
     for step in roots.into_iter().chain(steps.iter().copied()) {
         push_subtree(0, step, &children, &mut done, &mut nested);
     }
@@ -100,7 +100,7 @@ fn rows(nested: &[NestedStep<'_>], text: &mut String) {
 }
 
 fn cells(depth: usize, step: &TraceStep) -> [String; 5] {
-    // The line above the tree names the object of the whole request.
+    // The summary line already names the root's object.
     let object = step.object.as_deref().filter(|_| depth > 0);
     let object = object.map(|id| format!(" {id}")).unwrap_or_default();
     let at = if step.node.is_empty() { String::new() } else { format!(" @{}", step.node) };
@@ -167,13 +167,13 @@ mod tests {
             TraceStep {
                 run_micros: 412,
                 batch: Some(0),
-                outcome: "answered 200".into(),
+                outcome: "returned 200".into(),
                 ..step(3, "a", NONE, ("client", "rest"), "POST /nomad/storage/put")
             },
         ];
         let expected = "\
-request 4bf92f3577b34da6a3ce929d0e0e4736  POST /nomad/storage/put  item:99  answered 200 in 412 µs  at 2023-11-14T22:13:20.000Z
-  client → rest             POST /nomad/storage/put  waited  0 µs  ran 412 µs  answered 200
+request 4bf92f3577b34da6a3ce929d0e0e4736  POST /nomad/storage/put  item:99  returned 200 in 412 µs  at 2023-11-14T22:13:20.000Z
+  client → rest             POST /nomad/storage/put  waited  0 µs  ran 412 µs  returned 200
     rest → local_store      Write item:99            waited 12 µs  ran   3 µs  handed to the writer
       local_store → writer  Commit item:99           waited  5 µs  ran 350 µs  created (batch of 1)
         | 100 bytes, no condition

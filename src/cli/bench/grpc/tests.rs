@@ -1,4 +1,4 @@
-//! The gRPC client against a service in the same process, over loopback.
+//! Tests of the gRPC client against an in-process service on loopback.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +23,7 @@ use nomad_proto::groupstorage::{
     group_storage_service_server::{GroupStorageService, GroupStorageServiceServer},
 };
 
-/// Objects in a map, and the modes that were asked for.
+/// A map-backed service that records the requested modes.
 #[derive(Default, Clone)]
 struct MapService {
     objects: Arc<Mutex<BTreeMap<String, GameObjectGrpc>>>,
@@ -118,7 +118,6 @@ impl GroupStorageService for MapService {
     }
 }
 
-/// A service that serves.
 pub(in crate::bench) struct TestServer {
     service: MapService,
     stop: oneshot::Sender<()>,
@@ -146,7 +145,7 @@ async fn serve_at(address: &str) -> (StorageAddress, TestServer) {
     (storage, TestServer { service, stop, served })
 }
 
-/// Serves an empty map, and gives the plan of one worker for it.
+/// Serves an empty map and returns a single-worker plan for it.
 pub(in crate::bench) async fn serve() -> (BenchPlan, TestServer) {
     let (storage, serving) = serve_at("127.0.0.1:0").await;
     (BenchPlan { concurrency: 1, ..BenchPlan::new(BenchTarget::Grpc { storage }) }, serving)

@@ -1,4 +1,4 @@
-//! The loops over a server made of a timer, under virtual time.
+//! Tests of the load loops against a timer-based fake server, in virtual time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -14,7 +14,7 @@ use crate::bench::{
 const MILLI: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Answers after `delay`; between `stall.0` and `stall.1` after its start it answers nothing.
+/// Responds after `delay`, but not between `stall.0` and `stall.1` after its start.
 #[derive(Clone)]
 struct TimerServer {
     begin: Instant,
@@ -98,7 +98,7 @@ async fn open_loop_charges_stall_to_delayed_requests() {
     let mut server = TimerServer::new(MILLI);
     server.stall = Some((5 * SECOND, 6 * SECOND));
     let closed = measured(plan(2, None), &server, pending()).await;
-    // The closed loop sent two requests into the stall, so its 99th percentile knows nothing of it.
+    // The closed loop sent only two requests into the stall, so its p99 hides it.
     assert!(closed.overall.latency_us.p99 < 2000.0, "{:?}", closed.overall.latency_us);
 
     server.begin = clock::now();
@@ -116,7 +116,7 @@ async fn open_loop_charges_stall_to_delayed_requests() {
 #[tokio::test(start_paused = true)]
 async fn open_loop_over_capacity_reports_unsent_requests() {
     let server = TimerServer::new(20 * MILLI);
-    // One worker can send 50 of the 100 requests per second. What the warm-up left behind is not sent any more.
+    // One worker can send 50 of the 100 requests per second. The warm-up backlog is dropped.
     let report = measured(plan(1, Some(100.0)), &server, pending()).await;
     let open = report.open_loop.unwrap();
     assert_eq!(open.scheduled, 1000);
