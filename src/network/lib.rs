@@ -1,6 +1,7 @@
-//! The network: the overlay that finds nodes, the links that nodes talk over, and a probe of a node's health.
+//! Networking: the discovery overlay, node-to-node links, and a health probe.
 //!
-//! Invariants: this room implements ports and decides nothing; it and `api` never import each other.
+//! Invariants: this crate implements ports and makes no protocol decisions; it and `api` never
+//! import each other.
 
 pub mod link;
 pub mod overlay;

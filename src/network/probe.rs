@@ -1,4 +1,4 @@
-//! Asks another node's peer listener for its health over gRPC, within two seconds in all.
+//! gRPC health probe of another node's peer listener, with an overall timeout of two seconds.
 
 use std::{error::Error, future::Future, net::SocketAddr, pin::Pin, time::Duration};
 
@@ -9,10 +9,9 @@ use tonic_health::pb::{
 
 use nomad_ports::PeerProbe;
 
-/// The longest that one look takes.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Looks over `grpc.health.v1.Health`, on a connection of its own.
+/// Calls `grpc.health.v1.Health` on a dedicated connection.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GrpcProbe;
 
@@ -20,7 +19,7 @@ impl PeerProbe for GrpcProbe {
     fn serves(&self, address: SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
         Box::pin(async move {
             let response = tokio::time::timeout(TIMEOUT, check(address)).await;
-            // Late, unreachable, or no gRPC at all: whatever is there, it does not serve.
+            // A timeout, a connection failure or a non-gRPC endpoint all mean not serving.
             matches!(response, Ok(Ok(ServingStatus::Serving)))
         })
     }
@@ -55,7 +54,7 @@ mod tests {
         assert!(!GrpcProbe.serves(address).await);
         server.abort();
         let _ = server.await;
-        assert!(!GrpcProbe.serves(address).await, "nobody listens there any more");
+        assert!(!GrpcProbe.serves(address).await, "the listener is closed");
     }
 
     #[tokio::test(start_paused = true)]

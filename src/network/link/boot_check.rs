@@ -1,7 +1,8 @@
-//! The starts of both sides of a link (rules 16 to 20): what is said in the handshake and with each batch, and who is refused.
+//! Rollback and clone detection on links (rules 16 to 20): exchanges boot information in the
+//! handshake and with each batch, and refuses superseded nodes.
 //!
-//! Whoever goes on with a handshake after it has heard the other's start has durably taken note of it. Links whose node has no
-//! keeper, as those of some tests, say nothing of starts and ask for nothing.
+//! A side that continues the handshake after receiving the other's boot has durably acknowledged
+//! it. Without a boot registry, as in some tests, links neither send nor require boot information.
 
 use std::{
     sync::{
@@ -26,24 +27,25 @@ use nomad_core::{
 use nomad_ports::BootTracker;
 use nomad_proto::link::{Ended, Frames, Known, Refusal, Start, refusal};
 
-/// How long a node may take to say that it still runs.
+/// Time a node has to show that it is still running.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The claim and the name of a start.
+/// Incarnation and boot id.
 pub(super) type BootId = (u64, u64);
 
 impl LinksInner {
-    /// Says what this node is.
+    /// This node's boot, in wire form.
     pub(super) fn own_boot(&self) -> Option<Start> {
         self.boots.get().map(|registry| to_wire(registry.introduce()))
     }
 
-    /// Returns what is on record of a node.
+    /// The boot on record for a node.
     pub(super) fn recorded_boot(&self, node: NodeId) -> Option<BootRecord> {
         self.boots.get()?.record(node)
     }
 
-    /// Looks at the start of a node that has proved who it is. If it may go on, this ends when that is durably noted.
+    /// Checks the boot of an authenticated node. On success, the boot has been durably
+    /// acknowledged.
     pub(super) async fn check_boot(
         &self,
         node: NodeId,
@@ -51,7 +53,7 @@ impl LinksInner {
         recorded: Option<BootRecord>,
     ) -> Result<BootId, HandshakeError> {
         let Some(registry) = self.boots.get() else { return Ok((0, 0)) };
-        let silent = || HandshakeError::Broken("it does not say how far its state is".into());
+        let silent = || HandshakeError::Broken("it sent no boot information".into());
         let announced = from_wire(announced.ok_or_else(silent)?);
         let boot_id = (announced.incarnation, announced.boot);
         match registry.verify(node, &announced, recorded) {
@@ -61,13 +63,13 @@ impl LinksInner {
             }
             BootVerdict::Overtaken => {
                 let reason =
-                    "other members know a later start of it, and have to say so themselves";
+                    "other members know a later boot of it, and must refuse it themselves";
                 return Err(HandshakeError::Refused(reason.into()));
             }
             BootVerdict::Later(_) | BootVerdict::Same => {}
         }
         let not_acknowledged =
-            |reason| HandshakeError::Refused(format!("no note of it can be taken: {reason}"));
+            |reason| HandshakeError::Refused(format!("its boot cannot be acknowledged: {reason}"));
         registry.acknowledge(node, announced).await.map_err(not_acknowledged)?;
         Ok(boot_id)
     }
@@ -83,8 +85,8 @@ impl LinksInner {
         HandshakeError::Superseded { known, why }
     }
 
-    /// Has met another node that holds this one's key: one of them is a copy of the other, and has to go. Both sides see which, from
-    /// what they have said of themselves.
+    /// Handles a peer that holds this node's key: one is a clone of the other and must be fenced.
+    /// Both sides reach the same verdict from the exchanged boots.
     pub(super) fn on_clone_detected(
         &self,
         ours: Option<Start>,
@@ -97,8 +99,9 @@ impl LinksInner {
         let (ours, theirs) = (from_wire(ours), from_wire(theirs));
         if ours.supersedes(&theirs) {
             let line = format!(
-                "another node runs with the key of this one, {node}, and takes no part any more: one is a copy of the other. Stop it, \
-                 or start it with --rejoin-as-new to have it come back as a new node"
+                "another node runs with the key of this one, {node}, and takes no part any more: \
+                 one is a copy of the other. Stop it, or start it with --rejoin-as-new to have \
+                 it come back as a new node"
             );
             if let Some(count) = self.admit_log_line(&line) {
                 error!(
@@ -117,7 +120,8 @@ impl LinksInner {
         HandshakeError::Refused(format!("this node is a copy of {node}, which runs there"))
     }
 
-    /// Tells whether the start on record answers where its node was last. One that stands still does not.
+    /// Whether the recorded boot responds at the node's last known address. A paused process does
+    /// not.
     async fn is_still_running(&self, known: &BootRecord) -> bool {
         let Some(address) = self.table.address(known.node) else { return false };
         let asked = tokio::time::timeout(LIVENESS_TIMEOUT, self.query_boot(&address, known.node));
@@ -125,7 +129,7 @@ impl LinksInner {
         found.is_some_and(|found| (found.claim, found.start) == (known.incarnation, known.boot))
     }
 
-    /// Asks the node at an address for its start, by the first half of a handshake.
+    /// Queries the boot of the node at `address`, using the first half of a handshake.
     async fn query_boot(&self, address: &str, node: NodeId) -> Option<Start> {
         let (sender, outgoing) = SendStream::new();
         let hello = self.hello_as_opener(Some(node));
@@ -140,14 +144,14 @@ impl LinksInner {
         response.start
     }
 
-    /// Hears that a node has taken note of what this one has said of itself.
+    /// Records that `by` has acknowledged the boot that this node announced.
     pub(super) fn on_boot_acknowledged(&self, by: NodeId, announced: Option<BootId>) {
         if let (Some(registry), Some((incarnation, boot))) = (self.boots.get(), announced) {
             registry.acknowledged_by(by, incarnation, boot);
         }
     }
 
-    /// Hears a refusal of a node that has proved who it is.
+    /// Handles a refusal from an authenticated node.
     pub(super) fn on_refused(&self, by: NodeId, refusal: &Refusal) {
         let known = refusal.known.as_ref().and_then(known_from_wire);
         if refusal.reason() == refusal::Reason::Superseded
@@ -165,12 +169,12 @@ impl LinksInner {
     }
 }
 
-/// What is said of starts on one link.
+/// Boot information exchanged on one link.
 pub(super) struct LinkBoots {
     registry: Option<Arc<dyn BootTracker>>,
-    /// Of the other side.
+    /// The peer's boot.
     boot: BootId,
-    /// Up to which revision the other side has heard of other starts, and of everything.
+    /// Registry revisions sent to the peer: of boot changes, and of all changes.
     sent_revisions: [AtomicU64; 2],
 }
 
@@ -179,7 +183,7 @@ impl LinkBoots {
         Self { registry, boot, sent_revisions: Default::default() }
     }
 
-    /// Adds what there is to say to a batch that leaves.
+    /// Piggybacks durable sequence numbers and boot updates on an outgoing batch.
     pub(super) fn annotate(&self, frames: &mut Frames) {
         let Some(registry) = &self.registry else { return };
         let (is_heartbeat, [boots, all]) = (frames.beat.is_some(), &self.sent_revisions);
@@ -194,7 +198,8 @@ impl LinkBoots {
         frames.known = update.known.into_iter().map(known_to_wire).collect();
     }
 
-    /// Hears what a batch says, before its frames are looked at. False: nothing of this link counts any more.
+    /// Applies a batch's boot information, before its frames are dispatched. Returns `false` if the
+    /// link must no longer be trusted.
     pub(super) fn on_batch(&self, from: NodeId, durable_seq: DurableSeq, known: &[Known]) -> bool {
         let Some(registry) = &self.registry else { return true };
         let known: Vec<_> = known.iter().filter_map(known_from_wire).collect();
@@ -202,7 +207,7 @@ impl LinkBoots {
     }
 }
 
-/// Says no to a state that others have gone on from.
+/// Builds the refusal for a superseded boot.
 pub(super) fn refusal(known: BootRecord, why: BootRejection) -> Frames {
     let refusal = Refusal {
         reason: refusal::Reason::Superseded.into(),
@@ -276,7 +281,7 @@ fn known_to_wire(known: BootRecord) -> Known {
     }
 }
 
-/// `None` = it names no node.
+/// `None` if the node key is malformed.
 fn known_from_wire(known: &Known) -> Option<BootRecord> {
     let &Known {
         ref node,

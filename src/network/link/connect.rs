@@ -1,4 +1,4 @@
-//! How a link comes to be: held and opened by this node, or accepted from another.
+//! Link establishment: dialing, holding and accepting.
 
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ impl LinksInner {
             let error = match opened {
                 Err(error) => error,
                 Ok(_) => {
-                    let reason = "it broke as soon as it stood".to_owned();
+                    let reason = "it broke right after the handshake".to_owned();
                     LinkError::Unreachable { to: node.to_string(), reason }
                 }
             };
@@ -67,7 +67,7 @@ impl LinksInner {
         }
     }
 
-    /// Waits until a node has another address than this one.
+    /// Waits until the node's address differs from `address`.
     async fn address_changed(
         &self,
         address_changes: &mut watch::Receiver<u64>,
@@ -81,7 +81,8 @@ impl LinksInner {
         }
     }
 
-    /// Opens a link, unless one to the node that answers is open, and says which node it is.
+    /// Opens a link to `address`, unless one to that node is already open, and returns the node's
+    /// id.
     pub(super) async fn open(
         self: &Arc<Self>,
         address: &str,
@@ -89,7 +90,7 @@ impl LinksInner {
     ) -> Result<NodeId, LinkError> {
         let dial_lock = {
             let mut opening = self.opening.lock();
-            // Those that nobody waits for are of no use.
+            // Drop locks that no dial uses.
             opening.retain(|_, dial_lock| Arc::strong_count(dial_lock) > 1);
             Arc::clone(opening.entry(address.to_owned()).or_default())
         };
@@ -153,7 +154,7 @@ impl LinksInner {
         Ok(node)
     }
 
-    /// Takes a stream that another node has opened through the handshake; `None` when it has come to nothing.
+    /// Runs the handshake on an inbound stream; `None` if it fails.
     pub(super) async fn accept(
         &self,
         messages: &mut FrameStream,

@@ -1,9 +1,9 @@
-//! Outgoing connections: one for each link that this node opens, and how a dead one is noticed.
+//! Outbound connections, one per dialed link, and dead-peer detection.
 //!
-//! A dead peer is noticed in two ways. The kernel sends a probe when nothing has come for two seconds, and closes the
-//! connection when nothing was acknowledged for three and a half. That costs this process nothing, and works on both sides,
-//! since accepted sockets inherit the setting of the listener. HTTP/2 pings, from the side that opened the link, notice a
-//! process that is stopped on a machine that still runs.
+//! TCP keep-alive probes after two seconds of silence, and the kernel closes the connection after
+//! 3.5 seconds without an acknowledgement. This costs the process nothing and works on both sides,
+//! because accepted sockets inherit the listener's setting. In addition, HTTP/2 pings from the
+//! dialing side detect a stopped process on a running machine.
 
 use std::{
     future::Future,
@@ -26,19 +26,16 @@ use super::{options::LinkOptions, send_stream::SendStream};
 use nomad_ports::{SharedTask, TaskSpawner};
 use nomad_proto::link::{Frames, link_client::LinkClient};
 
-/// After how long without a sign of life the kernel asks, how often it asks again, and when it gives up.
+/// TCP keep-alive: idle time before the first probe, probe interval, and user timeout.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 const USER_TIMEOUT: Duration = Duration::from_millis(3_500);
 
-/// What may be on its way on a link before it is read.
+/// HTTP/2 flow-control window of a link.
 const WINDOW_BYTES: u32 = 4 << 20;
 
-/// Makes the kernel notice within about four seconds that the other side of a connection is gone. For streams, and for
-/// listeners, whose streams inherit it.
-///
-/// # Errors
-/// When the operating system refuses.
+/// Enables TCP keep-alive, so that the kernel detects a dead peer within about four seconds. Works
+/// on streams and on listeners, whose streams inherit it.
 pub fn enable_keep_alive(socket: &impl AsFd) -> io::Result<()> {
     let socket = SockRef::from(socket);
     let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY);
@@ -48,7 +45,7 @@ pub fn enable_keep_alive(socket: &impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Where a connection and the body of its only request run: on one task.
+/// Runs a connection and the body of its only request on one task.
 #[derive(Clone)]
 struct ConnectionExecutor(TaskSpawner);
 
@@ -61,7 +58,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Connect
 /// An open connection. Dropping it closes it at once.
 pub(super) type LinkConnection = AbortOnDropHandle<()>;
 
-/// hyper's sender as tonic's clients want it.
+/// Adapts hyper's sender to the service interface of tonic's clients.
 struct Sender(http2::SendRequest<Body>);
 
 impl tower_service::Service<Request<Body>> for Sender {
@@ -78,14 +75,14 @@ impl tower_service::Service<Request<Body>> for Sender {
     }
 }
 
-/// Opens a stream to the peer listener at `address`. The error is a text for people.
+/// Opens a stream to the peer listener at `address`. The error is human-readable.
 pub(super) async fn open(
     address: &str,
     outgoing: SendStream,
     options: &LinkOptions,
 ) -> Result<(LinkConnection, BoxStream<'static, Result<Frames, String>>), String> {
     let origin = format!("http://{address}");
-    let origin = Uri::try_from(origin).map_err(|error| format!("it is no host:port: {error}"))?;
+    let origin = Uri::try_from(origin).map_err(|error| format!("it is not host:port: {error}"))?;
     let connecting = tokio::time::timeout(options.connect_timeout, TcpStream::connect(address));
     let stream = match connecting.await {
         Ok(Ok(stream)) => stream,
@@ -110,7 +107,7 @@ pub(super) async fn open(
         .await
         .map_err(|error| root_cause(&error))?;
     tasks.0.spawn(async move {
-        // How it ends is what the stream says.
+        // The stream reports how the connection ended.
         let _ = driver.await;
     });
     let mut client = LinkClient::with_origin(Sender(sender), origin)
@@ -121,7 +118,7 @@ pub(super) async fn open(
     Ok((connection, messages.boxed()))
 }
 
-/// What a status says of a broken stream.
+/// The error message of a broken stream.
 pub(super) fn status_message(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
         Some(source) => root_cause(source),
@@ -129,7 +126,7 @@ pub(super) fn status_message(status: &tonic::Status) -> String {
     }
 }
 
-/// The innermost cause, which is the one that says something.
+/// The innermost cause, which is the informative one.
 fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {

@@ -1,10 +1,10 @@
-//! What is counted of the links to one node, over all of them.
+//! Per-peer link counters.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use nomad_ports::peer_transport::LinkFlow;
 
-/// Figures of all links that there were to one node.
+/// Counters accumulated over all links to one node.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) sent: Flow,
@@ -13,11 +13,11 @@ pub(super) struct Counters {
     pub(super) shed: AtomicU64,
     pub(super) corrupted: AtomicU64,
     pub(super) links: AtomicU64,
-    /// 0 = none yet.
+    /// Smoothed round-trip time; 0 until the first sample.
     pub(super) round_trip_us: AtomicU64,
 }
 
-/// One direction.
+/// Traffic in one direction.
 #[derive(Debug, Default)]
 pub(super) struct Flow {
     messages: AtomicU64,
@@ -43,7 +43,7 @@ impl Flow {
 
 impl Counters {
     pub(super) fn on_round_trip(&self, us: u64) {
-        // One reader per link writes, and a lost reading does no harm.
+        // Only each link's reader writes this, and a lost sample is harmless.
         let old = self.round_trip_us.load(Relaxed);
         let new = if old == 0 { us } else { old - old / 8 + us / 8 };
         self.round_trip_us.store(new.max(1), Relaxed);

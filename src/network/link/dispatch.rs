@@ -1,7 +1,8 @@
-//! Incoming messages of a link: answers go to those who wait, requests and notices to the handlers of their services.
+//! Dispatch of incoming frames: responses to their waiters, requests and notifications to service
+//! handlers.
 //!
-//! A handler that answers at once does so on the link's own task, and its answers leave together; one that has to wait
-//! goes on in a task of its own, for as long as the asker waits.
+//! A handler that completes immediately runs on the link's task, and its responses are batched. One
+//! that has to wait continues in its own task until the request's deadline.
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +33,7 @@ use nomad_core::model::{
 use nomad_ports::{Clock as _, PeerHandler, peer_transport::Service};
 use nomad_proto::link::{Frame, frame::Kind};
 
-/// The handlers by service, and the requests in hand on all links.
+/// Service handlers, and the requests in flight on all links.
 #[derive(Default)]
 pub(super) struct Dispatcher {
     handlers: ArcSwap<BTreeMap<Service, Arc<dyn PeerHandler>>>,
@@ -41,10 +42,10 @@ pub(super) struct Dispatcher {
     tasks: TaskTracker,
 }
 
-const HANDLER_PANICKED: &str = "the handler broke while it answered";
+const HANDLER_PANICKED: &str = "the request handler panicked";
 
 impl Dispatcher {
-    /// Sets what answers for a service.
+    /// Registers the handler of a service.
     pub(super) fn serve(&self, service: Service, handler: Arc<dyn PeerHandler>) {
         self.handlers.rcu(|old| {
             let mut new = BTreeMap::clone(old);
@@ -53,14 +54,14 @@ impl Dispatcher {
         });
     }
 
-    /// Forgets all handlers, and waits until none of them answers any more.
+    /// Removes all handlers and waits for the requests in flight.
     pub(super) async fn close(&self) {
         self.handlers.store(Arc::default());
         self.tasks.close();
         self.tasks.wait().await;
     }
 
-    /// Takes the frames of one message. The error is what is wrong with them.
+    /// Dispatches the frames of one batch. An error describes a protocol violation.
     pub(super) fn dispatch(&self, link: &Arc<Link>, frames: Vec<Frame>) -> Result<(), String> {
         let bytes = frames.iter().map(|frame| frame.body.len()).sum();
         link.on_received(frames.len(), bytes);
@@ -73,7 +74,7 @@ impl Dispatcher {
             if !is_intact(&frame) {
                 link.counters.corrupted.fetch_add(1, Relaxed);
                 let line = format!(
-                    "a message of {} has changed on its way and is dropped: look at the network between the two nodes",
+                    "a message from {} failed its checksum and was dropped: check the network between the two nodes",
                     link.node
                 );
                 if let Some(count) = self.log_limiter.lock().admit(link.clock.monotonic(), &line) {
@@ -107,29 +108,29 @@ impl Dispatcher {
     }
 
     fn on_notification(&self, link: &Arc<Link>, frame: Frame) {
-        // A notice for a service that is not there is lost, as notices may be.
+        // Notifications are best effort: drop one for an unknown service.
         let Ok(handler) = self.handler(&frame) else { return };
         let (service, trace) = (frame.service, trace(&frame));
         let handle = AssertUnwindSafe(|| handler.handle_notification(link.node, trace, frame.body));
         if catch_unwind(handle).is_err() {
-            tracing::error!(peer = %link.node, service, "a handler of notices broke");
+            tracing::error!(peer = %link.node, service, "a notification handler panicked");
         }
     }
 
-    /// Begins a request, and returns its answer if there is one at once.
+    /// Starts a request and returns its response if it is ready immediately.
     fn on_request(&self, link: &Arc<Link>, frame: Frame) -> Option<QueuedFrame> {
         let (id, service, now) = (frame.id, frame.service, link.clock.monotonic());
         let mut request =
             InboundRequest { link: Arc::clone(link), id, service, deadline: now, permit: None };
         if frame.limit_ms == 0 {
-            return Some(request.reply(Kind::Refused, "it waits for no time at all".into()));
+            return Some(request.reply(Kind::Refused, "the request has a timeout of zero".into()));
         }
         request.deadline = now.plus_us(u64::from(frame.limit_ms) * 1000);
         let is_blocked = link.send_queue().response_bytes() > link.options.queue_bytes_max;
         let permit = Work::take(&link.inbound, &self.total_load, frame.body.len(), &link.options);
         let (Some(permit), false) = (permit, is_blocked) else {
             link.counters.shed.fetch_add(1, Relaxed);
-            return Some(request.reply(Kind::Busy, "the node has too much in hand".into()));
+            return Some(request.reply(Kind::Busy, "the node has too many requests in flight".into()));
         };
         request.permit = Some(permit);
         let handler = match self.handler(&frame) {
@@ -139,7 +140,7 @@ impl Dispatcher {
         let (from, trace, limit_ms) = (link.node, trace(&frame), frame.limit_ms);
         let begun = catch_unwind(AssertUnwindSafe(|| {
             let mut response = handler.handle_request(from, trace, frame.body);
-            // Polled for an answer at once; whoever polls it next leaves a waker of his own.
+            // Poll once for an immediate response; the next poll registers a real waker.
             match response.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(response) => Ok(response),
                 Poll::Pending => Err(response),
@@ -156,7 +157,7 @@ impl Dispatcher {
     }
 }
 
-/// Waits for an answer while the asker waits and the link is open.
+/// Waits for a handler's response until the deadline passes or the link ends.
 async fn finish(
     mut request: InboundRequest,
     response: BoxFuture<'static, Result<Bytes, String>>,
@@ -171,14 +172,14 @@ async fn finish(
         biased;
         responded = tokio::time::timeout(limit, response) => match responded {
             Ok(response) => guard.respond(response),
-            // Nobody waits for it any more.
+            // The caller has timed out.
             Err(_) => guard.disarm(),
         },
         _ = ended => guard.disarm(),
     }
 }
 
-/// If a request's handler panics, the request is refused, and not left without an answer.
+/// Refuses the request if its handler panics, so that it still gets a response.
 struct ResponseGuard<'a>(Option<&'a mut InboundRequest>);
 
 impl ResponseGuard<'_> {
@@ -203,7 +204,7 @@ impl Drop for ResponseGuard<'_> {
     }
 }
 
-/// A request in hand.
+/// An inbound request in flight.
 struct InboundRequest {
     link: Arc<Link>,
     id: u64,
@@ -217,7 +218,7 @@ impl InboundRequest {
         let (max, options) = (self.link.options.body_bytes_max, &self.link.options);
         match response {
             Ok(body) if body.len() > max => {
-                let text = format!("its answer of {} bytes is over the limit of {max}", body.len());
+                let text = format!("its response of {} bytes is over the limit of {max}", body.len());
                 self.reply(Kind::Refused, text.into())
             }
             Ok(body)
@@ -225,7 +226,7 @@ impl InboundRequest {
                     > 2 * options.queue_bytes_max =>
             {
                 let text =
-                    "it was done, but too many answers wait to be read; ask for less at once";
+                    "it was executed, but too many responses are unread; send fewer requests at once";
                 self.reply(Kind::Refused, text.into())
             }
             Ok(body) => self.reply(Kind::Answer, body),

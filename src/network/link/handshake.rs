@@ -1,8 +1,9 @@
-//! The handshake: both sides say who they are and which network they belong to, and prove that they hold their keys.
+//! The link handshake: both sides state their identity and network, and prove possession of their
+//! keys.
 //!
-//! Each side signs a transcript of both hellos, together with a fixed text and its role in the handshake. The nonces make every
-//! transcript new, so that a proof cannot be used twice. The role prevents that a side is sent its own proof back.
-//! The handshake proves keys, but it does not encrypt: an attacker who can change packets can take over an open link.
+//! Each side signs a transcript of both hellos, a domain separator and its role. The nonces prevent
+//! replay, and the role prevents reflection. The handshake authenticates but does not encrypt: an
+//! attacker who can modify packets can take over an open link.
 
 use libp2p_identity::{Keypair, ed25519::PublicKey};
 
@@ -13,54 +14,51 @@ use nomad_core::{
 use nomad_ports::Entropy;
 use nomad_proto::link::{Frames, Hello, Proof, Refusal, Start, refusal::Reason};
 
-/// The version of the protocol that this program speaks.
+/// Link protocol version.
 pub(super) const VERSION: u32 = 2;
 
-/// What a signature of ours is for.
+/// Domain separator of handshake signatures.
 const DOMAIN: &[u8] = b"nomad link handshake, version 1\0";
 
-/// The most characters shown of what another node says.
+/// Maximum length of peer-supplied text in messages, in characters.
 const PEER_TEXT_MAX: usize = 200;
 
-/// Which side of the handshake signs.
+/// The signer's role in the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HandshakeSide {
-    /// Who opens the stream.
     Opener = 1,
-    /// Who is asked.
     Acceptor = 2,
 }
 
-/// Who signs, and the start that it says it is.
+/// The signer's role and the boot that it announces.
 pub(super) type Signer<'a> = (HandshakeSide, Option<&'a Start>);
 
-/// Somebody who says nothing of its start.
+/// Signers that announce no boot.
 #[cfg(test)]
 pub(super) const OPENER: Signer<'static> = (HandshakeSide::Opener, None);
 #[cfg(test)]
 pub(super) const ACCEPTOR: Signer<'static> = (HandshakeSide::Acceptor, None);
 
-/// Why a handshake does not end in a link.
+/// A failed handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HandshakeError {
-    /// Another network, version or node, or no valid proof.
+    /// Wrong network, version or node, or an invalid proof.
     UnknownPeer(String),
     /// Another link to this node is open.
     Crossed(NodeId),
-    /// One of the two sides takes no link now.
+    /// One side accepts no link at the moment.
     Refused(String),
-    /// The other side goes on with a state that is not the one which others have gone on with.
+    /// The peer's state has been superseded: it is rolled back or a clone.
     Superseded {
-        /// What is on record of it.
+        /// The boot on record for the peer.
         known: BootRecord,
-        /// What is wrong.
         why: BootRejection,
     },
-    /// The stream broke, or what came was no handshake.
+    /// The stream broke, or carried something other than a handshake.
     Broken(String),
 }
 
-/// Who this node is, to others.
+/// This node's identity in handshakes.
 pub(super) struct LinkIdentity {
     pub(super) node: NodeId,
     pub(super) key: Keypair,
@@ -70,7 +68,6 @@ pub(super) struct LinkIdentity {
 }
 
 impl LinkIdentity {
-    /// Makes a hello.
     pub(super) fn hello(
         &self,
         entropy: &dyn Entropy,
@@ -90,7 +87,7 @@ impl LinkIdentity {
         }
     }
 
-    /// Reads another node's hello, and says who it is.
+    /// Validates a peer's hello and returns its node id.
     pub(super) fn check(
         &self,
         hello: &Hello,
@@ -117,14 +114,14 @@ impl LinkIdentity {
         if let Some(expected) = expected.filter(|&expected| expected != node) {
             return unknown_peer(format!("it is {node}, where {expected} was expected"));
         }
-        // With another number it is a copy of this one, whose start tells what becomes of it.
+        // With a different process nonce it is a clone, which the boot check handles.
         if node == self.node && hello.incarnation == self.process_nonce {
             return unknown_peer(format!("it is this node itself, {node}"));
         }
         Ok(node)
     }
 
-    /// Looks whether a hello is for this node.
+    /// Checks that a hello is addressed to this node.
     pub(super) fn check_expected(&self, hello: &Hello) -> Result<(), HandshakeError> {
         let expected = hello.expected.as_slice();
         if expected.is_empty() || expected == self.node.key() {
@@ -133,7 +130,7 @@ impl LinkIdentity {
         let expected_text = <[u8; 32]>::try_from(expected)
             .map_or_else(|_| "no node".to_owned(), |key| NodeId::from_key(key).to_string());
         let here = self.node;
-        // It is one of ours all the same: the address of a node that was lost is often that of the next one.
+        // Not an unknown peer: a new node often reuses the address of a lost one.
         Err(HandshakeError::Refused(format!("it expected {expected_text} here, where {here} is")))
     }
 
@@ -151,7 +148,7 @@ impl LinkIdentity {
     }
 }
 
-/// Looks whether a proof is the node's, made for this handshake.
+/// Verifies that `node` made the proof for this handshake.
 pub(super) fn verify(
     node: NodeId,
     proof: &Proof,
@@ -170,7 +167,8 @@ pub(super) fn verify(
     holds.then_some(()).ok_or_else(bad)
 }
 
-/// What is signed: every field of both hellos, each with its length where it has none of its own, and the speaker's start.
+/// The signed bytes: the fields of both hellos, length-prefixed if variable in size, and the
+/// signer's boot.
 pub(super) fn transcript((part, boot): Signer<'_>, opener: &Hello, acceptor: &Hello) -> Vec<u8> {
     let mut bytes = DOMAIN.to_vec();
     bytes.push(part as u8);
@@ -200,13 +198,12 @@ pub(super) fn transcript((part, boot): Signer<'_>, opener: &Hello, acceptor: &He
     bytes
 }
 
-/// Says no.
 pub(super) fn refusal(reason: Reason, detail: impl Into<String>) -> Frames {
     let refusal = Refusal { reason: reason.into(), detail: detail.into(), ..Refusal::default() };
     Frames { refusal: Some(refusal), ..Frames::default() }
 }
 
-/// What another node's no means here. `node` is who it is, as far as that is known.
+/// Maps a peer's refusal to an error. `node` is the peer, if known.
 pub(super) fn refusal_error(refusal: &Refusal, node: Option<NodeId>) -> HandshakeError {
     let detail = sanitize(&refusal.detail);
     match (refusal.reason(), node) {
@@ -218,7 +215,7 @@ pub(super) fn refusal_error(refusal: &Refusal, node: Option<NodeId>) -> Handshak
     }
 }
 
-/// Cuts text of another node to a length that can be shown.
+/// Truncates peer-supplied text and replaces its control characters.
 pub(super) fn sanitize(text: &str) -> String {
     text.chars().take(PEER_TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

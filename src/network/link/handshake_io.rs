@@ -1,4 +1,4 @@
-//! Both sides of the handshake over a stream, up to the place in the table.
+//! Runs either side of the handshake over a stream, up to insertion into the link table.
 
 use std::sync::{Arc, atomic::Ordering::SeqCst};
 
@@ -27,25 +27,25 @@ async fn next(messages: &mut FrameStream) -> Result<Frames, HandshakeError> {
     }
 }
 
-/// Takes a message to the stream. There is always room: a handshake is shorter than the queue.
+/// Queues a handshake message. The queue is longer than a handshake, so it is never full.
 fn send(sender: &mpsc::Sender<SendItem>, message: Frames) -> Result<(), HandshakeError> {
     let closed = |_| HandshakeError::Broken("the stream was closed in the handshake".into());
     sender.try_send(SendItem::Message(Box::new(message))).map_err(closed)
 }
 
 fn missing(what: &str) -> HandshakeError {
-    HandshakeError::Broken(format!("what it sent is no {what} of a handshake"))
+    HandshakeError::Broken(format!("it did not send the handshake's {what}"))
 }
 
 impl LinksInner {
-    /// Counts a link that this node opens, and makes its hello.
+    /// Assigns the next link number and builds the opener's hello.
     pub(super) fn hello_as_opener(&self, expected: Option<NodeId>) -> Hello {
         let opened = self.opened.fetch_add(1, SeqCst) + 1;
         self.own.hello(&*self.entropy, expected, opened)
     }
 
-    /// The handshake of who opens the stream, from its hello on, which must have been sent. The link has got its place,
-    /// or has been replaced already.
+    /// The opener's side of the handshake, after its hello was sent. The returned link is in the
+    /// table, or already replaced.
     pub(super) async fn handshake_outbound(
         &self,
         address: &str,
@@ -59,7 +59,7 @@ impl LinksInner {
             return Err(handshake::refusal_error(refusal, expected));
         }
         let (Some(theirs), Some(proof)) = (response.hello, response.proof) else {
-            return Err(missing("answer"));
+            return Err(missing("response"));
         };
         let node = self.own.check(&theirs, expected)?;
         let signer = (HandshakeSide::Acceptor, response.start.as_ref());
@@ -68,24 +68,26 @@ impl LinksInner {
             let boot = self.own_boot();
             let proof = self.own.prove((HandshakeSide::Opener, boot.as_ref()), &hello, &theirs)?;
             send(sender, Frames { proof: Some(proof), start: boot.clone(), ..Frames::default() })?;
-            // As below: what it has not read, it does not know.
+            // As below: wait until the peer has read the proof.
             let _ = next(messages).await;
             return Err(self.on_clone_detected(boot, response.start));
         }
         if self.table.link(node).is_some() {
-            // It has opened one meanwhile, or is known under another address. Nothing is proved, so nothing is replaced.
+            // The peer has opened a link meanwhile, or is known under another address. No proof is
+            // sent, so nothing is replaced.
             return Err(HandshakeError::Crossed(node));
         }
         let checked = self.check_boot(node, response.start, recorded).await;
         let boot = self.own_boot();
         let proof =
             Some(self.own.prove((HandshakeSide::Opener, boot.as_ref()), &hello, &theirs)?);
-        // Also a refusal is proved: it may end the other node's part in the group.
+        // A refusal also needs a proof, because it may fence the peer.
         let refusal = checked.as_ref().err().and_then(|failure| refusal_frames(failure).refusal);
         let boot_id = boot.as_ref().map(|boot| (boot.claim, boot.start));
         send(sender, Frames { proof, start: boot, refusal, ..Frames::default() })?;
         if checked.is_err() {
-            // It answers once it has read that. Before, the end of the stream would take it along.
+            // The peer responds once it has read the refusal. Closing the stream earlier could
+            // discard it.
             let _ = next(messages).await;
         }
         let their_boot = checked?;
@@ -106,7 +108,8 @@ impl LinksInner {
         let link = self.new_link((node, their_boot), origin, Some(address.to_owned()));
         match self.table.insert(&link) {
             LinkAdmission::Admitted => {}
-            // The other side holds it for a link, so it is served until both have seen which one stays.
+            // The peer considers this link open, so serve it until both sides agree on which one
+            // stays.
             LinkAdmission::Crossed => link.replace(),
             LinkAdmission::Full => return Err(self.too_many()),
         }
@@ -115,7 +118,7 @@ impl LinksInner {
         Ok(link)
     }
 
-    /// The handshake of who is asked. The link has got its place.
+    /// The acceptor's side of the handshake. The returned link is in the table.
     pub(super) async fn handshake_inbound(
         &self,
         messages: &mut FrameStream,
@@ -164,7 +167,7 @@ impl LinksInner {
             LinkAdmission::Full => return Err(self.too_many()),
         }
         self.table.set_name(node, &theirs.name);
-        // Nothing is awaited from here on: what has its place is followed to its end.
+        // No await from here on: a link in the table must reach its read loop.
         let welcome = Some(Welcome {});
         let _ = send(sender, Frames { welcome, ..Frames::default() });
         let _ = sender.try_send(SendItem::Link(Arc::clone(&link)));
@@ -188,11 +191,11 @@ impl LinksInner {
     }
 }
 
-/// How a failed handshake is told to the other side.
+/// The refusal that reports a failed handshake to the peer.
 pub(super) fn refusal_frames(failure: &HandshakeError) -> Frames {
     match failure {
         HandshakeError::UnknownPeer(text) => handshake::refusal(Reason::Stranger, text),
-        HandshakeError::Crossed(_) => handshake::refusal(Reason::Crossed, "another link stands"),
+        HandshakeError::Crossed(_) => handshake::refusal(Reason::Crossed, "another link is open"),
         HandshakeError::Refused(text) => handshake::refusal(Reason::Full, text),
         HandshakeError::Superseded { known, why } => boot_check::refusal(*known, *why),
         HandshakeError::Broken(text) => handshake::refusal(Reason::Unknown, text),

@@ -1,4 +1,5 @@
-//! The beats of one link: each side says once a second what its wall clock shows, and echoes what it heard last. No IO.
+//! Link heartbeats: once a second, each side sends its wall clock and echoes the last heartbeat
+//! received. No IO.
 
 use nomad_core::{
     group::clock_skew::ClockSample,
@@ -6,24 +7,24 @@ use nomad_core::{
 };
 use nomad_proto::link::Beat;
 
-/// See the module.
+/// Heartbeat state of one link.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     is_due: bool,
-    /// The other side's last beat: the time that it is echoed by, and when it came.
+    /// The peer's last heartbeat: the timestamp to echo, and its arrival time.
     received: Option<(u64, MonotonicUs)>,
-    /// Whether the last beat of this side echoed one.
+    /// Whether this side's last heartbeat contained an echo.
     has_echoed: bool,
     sample: Option<ClockSample>,
 }
 
 impl Heartbeats {
-    /// Says that the next message is to have a beat.
+    /// Schedules a heartbeat for the next batch.
     pub(super) fn schedule(&mut self) {
         self.is_due = true;
     }
 
-    /// Takes out the beat that is to be sent, if one is.
+    /// Takes the scheduled heartbeat, if any.
     pub(super) fn take(&mut self, now: MonotonicUs, wall: impl FnOnce() -> UnixMs) -> Option<Beat> {
         if !std::mem::take(&mut self.is_due) {
             return None;
@@ -33,10 +34,11 @@ impl Heartbeats {
         Some(Beat { wall_ms: wall().0, sent_us: now.0, echo_us, held_us: now.since(received_at) })
     }
 
-    /// Takes the other side's beat. Tells whether it is to be answered at once: it is the first one, and waits for its echo.
+    /// Records the peer's heartbeat. Returns whether to reply immediately, which is so until this
+    /// side has sent an echo.
     pub(super) fn on_received(&mut self, now: MonotonicUs, heartbeat: &Beat) -> bool {
         self.received = Some((heartbeat.sent_us, now));
-        // Whatever the other side says, an echo is of something that was sent.
+        // Ignore an echo of a timestamp that cannot have been sent.
         if (1..=now.0).contains(&heartbeat.echo_us) {
             let round_trip_us =
                 now.since(MonotonicUs(heartbeat.echo_us)).saturating_sub(heartbeat.held_us);
@@ -47,7 +49,7 @@ impl Heartbeats {
         !self.has_echoed
     }
 
-    /// Returns what the other node's wall clock was seen to show.
+    /// The best sample of the peer's wall clock.
     pub(super) fn sample(&self) -> Option<ClockSample> {
         self.sample
     }
@@ -57,7 +59,7 @@ impl Heartbeats {
 mod tests {
     use super::*;
 
-    /// The two nodes' monotonic clocks have nothing in common, and the wall clock of `b` is an hour ahead.
+    /// The two monotonic clocks are unrelated, and the wall clock of `b` is an hour ahead.
     #[test]
     fn clock_sample_uses_half_round_trip_without_hold_time() {
         let (mut a, mut b) = (Heartbeats::default(), Heartbeats::default());
@@ -68,7 +70,7 @@ mod tests {
         assert_eq!(a.take(a_now(0), || wall(0)), None, "none is due");
         a.schedule();
         let first = a.take(a_now(0), || wall(0)).unwrap();
-        // 10 ms there, 400 ms until its next beat, 10 ms back.
+        // 10 ms there, 400 ms until its next heartbeat, 10 ms back.
         assert!(b.on_received(b_now(10_000), &first) && b.sample().is_none());
         b.schedule();
         let second = b.take(b_now(410_000), || ahead(410_000)).unwrap();

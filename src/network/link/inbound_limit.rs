@@ -1,4 +1,4 @@
-//! Requests of other nodes that are being handled: their number and size, per link and in total.
+//! Limits on inbound requests in flight: count and size, per link and in total.
 
 use std::sync::{
     Arc,
@@ -7,7 +7,7 @@ use std::sync::{
 
 use super::options::LinkOptions;
 
-/// What is in hand.
+/// Count and bytes of requests in flight.
 #[derive(Debug, Default)]
 pub(super) struct WorkGauge {
     count: AtomicUsize,
@@ -30,7 +30,7 @@ impl WorkGauge {
     }
 }
 
-/// A request that is being handled; its place is free again when its answer is sent, or it is dropped.
+/// Permit for one inbound request; released when its response is sent or it is dropped.
 #[derive(Debug)]
 pub(super) struct Work {
     link: Arc<WorkGauge>,
@@ -39,14 +39,15 @@ pub(super) struct Work {
 }
 
 impl Work {
-    /// Takes a place for a request, if there is room. On a link without requests, one is always taken.
+    /// Acquires a permit if the limits allow. A link with no request in flight always gets one.
     pub(super) fn take(
         link: &Arc<WorkGauge>,
         all: &Arc<WorkGauge>,
         bytes: usize,
         options: &LinkOptions,
     ) -> Option<Self> {
-        // Only the link's own reader adds, so its limits are exact; those of all together may be passed by one each.
+        // Only the link's reader adds, so per-link limits are exact. Each link may exceed the total
+        // by one request.
         let is_over = link.count() >= options.inbound_requests_max
             || link.bytes.load(Relaxed) + bytes > options.inbound_bytes_max
             || all.bytes.load(Relaxed) + bytes > options.inbound_bytes_total_max;

@@ -1,7 +1,8 @@
-//! One link: what it sends, who waits for answers on it, and how it ends.
+//! A single link: its send queue, pending requests and lifecycle.
 //!
-//! A link is open from the end of its handshake until its stream ends. If another link to the same node has replaced it, it
-//! accepts nothing new, finishes what it has, and is closed. When it ends, in whatever way, all that wait for answers on it are told.
+//! A link is open from the end of its handshake until its stream ends. Once replaced by another
+//! link to the same node, it accepts nothing new, drains and closes. However it ends, all pending
+//! requests fail.
 
 use std::{
     future::Future,
@@ -37,25 +38,24 @@ use nomad_ports::{
 };
 use nomad_proto::link::{Beat, Frame, Frames, frame::Kind};
 
-/// Between which two processes a link is, and when each of them began it, in counts of links that each has opened.
+/// The two ends of a link and their link counters at handshake time, used to order links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LinkOrigin {
-    /// Who opened it.
     pub(super) opener: NodeId,
-    /// Who accepted it.
     pub(super) acceptor: NodeId,
-    /// The number that the opener gave it.
+    /// The opener's number for this link.
     pub(super) opened: u64,
-    /// How many the acceptor had opened when it said hello.
+    /// Number of links the acceptor had opened when it sent its hello.
     pub(super) acceptor_opened: u64,
-    /// The other process.
+    /// Identifies the peer's process.
     pub(super) process_nonce: u64,
 }
 
 impl LinkOrigin {
-    /// Tells whether this link replaces `old`. Both sides know the same about both links, so both decide the same. If a link was
-    /// opened after its opener had said hello on the other one, it is the later one: its opener did not need the other. If the two
-    /// crossed, the link that the smaller node opened stays.
+    /// Whether this link replaces `old`. Both sides have the same information and decide alike. A
+    /// link opened after its opener sent a hello on the other link is the later one and wins: the
+    /// opener no longer needed the other. If the two crossed, the one opened by the smaller node id
+    /// wins.
     pub(super) fn replaces(&self, old: &Self) -> bool {
         if self.process_nonce != old.process_nonce || self.is_after(old) {
             return true;
@@ -69,32 +69,29 @@ impl LinkOrigin {
     }
 }
 
-/// How a link ends whose connection has gone, where nothing says more.
+/// Default close reason when the connection is gone.
 pub(super) const CLOSED: &str = "the connection was closed";
 
-/// Where a link is in its life.
+/// Lifecycle of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum LinkState {
-    /// It stands.
     Open,
-    /// Another has replaced it.
+    /// Replaced by another link; draining.
     Replaced,
-    /// It has ended.
     Ended(Arc<str>),
 }
 
-/// See the module.
 pub(super) struct Link {
     pub(super) node: NodeId,
     pub(super) origin: LinkOrigin,
-    /// Where it was opened to; `None` = the other node has opened it.
+    /// The dialed address; `None` if the peer opened the link.
     pub(super) address: Option<String>,
     pub(super) since: MonotonicUs,
     pub(super) counters: Arc<Counters>,
     pub(super) inbound: Arc<WorkGauge>,
     pub(super) options: Arc<LinkOptions>,
     pub(super) clock: Arc<GroupClock>,
-    /// Messages of the stream, both ways.
+    /// Number of batches sent and received.
     activity: AtomicU64,
     send_queue: Mutex<SendQueue>,
     heartbeats: Mutex<Heartbeats>,
@@ -155,7 +152,7 @@ impl Link {
         Err(LinkError::Refused { to: self.node.to_string(), reason })
     }
 
-    /// Sends a notice.
+    /// Sends a notification.
     pub(super) fn tell(
         &self,
         service: Service,
@@ -172,7 +169,7 @@ impl Link {
         taken.map(wake).map_err(|why| self.enqueue_error(why))
     }
 
-    /// Sends a request. The answer is waited for by [`ResponseFuture`].
+    /// Sends a request. The returned [`ResponseFuture`] yields the response.
     pub(super) fn ask(
         self: &Arc<Self>,
         service: Service,
@@ -191,14 +188,14 @@ impl Link {
         Ok(ResponseFuture { link: Arc::clone(self), id, response, is_responded: false })
     }
 
-    /// Hands the answers of a batch to those who wait for them.
+    /// Delivers a batch of responses to their waiters.
     pub(super) fn on_responses(&self, responses: Vec<Frame>) {
         let now = self.clock.monotonic();
         let mut found = Vec::with_capacity(responses.len());
         {
             let mut send_queue = self.send_queue();
             for frame in responses {
-                // Nobody waits any more for some: they came too late.
+                // Late responses have no waiter.
                 if let Some((response, sent)) = send_queue.take_pending(frame.id) {
                     found.push((response, sent, frame));
                 }
@@ -215,16 +212,16 @@ impl Link {
         }
     }
 
-    /// Sends answers.
+    /// Queues responses, and closes the link if the peer does not read them.
     pub(super) fn respond(&self, items: impl IntoIterator<Item = QueuedFrame>) {
         let taken = self.send_queue().push_responses(items);
         match taken {
             Some(waker) => wake(waker),
-            None => self.close("the other node asks without end and reads no answers"),
+            None => self.close("the peer keeps sending requests but reads no responses"),
         }
     }
 
-    /// Ends the link, for this reason unless it has ended before.
+    /// Ends the link. The first reason wins.
     pub(super) fn close(&self, reason: &str) {
         let reason: Arc<str> = reason.into();
         let waker = self.send_queue().close(&reason);
@@ -238,7 +235,7 @@ impl Link {
         wake(waker);
     }
 
-    /// Says that another link has taken its place.
+    /// Marks the link as replaced by another.
     pub(super) fn replace(&self) {
         self.state.send_if_modified(|state| {
             let was_open = *state == LinkState::Open;
@@ -253,35 +250,35 @@ impl Link {
         self.state.borrow().clone()
     }
 
-    /// Follows its life.
+    /// Subscribes to state changes.
     pub(super) fn watch(&self) -> watch::Receiver<LinkState> {
         self.state.subscribe()
     }
 
-    /// Tells whether nothing is waiting on it.
+    /// Whether nothing is queued or in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.inbound.count() == 0 && self.send_queue().is_idle()
     }
 
-    /// Takes note of a message of the stream.
+    /// Counts a received batch.
     pub(super) fn on_received(&self, messages: usize, body_bytes: usize) {
         self.activity.fetch_add(1, Relaxed);
         self.counters.received.add(messages, body_bytes);
     }
 
-    /// Grows while it is used.
+    /// A counter that grows while the link is in use.
     pub(super) fn activity(&self) -> u64 {
         self.activity.load(Relaxed)
     }
 
-    /// Sends a beat as soon as the stream takes one. It does not count as use.
+    /// Sends a heartbeat with the next batch. It does not count as activity.
     pub(super) fn send_heartbeat(&self) {
         self.heartbeats.lock().schedule();
         let waker = self.send_queue().take_waker();
         wake(waker);
     }
 
-    /// Takes the other side's beat.
+    /// Handles the peer's heartbeat.
     pub(super) fn on_heartbeat(&self, heartbeat: &Beat) {
         let is_first = self.heartbeats.lock().on_received(self.clock.monotonic(), heartbeat);
         if is_first {
@@ -289,12 +286,12 @@ impl Link {
         }
     }
 
-    /// Returns what the other node's wall clock was seen to show.
+    /// The best sample of the peer's wall clock.
     pub(super) fn clock_sample(&self) -> Option<ClockSample> {
         self.heartbeats.lock().sample()
     }
 
-    /// Tells whether what is to be sent may wait for its turn, since more is likely to come.
+    /// Whether sending should yield first, because more frames are likely to follow.
     pub(super) fn should_coalesce(&self) -> bool {
         self.send_queue().should_coalesce(self.clock.monotonic())
     }
@@ -347,7 +344,7 @@ fn frame(kind: Kind, service: Service, trace: TraceContext, body: Bytes) -> Fram
     }
 }
 
-/// Waits for an answer: `None` = the link broke first. Dropping it gives the request up.
+/// Resolves to the response, or `None` if the link broke first. Dropping it cancels the request.
 pub(super) struct ResponseFuture {
     link: Arc<Link>,
     id: u64,
@@ -385,14 +382,15 @@ mod tests {
 
     #[test]
     fn crossed_links_prefer_smaller_opener() {
-        // Both have opened theirs before they say hello on the other's.
+        // Each side opened its link before sending a hello on the other's.
         let (ours, theirs) = (origin(1, 2, 5, 8), origin(2, 1, 8, 5));
         assert!(ours.replaces(&theirs) && !theirs.replaces(&ours));
     }
 
     #[test]
     fn later_link_replaces_earlier() {
-        // Node 1 said hello on node 2's link when it had opened 5; its sixth comes after that link has broken for it.
+        // Node 1 had opened 5 links when it sent its hello on node 2's link, so it opened its sixth
+        // after that link broke.
         let (old, new) = (origin(2, 1, 8, 5), origin(1, 2, 6, 8));
         assert!(new.replaces(&old) && !old.replaces(&new));
         let (old, new) = (origin(1, 2, 5, 8), origin(2, 1, 9, 5));

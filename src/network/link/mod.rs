@@ -1,16 +1,18 @@
-//! Links: one stream per pair of nodes, for requests, answers and notices in both directions.
+//! Links: one bidirectional stream per pair of nodes, carrying requests, responses and
+//! notifications.
 //!
-//! Decision: all messages that wait when the stream can take more are sent as one. So a busy link sends few large messages,
-//! and an idle one sends without delay. Senders put into a bounded queue and learn at once when it is full; there is no task
-//! between them and the stream. Rejected: a call per request, which is 3 to 16 times slower (benches/README.md), and a
-//! mailbox per link, which would be one more hop and could not be bounded.
+//! Decision: all messages queued when the stream becomes writable are sent as one batch, so a busy
+//! link sends few large batches and an idle one adds no delay. Senders push into a bounded queue
+//! and fail immediately if it is full; no task sits between them and the stream. Rejected: one call
+//! per request, which is 3 to 16 times slower (benches/README.md), and a mailbox per link, which
+//! adds a hop and cannot be bounded.
 //!
-//! Both sides of a pair may open a link. When two cross, both sides know from the hellos which one stays
-//! (`link::LinkOrigin`); the other takes nothing new, finishes what it has and is closed.
+//! Either side may open a link. If two cross, both sides derive the winner from the hellos
+//! (`link::LinkOrigin`); the loser accepts nothing new, drains and closes.
 //!
-//! Invariants: nothing is answered before the other side has proved its key; every queue, count and time is bounded by
-//! [`LinkOptions`]; a request that was taken ends with its answer, or as broken, refused or late; nothing that another
-//! node sends makes this one panic or hold more than the limits say.
+//! Invariants: no request is served before the peer has proved its key; every queue, count and time
+//! is bounded by [`LinkOptions`]; an accepted request ends with its response, or as broken, refused
+//! or timed out; no peer input makes this node panic or exceed its limits.
 
 mod boot_check;
 mod checksum;
@@ -22,7 +24,7 @@ mod handshake;
 mod handshake_io;
 mod heartbeat;
 mod inbound_limit;
-#[allow(clippy::module_inception, reason = "the links, and one link")]
+#[allow(clippy::module_inception, reason = "`link::link` is a single link")]
 mod link;
 mod options;
 mod read_loop;
@@ -70,9 +72,9 @@ use nomad_ports::{
 };
 use nomad_proto::link::{Frames, refusal::Reason};
 
-/// A node's key that is of another kind than its name.
+/// The node's key is not an ed25519 key.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the node's key is no ed25519 key, which its links need to prove it")]
+#[error("the node's key is not an ed25519 key, which the link handshake requires")]
 pub struct KeyError;
 
 /// All links of a node. They end when it is dropped.
@@ -87,15 +89,15 @@ struct LinksInner {
     clock: Arc<GroupClock>,
     skew_log: SkewLog,
     entropy: Arc<dyn Entropy>,
-    /// What is known of starts; set once, or never.
+    /// The boot registry; set at most once.
     boots: OnceLock<Arc<dyn BootTracker>>,
     table: LinkTable,
     dispatcher: Dispatcher,
-    /// How many links this node has opened.
+    /// Number of links this node has opened.
     opened: AtomicU64,
-    /// Places of streams whose other side has not proved who it is.
+    /// Limits the inbound streams that are not yet authenticated.
     handshake_slots: Arc<Semaphore>,
-    /// One opening per address at a time.
+    /// Serializes dials per address.
     opening: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     log_limiter: Mutex<LogLimiter>,
     stop: CancellationToken,
@@ -103,11 +105,8 @@ struct LinksInner {
 }
 
 impl Links {
-    /// Prepares the links of the node that holds `key`. `sink` is told what becomes of them, in order and one call at a
-    /// time; it must return at once and not call back, except to ask or tell.
-    ///
-    /// # Errors
-    /// When the key is no ed25519 key.
+    /// Creates the links of the node that holds `key`. `sink` receives link events in order, one
+    /// call at a time. It must not block, and may call back only to ask or tell.
     pub fn new(
         key: Keypair,
         options: LinkOptions,
@@ -139,17 +138,18 @@ impl Links {
         Ok(Arc::new(Self { inner: Arc::new(inner), _stop: stop.drop_guard() }))
     }
 
-    /// Sets what answers for a service. Until then its requests are refused.
+    /// Registers the handler of a service. Until then its requests are refused.
     pub fn serve(&self, service: Service, handler: Arc<dyn PeerHandler>) {
         self.inner.dispatcher.serve(service, handler);
     }
 
-    /// Has starts compared from now on, in every handshake and with every batch. Before the first link, or never.
+    /// Enables boot checks in every handshake and batch. Call before the first link, or not at all.
     pub fn set_boot_registry(&self, registry: Arc<dyn BootTracker>) {
         let _ = self.inner.boots.set(registry);
     }
 
-    /// Tells whether a link stands that this node has opened, or keeps: then the other node is where it says, and holds its key.
+    /// Whether there is an open link that this node dialed or maintains, which proves the peer's
+    /// address and key.
     pub fn has_verified_link(&self, node: NodeId) -> bool {
         self.inner
             .table
@@ -157,12 +157,10 @@ impl Links {
             .is_some_and(|link| link.address.is_some() || self.inner.table.address(node).is_some())
     }
 
-    /// Looks who is at an address. If it is a copy of this node, the handshake finds that out on both sides.
-    ///
-    /// # Errors
-    /// When no link stands.
+    /// Identifies the node at an address. If it is a clone of this node, the handshake reveals that
+    /// to both sides.
     pub fn identify<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<NodeId, LinkError>> {
-        // Boxed: else the client of a link is compiled once more, in the room that awaits this.
+        // Boxed, or the link client would be compiled again in the awaiting crate.
         Box::pin(self.inner.open(address, None))
     }
 
@@ -177,17 +175,17 @@ impl Links {
         });
     }
 
-    /// Ends all links. They are made again, with new handshakes.
+    /// Closes all links, so that they reconnect with new handshakes.
     pub fn reconnect_all(&self, reason: &str) {
         self.inner.table.close_all(reason);
     }
 
-    /// Ends all links at once, and takes no new ones.
+    /// Closes all links immediately and accepts no new ones.
     pub fn stop(&self) {
         self.inner.stop.cancel();
     }
 
-    /// Closes all links and takes no new ones, forgets the handlers, and waits for the end of the links' tasks.
+    /// Closes all links, accepts no new ones, removes the handlers, and waits for the link tasks.
     pub async fn close(&self) {
         self.inner.stop.cancel();
         self.inner.tasks.close();
@@ -201,7 +199,7 @@ impl Links {
             return Ok(link);
         }
         let node = inner.open(address, None).await?;
-        let reason = || "the link broke as soon as it stood".to_owned();
+        let reason = || "the link broke right after the handshake".to_owned();
         let gone = || LinkError::Unreachable { to: address.to_owned(), reason: reason() };
         inner.table.link(node).ok_or_else(gone)
     }
@@ -222,7 +220,7 @@ impl PeerTransport for Links {
         body: Bytes,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Bytes, LinkError>> {
-        // Taken at once, so that the order of the calls is the order in the queue.
+        // Enqueue eagerly, so that queue order matches call order.
         match self.inner.ask(to, service, trace, body, limit) {
             Ok(asked) => await_response(asked, to, limit).boxed(),
             Err(error) => futures::future::ready(Err(error)).boxed(),
@@ -276,7 +274,6 @@ fn left(deadline: MonotonicUs, now: MonotonicUs) -> Duration {
     Duration::from_micros(deadline.since(now))
 }
 
-/// Waits for an answer.
 async fn await_response(
     asked: ResponseFuture,
     to: NodeId,
@@ -302,7 +299,8 @@ impl LinkConnector for Links {
     }
 }
 
-/// Ends a node's link when its holder has gone, unless the link is still to be kept.
+/// Closes a maintained link when the `hold` future is dropped. Other links are left to the idle
+/// timeout.
 struct HoldGuard<'a> {
     inner: &'a LinksInner,
     node: NodeId,
@@ -314,7 +312,7 @@ impl Drop for HoldGuard<'_> {
         if table.address(self.node).is_some()
             && let Some(link) = table.link(self.node)
         {
-            let reason = "what held it here has ended";
+            let reason = "the task that held it on this node has ended";
             table.remove(&link, reason);
             link.close(reason);
         }
@@ -339,7 +337,7 @@ impl LinkAcceptor<Frames> for Links {
         let slot = Arc::clone(&self.inner.handshake_slots).try_acquire_owned();
         match slot {
             _ if self.inner.stop.is_cancelled() => refuse(Reason::Stopping, "the node is stopping"),
-            Err(_) => refuse(Reason::Full, "too many nodes are in their handshakes; try again"),
+            Err(_) => refuse(Reason::Full, "too many handshakes are in progress; try again"),
             Ok(slot) => {
                 let inner = Arc::clone(&self.inner);
                 self.inner.tasks.spawn(async move {
@@ -347,7 +345,7 @@ impl LinkAcceptor<Frames> for Links {
                     let link_opened = inner.accept(&mut messages, &sender, proven).await;
                     drop(slot);
                     if let Some(link) = link_opened {
-                        // The stream has all that the handshake sends.
+                        // The handshake has nothing more to send.
                         drop(sender);
                         inner.run_link(link, messages, None).await;
                     }
@@ -373,7 +371,7 @@ impl LinksInner {
         }
     }
 
-    /// Counts a reason for a line that other nodes can cause. `None` = it is not to be written now.
+    /// Rate-limits a log line that peers can trigger. Returns its count, or `None` to suppress it.
     fn admit_log_line(&self, line: &str) -> Option<u64> {
         self.log_limiter.lock().admit(self.clock.monotonic(), line)
     }
@@ -382,7 +380,7 @@ impl LinksInner {
         let reason = match self.table.down_reason(to) {
             Some(reason) => reason,
             None if self.table.address(to).is_some() => "it is being opened".to_owned(),
-            None => "none is to be kept".to_owned(),
+            None => "no link to it is maintained".to_owned(),
         };
         LinkError::Unreachable { to: to.to_string(), reason }
     }

@@ -1,52 +1,51 @@
-//! The limits of links. Everything that another node can make this one hold is bounded here.
+//! Link limits. They bound every resource that a peer can make this node hold.
 
 use std::time::Duration;
 
 /// Limits of links, and the network that they belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkOptions {
-    /// The network's name: links to nodes of another are refused.
+    /// The network's name; links to nodes of other networks are refused.
     pub network: String,
-    /// What people call this node; others show it.
+    /// This node's display name, shown by its peers.
     pub name: String,
-    /// Most bytes of one message's body.
+    /// Maximum size of a message body.
     pub body_bytes_max: usize,
-    /// Bytes that are sent at once, unless a single message has more.
+    /// Maximum size of a batch, unless a single message is larger.
     pub batch_bytes: usize,
-    /// Most messages of ours that wait to be sent on one link.
+    /// Maximum number of queued requests and notifications per link.
     pub queue_messages_max: usize,
-    /// Most bytes of them, and of answers.
+    /// Maximum bytes of queued requests and notifications per link; also bounds queued responses.
     pub queue_bytes_max: usize,
-    /// Most requests of ours without an answer, per link.
+    /// Maximum number of outbound requests in flight per link.
     pub outbound_requests_max: usize,
-    /// Most requests of the other node at a time, per link. If it is less than that node's `outbound_requests_max`, a busy link refuses requests.
+    /// Maximum number of inbound requests in flight per link. If below the peer's
+    /// `outbound_requests_max`, a busy link refuses requests.
     pub inbound_requests_max: usize,
-    /// Most bytes of those, per link.
+    /// Maximum bytes of inbound requests in flight per link.
     pub inbound_bytes_max: usize,
-    /// Most bytes of those on all links together.
+    /// Maximum bytes of inbound requests in flight on all links.
     pub inbound_bytes_total_max: usize,
-    /// Most streams whose other side has not proved who it is.
+    /// Maximum number of inbound streams that are not yet authenticated.
     pub handshakes_max: usize,
-    /// Most links to nodes that no link is to be kept to.
+    /// Maximum number of guest links: links that this node does not maintain.
     pub guests_max: usize,
-    /// Longest time to connect.
     pub connect_timeout: Duration,
-    /// Longest time for the handshake.
     pub handshake_timeout: Duration,
-    /// After how long without a message a link that is not to be kept is closed.
+    /// Idle time after which a guest link is closed.
     pub idle_timeout: Duration,
-    /// How long a link that another has replaced may take to finish.
+    /// Time a replaced link has to drain.
     pub linger_timeout: Duration,
-    /// How often the side that has opened a link looks whether the other is there.
+    /// Interval of HTTP/2 pings from the dialing side.
     pub keep_alive_interval: Duration,
-    /// How long it waits for the sign of life.
+    /// Timeout of those pings.
     pub keep_alive_timeout: Duration,
 }
 
 impl LinkOptions {
-    /// The limits of a network whose objects have at most `object_bytes_max` bytes.
+    /// Default limits for a network whose objects have at most `object_bytes_max` bytes.
     pub fn new(network: impl Into<String>, object_bytes_max: u64) -> Self {
-        // An object, with what stands around it.
+        // One object plus its envelope.
         let body_bytes_max = (object_bytes_max as usize + (1 << 20)).max(8 << 20);
         Self {
             network: network.into(),
@@ -70,7 +69,7 @@ impl LinkOptions {
         }
     }
 
-    /// Most bytes of one encoded message of the stream: a batch, and the body that is the last of it.
+    /// Maximum size of one encoded stream message: a batch plus one maximal body.
     pub fn message_bytes_max(&self) -> usize {
         self.body_bytes_max + 2 * self.batch_bytes + (64 << 10)
     }

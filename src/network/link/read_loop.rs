@@ -1,4 +1,5 @@
-//! A link from its place in the table to its end: reads what comes, and closes the link when it is not needed any more.
+//! The read loop of an established link: dispatches incoming batches and closes the link when it is
+//! no longer needed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,17 +14,16 @@ use super::{
 use nomad_core::boot::DurableSeq;
 use nomad_proto::link::{Beat, Frames};
 
-/// How often a link that was replaced is looked at, until nothing is under way on it.
+/// Interval for checking whether a replaced link has drained.
 const LINGER_TICK: Duration = Duration::from_millis(100);
 
-/// How often each side says what its clock shows.
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
 
-/// How long the other side of a link that this one ends has to end it too.
+/// Time the peer has to close its half after this side has closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl LinksInner {
-    /// Follows a link to its end.
+    /// Runs a link until it ends.
     pub(super) async fn run_link(
         &self,
         link: Arc<Link>,
@@ -35,16 +35,16 @@ impl LinksInner {
         self.table.remove(&link, &reason);
         link.close(&reason);
         drop(cleanup);
-        // The other side ends its half when it has seen the end of this one; then nothing of ours is cut off.
+        // Wait for the peer to close its half, so that nothing sent from here is cut off.
         let rest = async { while let Some(Ok(_)) = messages.next().await {} };
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, rest).await;
         drop(connection);
     }
 
-    /// Takes what comes until the link is to end, and says why.
+    /// Processes incoming batches until the link should end, and returns the reason.
     async fn read_loop(&self, link: &Arc<Link>, messages: &mut FrameStream) -> String {
         let mut state = link.watch();
-        // It may have been replaced before it is followed.
+        // The link may have been replaced before this loop started.
         state.mark_changed();
         let mut idle_check = IdleCheck::new(self.options.idle_timeout / 2);
         let mut heartbeats = IdleCheck::new(HEARTBEAT_PERIOD).ticks;
@@ -89,20 +89,20 @@ impl LinksInner {
                     logged: log_seq,
                     known,
                 })) => {
-                    // Before the frames: their answers count for the start that is known now.
+                    // Before dispatching, so that responses are attributed to the current boot.
                     if !link.boots.on_batch(
                         link.node,
                         DurableSeq { store: store_seq, log: log_seq },
                         &known,
                     ) {
-                        return "another start of the node has taken its place".to_owned();
+                        return "another boot of the node has superseded it".to_owned();
                     }
                     if let Some(heartbeat) = &heartbeat {
                         self.on_heartbeat(link, heartbeat);
                     }
                     if frames.is_empty() { Ok(()) } else { self.dispatcher.dispatch(link, frames) }
                 }
-                Some(Ok(_)) => Err("it sent a part of a handshake".to_owned()),
+                Some(Ok(_)) => Err("it sent a handshake message on an open link".to_owned()),
             };
             if let Err(wrong) = taken {
                 return wrong;
@@ -121,7 +121,8 @@ impl LinksInner {
         }
     }
 
-    /// Says why a link is to end that is of no more use.
+    /// Returns a close reason if the link is an idle guest, or was replaced and has drained or
+    /// timed out.
     fn check_idle(&self, link: &Arc<Link>, idle_check: &mut IdleCheck) -> Option<&'static str> {
         idle_check.count += 1;
         let activity = link.activity();
@@ -129,14 +130,14 @@ impl LinksInner {
         let is_idle = is_quiet && link.is_idle();
         if link.state() == LinkState::Replaced {
             let is_late = LINGER_TICK * idle_check.count > self.options.linger_timeout;
-            return (is_idle || is_late).then_some("another link has taken its place");
+            return (is_idle || is_late).then_some("another link has replaced it");
         }
         let is_guest = self.table.address(link.node).is_none();
-        (is_guest && is_idle && idle_check.count > 2).then_some("it was idle, and not to be kept")
+        (is_guest && is_idle && idle_check.count > 2).then_some("it was idle and not maintained")
     }
 }
 
-/// What the other half of the stream says of a closed connection, which it does at once.
+/// Reads the cause of a closed connection from the receiving half, which reports it promptly.
 async fn close_reason(messages: &mut FrameStream) -> String {
     let error = async {
         loop {
@@ -150,7 +151,7 @@ async fn close_reason(messages: &mut FrameStream) -> String {
     tokio::time::timeout(CLOSE_TIMEOUT, error).await.unwrap_or_else(|_| CLOSED.to_owned())
 }
 
-/// When a link is looked at, and what was seen.
+/// Timer and state of the idle check.
 struct IdleCheck {
     ticks: tokio::time::Interval,
     count: u32,

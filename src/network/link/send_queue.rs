@@ -1,7 +1,8 @@
-//! What waits to be sent on one link, and who waits for an answer. No IO: the link puts a lock around it.
+//! A link's send queue and pending requests. No IO; the link wraps it in a lock.
 //!
-//! Two queues: small messages of the log and of the membership go before everything else, so that a large object does not
-//! hold up a heartbeat; neither can starve the other. Messages keep no order between the queues.
+//! There are two queues: small Raft and membership messages take priority, so that a large object
+//! does not delay a heartbeat. Neither queue can starve the other. Order is not preserved across
+//! queues.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -17,36 +18,36 @@ use nomad_core::model::time::MonotonicUs;
 use nomad_ports::peer_transport::Service;
 use nomad_proto::link::{Frame, frame::Kind};
 
-/// What a message counts beside its body.
+/// Per-message overhead in the size accounting.
 const OVERHEAD_BYTES: usize = 48;
 
-/// The most bytes of a message that goes first.
+/// Maximum body size of a priority message.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
-/// How soon after a batch notices wait for their turn: where much is said, more is said at once.
+/// Notifications queued this soon after a batch are coalesced: under load, more are about to
+/// follow.
 const COALESCE_US: u64 = 100;
 
-/// The most refusals that may wait for a node that does not read them, before it is cut off.
+/// Maximum backlog of refusals for a peer that does not read; above it the link is closed.
 const REFUSALS_MAX: usize = 4_096;
 
-/// What came back for a request.
+/// The response body, or the reason for a refusal.
 pub(super) type LinkResponse = Result<Bytes, String>;
 
-/// Why a message was not taken.
+/// A message could not be queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EnqueueError {
     /// The link has ended.
     Ended,
-    /// So many wait already.
+    /// The queue is full; holds the number of waiting messages.
     Full(usize),
 }
 
-/// A message on its way out.
 pub(super) struct QueuedFrame {
     pub(super) frame: Frame,
-    /// The time after which no caller waits for it any more.
+    /// After this time no caller waits for it.
     pub(super) deadline: Option<MonotonicUs>,
-    /// The place of the request that it answers; given back when it is sent.
+    /// The permit of the request that this responds to; released when the frame is sent.
     pub(super) permit: Option<Work>,
 }
 
@@ -66,20 +67,19 @@ impl QueuedFrame {
     }
 }
 
-/// Who waits for the answer to a request.
+/// The waiter for a request's response.
 struct PendingRequest {
     response: oneshot::Sender<LinkResponse>,
     sent: Option<MonotonicUs>,
 }
 
-/// Messages that are sent at once.
+/// Frames that are sent together.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) frames: Vec<Frame>,
     pub(super) body_bytes: usize,
 }
 
-/// See the module.
 #[derive(Default)]
 pub(super) struct SendQueue {
     priority: VecDeque<QueuedFrame>,
@@ -88,21 +88,21 @@ pub(super) struct SendQueue {
     bulk_is_next: bool,
     pending: HashMap<u64, PendingRequest>,
     last_id: u64,
-    /// Requests and notices waiting, and their bytes.
+    /// Count and bytes of queued requests and notifications.
     own_count: usize,
     own_bytes: usize,
-    /// Bytes of answers waiting.
+    /// Bytes of queued responses.
     response_bytes: usize,
     refusal_count: usize,
-    /// Wakes whoever sends; set while there is nothing to send.
+    /// The sender's waker; set while the queue is empty.
     waker: Option<Waker>,
-    /// When the last batch left.
+    /// Time of the last batch.
     sent: MonotonicUs,
     ended: Option<Arc<str>>,
 }
 
 impl SendQueue {
-    /// Takes a request.
+    /// Queues a request and registers its waiter.
     pub(super) fn push_request(
         &mut self,
         mut item: QueuedFrame,
@@ -120,7 +120,7 @@ impl SendQueue {
         Ok((id, waker))
     }
 
-    /// Takes a message of this node's own.
+    /// Queues a request or notification.
     pub(super) fn push_outbound(
         &mut self,
         item: QueuedFrame,
@@ -130,7 +130,7 @@ impl SendQueue {
             return Err(EnqueueError::Ended);
         }
         let bytes = self.own_bytes + item.size_bytes();
-        // One message is always taken, however the limits are set.
+        // An empty queue accepts one message regardless of the limits.
         let is_over =
             self.own_count >= options.queue_messages_max || bytes > options.queue_bytes_max;
         if is_over && self.own_count > 0 {
@@ -142,7 +142,7 @@ impl SendQueue {
         Ok(self.waker.take())
     }
 
-    /// Takes answers. `None` once the other node has let too many refusals pile up.
+    /// Queues responses. `None` once the backlog of refusals exceeds its limit.
     pub(super) fn push_responses(
         &mut self,
         items: impl IntoIterator<Item = QueuedFrame>,
@@ -162,7 +162,7 @@ impl SendQueue {
         if item.is_priority() { &mut self.priority } else { &mut self.bulk }.push_back(item);
     }
 
-    /// Takes out what is to be sent next. Requests that nobody waits for any more are left out.
+    /// Dequeues the next batch, skipping expired and cancelled requests.
     pub(super) fn batch(&mut self, now: MonotonicUs, batch_bytes: usize) -> Batch {
         let (mut batch, mut bytes, mut took_bulk) = (Batch::default(), 0, false);
         while let Some(size) = self.front(bytes, batch_bytes) {
@@ -182,7 +182,8 @@ impl SendQueue {
         batch
     }
 
-    /// Chooses the queue, and returns the size of its front. The first one has half of a batch, then the rest.
+    /// Selects the next queue and returns the size of its front. The priority queue gets the first
+    /// half of a batch, the bulk queue the rest.
     fn front(&mut self, bytes: usize, batch_bytes: usize) -> Option<usize> {
         self.bulk_is_next = match (self.priority.is_empty(), self.bulk.is_empty()) {
             (_, true) => false,
@@ -216,7 +217,7 @@ impl SendQueue {
         Some(frame)
     }
 
-    /// Returns who waits for this answer, if anybody does, and when its request was sent.
+    /// Removes the waiter for a response, and returns it with the request's send time.
     pub(super) fn take_pending(
         &mut self,
         id: u64,
@@ -224,7 +225,7 @@ impl SendQueue {
         self.pending.remove(&id).map(|request| (request.response, request.sent))
     }
 
-    /// Says who is to be woken when there is something to send.
+    /// Registers the waker to call when there is something to send.
     pub(super) fn register_waker(&mut self, waker: &Waker) {
         match &mut self.waker {
             Some(old) => old.clone_from(waker),
@@ -232,8 +233,8 @@ impl SendQueue {
         }
     }
 
-    /// Tells whether notices are to be sent, and others are likely to join them in a moment. What goes first does not wait for them, nor
-    /// do questions and answers.
+    /// Whether the next frame is a notification that others are likely to join shortly. Priority
+    /// messages, requests and responses are never delayed.
     pub(super) fn should_coalesce(&self, now: MonotonicUs) -> bool {
         let is_notification = |item: &QueuedFrame| item.frame.kind() == Kind::Notice;
         self.priority.is_empty()
@@ -241,12 +242,12 @@ impl SendQueue {
             && now.since(self.sent) < COALESCE_US
     }
 
-    /// Returns who is to be woken because there is something to send beside the queue.
+    /// Takes the sender's waker, to send something that is not in the queue.
     pub(super) fn take_waker(&mut self) -> Option<Waker> {
         self.waker.take()
     }
 
-    /// Ends it: all that wait learn that no answer will come. The first reason stays.
+    /// Closes the queue and fails all pending requests. The first reason wins.
     pub(super) fn close(&mut self, reason: &Arc<str>) -> Option<Waker> {
         if self.ended.is_none() {
             let waker = self.waker.take();
@@ -260,7 +261,7 @@ impl SendQueue {
         self.ended.is_some()
     }
 
-    /// Tells whether nothing waits: neither to be sent nor for an answer.
+    /// Whether nothing is queued and no response is pending.
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty() && self.priority.is_empty() && self.bulk.is_empty()
     }
@@ -372,10 +373,10 @@ mod tests {
         let (_, _three) = ask(&mut send_queue).unwrap();
         assert_eq!(ask(&mut send_queue).unwrap_err(), EnqueueError::Full(3));
         send_queue.take_pending(first).unwrap();
-        assert_eq!(send_queue.batch(NOW, 100_000).frames.len(), 2, "nobody waits for the first");
+        assert_eq!(send_queue.batch(NOW, 100_000).frames.len(), 2, "the first was cancelled");
         send_queue.take_pending(second).unwrap().0.send(Ok(Bytes::new())).unwrap();
         two.try_recv().unwrap().unwrap();
-        assert!(send_queue.take_pending(second).is_none(), "an answer counts once");
+        assert!(send_queue.take_pending(second).is_none(), "a response is delivered once");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The outgoing side of a stream, on the node that opened it and on the node that accepted it.
+//! The sending half of a link's stream, on both the dialing and the accepting node.
 
 use std::{
     pin::Pin,
@@ -13,7 +13,7 @@ use super::link::{CLOSED, Link};
 use nomad_ports::TaskYield;
 use nomad_proto::link::Frames;
 
-/// What a stream sends: the handshake's messages, then the link's.
+/// Input of a send stream: the handshake messages, then the link.
 pub(super) enum SendItem {
     /// A message of the handshake.
     Message(Box<Frames>),
@@ -21,23 +21,24 @@ pub(super) enum SendItem {
     Link(Arc<Link>),
 }
 
-/// The messages that a stream sends. When it is dropped, so is the connection, and the link has ended.
+/// The stream of outgoing messages. It is dropped with the connection, which closes the link.
 pub(super) struct SendStream {
     handshake: mpsc::Receiver<SendItem>,
     link: Option<Arc<Link>>,
     task_yield: TaskYield,
-    /// Whether everything had been sent when it was asked for more.
+    /// Whether the queue was empty at the last poll.
     was_idle: bool,
 }
 
 impl SendStream {
-    /// Starts with a handshake, which takes its messages to the sender. They are few.
+    /// Returns the stream and the sender for its few handshake messages.
     pub(super) fn new() -> (mpsc::Sender<SendItem>, Self) {
         let (sender, handshake) = mpsc::channel(4);
         (sender, Self { handshake, link: None, task_yield: TaskYield::default(), was_idle: false })
     }
 
-    /// Takes the next batch. Where much is said, the first message of one waits until the tasks that are ready have added theirs.
+    /// Polls the next batch. Under load it yields first, so that runnable tasks can add their
+    /// messages.
     fn poll_batch(&mut self, link: &Link, cx: &Context<'_>) -> Poll<Option<Frames>> {
         if self.was_idle && link.should_coalesce() {
             ready!(self.task_yield.poll(cx));

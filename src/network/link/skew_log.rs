@@ -1,4 +1,4 @@
-//! Tells when this node's clock is wrong, and when it is right again.
+//! Logs when this node's clock is skewed, and when it recovers.
 
 use std::time::Duration;
 
@@ -8,23 +8,23 @@ use tracing::{error, info};
 use nomad_core::{group::clock_skew::ClockStatus, model::time::MonotonicUs};
 use nomad_ports::Clock;
 
-/// How long after a warning the next one may come. A clock at the very edge would fill the log.
+/// Minimum interval between warnings. A clock right at the threshold would otherwise flood the log.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What was said last.
+/// The last reported clock status.
 #[derive(Debug, Default)]
 pub(super) struct SkewLog(Mutex<SkewLogState>);
 
 #[derive(Debug, Default)]
 struct SkewLogState {
-    /// How the clock stood, if it differed from the others.
+    /// The clock's status, if it differed from the peers'.
     differed: Option<ClockStatus>,
     warned: Option<MonotonicUs>,
     is_warning: bool,
 }
 
 impl SkewLog {
-    /// Looks at the clock, and logs what there is to say. Tells whether it differs from the others otherwise than the last time.
+    /// Checks the clock and logs a change. Returns whether its status differs from the last check.
     pub(super) fn check(&self, clock: &dyn Clock) -> bool {
         let now = clock.monotonic();
         let trouble = clock.fault().filter(|trouble| trouble.status != ClockStatus::Unchecked);
@@ -35,7 +35,7 @@ impl SkewLog {
                 (state.is_warning, state.warned) = (true, Some(now));
                 error!(
                     ahead_ms = trouble.ahead_ms(),
-                    "{trouble}. Until then this node takes no writes with a ttl and ends no objects"
+                    "{trouble}. Until then this node takes no writes with a ttl and expires no objects"
                 );
             }
             None if state.is_warning => {

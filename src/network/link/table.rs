@@ -1,6 +1,6 @@
-//! The table of links: at most one open link per node. Reports each change once.
+//! The link table: at most one open link per node. Reports each state change once.
 //!
-//! Senders read a snapshot without a lock; everything else, which is rare, goes through one.
+//! Senders read a lock-free snapshot; all other operations are rare and take a lock.
 
 use std::{
     collections::BTreeMap,
@@ -16,41 +16,40 @@ use super::{counters::Counters, link::Link};
 use nomad_core::model::{node_id::NodeId, truncate::is_name};
 use nomad_ports::peer_transport::{LinkEvent, LinkStats};
 
-/// Takes what becomes of links, in the order of its happening. Called under the table's lock: it hands on and returns.
+/// Receives link events in order. Called under the table's lock, so it must only forward the event.
 pub type LinkSink = Arc<dyn Fn(LinkEvent) + Send + Sync>;
 
-/// What is known of a node.
+/// Per-peer state.
 #[derive(Default)]
 struct Peer {
-    /// Where its link is to be opened, while one is to be kept.
+    /// The address to dial, while the link is maintained.
     address: Option<String>,
     link: Option<Arc<Link>>,
-    /// Where it was found to be while this link stood, if that was opened by the node itself.
+    /// An address at which the peer was found during the current link, if the peer opened that
+    /// link.
     observed_address: Option<String>,
     counters: Arc<Counters>,
-    /// What was said of it last: whether its link is up.
+    /// The last reported link state.
     reported_up: Option<bool>,
     reason: Option<String>,
-    /// What people call it.
+    /// Display name.
     name: Option<String>,
 }
 
-/// Whether a link has got its place.
+/// Result of inserting a link into the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinkAdmission {
-    /// It stands.
     Admitted,
     /// Another link to the same node is open, and stays.
     Crossed,
-    /// There are as many links to nodes that none is kept to as there may be.
+    /// The limit on guest links is reached.
     Full,
 }
 
-/// See the module.
 pub(super) struct LinkTable {
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     open: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
-    /// Changes with the addresses.
+    /// Incremented when the addresses change.
     address_changes: watch::Sender<u64>,
     guests_max: usize,
     sink: LinkSink,
@@ -87,14 +86,14 @@ impl LinkTable {
         peers.values().filter(is_at_address).find_map(|peer| peer.link.clone())
     }
 
-    /// Takes note that a node to which a link stands is at this address. Who asks there again needs no other link.
+    /// Records the address of a linked node, so that later requests to that address reuse the link.
     pub(super) fn record_address(&self, node: NodeId, address: &str) {
         if let Some(peer) = self.peers().get_mut(&node) {
             peer.observed_address = peer.link.is_some().then(|| address.to_owned());
         }
     }
 
-    /// Sets to which nodes links are to be kept, and where they are.
+    /// Sets the nodes to maintain links to, with their addresses.
     pub(super) fn maintain(&self, maintained: BTreeMap<NodeId, String>) {
         let mut peers = self.peers();
         for (node, peer) in peers.iter_mut() {
@@ -110,7 +109,7 @@ impl LinkTable {
         self.address_changes.send_modify(|times| *times += 1);
     }
 
-    /// Returns where a kept node is.
+    /// Returns the address of a maintained node.
     pub(super) fn address(&self, node: NodeId) -> Option<String> {
         self.peers().get(&node).and_then(|peer| peer.address.clone())
     }
@@ -120,17 +119,17 @@ impl LinkTable {
         self.peers().get(&node).filter(|peer| peer.link.is_none())?.reason.clone()
     }
 
-    /// Follows changes of the addresses.
+    /// Subscribes to address changes.
     pub(super) fn watch_addresses(&self) -> watch::Receiver<u64> {
         self.address_changes.subscribe()
     }
 
-    /// Returns the counters of a node, which outlive its links while it is kept.
+    /// Returns a node's counters, which survive reconnects while the node is maintained.
     pub(super) fn counters(&self, node: NodeId) -> Arc<Counters> {
         self.peers().get(&node).map(|peer| Arc::clone(&peer.counters)).unwrap_or_default()
     }
 
-    /// Gives a link its place, if it is to have it.
+    /// Inserts a link, unless it loses to an existing one or exceeds the guest limit.
     pub(super) fn insert(&self, link: &Arc<Link>) -> LinkAdmission {
         let mut peers = self.peers();
         let is_guest = |peer: &Peer| peer.link.is_some() && peer.address.is_none();
@@ -152,7 +151,7 @@ impl LinkTable {
             .or_insert_with(|| Peer { counters: Arc::clone(&link.counters), ..Peer::default() });
         peer.link = Some(Arc::clone(link));
         (peer.observed_address, peer.reason) = (None, None);
-        // The node may have become one to keep while the link was made.
+        // The node may have become maintained during the handshake.
         peer.counters = Arc::clone(&link.counters);
         peer.counters.links.fetch_add(1, Relaxed);
         self.publish_snapshot(&peers);
@@ -163,14 +162,14 @@ impl LinkTable {
         LinkAdmission::Admitted
     }
 
-    /// Takes note of what a node with a link says that people call it.
+    /// Records the display name that a linked node sent.
     pub(super) fn set_name(&self, node: NodeId, name: &str) {
         if let Some(peer) = self.peers().get_mut(&node) {
             peer.name = is_name(name).then(|| name.to_owned());
         }
     }
 
-    /// Takes a link out that has ended.
+    /// Removes a link that has ended.
     pub(super) fn remove(&self, link: &Arc<Link>, reason: &str) {
         let mut peers = self.peers();
         let Some(peer) = peers.get_mut(&link.node) else { return };
@@ -181,13 +180,13 @@ impl LinkTable {
         }
     }
 
-    /// Tells that this node's clock stands otherwise than before, compared with those of the others.
+    /// Reports a change of this node's clock status.
     pub(super) fn report_clock(&self) {
         let _in_order = self.peers();
         (self.sink)(LinkEvent::Clock);
     }
 
-    /// Takes note that a kept link could not be made.
+    /// Records a failed dial of a maintained link.
     pub(super) fn on_connect_failed(&self, node: NodeId, reason: &str) {
         let mut peers = self.peers();
         let is_down = peers.get(&node).is_some_and(|peer| peer.link.is_none());
@@ -201,7 +200,7 @@ impl LinkTable {
         self.open.store(Arc::new(peers.iter().filter_map(open).collect()));
     }
 
-    /// Says that a node's link is up, or down for a reason, unless that was said last.
+    /// Reports a link as up, or as down with `reason`, unless that state was reported last.
     fn report_state(&self, peers: &mut BTreeMap<NodeId, Peer>, node: NodeId, reason: Option<&str>) {
         let Some(peer) = peers.get_mut(&node) else { return };
         let is_up = reason.is_none();
@@ -209,7 +208,7 @@ impl LinkTable {
         if peer.reported_up.replace(is_up) != Some(is_up) {
             let opened_here = peer.link.as_ref().is_some_and(|link| link.address.is_some());
             let why = reason.unwrap_or_default();
-            // Guests come and go as they like, which must not fill the log.
+            // Guests connect at will and must not flood the log.
             match (peer.address.is_some(), is_up) {
                 (true, true) => info!(peer = %node, opened_here, "a link is up"),
                 (true, false) => info!(peer = %node, reason = why, "a link is down"),
@@ -225,7 +224,7 @@ impl LinkTable {
         peers.retain(|_, peer| peer.address.is_some() || peer.link.is_some());
     }
 
-    /// Ends all links that stand.
+    /// Closes all open links.
     pub(super) fn close_all(&self, reason: &str) {
         let open = self.open.load_full();
         open.values().for_each(|link| link.close(reason));

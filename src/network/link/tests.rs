@@ -1,4 +1,4 @@
-//! Links over real sockets on loopback, and handshakes and limits against a peer that is played by hand.
+//! Link tests: over real loopback sockets, and against a scripted peer for handshakes and limits.
 
 mod pairs;
 mod raw_frames;
@@ -30,15 +30,15 @@ use nomad_core::model::hlc::Skew;
 use nomad_ports::{Clock, OsEntropy, SystemClock, peer_transport::LinkEvent};
 use nomad_proto::link::link_server::{Link as LinkService, LinkServer};
 
-/// How long anything in a test may take that needs no time.
+/// Generous timeout for steps that should be immediate.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Waits for something that will happen.
+/// Awaits `future`, and panics with `what` on timeout.
 async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("{what} in time"))
 }
 
-/// Lets others run until something is so.
+/// Yields until the condition holds.
 async fn until(what: &str, condition: impl Fn() -> bool) {
     let so = async {
         while !condition() {
@@ -48,7 +48,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
     with_timeout(what, so).await;
 }
 
-/// Hands the streams of a tonic server on.
+/// Forwards the streams of a tonic server to `Links`.
 struct LinkRpcHandler(Arc<Links>);
 
 #[tonic::async_trait]
@@ -66,7 +66,7 @@ impl LinkService for LinkRpcHandler {
     }
 }
 
-/// Answers with what it was asked, counts, and can be made to wait for ever or to break.
+/// Echoes and counts requests. Special bodies make it hang, refuse or panic.
 #[derive(Default)]
 struct Echo {
     requests: AtomicUsize,
@@ -115,7 +115,7 @@ fn options() -> LinkOptions {
 
 type BoxedResponse = BoxFuture<'static, Result<Bytes, LinkError>>;
 
-/// A node: its links, its listener, what it says and what it hears.
+/// A test node: links, listener, echo handler and link events.
 struct Peer {
     links: Arc<Links>,
     node: NodeId,
@@ -134,7 +134,7 @@ impl Peer {
         let (sink, events) = mpsc::channel(4_096);
         let sink: LinkSink = Arc::new(move |event| {
             let sent = sink.try_send(event);
-            assert!(!matches!(sent, Err(mpsc::error::TrySendError::Full(_))), "room for events");
+            assert!(!matches!(sent, Err(mpsc::error::TrySendError::Full(_))), "the event channel is full");
         });
         let clock = GroupClock::new(Arc::new(SystemClock::new()), Skew::default());
         let links = Links::new(key, options, clock, Arc::new(OsEntropy), sink).unwrap();
@@ -155,12 +155,12 @@ impl Peer {
         Self { links, node, address, echo, events, server }
     }
 
-    /// Says that a link to another is to be kept.
+    /// Maintains a link to `other` at `address`.
     fn maintain(&self, address: &str, other: &Peer) {
         self.links.maintain(BTreeMap::from([(other.node, address.to_owned())]));
     }
 
-    /// Holds the link to a node for ever, with no pause between two tries.
+    /// Holds the link to a node forever, reconnecting without backoff.
     fn hold(&self, node: NodeId) -> AbortHandle {
         let links = Arc::clone(&self.links);
         let holding = async move {
@@ -201,7 +201,7 @@ impl Peer {
         readings.into_iter().find(|reading| reading.node == other).expect("a reading")
     }
 
-    /// How many links have a task, those included that end.
+    /// Number of link tasks, including those that are ending.
     fn link_count(&self) -> usize {
         self.links.inner.tasks.len()
     }
@@ -219,7 +219,7 @@ impl Peer {
     }
 }
 
-/// A cable between a link and a listener that can be cut and mended.
+/// A TCP proxy in front of a listener that can be cut and restored.
 struct TcpProxy {
     address: String,
     accepting: AbortHandle,

@@ -1,8 +1,8 @@
-//! Which nodes to dial, and when: configured addresses, which are tried for ever, and nodes that were met or heard of.
+//! Dial scheduling for bootstrap addresses, which are retried forever, and for learned peers.
 //!
-//! Pure except for the jitter: the caller says who is connected and what time it is. Pauses grow from a quarter of a second
-//! to a quarter of a minute, so that a healed network connects soon; to a minute for nodes that have been gone for long;
-//! and only to a few seconds while no node is connected.
+//! Pure except for jitter: the caller supplies the time and the connected peers. Backoff grows from
+//! 250 ms to 15 s, so that a healed network reconnects soon. It is a minute for peers that have
+//! long been gone, and at most a few seconds while no peer is connected.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,28 +16,29 @@ use super::addresses::{BootstrapAddress, PER_NODE_MAX};
 use nomad_core::model::time::MonotonicUs;
 use nomad_ports::overlay::UnreachableBootstrap;
 
-/// With this many nodes connected, no further ones are looked for.
+/// With this many peers connected, no more learned peers are dialed.
 pub const CONNECTED_TARGET: usize = 8;
-/// The most nodes that are kept.
+/// Maximum number of learned peers.
 const LEARNED_MAX: usize = 64;
-/// The most nodes that are told apart behind one configured place.
+/// Maximum number of peers tracked per bootstrap address.
 const FOUND_MAX: usize = 64;
-/// The most dials that one round starts.
+/// Maximum number of dials per round.
 const ROUND_MAX: usize = 8;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
-/// The pause for a node that has failed to answer more than [`GONE_AFTER_FAILURES`] times, which takes about ten minutes.
+/// Backoff for a peer that has failed more than [`GONE_AFTER_FAILURES`] dials, which takes about
+/// ten minutes.
 const GONE_BACKOFF: Duration = Duration::from_secs(60);
 const GONE_AFTER_FAILURES: u32 = 40;
-/// The longest pause while nobody is connected.
+/// Maximum backoff while no peer is connected.
 const ISOLATED_BACKOFF_MAX: Duration = Duration::from_secs(4);
-/// How often a place that is connected is looked at again; a name is looked up again then.
+/// Recheck interval of a connected bootstrap address; a DNS name is resolved again then.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// How long a node has to wait before news of it make it worth another try.
+/// Minimum time since the last dial before rediscovering a peer resets its backoff.
 const BACKOFF_RESET_US: u64 = 5_000_000;
 
-/// Pauses between tries: growing, bounded, with jitter.
+/// Bounded exponential backoff with jitter.
 struct Backoff(ExponentialBackoff);
 
 impl Default for Backoff {
@@ -59,25 +60,26 @@ impl Backoff {
     }
 }
 
-/// A configured place.
+/// A configured bootstrap address.
 struct BootstrapTarget {
     text: String,
     address: BootstrapAddress,
     is_name: bool,
     backoff: Backoff,
     next: MonotonicUs,
-    /// Whether a look-up is under way.
+    /// Whether a DNS lookup is in flight.
     is_resolving: bool,
     found: BTreeSet<PeerId>,
-    /// Whether this node itself is there.
+    /// Whether the address leads to this node.
     is_self: bool,
-    /// Since when it is tried in vain; `None` = no try has ended since a node answered there.
+    /// Start of the current run of failed attempts; `None` if no attempt has ended since the last
+    /// success.
     tried_since: Option<MonotonicUs>,
-    /// What came of the last try.
+    /// Outcome of the last attempt.
     reason: String,
 }
 
-/// A node that was met or heard of.
+/// A peer that was connected or discovered.
 #[derive(Default)]
 struct LearnedPeer {
     addresses: Vec<Multiaddr>,
@@ -87,16 +89,15 @@ struct LearnedPeer {
     failures: u32,
 }
 
-/// One thing to try.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DialAttempt {
-    /// Look this configured place up, then dial what comes of it.
+    /// Resolve this bootstrap address, then dial the results.
     Bootstrap(usize, BootstrapAddress),
     /// Dial this node at these addresses.
     Node(PeerId, Vec<Multiaddr>),
 }
 
-/// Everything that can be dialled.
+/// All dialable addresses.
 #[derive(Default)]
 pub struct AddressBook {
     targets: Vec<BootstrapTarget>,
@@ -104,7 +105,7 @@ pub struct AddressBook {
 }
 
 impl AddressBook {
-    /// Takes the configured places. Texts that are none are logged and left out.
+    /// Parses the bootstrap addresses. Invalid ones are logged and skipped.
     pub fn new(peers: &[String], dns: &[String]) -> Self {
         let texts = peers.iter().map(|text| (text, false));
         let texts = texts.chain(dns.iter().map(|text| (text, true)));
@@ -119,23 +120,23 @@ impl AddressBook {
                 found: BTreeSet::new(),
                 is_self: false,
                 tried_since: None,
-                reason: "no answer".to_owned(),
+                reason: "no response".to_owned(),
             }),
             Err(error) => {
-                tracing::warn!(%error, "an address to start from is left out");
+                tracing::warn!(%error, "ignoring an invalid bootstrap address");
                 None
             }
         });
         Self { targets: targets.collect(), learned: BTreeMap::new() }
     }
 
-    /// Tells whether there is nobody to dial.
+    /// Whether there is nothing to dial.
     pub fn is_empty(&self) -> bool {
         self.targets.is_empty() && self.learned.is_empty()
     }
 
-    /// Takes news of a node: it was met, remembered, or announced itself. It is tried after `delay_us`, unless it was
-    /// tried a moment ago.
+    /// Records a connected, cached or discovered peer. It is dialed after `delay_us`, unless it was
+    /// dialed recently.
     pub fn learn(
         &mut self,
         now: MonotonicUs,
@@ -164,7 +165,7 @@ impl AddressBook {
         }
     }
 
-    /// Takes an address back: another node is there.
+    /// Removes an address at which another node was found.
     pub fn remove_address(&mut self, peer: &PeerId, address: &Multiaddr) {
         let Some(learned) = self.learned.get_mut(peer) else { return };
         learned.addresses.retain(|known| known != address);
@@ -173,7 +174,6 @@ impl AddressBook {
         }
     }
 
-    /// Forgets a node.
     pub fn forget(&mut self, peer: &PeerId) {
         self.learned.remove(peer);
         for target in &mut self.targets {
@@ -181,7 +181,7 @@ impl AddressBook {
         }
     }
 
-    /// Returns what to try now. Every one of them counts as tried.
+    /// Returns the dials that are due, and counts each as attempted.
     pub fn due(&mut self, now: MonotonicUs, connected: &BTreeSet<PeerId>) -> Vec<DialAttempt> {
         let is_isolated = connected.is_empty();
         let mut attempts = Vec::new();
@@ -201,7 +201,7 @@ impl AddressBook {
                 target.backoff.next(is_isolated)
             };
             target.next = later(now, delay);
-            // Behind a name there may be others by now.
+            // A DNS name may resolve to other nodes by now.
             if !is_satisfied || target.is_name {
                 target.is_resolving = true;
                 attempts.push(DialAttempt::Bootstrap(index, target.address.clone()));
@@ -214,7 +214,7 @@ impl AddressBook {
             if attempts.len() >= ROUND_MAX {
                 break;
             }
-            // While nobody is connected, a long pause from better days does not hold.
+            // While isolated, cap a long backoff that was set earlier.
             let is_capped = is_isolated && now.since(learned.last) >= micros(ISOLATED_BACKOFF_MAX);
             if connected.contains(peer) || (learned.next > now && !is_capped) {
                 continue;
@@ -231,7 +231,7 @@ impl AddressBook {
         attempts
     }
 
-    /// Takes the end of a place's look-up.
+    /// Records the DNS result of a bootstrap address.
     pub fn on_resolved(
         &mut self,
         now: MonotonicUs,
@@ -248,22 +248,22 @@ impl AddressBook {
         }
     }
 
-    /// Records why nobody answers at a configured address.
+    /// Records why dialing a bootstrap address failed.
     pub fn on_dial_failed(&mut self, index: usize, reason: String) {
         if let Some(target) = self.targets.get_mut(index) {
             target.reason = reason;
         }
     }
 
-    /// Records that this node itself is at a configured address.
+    /// Records that a bootstrap address leads to this node.
     pub fn mark_self(&mut self, index: usize) {
         if let Some(target) = self.targets.get_mut(index) {
             target.is_self = true;
         }
     }
 
-    /// Returns the configured places that were tried in vain for as long as `window_us`, and whether there is one that has
-    /// neither answered nor been tried for so long.
+    /// Returns the bootstrap addresses that have been unreachable for `window_us`, and whether any
+    /// unconnected address is still within that window.
     pub fn unreachable_bootstrap(
         &self,
         now: MonotonicUs,
@@ -286,11 +286,11 @@ impl AddressBook {
         (silent, is_trying)
     }
 
-    /// Records which node answers at a configured address.
+    /// Records the peer found at a bootstrap address.
     pub fn on_bootstrap_connected(&mut self, index: usize, peer: PeerId) {
         if let Some(target) = self.targets.get_mut(index) {
             target.tried_since = None;
-            target.reason = "no answer".to_owned();
+            target.reason = "no response".to_owned();
             if target.found.len() >= FOUND_MAX {
                 target.found.pop_first();
             }
@@ -298,7 +298,7 @@ impl AddressBook {
         }
     }
 
-    /// Takes note that a node is connected and one of ours.
+    /// Resets the backoff of a connected peer of this network.
     pub fn on_connected(&mut self, peer: &PeerId) {
         if let Some(learned) = self.learned.get_mut(peer) {
             learned.backoff = Backoff::default();
@@ -306,7 +306,7 @@ impl AddressBook {
         }
     }
 
-    /// Takes note that a node that was connected is no more: it is tried soon, before anything else.
+    /// Schedules a prompt redial of a disconnected peer.
     pub fn on_disconnected(&mut self, now: MonotonicUs, peer: &PeerId) {
         if let Some(learned) = self.learned.get_mut(peer) {
             learned.next = later(now, learned.backoff.next(true));
@@ -316,7 +316,7 @@ impl AddressBook {
         }
     }
 
-    /// Returns the nodes that are worth remembering: those that were met and not lost since, then the others.
+    /// Returns the peers to cache, those with the fewest failed dials first.
     pub fn peers_to_cache(&self) -> Vec<(PeerId, Vec<Multiaddr>)> {
         let mut met: Vec<_> = self.learned.iter().collect();
         met.sort_by_key(|(_, learned)| learned.failures);
@@ -356,7 +356,8 @@ mod tests {
                 attempts += 1;
             }
         }
-        // Two places ("what" is a name without a port); a try every 4 seconds at the latest, far fewer than every round.
+        // Two targets ("what" is a name without a port), each dialed at least every 4 seconds but
+        // far less than every round.
         assert!((300..420).contains(&attempts), "{attempts}");
         let peer = PeerId::random();
         address_book.on_bootstrap_connected(0, peer);
@@ -380,7 +381,7 @@ mod tests {
             let silent = silent.into_iter().map(|silent| (silent.address, silent.reason));
             (silent.collect::<Vec<_>>(), is_trying)
         };
-        // A slow name server takes nothing off the time for which a place is tried.
+        // Slow DNS resolution does not shorten the window.
         assert_eq!(silent(&address_book, 9_000, &connected), (vec![], true));
         for index in 0..3 {
             address_book.on_resolved(at(9_000), index, &Ok(address()));
@@ -389,13 +390,13 @@ mod tests {
         address_book.on_dial_failed(1, "refused".to_owned());
         assert_eq!(silent(&address_book, 13_999, &connected), (vec![], true));
         let both = ["a:1", "b:2"].map(str::to_owned);
-        let both = both.into_iter().zip(["no answer", "refused"].map(str::to_owned)).collect();
+        let both = both.into_iter().zip(["no response", "refused"].map(str::to_owned)).collect();
         assert_eq!(silent(&address_book, 14_000, &connected), (both, false));
         let peer = PeerId::random();
         address_book.on_bootstrap_connected(1, peer);
         let (left, is_trying) = silent(&address_book, 14_000, &BTreeSet::from([peer]));
         assert_eq!((left.len(), is_trying), (1, false));
-        // It has gone, and is tried anew.
+        // After a disconnect the window starts again.
         assert!(silent(&address_book, 20_000, &connected).1);
     }
 
@@ -426,7 +427,7 @@ mod tests {
         assert!((80..130).contains(&dials), "{dials}");
         address_book.learn(at(3_700_000), gone, address(), 0);
         assert_eq!(address_book.due(at(3_700_000), &connected).len(), 1);
-        // News that come again and again do not make it dial without a pause.
+        // Repeated discovery must not cause dialing without backoff.
         let mut flood = 0;
         for ms in (3_700_250..3_760_000).step_by(250) {
             address_book.learn(at(ms), gone, address(), 0);

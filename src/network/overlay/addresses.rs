@@ -1,4 +1,4 @@
-//! Reads, makes and filters multiaddrs: which are worth keeping, and which addresses a configured text means.
+//! Parses, resolves, builds and filters multiaddrs.
 
 use std::{
     io,
@@ -10,15 +10,15 @@ use libp2p::{Multiaddr, PeerId, multiaddr::Protocol};
 
 use nomad_core::model::address::{Host, HostPort};
 
-/// The port that a name in `bootstrap.dns` means when it says none.
+/// Default port of a name in `bootstrap.dns`.
 pub const DEFAULT_PORT: u16 = 4001;
-/// The most addresses that are kept of one node.
+/// Maximum number of addresses stored per node.
 pub const PER_NODE_MAX: usize = 8;
-/// The most addresses that one name may stand for.
+/// Maximum number of addresses per DNS name.
 const PER_NAME_MAX: usize = 64;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a configured text means.
+/// A parsed bootstrap address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BootstrapAddress {
     /// A name or an address with its port.
@@ -28,14 +28,12 @@ pub enum BootstrapAddress {
 }
 
 impl BootstrapAddress {
-    /// Reads an entry of `bootstrap.peers` or `bootstrap.dns`; a name without a port means [`DEFAULT_PORT`].
-    ///
-    /// # Errors
-    /// Names the text.
+    /// Parses an entry of `bootstrap.peers` or `bootstrap.dns`. The port defaults to
+    /// [`DEFAULT_PORT`].
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.starts_with('/') {
             let parsed = text.parse().map(Self::Multi);
-            return parsed.map_err(|error| format!("{text:?} is no multiaddr: {error}"));
+            return parsed.map_err(|error| format!("{text:?} is not a multiaddr: {error}"));
         }
         let parsed_address =
             HostPort::parse(text).ok_or_else(|| format!("{text:?} is not host:port"))?;
@@ -46,10 +44,10 @@ impl BootstrapAddress {
         Ok(Self::Host(host, parsed_address.port.unwrap_or(DEFAULT_PORT)))
     }
 
-    /// Looks the names in it up, all their addresses.
+    /// Resolves DNS names to all their addresses.
     ///
     /// # Errors
-    /// When a name has no address, or the system does not answer.
+    /// If a name has no address or the lookup times out.
     pub async fn resolve(&self) -> io::Result<Vec<Multiaddr>> {
         match self {
             Self::Host(host, port) => {
@@ -77,7 +75,7 @@ impl BootstrapAddress {
 async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, port)))
         .await
-        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the name server did not answer"))??;
+        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out"))??;
     let mut found: Vec<_> = found.collect();
     found.sort();
     found.dedup();
@@ -85,12 +83,12 @@ async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok(found)
 }
 
-/// Writes a socket's address as a multiaddr.
+/// Converts a socket address to a multiaddr.
 pub fn from_socket(address: SocketAddr) -> Multiaddr {
     Multiaddr::from(address.ip()).with(Protocol::Tcp(address.port()))
 }
 
-/// Writes a host of `node.networkHostnames`, with the port that is bound where it names none.
+/// Converts a host from `node.networkHostnames` to a multiaddr. The port defaults to `bound`.
 pub fn from_hostname(text: &str, bound: u16) -> Option<Multiaddr> {
     let parsed_address = HostPort::parse(text)?;
     let host = match parsed_address.host {
@@ -109,7 +107,7 @@ pub fn leading_ip(address: &Multiaddr) -> Option<IpAddr> {
     }
 }
 
-/// Takes the peer id off the end.
+/// Splits off a trailing peer id.
 pub fn split_peer(address: &Multiaddr) -> (Multiaddr, Option<PeerId>) {
     let mut rest = address.clone();
     match rest.pop() {
@@ -137,8 +135,8 @@ fn tcp_port(address: &Multiaddr) -> Option<u16> {
     }
 }
 
-/// Sorts out what a node says of its addresses, seen from a connection to `remote`: plain TCP, nothing that leads back
-/// to this machine unless the node is on it; first the address that it was seen at. At most [`PER_NODE_MAX`].
+/// Filters the addresses advertised by a peer connected from `remote`: only plain TCP, and loopback
+/// only if the peer is local. The observed address comes first. Returns at most [`PER_NODE_MAX`].
 pub fn usable(remote: Option<IpAddr>, advertised: &[Multiaddr]) -> Vec<Multiaddr> {
     let is_here = remote.is_none_or(|remote| remote.is_loopback());
     let is_routable = |address: &Multiaddr| {

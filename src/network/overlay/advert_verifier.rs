@@ -1,4 +1,4 @@
-//! Looks whether offers are signed by who may make them: each once, however often it is said, and only so many of one source.
+//! Verifies advert signatures, with a cache of valid adverts and a rate limit per source.
 
 use std::collections::BTreeMap;
 
@@ -7,30 +7,31 @@ use nomad_core::{
     model::{node_id::NodeId, time::MonotonicUs},
 };
 
-/// The most offers that are known to be good.
+/// Maximum number of cached valid adverts.
 const VERIFIED_MAX: usize = 2048;
-/// How many new offers of one source are looked at: at once, which is one answer, and then each second.
+/// Token bucket for new adverts per source: a burst of one full response, and the refill per
+/// second.
 const CREDIT_MAX: u64 = 64;
 const CREDIT_PER_S: u64 = 32;
-/// The most sources that are told apart.
+/// Maximum number of tracked sources.
 const SOURCES_MAX: usize = 512;
-/// How often a refused offer is logged, at most.
+/// Minimum interval between log lines about rejected adverts.
 const LOG_INTERVAL_US: u64 = 60_000_000;
 
-/// What is known of offers and of those who say them.
+/// Verification cache and per-source rate limits.
 #[derive(Debug, Default)]
 pub struct AdvertVerifier {
-    /// Good offers, by super-peer and start; without their numbers.
-    verified: BTreeMap<(NodeId, Option<u64>), SignedAdvert>, // invariant: at most GOOD_MAX
-    /// What each source may still say, and since when.
+    /// Valid adverts by super-peer and boot; compared without their sequence numbers.
+    verified: BTreeMap<(NodeId, Option<u64>), SignedAdvert>, // invariant: at most VERIFIED_MAX
+    /// Remaining tokens and last refill time per source.
     credits: BTreeMap<NodeId, (u64, MonotonicUs)>, // invariant: at most SOURCES_MAX
     refused: u64,
     logged_at: Option<MonotonicUs>,
 }
 
 impl AdvertVerifier {
-    /// Tells whether an offer counts. One that comes from a node that brings too many does not, for now. `author` has proved who
-    /// it is: the node that it comes from, or the one whose announcement that node passes on.
+    /// Whether an advert is valid. Also `false` while `from` is over its rate limit. `author` is
+    /// authenticated: it is the sender, or the origin of the announcement that the sender relays.
     pub fn verify(
         &mut self,
         now: MonotonicUs,
@@ -40,7 +41,7 @@ impl AdvertVerifier {
     ) -> bool {
         let boot = signed.signature.as_ref().map(|signature| signature.boot);
         let key = (signed.advert.super_peer, boot);
-        // Without a seal it counts only if the super-peer says it itself.
+        // An unsigned advert is valid only from the super-peer itself, so it cannot use the cache.
         if boot.is_some()
             && self.verified.get(&key).is_some_and(|good| good.has_same_content(signed))
         {
@@ -67,14 +68,14 @@ impl AdvertVerifier {
         }
     }
 
-    /// How many offers were refused.
+    /// Number of adverts rejected as invalid.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 
     fn spend(&mut self, now: MonotonicUs, source: NodeId) -> bool {
         if self.credits.len() >= SOURCES_MAX && !self.credits.contains_key(&source) {
-            // Whoever has been silent for long has all its credit, as if it were new.
+            // A source that has been idle this long has a full bucket, like a new one.
             let full_us = CREDIT_MAX / CREDIT_PER_S * 1_000_000;
             self.credits.retain(|_, (_, since)| now.since(*since) < full_us);
             if self.credits.len() >= SOURCES_MAX {
@@ -97,7 +98,7 @@ impl AdvertVerifier {
             self.logged_at = Some(now);
             let GroupAdvert { group, super_peer, .. } = advert;
             let group: String = group.chars().take(80).collect();
-            tracing::warn!(%from, %super_peer, group, refused = self.refused, "an offer was dropped: {reason}");
+            tracing::warn!(%from, %super_peer, group, refused = self.refused, "an advert was dropped: {reason}");
         }
     }
 }
@@ -152,7 +153,7 @@ mod tests {
             verifier.verify(at(1), loud, loud, &known)
                 && verifier.verify(at(1), calm, calm, &advert())
         );
-        assert!(verifier.verify(at(2), loud, loud, &advert()), "it may say more a second later");
+        assert!(verifier.verify(at(2), loud, loud, &advert()), "the bucket refills");
         assert_eq!(verifier.refused(), 0);
         let forged = SignedAdvert {
             advert: GroupAdvert { epoch: 2, ..known.advert.clone() },

@@ -1,7 +1,7 @@
-//! Which libp2p protocols a node speaks, and how they are tuned: small, bounded, quiet when nothing happens.
+//! The libp2p protocols of a node, tuned to be small, bounded and quiet when idle.
 //!
-//! All but identify and ping carry the network's name and the protocol version in their own names, so nodes of other
-//! networks have nothing to say to each other.
+//! All protocol names except those of identify and ping include the network name and protocol
+//! version, so nodes of different networks share no protocol.
 
 use std::{error::Error, num::NonZeroUsize, time::Duration};
 
@@ -28,35 +28,37 @@ use nomad_core::{
     world::Position,
 };
 
-/// Grows with every change that older nodes do not understand.
+/// Incremented on every change that older nodes do not understand.
 pub const PROTOCOL_VERSION: u32 = 5;
 
 /// Two nodes that dial each other at the same moment have two connections for a while.
 const PER_PEER_MAX: u32 = 3;
-/// The most bytes of a question and of an answer, which holds 64 offers of at most 700 bytes, and as many seals of 700.
+/// Size limits of a discovery request and response. A response holds 64 adverts and 64 signatures
+/// of up to 700 bytes each.
 const REQUEST_BYTES_MAX: u64 = 1 << 10;
 const RESPONSE_BYTES_MAX: u64 = 96 << 10;
-/// The most bytes of an announcement with its signature.
+/// Maximum size of a signed announcement.
 const ANNOUNCEMENT_BYTES_MAX: usize = 2 << 10;
-/// How long an answer may take.
+/// Timeout of a discovery request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same of a holder, which writes to its disk first; and the most messages under way with one node, of both sides.
+/// Timeout of a holder request, which includes a disk write, and the limit on concurrent streams
+/// per peer in both directions.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(15);
 const HOLDER_STREAMS_MAX: usize = 256;
-/// Gossip's upkeep; announcements themselves travel at once.
+/// Gossipsub maintenance interval; announcements are forwarded immediately.
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// How often a silent connection is tried, and how long the answer may take.
+/// Ping interval and timeout.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Connections are closed by count, not by age.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// The question of a node that looks for groups.
+/// A group discovery request.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OverlayRequest {
-    /// Where they should be near.
+    /// The position to search near.
     pub near: Position,
-    /// Set when the asking node looks for a group itself.
+    /// Set if the requester is itself looking for a group.
     pub seeker: Option<Seeker>,
 }
 
@@ -72,24 +74,23 @@ pub struct Behaviour {
     pub kad: kad::Behaviour<kad::store::MemoryStore>,
     pub gossip: Gossip,
     pub ask: cbor::Behaviour<OverlayRequest, OverlayResponse>,
-    /// Between the holders of objects and those who ask them.
+    /// Requests to the holders of objects.
     pub hold: request_response::Behaviour<PacketCodec>,
     pub ping: ping::Behaviour,
     pub mdns: Toggle<mdns::tokio::Behaviour>,
 }
 
-/// What makes one network's protocols.
+/// The protocol names of one network.
 #[derive(Debug, Clone)]
 pub struct ProtocolNames {
-    /// What identify says: `nomad/<network>/<version>`.
+    /// The identify protocol version: `nomad/<network>/<version>`.
     pub identity: String,
-    /// Where announcements go.
+    /// The gossip topic for announcements.
     pub topic: IdentTopic,
     network: String,
 }
 
 impl ProtocolNames {
-    /// Names the protocols of a network.
     pub fn new(network: &str) -> Self {
         Self {
             identity: format!("nomad/{network}/{PROTOCOL_VERSION}"),
@@ -104,10 +105,10 @@ impl ProtocolNames {
     }
 }
 
-/// Makes a swarm that listens nowhere yet.
+/// Builds a swarm that does not listen yet.
 ///
 /// # Errors
-/// When a protocol refuses its settings; what the operating system lacks (DNS, multicast) is logged and left out.
+/// If a protocol rejects its settings. Missing OS support (DNS, multicast) is only logged.
 pub fn swarm(
     options: &OverlayOptions,
     names: &ProtocolNames,
@@ -128,11 +129,11 @@ pub fn swarm(
             .with_max_negotiating_inbound_streams(32)
             .with_per_connection_event_buffer_size(16)
     };
-    // Names that other nodes advertise are looked up by libp2p; those of the configuration by the system.
+    // libp2p resolves names that peers advertise; the system resolver handles configured ones.
     match base()?.with_dns() {
         Ok(built) => Ok(built.with_behaviour(|_| behaviour)?.with_swarm_config(tuned).build()),
         Err(error) => {
-            tracing::warn!(%error, "nodes that advertise a name and no address cannot be reached: the name service's settings cannot be read");
+            tracing::warn!(%error, "cannot read the DNS settings; nodes that advertise only a host name are unreachable");
             Ok(base()?.with_behaviour(|_| behaviour)?.with_swarm_config(tuned).build())
         }
     }
@@ -145,7 +146,7 @@ fn behaviour(
 ) -> Result<Behaviour, Box<dyn Error + Send + Sync>> {
     let (keypair, max) = (&options.keypair, options.connections_max);
     let me = keypair.public().to_peer_id();
-    // What others may not open is room to connect to other nodes.
+    // Reserve a quarter of the connections for outbound dials.
     let limits = ConnectionLimits::default()
         .with_max_established(Some(max))
         .with_max_established_incoming(Some(max - max / 4))
@@ -177,7 +178,7 @@ fn behaviour(
     let mdns = with_mdns.and_then(|config| match mdns::Behaviour::new(config, me) {
         Ok(mdns) => Some(mdns),
         Err(error) => {
-            tracing::warn!(%error, "mDNS is not to be had here: nodes are found by the other ways alone");
+            tracing::warn!(%error, "mDNS is unavailable; using only the other discovery sources");
             None
         }
     });
@@ -196,7 +197,7 @@ fn behaviour(
     })
 }
 
-/// The routing table alone: no record and no provider is ever kept.
+/// Kademlia as a routing table only: it stores no records or providers.
 fn kad(
     me: libp2p::PeerId,
     protocol: StreamProtocol,
@@ -223,7 +224,7 @@ fn kad(
     };
     let store = kad::store::MemoryStore::with_config(me, nothing);
     let mut kad = kad::Behaviour::with_config(me, store, config);
-    // Without a public address kad would only ever ask, and never answer.
+    // Without a public address, Kademlia would stay in client mode and never serve queries.
     kad.set_mode(Some(kad::Mode::Server));
     kad
 }

@@ -1,4 +1,5 @@
-//! Refused nodes: they stay out for a while, and each is logged once in a longer while.
+//! Blocklist of refused nodes: each is blocked briefly, and logged at most once per longer
+//! interval.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,11 @@ use libp2p::PeerId;
 use super::behaviour::PROTOCOL_VERSION;
 use nomad_core::model::time::MonotonicUs;
 
-/// How long a refused node stays out. Short: it may be started again with the right name.
+/// Duration of a block. Short, because the node may restart with the right network name.
 const BLOCK_US: u64 = 20_000_000;
-/// How long a node is not logged again.
+/// Minimum interval between log lines about one node.
 const LOG_INTERVAL_US: u64 = 600_000_000;
-/// The most that are remembered.
+/// Maximum number of tracked nodes.
 const BLOCKED_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -21,14 +22,13 @@ struct BlockedPeer {
     is_blocked: bool,
 }
 
-/// The refused nodes.
 #[derive(Debug, Default)]
 pub struct Blocklist {
-    peers: BTreeMap<PeerId, BlockedPeer>, // invariant: at most STRANGERS_MAX
+    peers: BTreeMap<PeerId, BlockedPeer>, // invariant: at most BLOCKED_MAX
 }
 
 impl Blocklist {
-    /// Takes note of a refused node and says whether that is worth a log line. With no place left it is not.
+    /// Blocks a node and returns whether to log it. Returns `false` if the list is full.
     pub fn block(&mut self, now: MonotonicUs, peer: PeerId) -> bool {
         let blocked_until = now.plus_us(BLOCK_US);
         if let Some(blocked_peer) = self.peers.get_mut(&peer) {
@@ -50,12 +50,11 @@ impl Blocklist {
         true
     }
 
-    /// Tells whether a node is out.
     pub fn is_blocked(&self, peer: &PeerId) -> bool {
         self.peers.get(peer).is_some_and(|blocked_peer| blocked_peer.is_blocked)
     }
 
-    /// Returns those whose time is over; they may try again.
+    /// Lifts the expired blocks and returns their nodes.
     pub fn unblock_expired(&mut self, now: MonotonicUs) -> Vec<PeerId> {
         let over = |blocked_peer: &BlockedPeer| {
             blocked_peer.is_blocked && blocked_peer.blocked_until <= now
@@ -69,16 +68,14 @@ impl Blocklist {
     }
 }
 
-/// Holds what a node says of itself, `nomad/<network>/<version>`, against this node's network.
-///
-/// # Errors
-/// Says what does not fit, with both sides of it.
+/// Checks a peer's identity, `nomad/<network>/<version>`, against this node's. The error names both
+/// values.
 pub fn check(network: &str, identity: &str) -> Result<(), String> {
     let shown = |text: &str| text.chars().take(80).collect::<String>();
     let parts = identity.strip_prefix("nomad/").and_then(|rest| rest.rsplit_once('/'));
     let Some((theirs, version)) = parts else {
         return Err(format!(
-            "it says that it is {:?}, which is no nomad node; this one is of the network {network:?}",
+            "it identifies as {:?}, which is not a nomad node; this node is in the network {network:?}",
             shown(identity)
         ));
     };

@@ -1,15 +1,14 @@
-//! Bytes as they are, one message for each half of a stream, with its length in front. What they mean is looked at elsewhere, so that the
-//! swarm never waits for it.
+//! Length-prefixed raw packets, one per direction of a stream. They are decoded elsewhere, so that
+//! the swarm never waits for it.
 
 use std::io;
 
 use futures::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use libp2p::{StreamProtocol, request_response};
 
-/// The most bytes of a message: the largest value that a holder keeps, and what is around it.
+/// Maximum packet size: the largest value that a holder stores, plus its envelope.
 pub const PACKET_BYTES_MAX: usize = (1 << 20) + (64 << 10);
 
-/// Reads and writes them.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PacketCodec;
 
@@ -63,8 +62,9 @@ async fn write(io: &mut (impl AsyncWrite + Unpin + Send), packet: &[u8]) -> io::
     io.write_all(packet).await
 }
 
-/// Reads a message. One that is cut off is an error of the stream, which says nothing against the node: it may have been killed. Of one that is
-/// too long so much is read that whoever looks at it sees that: an error here would be told to nobody.
+/// Reads a packet. Truncation is a stream error and is not held against the peer, which may have
+/// been killed. An oversized packet is read to one byte over the limit, so that the decoder reports
+/// it: an error here would go unreported.
 async fn read(io: &mut (impl AsyncRead + Unpin + Send)) -> io::Result<Vec<u8>> {
     let mut len = [0; 4];
     io.read_exact(&mut len).await?;

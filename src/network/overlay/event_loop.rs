@@ -1,4 +1,5 @@
-//! One run of the swarm: its loop, and its periodic work: dial, close surplus connections, announce again, save known nodes.
+//! The swarm's event loop and periodic work: dialing, pruning connections, re-announcing, and
+//! saving the peer cache.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -41,38 +42,39 @@ use super::{
 use nomad_core::model::{log_limiter::LogLimiter, node_id::NodeId, time::MonotonicUs};
 use nomad_ports::overlay::{OverlaySources, OverlayState, UnreachableBootstrap};
 
-/// How often the driver looks at what is due.
+/// Interval of the periodic work.
 const TICK: Duration = Duration::from_millis(250);
-/// How long a connection may take to say who it is.
+/// Time a new connection has to identify itself.
 const IDENTIFY_TIMEOUT_US: u64 = 10_000_000;
-/// Above the first number of connected nodes, those that gossip does not need are let go, down to the second.
+/// High and low water marks: above the first, peers outside the gossip mesh are disconnected down
+/// to the second.
 const CONNECTED_MAX: usize = 48;
 pub(super) const CONNECTED_LOW_WATER: usize = 32;
-/// How long the first listening address may take.
+/// Timeout for the first listen address.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The shortest time between two writes of the remembered nodes.
+/// Minimum interval between writes of the peer cache.
 const SAVE_INTERVAL_US: u64 = 10_000_000;
-/// How much later the greater of two nodes dials, when both hear of each other at once.
+/// Dial delay of the node with the greater id when two discover each other simultaneously.
 const DIAL_DELAY_US: u64 = 400_000;
-/// The most addresses that are known to be this node's own.
+/// Maximum number of addresses remembered as this node's own.
 const OWN_ADDRESSES_MAX: usize = 64;
 
 /// A connected node.
 pub(super) struct OverlayPeer {
     pub since: MonotonicUs,
-    /// Set once it is known to be one of ours.
+    /// Set once the peer is identified as a node of this network.
     pub node: Option<NodeId>,
     pub remote: Option<IpAddr>,
     pub addresses: Vec<Multiaddr>,
-    /// When the connection to a refused node is closed.
+    /// Time at which to disconnect a refused peer.
     pub close_at: Option<MonotonicUs>,
     pub window_start: MonotonicUs,
     pub requests_in_window: u32,
-    /// When it has last answered this node as a holder.
+    /// Time of its last response to a holder request.
     pub responded_at: MonotonicUs,
 }
 
-/// The run.
+/// One run of the swarm.
 pub struct SwarmLoop {
     pub(super) swarm: Swarm<Behaviour>,
     pub(super) names: ProtocolNames,
@@ -81,9 +83,9 @@ pub struct SwarmLoop {
     pub(super) address_book: AddressBook,
     pub(super) peers: BTreeMap<PeerId, OverlayPeer>,
     pub(super) blocklist: Blocklist,
-    /// What strangers can have written into the log.
+    /// Rate-limits log lines that unknown peers can trigger.
     pub(super) log_limiter: LogLimiter,
-    /// Dials to configured places, by the place.
+    /// Pending bootstrap dials, with the index of their bootstrap address.
     pub(super) dials: HashMap<ConnectionId, usize>,
     pub(super) asks: HashMap<OutboundRequestId, Arc<SearchHandle>>,
     pub(super) requests_left: f64,
@@ -92,7 +94,7 @@ pub struct SwarmLoop {
     pub(super) announce_at: MonotonicUs,
     /// Whether the last announcement reached no node.
     pub(super) is_announce_undelivered: bool,
-    /// Addresses behind which this node found itself.
+    /// Addresses that turned out to lead to this node.
     own_addresses: BTreeSet<Multiaddr>,
     lookups: JoinSet<(usize, io::Result<Vec<Multiaddr>>)>,
     listens: watch::Sender<Vec<Multiaddr>>,
@@ -102,12 +104,12 @@ pub struct SwarmLoop {
     is_unsaved: bool,
     saved: MonotonicUs,
     ticked: MonotonicUs,
-    /// For how long a configured place is tried before it is said that nobody answers there.
+    /// Time after which a failing bootstrap address is reported as unreachable.
     window_us: u64,
 }
 
 impl SwarmLoop {
-    /// Makes a swarm and waits until it listens.
+    /// Builds a swarm and waits until it listens.
     pub async fn start(
         options: &OverlayOptions,
         port: u16,
@@ -125,7 +127,7 @@ impl SwarmLoop {
         if let Some(hostname) = &options.hostname {
             match from_hostname(hostname, port) {
                 Some(address) => swarm.add_external_address(address),
-                None => tracing::warn!(hostname, "the overlay's host name is no host"),
+                None => tracing::warn!(hostname, "the overlay's host name is invalid"),
             }
         }
         let (discovered_tx, discovered) = mpsc::channel(64);
@@ -186,13 +188,13 @@ impl SwarmLoop {
         tokio::time::timeout(LISTEN_TIMEOUT, listening)
             .await
             .map_err(|_| format!("{at} has no address to listen on"))??;
-        // With 0.0.0.0 there is one for each interface; the others come right behind.
+        // With 0.0.0.0 there is one address per interface; the others follow immediately.
         while let Some(Some(_)) = self.swarm.next().now_or_never() {}
         self.on_listens();
         Ok(())
     }
 
-    /// Tells whether there is any node to dial, or a way to hear of one.
+    /// The available discovery sources.
     pub fn sources(&self) -> OverlaySources {
         let is_multicast = self.multicast.is_some() || self.swarm.behaviour().mdns.is_enabled();
         match (self.address_book.is_empty(), is_multicast) {
@@ -243,7 +245,8 @@ impl SwarmLoop {
         self.shared.clock.monotonic()
     }
 
-    /// Takes news of where a node is, from the local network. Of two that hear of each other at once, one waits.
+    /// Handles a peer discovered by mDNS. If two nodes discover each other simultaneously, one
+    /// delays its dial.
     pub(super) fn on_discovered(&mut self, peer: PeerId, addresses: Vec<Multiaddr>) {
         if self.blocklist.is_blocked(&peer) || self.peers.contains_key(&peer) {
             return;
@@ -272,13 +275,14 @@ impl SwarmLoop {
         self.update_known_peers(now);
     }
 
-    /// Says once of a configured place that nobody answers there, and shows it as long as that is so.
+    /// Logs each unreachable bootstrap address once, and publishes it while it stays unreachable.
     fn report_unreachable_bootstrap(&mut self, now: MonotonicUs) {
         let (mut silent, is_trying) =
             self.address_book.unreachable_bootstrap(now, &self.connected(), self.window_us);
         let known = self.shared.state.borrow().unreachable_bootstrap.clone();
         if is_trying {
-            // The others may join them in a moment: one warning names them all.
+            // Wait for the addresses that are still being tried, so that one warning names them
+            // all.
             silent.retain(|silent| known.iter().any(|known| known.address == silent.address));
         }
         let is_new = |silent: &&UnreachableBootstrap| {
@@ -289,7 +293,7 @@ impl SwarmLoop {
         if !new.is_empty() {
             tracing::warn!(
                 places = new.join(", "),
-                "no node answers at configured addresses; they are tried again and again"
+                "no node answers at configured addresses; retrying indefinitely"
             );
         }
         if silent != known {
@@ -321,7 +325,7 @@ impl SwarmLoop {
             close.extend(spare);
         }
         for peer in close {
-            // One that has gone meanwhile is what was wanted.
+            // Fails only if the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(peer);
         }
     }
@@ -420,7 +424,7 @@ impl SwarmLoop {
         }
     }
 
-    /// Publishes where this node listens: first what it was told to advertise, last what leads nowhere but here.
+    /// Publishes the listen addresses: configured external addresses first, loopback last.
     pub(super) fn on_listens(&mut self) {
         let mut bound: Vec<_> = self.swarm.listeners().cloned().collect();
         bound.sort_by_key(|address| {
@@ -449,7 +453,7 @@ impl SwarmLoop {
         self.send_discovery_requests();
     }
 
-    /// Writes the nodes that were met, in the background.
+    /// Writes the peer cache in the background.
     fn save(&mut self, now: MonotonicUs) {
         let Some(file) = self.peer_cache.clone() else { return };
         let is_early = self.saved != MonotonicUs(0) && now.since(self.saved) < SAVE_INTERVAL_US;
@@ -467,13 +471,13 @@ impl SwarmLoop {
         tokio::task::spawn_blocking(move || match file.write(&met) {
             Ok(()) => shared.saved.send_modify(|count| *count += 1),
             Err(error) => {
-                tracing::warn!(%error, "the nodes that were met cannot be remembered; check the data directory");
+                tracing::warn!(%error, "cannot write the peer cache; check the data directory");
             }
         });
     }
 }
 
-/// Returns what the system said of a dial, without the layers around it.
+/// The innermost cause of a dial error.
 fn root_cause(error: &DialError) -> String {
     let DialError::Transport(tried) = error else { return error.to_string() };
     let Some((_, TransportError::Other(error))) = tried.last() else { return error.to_string() };
@@ -484,7 +488,7 @@ fn root_cause(error: &DialError) -> String {
     cause.to_string()
 }
 
-/// Runs mDNS on one interface, again after a pause when the system refuses.
+/// Runs mDNS on one interface, retrying after an OS error.
 async fn run_multicast(mut multicast: InterfaceMdns) {
     let mut is_logged = false;
     loop {

@@ -1,4 +1,4 @@
-//! What libp2p reports, and what follows from it: who is met, refused or lost.
+//! Handles swarm events: peers that connect, identify, are refused or disconnect.
 
 use libp2p::{
     Multiaddr, PeerId, identify, mdns, ping,
@@ -13,11 +13,12 @@ use super::{
 };
 use nomad_core::model::node_id::NodeId;
 
-/// How long a refused connection is kept, so that the other side reads who this node is and can say so too.
+/// Delay before closing a refused connection, so that the peer can identify this node and report
+/// the mismatch too.
 const CLOSE_DELAY_US: u64 = 1_000_000;
 
 impl SwarmLoop {
-    /// Takes an event. The reason is that of the run's end.
+    /// Handles an event. Returns a reason if the run must end.
     pub(super) fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>) -> Option<String> {
         match event {
             SwarmEvent::Behaviour(event) => self.on_behaviour(event),
@@ -63,7 +64,7 @@ impl SwarmLoop {
             BehaviourEvent::Ask(event) => self.on_discovery_event(event),
             BehaviourEvent::Hold(event) => self.on_holder_event(event),
             BehaviourEvent::Kad(event) => self.on_kad(event),
-            // The rest says nothing that matters here.
+            // Other events are irrelevant here.
             _ => {}
         }
     }
@@ -121,14 +122,14 @@ impl SwarmLoop {
         }
     }
 
-    /// Sends a node away: nothing of it is kept, and it stays out for a while.
+    /// Refuses a peer: forgets it and blocks it for a while.
     fn refuse(&mut self, id: PeerId, reason: &str) {
         let now = self.now();
         if self.blocklist.block(now, id) {
             self.shared.count_refused();
             let from = self.peers.get(&id).and_then(|peer| peer.remote);
             let from = from.map(|ip| ip.to_string()).unwrap_or_default();
-            // Whoever wants can make a new key for each try.
+            // A peer can generate a new key for each attempt, so also rate-limit by reason.
             if let Some(count) = self.log_limiter.admit(now, reason) {
                 tracing::warn!(node = %id, from, %reason, count, "a node was refused");
             }
@@ -143,7 +144,7 @@ impl SwarmLoop {
     }
 }
 
-/// The node with this peer id; only ed25519 keys make nodes.
+/// The node id of a peer id; `None` unless its key is ed25519.
 pub(super) fn to_node_id(id: &PeerId) -> Option<NodeId> {
     id.to_string().parse().ok()
 }

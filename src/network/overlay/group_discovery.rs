@@ -1,4 +1,4 @@
-//! What nodes tell each other about groups: announcements by gossip, and requests between two nodes.
+//! Group discovery: gossiped announcements and direct requests.
 
 use std::sync::Arc;
 
@@ -22,21 +22,21 @@ use nomad_core::{
     world::Position,
 };
 
-/// How often an offer is repeated; an offer lasts four times as long.
+/// Interval between repeats of an advert, whose lifetime is four times as long.
 const ANNOUNCE_INTERVAL_US: u64 = 15_000_000;
-/// The shortest time between two announcements.
+/// Minimum interval between announcements.
 const ANNOUNCE_GAP_US: u64 = 400_000;
-/// The most questions that this node asks in a second, and in one search.
+/// Limits on outbound discovery requests: per second and per search.
 pub(super) const REQUESTS_PER_S: f64 = 32.0;
 const ASKED_MAX: usize = 128;
-/// The most questions of one node that are answered in [`REQUEST_WINDOW_US`].
+/// Maximum number of requests served per peer in [`REQUEST_WINDOW_US`].
 const REQUESTS_MAX: u32 = 50;
 const REQUEST_WINDOW_US: u64 = 10_000_000;
 
 type DiscoveryEvent = request_response::Event<OverlayRequest, OverlayResponse>;
 
 impl SwarmLoop {
-    /// Announces what there is to announce.
+    /// Publishes a pending or due announcement.
     pub(super) fn announce(&mut self) {
         let now = self.now();
         if now.since(self.published) < ANNOUNCE_GAP_US {
@@ -46,17 +46,17 @@ impl SwarmLoop {
         let Some(announcement) = self.shared.next_announcement(is_due) else { return };
         let bytes = match announcement.to_bytes() {
             Ok(bytes) => bytes,
-            Err(error) => return tracing::warn!(%error, "an announcement cannot be written"),
+            Err(error) => return tracing::warn!(%error, "cannot encode an announcement"),
         };
         let topic = self.names.topic.hash();
         let sent = self.swarm.behaviour_mut().gossip.publish(topic, bytes);
         self.published = now;
-        // Each node has a pause of its own, so that announcements spread out.
+        // Per-node jitter spreads announcements out.
         let spread = self.shared.node.tag() % (ANNOUNCE_INTERVAL_US / 10);
         self.announce_at = now.plus_us(ANNOUNCE_INTERVAL_US - spread);
         self.is_announce_undelivered = sent.is_err();
         if let Err(error) = sent {
-            tracing::debug!(%error, "an announcement reached nobody");
+            tracing::debug!(%error, "an announcement reached no peer");
         }
     }
 
@@ -79,7 +79,7 @@ impl SwarmLoop {
         }
     }
 
-    /// Decides whether an announcement counts, and whether others are to hear of it.
+    /// Validates an announcement and decides whether to forward it.
     fn validate_announcement(
         &self,
         from: &PeerId,
@@ -113,13 +113,13 @@ impl SwarmLoop {
         }
     }
 
-    /// Lets the number of allowed requests grow again, up to its limit.
+    /// Refills the token bucket of outbound requests.
     pub(super) fn refill(&mut self, passed_us: u64) {
         let grown = self.requests_left + REQUESTS_PER_S * passed_us as f64 / 1e6;
         self.requests_left = grown.min(REQUESTS_PER_S);
     }
 
-    /// Asks every connected node on behalf of every search, once.
+    /// Sends each search's request once to every connected peer.
     pub(super) fn send_discovery_requests(&mut self) {
         for search in self.shared.searches() {
             for peer in self.connected() {
@@ -148,17 +148,17 @@ impl SwarmLoop {
                     let node = self.peers.get(&peer).and_then(|peer| peer.node);
                     if let (Some(search), Some(node)) = (search, node) {
                         let reply = self.shared.sanitize_response(node, response);
-                        // A search that has ended, or cannot keep up, does without.
+                        // Drop the response if the search has ended or is backlogged.
                         let _ = search.responses.try_send((node, reply));
                     }
                 }
             },
             DiscoveryEvent::OutboundFailure { peer, request_id, error, .. } => {
                 let Some(search) = self.asks.remove(&request_id) else { return };
-                tracing::debug!(%peer, %error, "a question was not answered");
+                tracing::debug!(%peer, %error, "a discovery request failed");
                 if matches!(error, OutboundFailure::ConnectionClosed | OutboundFailure::DialFailure)
                 {
-                    // It is asked again when it is connected again.
+                    // Ask it again after it reconnects.
                     search.asked.lock().remove(&peer);
                 }
             }
@@ -186,9 +186,9 @@ impl SwarmLoop {
         let Position { x, y } = request.near;
         let near = if x.is_finite() && y.is_finite() { request.near } else { Position::default() };
         let response = self.shared.build_response(near, to_node_id(&id));
-        // One that has gone does not wait for it.
+        // Fails only if the requester is gone.
         let _ = self.swarm.behaviour_mut().ask.send_response(channel, response);
-        // Who asks because it seeks is a find for this node's own search.
+        // A requester that is itself seeking a group is a result for this node's searches.
         let node = to_node_id(&id);
         if let (Some(node), Some(seeker)) = (node, request.seeker)
             && seeker.node == node

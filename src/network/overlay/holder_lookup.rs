@@ -1,4 +1,5 @@
-//! The swarm's part in finding and asking holders: searches in Kademlia, messages, and the roster of the nodes that are there.
+//! The swarm's side of holder access: Kademlia lookups, holder requests, and the set of known
+//! peers.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -26,54 +27,56 @@ use nomad_core::{
     model::{node_id::NodeId, object::ObjectId, time::MonotonicUs},
 };
 
-/// The most messages of this node that wait for their answers, and the most searches under way.
+/// Limits on outbound requests and on lookups in flight.
 const OUTBOUND_MAX: usize = 128;
 const SEARCHES_MAX: usize = 32;
-/// The most messages of others that are being answered.
+/// Maximum number of inbound requests in flight.
 const INBOUND_MAX: usize = 512;
-/// How many nodes a search brings: the holders, and some for those of them that have gone.
+/// Lookup result size: the holders, plus spares for those that are gone.
 const FOUND_MAX: NonZeroUsize = NonZeroUsize::new(8).expect("8 is above 0");
-/// How long a node may be gone before others hold in its place (home rule 15): it may only be started again.
+/// Time a node may be absent before others replace it as a holder (home rule 15); it may only be
+/// restarting.
 const ABSENCE_GRACE_US: u64 = 10_000_000;
-/// How long a node that may be cut off itself names the same holders as before, so that no claim is granted on either side that the other
-/// one cannot know of.
+/// Time a possibly partitioned node keeps the same holders, so that neither side grants a claim
+/// that the other cannot know of.
 const PARTITION_GRACE_US: u64 = 300_000_000;
-/// How long ago a node may have answered that counts as there. A silent one is found out by its connection only after a minute.
+/// A peer counts as reachable if it responded this recently. The connection alone detects a silent
+/// peer only after a minute.
 const LIVENESS_WINDOW_US: u64 = 5_000_000;
-/// How long after its first contact a node only learns who is there, if its first search for neighbours does not end before. Until then it
-/// names no holders: those it knows of may be the wrong ones.
+/// Warm-up after the first contact, unless the Kademlia bootstrap ends earlier. Until then the node
+/// names no holders, because it may know the wrong ones.
 const WARMUP_US: u64 = 5_000_000;
-/// How often it is looked whether it is back, and whether the others are there.
+/// Interval for redialing absent peers and probing connected ones.
 const PROBE_INTERVAL_US: u64 = 2_000_000;
 
 type HolderRpcEvent = request_response::Event<Vec<u8>, Vec<u8>>;
 
-/// A node that was there a moment ago.
+/// A peer that recently became unreachable.
 struct AbsentPeer {
     since: MonotonicUs,
     next_dial: MonotonicUs,
 }
 
-/// What the swarm does about holders.
+/// Holder-related state of the swarm.
 #[derive(Default)]
 pub(super) struct HolderRpcState {
     asks: HashMap<OutboundRequestId, oneshot::Sender<Result<Vec<u8>, String>>>,
     searches: HashMap<kad::QueryId, (ObjectId, oneshot::Sender<Vec<NodeId>>)>,
-    /// Answers in the making.
+    /// Inbound requests in flight.
     pub served: JoinSet<(ResponseChannel<Vec<u8>>, Vec<u8>)>,
     absent: BTreeMap<PeerId, AbsentPeer>,
-    /// When the others are asked again whether they are there.
+    /// Time of the next probe of connected peers.
     next_probe: MonotonicUs,
-    /// Whether the routing table has changed since the roster was made.
+    /// Whether the routing table has changed since the known peers were last built.
     is_stale: bool,
     begun: Option<MonotonicUs>,
-    /// When the first node was met.
+    /// Time of the first contact with a peer.
     pub met: Option<MonotonicUs>,
     is_bootstrapped: bool,
 }
 
 impl SwarmLoop {
-    /// Begins what callers wait for, as much as may be under way.
+    /// Starts queued calls, up to the in-flight limits.
     pub(super) fn take_calls(&mut self) {
         while self.holder_state.asks.len() < OUTBOUND_MAX
             && self.holder_state.searches.len() < SEARCHES_MAX
@@ -128,7 +131,7 @@ impl SwarmLoop {
         packet: Vec<u8>,
         channel: ResponseChannel<Vec<u8>>,
     ) {
-        // One that is refused, or has not said who it is, gets no answer.
+        // Ignore refused and unidentified peers.
         let Some(from) = self.peers.get(&id).and_then(|peer| peer.node) else { return };
         if self.holder_state.served.len() >= INBOUND_MAX {
             return;
@@ -141,7 +144,7 @@ impl SwarmLoop {
 
     pub(super) fn on_served(&mut self, (channel, response): (ResponseChannel<Vec<u8>>, Vec<u8>)) {
         self.shared.holders.traffic.bytes_out.fetch_add(response.len() as u64, Relaxed);
-        // One that has gone does not wait for it.
+        // Fails only if the requester is gone.
         let _ = self.swarm.behaviour_mut().hold.send_response(channel, response);
     }
 
@@ -178,11 +181,10 @@ impl SwarmLoop {
         }
     }
 
-    // ---- who is there ----
 
-    /// Takes note that a node cannot be reached now.
+    /// Marks a peer as unreachable.
     pub(super) fn mark_absent(&mut self, peer: PeerId) {
-        // A network so large that connections are closed for their number: there, a closed one means nothing.
+        // In a network large enough for connection pruning, a closed connection means nothing.
         if self.connected().len() < CONNECTED_LOW_WATER {
             let since = self.now();
             let absent = AbsentPeer { since, next_dial: since.plus_us(PROBE_INTERVAL_US) };
@@ -197,13 +199,13 @@ impl SwarmLoop {
         }
     }
 
-    /// Lets reads know who cannot be reached.
+    /// Publishes the absent peers for reads.
     fn publish_absent(&self) {
         let absent = self.holder_state.absent.keys().filter_map(to_node_id).collect();
         self.shared.holders.presence.lock().set_absent(absent);
     }
 
-    /// Looks for those who are absent, and goes on without those who stay away.
+    /// Redials absent peers, and drops those whose grace period has expired.
     pub(super) fn check_absent(&mut self, now: MonotonicUs) {
         if self.holder_state.absent.is_empty() {
             return;
@@ -224,7 +226,7 @@ impl SwarmLoop {
                 let back = DialOpts::peer_id(*peer)
                     .condition(PeerCondition::DisconnectedAndNotDialing)
                     .build();
-                // One that is being dialled is looked for already.
+                // Fails if a dial is already in progress.
                 let _ = self.swarm.dial(back);
             }
         }
@@ -234,26 +236,27 @@ impl SwarmLoop {
         }
     }
 
-    /// Asks all connected nodes for an answer: while some are gone, it matters whether the others are there.
+    /// Probes all connected peers: while some are absent, partition detection needs to know whether
+    /// the others respond.
     fn probe_connected(&mut self, now: MonotonicUs) {
         if now < self.holder_state.next_probe {
             return;
         }
         self.holder_state.next_probe = now.plus_us(PROBE_INTERVAL_US);
-        // To tell nothing is the shortest question.
+        // An empty loss list is the cheapest request.
         let Ok(nothing) = postcard::to_allocvec(&HolderRequest::Losses(Vec::new())) else { return };
         for peer in self.connected() {
             self.swarm.behaviour_mut().hold.send_request(&peer, nothing.clone());
         }
     }
 
-    /// Takes a node out of the routing table.
+    /// Removes a peer from the routing table.
     pub(super) fn forget_route(&mut self, peer: &PeerId) {
         self.swarm.behaviour_mut().kad.remove_peer(peer);
         self.holder_state.is_stale = true;
     }
 
-    /// Tells others which nodes there are, if that has changed.
+    /// Publishes the known peers if they have changed.
     pub(super) fn update_known_peers(&mut self, now: MonotonicUs) {
         let begun = *self.holder_state.begun.get_or_insert(now);
         let is_bootstrapped = self.holder_state.is_bootstrapped
@@ -283,7 +286,7 @@ impl SwarmLoop {
             let is_new = **known != known_peers;
             if is_new {
                 let before = std::mem::replace(known, Arc::new(known_peers));
-                // The first ones are those that this node meets, not those that come.
+                // Peers found during bootstrap are not newcomers.
                 if *service.is_bootstrapped.borrow() {
                     service.presence.lock().on_peers_changed(now, before, known);
                 }

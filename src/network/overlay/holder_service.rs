@@ -1,4 +1,5 @@
-//! What the port's callers and the running swarm share about the holders of objects, and this node's answers as a holder.
+//! Holder state shared by the port's callers and the swarm, and this node's request handler as a
+//! holder.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -35,28 +36,28 @@ use nomad_ports::{
     object_store::{StoreError, StoreJob},
 };
 
-/// The most calls that wait for the swarm.
+/// Maximum number of calls queued for the swarm.
 const WAITING_MAX: usize = 4_096;
-/// How long it is remembered who the holders of an object are, and of how many objects.
+/// Lifetime and capacity of the holder lookup cache.
 const LOOKUP_CACHE_TTL_US: u64 = 20_000_000;
 const LOOKUP_CACHE_MAX: usize = 16_384;
-/// How long the network is asked for the holders of an object.
+/// Timeout of a holder lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long objects are counted for somebody, and how many pages are read at a time.
+/// Time budget of an inventory, and the location records read per page.
 const INVENTORY_BUDGET_US: u64 = 3_000_000;
 const INVENTORY_PAGE: usize = 1_024;
 
-/// What the swarm is asked to do.
+/// A call queued for the swarm.
 pub enum HolderCall {
-    /// Find the nodes that are nearest to an object.
+    /// Find the nodes closest to an object.
     Find(ObjectId, oneshot::Sender<Vec<NodeId>>),
-    /// Send this to a node, and bring what it answers.
+    /// Send a packet to a node and return its response.
     Ask(NodeId, Vec<u8>, oneshot::Sender<Result<Vec<u8>, String>>),
 }
 
 impl HolderCall {
-    /// Tells whether nobody waits for it any more.
+    /// Whether the caller has given up.
     pub fn is_abandoned(&self) -> bool {
         match self {
             Self::Find(_, reply) => reply.is_closed(),
@@ -65,31 +66,31 @@ impl HolderCall {
     }
 }
 
-/// The desk.
+/// State shared by the port's callers and the swarm.
 pub struct HolderService {
-    /// What waits for the swarm.
+    /// Calls queued for the swarm.
     waiting: Mutex<VecDeque<HolderCall>>,
-    /// Wakes it.
+    /// Wakes the swarm.
     pub called: Notify,
-    /// The nodes that this one knows of; the running swarm writes it.
+    /// Written by the running swarm.
     pub known_peers: watch::Sender<Arc<KnownPeers>>,
-    /// Who was there a moment ago, and who is not now.
+    /// Recent arrivals and absences of peers.
     pub presence: Mutex<PeerPresence>,
-    /// Whether these are all that matter; before that, nobody is named as a holder.
+    /// Whether the known peers are complete enough; until then no holders are named.
     pub is_bootstrapped: watch::Sender<bool>,
-    /// Who the holders are of objects that the network was asked for, and when that was.
+    /// Time and result of recent holder lookups.
     lookup_cache: Mutex<BTreeMap<ObjectId, (MonotonicUs, Vec<NodeId>)>>,
-    /// What this node keeps as a holder; set once its store is open.
+    /// This node's location records; set once its store is open.
     pub store: OnceLock<Arc<dyn LocationStore>>,
-    /// Who keeps which groups are lost; set then too.
+    /// Receives loss declarations; set at the same time.
     pub losses: OnceLock<Arc<dyn LostGroupSink>>,
-    /// Held while the pages are counted for somebody: that takes long.
+    /// Held during an inventory, which is slow.
     inventory: Mutex<()>,
     pub traffic: TrafficCounters,
     log_limiter: Mutex<LogLimiter>,
 }
 
-/// Counts what goes over the network.
+/// Holder traffic counters.
 #[derive(Default)]
 pub struct TrafficCounters {
     pub asked: AtomicU64,
@@ -101,10 +102,10 @@ pub struct TrafficCounters {
     invalid_responses: FaultCounts,
 }
 
-/// How often each fault was found, in their order.
+/// Counts indexed by `StatementError`.
 type FaultCounts = [AtomicU64; StatementError::ALL.len()];
 
-/// What a node has said that does not count.
+/// The kind of an invalid message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MessageDirection {
     Request,
@@ -133,7 +134,7 @@ impl HolderService {
         if waiting.len() >= WAITING_MAX {
             waiting.retain(|call| !call.is_abandoned());
         }
-        // Dropped, it tells its caller so.
+        // Dropping the call fails it for its caller.
         if waiting.len() < WAITING_MAX {
             waiting.push_back(call);
         }
@@ -141,7 +142,7 @@ impl HolderService {
         self.called.notify_one();
     }
 
-    /// Takes the call that waits longest.
+    /// Dequeues the oldest call that is still awaited.
     pub fn next_call(&self) -> Option<HolderCall> {
         let mut waiting = self.waiting.lock();
         std::iter::from_fn(|| waiting.pop_front()).find(|call| !call.is_abandoned())
@@ -168,7 +169,7 @@ impl Holders for Libp2pOverlay {
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>> {
         let (shared, id) = (Arc::clone(&self.shared), id.clone());
         Box::pin(async move {
-            // A node that has just started knows of no other one, and would name itself alone.
+            // A node that has just started knows no peers and would name only itself.
             let mut bootstrapped = shared.holders.is_bootstrapped.subscribe();
             let bootstrapped = bootstrapped
                 .wait_for(|is_bootstrapped| *is_bootstrapped)
@@ -191,7 +192,7 @@ impl Holders for Libp2pOverlay {
                     shared.holders.cache_holders(now, id, nodes.clone());
                     nodes
                 }
-                // What this node knows itself is near enough for another try.
+                // Fall back to the known peers, which are close enough for another attempt.
                 _ => known_peers.holders(&id),
             }
         })
@@ -236,7 +237,7 @@ impl Holders for Libp2pOverlay {
                 response.await.map_err(|_| "the overlay is busy, or was started again")?;
             let response = response?;
             if response.is_empty() {
-                return Err("it ended before it had answered".to_owned());
+                return Err("the stream ended without a response".to_owned());
             }
             decode(&response).map_err(|fault| {
                 shared.report_invalid(node, MessageDirection::Response, fault);
@@ -246,7 +247,7 @@ impl Holders for Libp2pOverlay {
         Box::pin(async move {
             match tokio::time::timeout(limit, asked).await {
                 Ok(response) => response,
-                Err(_) => Err(format!("no answer within {limit:?}")),
+                Err(_) => Err(format!("no response within {limit:?}")),
             }
         })
     }
@@ -275,7 +276,7 @@ impl Holders for Libp2pOverlay {
 }
 
 impl SharedOverlayState {
-    /// Answers another node that asks this one as a holder. What is said to it was written by anybody.
+    /// Serves a holder request from a peer. The packet is untrusted.
     pub async fn serve_packet(self: Arc<Self>, from: NodeId, packet: Vec<u8>) -> Vec<u8> {
         let response = match decode(&packet) {
             Ok(request) => self.serve(request).await,
@@ -288,11 +289,11 @@ impl SharedOverlayState {
                 .iter()
                 .for_each(|fault| self.report_invalid(from, MessageDirection::Request, *fault));
         }
-        // What has come as a message is none that is too long or has no form.
+        // Encoding cannot fail: the response is built from well-formed messages of bounded size.
         postcard::to_allocvec(&response).unwrap_or_default()
     }
 
-    /// Takes note that what a node has said does not count.
+    /// Counts and logs an invalid message from a peer.
     pub fn report_invalid(&self, node: NodeId, what: MessageDirection, fault: StatementError) {
         let traffic = &self.holders.traffic;
         let counts = match what {
@@ -304,7 +305,7 @@ impl SharedOverlayState {
         }
         let line = format!("{node} {what:?} {fault:?}");
         if let Some(count) = self.holders.log_limiter.lock().admit(self.clock.monotonic(), &line) {
-            tracing::warn!(%node, ?what, %fault, count, "what a node says about objects does not count");
+            tracing::warn!(%node, ?what, %fault, count, "a node sent an invalid holder message");
         }
     }
 
@@ -316,7 +317,8 @@ impl SharedOverlayState {
         }
     }
 
-    /// Counts the objects of a group of which this node is the nearest holder. One count at a time, and for a limited time.
+    /// Counts a group's objects for which this node is the closest holder. Runs one at a time,
+    /// within a time budget.
     fn inventory(
         &self,
         store: &dyn LocationStore,
@@ -325,7 +327,7 @@ impl SharedOverlayState {
     ) -> HolderResponse {
         let Some(_counting) = self.holders.inventory.try_lock() else {
             return HolderResponse::unavailable(
-                "this node counts for somebody else; try again in a moment",
+                "this node is running another inventory; try again in a moment",
             );
         };
         let (begun, mut inventory, mut after) =
@@ -350,7 +352,7 @@ impl SharedOverlayState {
         }
     }
 
-    /// Answers as a holder.
+    /// Serves a holder request.
     async fn serve(self: &Arc<Self>, request: HolderRequest) -> HolderResponse {
         let Some(store) = self.holders.store.get().cloned() else {
             return HolderResponse::unavailable("this node is starting");
@@ -358,7 +360,7 @@ impl SharedOverlayState {
         let (now, implied) = (self.clock.wall(), self.unpublished());
         let (reply, response) = oneshot::channel();
         let shared = Arc::clone(self);
-        // Signatures take long, and so may the disk.
+        // Signature checks and disk reads are slow.
         let begun = tokio::task::spawn_blocking(move || {
             if let Err(fault) = request.check() {
                 return Some(HolderResponse::refused(fault));
@@ -395,7 +397,7 @@ impl SharedOverlayState {
     }
 }
 
-/// Reads a message of another node.
+/// Decodes a peer's packet.
 fn decode<T: DeserializeOwned>(packet: &[u8]) -> Result<T, StatementError> {
     if packet.len() > PACKET_BYTES_MAX {
         return Err(StatementError::Oversized);
@@ -403,7 +405,7 @@ fn decode<T: DeserializeOwned>(packet: &[u8]) -> Result<T, StatementError> {
     postcard::from_bytes(packet).map_err(|_| StatementError::Malformed)
 }
 
-/// Reads are no work for the store's writer.
+/// Serves a lookup directly, bypassing the store's writer.
 fn serve_lookup(
     store: &dyn LocationStore,
     now: UnixMs,

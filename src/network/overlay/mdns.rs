@@ -1,7 +1,9 @@
-//! mDNS on one interface that is known by its address. Needed above all for loopback, which libp2p's own mDNS does not use.
+//! mDNS on a single interface, selected by address. Needed mainly for loopback, which libp2p's mDNS
+//! skips.
 //!
-//! The packets are those of libp2p's mDNS (`_p2p._udp.local`, specs/discovery/mdns.md), so both understand each other.
-//! Answers are multicast, at most one a second; a question is asked a few times at the start, then once a minute.
+//! The packets are compatible with libp2p's mDNS (`_p2p._udp.local`, specs/discovery/mdns.md).
+//! Responses are multicast, at most once a second. Queries are sent a few times at startup, then
+//! once a minute.
 
 use std::{
     io,
@@ -27,14 +29,14 @@ use tokio::{
 
 use super::addresses::{PER_NODE_MAX, split_peer, usable};
 
-/// Where all of mDNS is.
+/// The mDNS multicast group.
 const GROUP: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(224, 0, 0, 251), 5353);
 const SERVICE: &str = "_p2p._udp.local.";
-/// How long an answer may be believed.
+/// Lifetime of a response's records.
 const TTL_S: u32 = 120;
-/// The most bytes of a packet that is looked at.
+/// Receive buffer size; packets that fill it are ignored.
 const PACKET_MAX: usize = 4096;
-/// Pauses between the first questions; then one a minute.
+/// Delays between the first queries; after these, one per minute.
 const FIRST_QUERY_DELAYS: [Duration; 4] = [
     Duration::from_millis(200),
     Duration::from_millis(800),
@@ -42,10 +44,10 @@ const FIRST_QUERY_DELAYS: [Duration; 4] = [
     Duration::from_secs(6),
 ];
 const QUERY_INTERVAL: Duration = Duration::from_secs(60);
-/// The shortest time between two answers (RFC 6762, section 6).
+/// Minimum interval between responses (RFC 6762, section 6).
 const RESPONSE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node that was heard of, and where it says it is.
+/// A discovered peer and its advertised addresses.
 pub type DiscoveredPeer = (PeerId, Vec<Multiaddr>);
 
 /// mDNS on one interface.
@@ -55,9 +57,9 @@ pub struct InterfaceMdns {
     pub ip: Ipv4Addr,
     /// This node.
     pub me: PeerId,
-    /// Where it listens.
+    /// This node's listen addresses.
     pub listens: watch::Receiver<Vec<Multiaddr>>,
-    /// Takes who was heard of. When it is full, they are heard of again later.
+    /// Receives discovered peers. Those dropped when it is full are rediscovered later.
     pub discovered: mpsc::Sender<DiscoveredPeer>,
 }
 
@@ -67,10 +69,10 @@ struct Sockets {
 }
 
 impl InterfaceMdns {
-    /// Asks and answers until an error.
+    /// Sends queries and responses until an error occurs.
     ///
     /// # Errors
-    /// When the operating system refuses a socket, or multicast on this interface.
+    /// If the OS refuses a socket, or multicast on this interface.
     pub async fn run(&mut self) -> io::Result<()> {
         let Sockets { receive, send } = sockets(self.ip)?;
         let mut first = FIRST_QUERY_DELAYS.into_iter();
@@ -83,7 +85,7 @@ impl InterfaceMdns {
                 received = receive.recv_from(&mut buffer) => {
                     let (length, from) = received?;
                     let Some(packet) = buffer.get(..length) else { continue };
-                    // Whatever comes through another interface is not for this one.
+                    // Ignore truncated packets and those from other interfaces.
                     if length == PACKET_MAX || from.ip().is_loopback() != self.ip.is_loopback() {
                         continue;
                     }
@@ -180,7 +182,6 @@ fn name(text: &str) -> io::Result<Name> {
     Name::from_str(text).map_err(io::Error::other)
 }
 
-/// What a packet is.
 #[derive(Debug, PartialEq)]
 enum Packet {
     Query,
@@ -188,7 +189,7 @@ enum Packet {
     Other,
 }
 
-/// Reads a packet, which anybody may have sent.
+/// Parses an untrusted packet.
 fn read(packet: &[u8], from: SocketAddr) -> Packet {
     let (Ok(message), Ok(service)) = (Message::from_vec(packet), name(SERVICE)) else {
         return Packet::Other;
@@ -256,7 +257,8 @@ mod tests {
         eprintln!("skipped: this kernel refuses multicast on loopback: {error}");
     }
 
-    /// Two of them on loopback hear each other by real multicast, whatever other interfaces there are.
+    /// Two instances discover each other by real multicast on loopback, regardless of other
+    /// interfaces.
     #[tokio::test]
     async fn nodes_discover_each_other_on_loopback() {
         let address: Multiaddr = "/ip4/127.0.0.1/tcp/4001".parse().unwrap();

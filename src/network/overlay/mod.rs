@@ -1,12 +1,15 @@
-//! The overlay on libp2p: finds nodes by configured addresses, DNS names, mDNS and memory, and asks them for groups.
+//! The libp2p overlay: finds nodes through bootstrap addresses, DNS, mDNS and the peer cache, and
+//! discovers their groups.
 //!
-//! Kademlia keeps the routing table (server mode, no records yet), gossip carries the announcements of super-peers, a
-//! request asks a node for the groups near a position. [`Libp2pOverlay`] is the port; its run, a swarm in one task, is
-//! owned and restarted by the `overlay` actor. What was announced and heard outlives a restart.
+//! Kademlia maintains the routing table (server mode, no records), gossip carries the super-peers'
+//! announcements, and a request asks a peer for the groups near a position. [`Libp2pOverlay`]
+//! implements the port. Its swarm runs in one task, which the `overlay` actor owns and restarts.
+//! Own and received adverts survive a restart.
 //!
-//! Invariants: nothing of another network is kept; what unknown nodes send is limited before it is stored; an announcement
-//! counts only if it comes from the super-peer that it describes. What other nodes say about a group is used in that search only.
-//! Of either kind counts only what the super-peer and the group have signed (see `nomad_core::group::advert_signature`).
+//! Invariants: nothing from another network is stored; input from unknown nodes is bounded before
+//! it is stored; an announcement is valid only from the super-peer that it describes; adverts
+//! relayed by other nodes are used only in the search that received them. In both cases only data
+//! signed by the super-peer and the group is trusted (see `nomad_core::group::advert_signature`).
 
 mod address_book;
 mod addresses;
@@ -62,13 +65,13 @@ use nomad_ports::{
     overlay::{FoundGroups, Overlay, OverlayRun, OverlaySources, OverlayState},
 };
 
-/// The most answers of one search that wait to be looked at.
+/// Maximum number of queued responses per search.
 const RESPONSES_WAITING_MAX: usize = 128;
 
-/// What an overlay is started with.
+/// Overlay configuration.
 #[derive(Clone)]
 pub struct OverlayOptions {
-    /// The node's key; it is ed25519.
+    /// The node's ed25519 key.
     pub keypair: Keypair,
     /// `network.name`.
     pub network: String,
@@ -84,25 +87,25 @@ pub struct OverlayOptions {
     pub dns: Vec<String>,
     /// `bootstrap.mdns`.
     pub mdns: bool,
-    /// The most connections. As many as half of that may be under way besides.
+    /// Maximum number of established connections. Up to half as many again may be pending.
     pub connections_max: u32,
-    /// `bootstrap.discoveryWindow`: after how long it is said of a configured place that it does not answer.
+    /// `bootstrap.discoveryWindow`: time after which a bootstrap address is reported as
+    /// unreachable.
     pub discovery_window: Duration,
     /// `schedule.dhtBootstrap`.
     pub dht_bootstrap: Duration,
-    /// Where met nodes are remembered; `None` = nowhere.
+    /// Directory of the peer cache; `None` disables it.
     pub data_dir: Option<PathBuf>,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
 }
 
 impl fmt::Debug for OverlayOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Options({} on {}:{})", self.network, self.listen, self.port)
+        write!(f, "OverlayOptions({} on {}:{})", self.network, self.listen, self.port)
     }
 }
 
-/// Why there is no overlay.
+/// The overlay failed to start.
 #[derive(Debug, Error)]
 pub enum OverlayError {
     /// The port is taken, or the address is not this machine's.
@@ -110,15 +113,12 @@ pub enum OverlayError {
         "the overlay listener cannot be bound to {address}: {source}; choose another node.ports.overlay or node.listen"
     )]
     Bind {
-        /// The address.
         address: SocketAddr,
-        /// What the operating system says.
         source: std::io::Error,
     },
-    /// libp2p refuses.
-    #[error("the overlay cannot be made: {reason}")]
+    /// libp2p failed to build the swarm.
+    #[error("cannot create the overlay: {reason}")]
     Make {
-        /// Its reason.
         reason: String,
     },
 }
@@ -127,10 +127,10 @@ pub enum OverlayError {
 pub struct Libp2pOverlay {
     options: OverlayOptions,
     shared: Arc<SharedOverlayState>,
-    /// The port that is bound, the same in every run.
+    /// The bound port, the same in every run.
     port: u16,
     sources: OverlaySources,
-    /// The swarm that was made at the start, for the first run.
+    /// The swarm built by `bind`, used for the first run.
     first: Mutex<Option<SwarmLoop>>,
 }
 
@@ -141,13 +141,13 @@ impl fmt::Debug for Libp2pOverlay {
 }
 
 impl Libp2pOverlay {
-    /// Binds the listener; [`Overlay::state`] says where from then on. Nothing else happens before the first
-    /// [`run`](OverlayRun::run). Needs a tokio runtime.
+    /// Binds the listener; [`Overlay::state`] reports its addresses from then on. Nothing else
+    /// happens before the first [`run`](OverlayRun::run). Needs a tokio runtime.
     ///
     /// # Errors
-    /// When the listener cannot be bound; the text names the address and the keys.
+    /// If the listener cannot be bound; the message names the address and the configuration keys.
     pub fn bind(options: OverlayOptions) -> BoxFuture<'static, Result<Arc<Self>, OverlayError>> {
-        // Boxed: else the swarm is compiled once more, in the room that awaits this.
+        // Boxed, or the swarm would be compiled again in the awaiting crate.
         Box::pin(async move {
             let make = |reason: String| OverlayError::Make { reason };
             let public = options.keypair.public().try_into_ed25519();
@@ -169,22 +169,22 @@ impl Libp2pOverlay {
         })
     }
 
-    /// Says what this node knows beside the overlay. Before the first run, or never.
+    /// Sets the hooks into the rest of the node. Call before the first run, or not at all.
     pub fn set_hooks(&self, hooks: OverlayHooks) {
         let _ = self.shared.hooks.set(hooks);
     }
 
-    /// Says what this node keeps as a holder of objects. Until then it answers that it is starting.
+    /// Sets the store of this node's location records. Until then holder requests get "this node is
+    /// starting".
     pub fn set_location_store(&self, store: Arc<dyn LocationStore>) {
         let _ = self.shared.holders.store.set(store);
     }
 
-    /// Says who keeps which groups are lost.
+    /// Sets the receiver of loss declarations.
     pub fn set_lost_group_store(&self, losses: Arc<dyn LostGroupSink>) {
         let _ = self.shared.holders.losses.set(losses);
     }
 
-    /// Returns the port of the listener.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -231,10 +231,10 @@ impl Overlay for Libp2pOverlay {
             let (responses, received) = mpsc::channel(RESPONSES_WAITING_MAX);
             let handle = Arc::new(SearchHandle { near, responses, asked: Mutex::default() });
             if shared.start_search(Arc::clone(&handle)).is_none() {
-                tracing::debug!("too many searches are under way: this one asks nobody");
+                tracing::debug!("too many searches in flight; this one queries no peers");
             }
             let mut search = GroupSearch { shared, near, responses: BTreeMap::new() };
-            // Whether it ended early or with its window, what it has found is in `search`.
+            // The results are in `search`, whether it ended early or timed out.
             let _ = tokio::time::timeout(window, search.until(received, enough)).await;
             search.found()
         })
@@ -266,11 +266,11 @@ impl Overlay for Libp2pOverlay {
     }
 }
 
-/// A search, as its caller sees it.
+/// The caller's side of a group search.
 struct GroupSearch {
     shared: Arc<SharedOverlayState>,
     near: Position,
-    /// The last answer of each node; it says what that node has heard, and counts in this search alone.
+    /// The latest response of each node. Relayed adverts are valid for this search only.
     responses: BTreeMap<NodeId, OverlayResponse>,
 }
 
@@ -299,7 +299,7 @@ impl GroupSearch {
                     }
                     None => std::future::pending().await,
                 },
-                // The sender is in what this search holds.
+                // Cannot fail: `self.shared` owns the sender.
                 _ = changes.changed() => {}
             }
         }
@@ -315,7 +315,7 @@ impl GroupSearch {
         };
         let is_reachable = |advert: &GroupAdvert| found.has_live_member(&advert.group);
         let (now, directory) = (self.shared.clock.monotonic(), self.shared.directory.lock());
-        // Of a super-peer that was heard itself, others' word counts no more.
+        // A direct advert from a super-peer overrides relayed ones.
         let reported = self.responses.values().flat_map(|response| &response.adverts);
         let reported = reported
             .filter(|reported| directory.by_super_peer(now, reported.super_peer).next().is_none());
@@ -326,10 +326,10 @@ impl GroupSearch {
     }
 }
 
-/// Where mDNS has to speak for a listener to be found.
+/// The interfaces on which mDNS must run for the listener to be discoverable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct MulticastPlan {
-    /// On every interface but loopback, by libp2p's own.
+    /// libp2p's mDNS, on all interfaces except loopback; `Some(true)` selects IPv6.
     everywhere: Option<bool>,
     /// On the interface with this address.
     on: Option<Ipv4Addr>,
@@ -346,7 +346,7 @@ impl MulticastPlan {
             IpAddr::V4(ip) => Self { everywhere: None, on: Some(ip) },
             IpAddr::V6(ip) if ip.is_unspecified() => Self { everywhere: Some(true), on: None },
             IpAddr::V6(_) => {
-                tracing::warn!(listen = %options.listen, "mDNS over IPv6 needs node.listen to be ::, so it is left out");
+                tracing::warn!(listen = %options.listen, "mDNS over IPv6 needs node.listen to be ::, so it is disabled");
                 nowhere
             }
         }

@@ -1,6 +1,6 @@
-//! The nodes that were met, kept in a small file for the next start: `peers.json` in the data directory.
+//! The peer cache: known peers persisted for the next start, as `peers.json` in the data directory.
 //!
-//! A file that cannot be read is as good as none; one that cannot be written is logged. Neither stops a node.
+//! An unreadable file counts as empty, and a failed write is logged. Neither stops the node.
 
 use std::{
     fs::{self, File},
@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::addresses::PER_NODE_MAX;
 
-/// The most nodes that are remembered.
+/// Maximum number of cached peers.
 pub const CACHED_PEERS_MAX: usize = 32;
-/// The most bytes that are read; what is written is far smaller.
+/// Read limit; the written file is far smaller.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,7 +30,6 @@ struct PeerCacheFile {
     peers: Vec<CachedPeer>,
 }
 
-/// The file.
 #[derive(Debug, Clone)]
 pub struct PeerCache {
     path: PathBuf,
@@ -38,12 +37,11 @@ pub struct PeerCache {
 }
 
 impl PeerCache {
-    /// Names the file of a data directory.
     pub fn in_dir(dir: &Path, network: &str) -> Self {
         Self { path: dir.join("peers.json"), network: network.to_owned() }
     }
 
-    /// Reads it. What is not understood, or of another network, is left out.
+    /// Reads the cache, ignoring invalid entries and a file of another network.
     pub fn read(&self) -> Vec<(PeerId, Vec<Multiaddr>)> {
         let read = || -> io::Result<PeerCacheFile> {
             let mut text = String::new();
@@ -56,7 +54,7 @@ impl PeerCache {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
             Err(error) => {
                 let path = self.path.display();
-                tracing::warn!(%path, %error, "the remembered nodes cannot be read and are left out");
+                tracing::warn!(%path, %error, "cannot read the peer cache; ignoring it");
                 return Vec::new();
             }
         };
@@ -68,10 +66,8 @@ impl PeerCache {
         cached.collect()
     }
 
-    /// Writes it whole: a reader, or the next start after a crash, sees the old file or the new one.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
+    /// Replaces the file atomically: a reader, or a restart after a crash, sees the old or the new
+    /// contents.
     pub fn write(&self, peers: &[(PeerId, Vec<Multiaddr>)]) -> io::Result<()> {
         let cached = peers.iter().take(CACHED_PEERS_MAX).map(|(peer, addresses)| CachedPeer {
             peer: peer.to_string(),

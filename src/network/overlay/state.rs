@@ -1,4 +1,4 @@
-//! What the port's callers and the running swarm share. It outlives the swarm's restarts.
+//! State shared by the port's callers and the swarm. It survives swarm restarts.
 
 use std::{
     collections::BTreeSet,
@@ -28,12 +28,13 @@ use nomad_core::{
 };
 use nomad_ports::{Clock, overlay::OverlayState};
 
-/// The shortest time between two looks for a copy of this node.
+/// Minimum interval between checks for a clone of this node.
 const CLONE_CHECK_INTERVAL_US: u64 = 5_000_000;
-/// The most searches at the same time.
+/// Maximum number of concurrent searches.
 const SEARCHES_MAX: usize = 64;
 
-/// What goes out by gossip: an announcement, with the seal of what it offers. Nodes of earlier versions read the first alone.
+/// A gossip message: an announcement followed by its advert's signature. Older nodes read only the
+/// announcement.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SignedAnnouncement {
     pub announcement: Announcement,
@@ -61,71 +62,67 @@ impl SignedAnnouncement {
     }
 }
 
-/// What this node knows beside the overlay.
+/// Hooks from the overlay into the rest of the node.
 pub struct OverlayHooks {
-    /// The name of its start.
+    /// This node's boot id.
     pub boot: u64,
-    /// Tells whether a link to a node stands that this node wanted: then that node is there, and holds its key.
+    /// Whether a link that this node requested is open, which proves that the peer is reachable and
+    /// holds its key.
     pub has_verified_link: Box<dyn Fn(NodeId) -> bool + Send + Sync>,
-    /// Opens a link to the node at an address, which may be a copy of this one. Returns at once.
+    /// Opens a link to an address that may belong to a clone of this node. Does not block.
     pub identify: Box<dyn Fn(String) + Send + Sync>,
 }
 
-/// What this node says of itself.
+/// This node's own announcements.
 #[derive(Debug, Default)]
 pub struct LocalAnnouncements {
-    /// The group that it announces.
+    /// The advert of the group that it leads.
     pub advert: Option<SignedAdvert>,
     /// Set while it looks for a group.
     pub seeker: Option<Seeker>,
-    /// Where it is and to which group it belongs.
+    /// Its address and group.
     pub whereabouts: Option<Whereabouts>,
-    /// What is to be announced at once.
+    /// The announcement to publish immediately.
     pub pending: Option<SignedAnnouncement>,
     seq: u64,
 }
 
-/// A search under way.
+/// A search in flight.
 #[derive(Debug)]
 pub struct SearchHandle {
-    /// What it asks for.
+    /// The position to search near.
     pub near: Position,
-    /// Takes each answer.
     pub responses: mpsc::Sender<(NodeId, OverlayResponse)>,
-    /// Who was asked.
+    /// Peers already queried.
     pub asked: Mutex<BTreeSet<PeerId>>,
 }
 
-/// Everything that is shared.
 pub struct SharedOverlayState {
-    /// This node.
     pub node: NodeId,
-    /// Its key, to sign its offers with.
+    /// Signs this node's adverts.
     key: Keypair,
     pub clock: Arc<dyn Clock>,
-    /// Set before the first run, unless there is nothing around.
+    /// Set before the first run, unless the overlay runs on its own.
     pub hooks: OnceLock<OverlayHooks>,
-    /// Whether offers are signed by who may make them.
     pub verifier: Mutex<AdvertVerifier>,
-    /// When a copy of this node was last looked for.
+    /// Time of the last clone check.
     clone_checked_at: Mutex<Option<MonotonicUs>>,
-    /// What was heard from super-peers themselves.
+    /// Adverts received directly from their super-peers.
     pub directory: Mutex<Directory>,
     own: Mutex<LocalAnnouncements>,
     searches: Mutex<Vec<Arc<SearchHandle>>>,
-    /// How the network looks; the running swarm writes it.
+    /// Written by the running swarm.
     pub state: watch::Sender<OverlayState>,
     /// Counts changes of the directory.
     pub directory_changes: watch::Sender<u64>,
-    /// Counts how often the nodes that were met were written down.
+    /// Counts writes of the peer cache.
     pub saved: watch::Sender<u64>,
     /// Wakes the running swarm.
     pub wake: Notify,
-    /// What concerns the holders of objects.
     pub holders: HolderService,
-    /// How many nodes were refused.
+    /// Number of refused nodes.
     pub refused: AtomicU64,
-    /// Whether a configured place has neither answered nor been tried for the whole discovery window.
+    /// Whether an unconnected bootstrap address is still within the discovery window.
     pub is_trying: AtomicBool,
 }
 
@@ -159,12 +156,12 @@ impl SharedOverlayState {
         self.hooks.get().map_or(0, |hooks| hooks.boot)
     }
 
-    /// Tells whether a link has shown that a node is there.
+    /// Whether a link proves that the node is reachable.
     fn has_verified_link(&self, node: NodeId) -> bool {
         self.hooks.get().is_some_and(|hooks| (hooks.has_verified_link)(node))
     }
 
-    /// Sets what this node announces. An offer that says the same as the last one is no news.
+    /// Sets or withdraws this node's advert. An unchanged advert is not announced again.
     pub fn announce(&self, advert: Option<GroupAdvert>, credentials: Option<&GroupCredentials>) {
         let signature = |advert| {
             SignedAdvert::new(advert, self.boot(), credentials, |text| self.key.sign(text).ok())
@@ -190,7 +187,8 @@ impl SharedOverlayState {
         self.wake.notify_one();
     }
 
-    /// Takes what is to be announced now: news, or the standing offer again when it `is_due`, with a number of its own.
+    /// Takes the next announcement: a pending change or, if `is_due`, the current advert with a new
+    /// sequence number.
     pub fn next_announcement(&self, is_due: bool) -> Option<SignedAnnouncement> {
         let mut own = self.own();
         let seq = own.seq.max(self.clock.wall().0) + 1;
@@ -204,7 +202,7 @@ impl SharedOverlayState {
         Some(announcement)
     }
 
-    /// Takes an offer that comes from the super-peer itself and has been checked, or its withdrawal.
+    /// Applies a verified advert from its own super-peer, or a withdrawal.
     pub fn on_announcement(&self, received: SignedAnnouncement) -> AnnounceOutcome {
         let (now, super_peer) = (self.clock.monotonic(), received.announcement.super_peer());
         let verdict = {
@@ -227,7 +225,7 @@ impl SharedOverlayState {
         self.verifier.lock().verify(self.clock.monotonic(), from, author, signed)
     }
 
-    /// Forgets what was not heard of for too long.
+    /// Removes expired adverts.
     pub fn expire(&self) {
         self.directory.lock().expire(self.clock.monotonic());
     }
@@ -242,7 +240,8 @@ impl SharedOverlayState {
         self.directory.lock().known(self.clock.monotonic(), near, is_reachable, ADVERTS_MAX)
     }
 
-    /// Returns the entries of groups that have not published all that they have, this node's own too: each counts for every object.
+    /// The implied claims of groups, including this node's, that have not published all their
+    /// objects. Each applies to every object.
     pub fn unpublished(&self) -> Vec<HomeClaim> {
         let own = self.own().advert.clone();
         let directory = self.directory.lock();
@@ -255,8 +254,9 @@ impl SharedOverlayState {
         unpublished.into_iter().map(claim).collect()
     }
 
-    /// Answers a question for the groups near a position. First come those whose super-peers are known to be there, which no
-    /// number of others crowds out. Who asks hears what it is said to offer itself: perhaps a copy of it says so.
+    /// Builds the response to a discovery request. Groups with a verified super-peer come first, so
+    /// that no flood can crowd them out. The requester also gets the adverts made in its name,
+    /// which may reveal a clone.
     pub fn build_response(&self, near: Position, asked_by: Option<NodeId>) -> OverlayResponse {
         let now = self.clock.monotonic();
         let (own, seeker, whereabouts) = {
@@ -280,7 +280,7 @@ impl SharedOverlayState {
         OverlayRequest { near, seeker: self.own().seeker }
     }
 
-    /// Starts a search. `None` when too many are under way.
+    /// Starts a search. `None` if too many are in flight.
     pub fn start_search(&self, search: Arc<SearchHandle>) -> Option<()> {
         let mut searches = self.searches.lock();
         searches.retain(|search| !search.responses.is_closed());
@@ -293,14 +293,15 @@ impl SharedOverlayState {
         Some(())
     }
 
-    /// Returns the searches under way.
+    /// Returns the searches in flight.
     pub fn searches(&self) -> Vec<Arc<SearchHandle>> {
         let mut searches = self.searches.lock();
         searches.retain(|search| !search.responses.is_closed());
         searches.clone()
     }
 
-    /// Sorts out what another node answered, takes in what it says of its own group, and keeps the rest as hearsay.
+    /// Validates a peer's response. Stores the peer's own advert; relayed adverts are only
+    /// returned.
     pub fn sanitize_response(&self, from: NodeId, response: OverlayResponse) -> OverlayResponse {
         let signatures = response.signatures.into_iter().chain(std::iter::repeat(None));
         let received = response.adverts.into_iter().zip(signatures).take(ADVERTS_MAX);
@@ -327,8 +328,8 @@ impl SharedOverlayState {
         }
     }
 
-    /// Hears an offer that was signed with this node's key. If another start has made it, a copy of this node may run. Or it is an
-    /// old one, so that only a link can tell.
+    /// Handles an advert signed with this node's key. If another boot signed it, a clone may be
+    /// running or the advert may be stale; only a link can tell.
     fn on_own_advert(&self, signed: &SignedAdvert) {
         let Some(hooks) = self.hooks.get() else { return };
         let (now, address) = (self.clock.monotonic(), &signed.advert.peer);

@@ -1,4 +1,4 @@
-//! Overlays over loopback TCP, all in this process, mDNS off but where it is the point.
+//! In-process overlay tests over loopback TCP. mDNS is off unless it is under test.
 #![expect(clippy::disallowed_methods, reason = "libp2p's timers are real, and so is the time here")]
 
 mod holders;
@@ -23,7 +23,7 @@ use nomad_core::{
 use nomad_ports::SystemClock;
 
 const HERE: Position = Position { x: 0.0, y: 0.0 };
-/// Far longer than anything here takes; what is awaited comes much earlier.
+/// Far longer than any step should take.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn options(network: &str) -> OverlayOptions {
@@ -75,7 +75,7 @@ impl Running {
         format!("127.0.0.1:{}", self.overlay.port())
     }
 
-    /// Waits until this holds, looking again whenever something has changed.
+    /// Waits until the condition holds, rechecking on every change.
     async fn until(&self, what: &str, holds: impl Fn(&Libp2pOverlay) -> bool) {
         let shared = &self.overlay.shared;
         let (mut state, mut changes) =
@@ -96,7 +96,7 @@ impl Running {
     async fn until_cached(&self) {
         let mut saved = self.overlay.shared.saved.subscribe();
         let written = saved.wait_for(|count| *count > 0);
-        timeout(TIMEOUT, written).await.expect("the nodes that were met are written down").unwrap();
+        timeout(TIMEOUT, written).await.expect("the peer cache is written").unwrap();
     }
 
     async fn until_connected(&self, to: &Running) {
@@ -104,7 +104,7 @@ impl Running {
         self.until("connected", |overlay| overlay.state().connected.contains(&node)).await;
     }
 
-    /// The offer of the group that it founds.
+    /// The advert of the group that this node founds.
     fn advert(&self) -> GroupAdvert {
         founder_advert(self.node())
     }
@@ -180,7 +180,7 @@ async fn each_bootstrap_source_suffices() {
             b.until_cached().await;
         }
     }
-    // Nothing but what the first of them remembered; its key is another, as after a lost disk.
+    // Only the first node's peer cache, with a new key, as after a disk loss.
     let c = Running::start(OverlayOptions { data_dir, ..options("n") }).await;
     assert_eq!(c.overlay.sources(), OverlaySources::Addresses);
     c.until_connected(&a).await;
@@ -197,9 +197,9 @@ async fn search_queries_late_peers_and_ends_early() {
     let found = b.overlay.find(HERE, TIMEOUT, any()).await;
     assert_eq!(found.adverts[0].super_peer, a.node());
     assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
-    // What the super-peer says itself is kept; what others say is not.
+    // A super-peer's own advert is stored; relayed ones are not.
     b.until("known", |overlay| !overlay.known(HERE).is_empty()).await;
-    // Without enough, it takes its window and brings all it has found.
+    // If never satisfied, the search uses its whole window and returns all results.
     let found = b.overlay.find(HERE, Duration::from_millis(500), never()).await;
     assert_eq!((found.adverts.len(), found.responders), (1, 1));
 }
@@ -215,7 +215,7 @@ async fn concurrent_seekers_discover_each_other() {
     };
     a.overlay.seek(Some(Seeker { node: a.node(), permanent: false }));
     let of_a = tokio::spawn(a.overlay.find(HERE, TIMEOUT, seen()));
-    // On this one thread the search begins before this goes on.
+    // On this single thread, yielding lets the search start first.
     tokio::task::yield_now().await;
     assert_eq!(a.overlay.shared.searches().len(), 1);
     b.overlay.seek(Some(Seeker { node: b.node(), permanent: true }));
@@ -224,7 +224,7 @@ async fn concurrent_seekers_discover_each_other() {
     assert_eq!(of_a.await.unwrap().seekers, [Seeker { node: b.node(), permanent: true }]);
 }
 
-/// A node that is not there, but signs.
+/// A signing key without a running node.
 struct Signer(Keypair);
 
 impl Signer {
@@ -287,7 +287,7 @@ fn relayed_adverts_are_not_stored_and_forgeries_rejected() {
     assert_eq!(shared.verifier.lock().refused(), forgeries);
 }
 
-/// Issue 14: 180 offers of as many keys left no place for the group that was there.
+/// 180 adverts from as many keys must not crowd out a verified group.
 #[test]
 fn verified_groups_survive_advert_flood() {
     let (this, met, asker) = (Signer::new(), Signer::new(), Signer::new());
@@ -312,7 +312,7 @@ fn verified_groups_survive_advert_flood() {
     let received = shared.build_response(HERE, Some(asker.id()));
     let first: Vec<_> = received.adverts.iter().take(2).map(|advert| advert.super_peer).collect();
     assert_eq!((first, received.adverts.len()), (vec![this.id(), met_id], ADVERTS_MAX));
-    // Whoever hears that can check it.
+    // The receiver can verify every advert.
     let changes = asker.shared().sanitize_response(this.id(), received);
     assert_eq!(changes.adverts.len(), ADVERTS_MAX);
 }
@@ -334,7 +334,7 @@ fn node_detects_clone_through_third_party() {
         let SignedAdvert { advert, signature } = this.sign(advert, boot);
         SignedAnnouncement { announcement: Announcement::Advert(advert), signature }
     };
-    // An earlier start of this node itself, at the same address, and another address of this start.
+    // Neither is a clone: an earlier boot at the same address, and this boot at another address.
     for (peer, boot) in [("127.0.0.1:5001", 7), ("old:1", 1)] {
         other.on_announcement(received(peer, boot, boot));
         shared.sanitize_response(third.id(), other.build_response(HERE, Some(this.id())));
@@ -349,7 +349,7 @@ fn node_detects_clone_through_third_party() {
     assert_eq!(meets.try_iter().collect::<Vec<_>>(), ["copy:1"]);
 }
 
-/// Keeps the warnings of the thread it is set on.
+/// Collects the warnings of the thread it is set on.
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<Vec<String>>>, Arc<Notify>);
 
@@ -391,7 +391,7 @@ async fn foreign_network_peer_is_refused_and_not_cached() {
     for part in ["a node was refused", "\"one\"", "\"two\"", &a.node().to_string()] {
         assert!(lines.contains(part), "{part:?} is missing: {lines}");
     }
-    // It has something to remember only when it meets one of its own network.
+    // The peer cache is written only after meeting a node of the same network.
     let c = Running::start(OverlayOptions { peers: vec![b.address()], ..options("two") }).await;
     b.until_connected(&c).await;
     b.until_cached().await;
@@ -399,7 +399,7 @@ async fn foreign_network_peer_is_refused_and_not_cached() {
     assert!(text.contains(&c.node().to_string()), "{text}");
     assert!(!text.contains(&a.node().to_string()), "{text}");
     assert!(a.overlay.state().connected.is_empty());
-    // However often it comes back, it is counted and logged once.
+    // Repeated attempts are counted and logged once.
     assert_eq!((a.overlay.state().refused, b.overlay.state().refused), (1, 1));
     let lines = warnings.0.lock().unwrap().clone();
     let refusals = lines.iter().filter(|line| line.contains("a node was refused"));
@@ -449,12 +449,12 @@ async fn advertised_hostname_is_listed_first() {
     );
 }
 
-/// By mDNS alone, on loopback as `nomad start` listens, with real multicast.
+/// Uses real multicast on loopback, where `nomad start` listens.
 #[tokio::test]
 async fn local_nodes_connect_by_mdns_only() {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
-    // Others on this machine may be at it too: a network of its own keeps them apart.
+    // A unique network name isolates this test from others on the machine.
     let network = format!("test-{}", std::process::id());
     let mdns = || OverlayOptions { mdns: true, ..options(&network) };
     let a = Running::start(mdns()).await;

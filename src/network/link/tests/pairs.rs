@@ -29,7 +29,7 @@ async fn both_sides_send_over_one_stream() {
     let asked = b.links.ask(a.node, Service::Replica, trace, Bytes::new(), TIMEOUT);
     asked.await.unwrap();
     assert_eq!(a.echo.traces.lock().unwrap().last(), Some(&trace));
-    until("the notice", || b.echo.notifications.load(SeqCst) == 1).await;
+    until("the notification", || b.echo.notifications.load(SeqCst) == 1).await;
     assert_eq!((a.link_count(), b.link_count()), (1, 1));
     let (at_a, at_b) = (a.reading(b.node), b.reading(a.node));
     assert_eq!((at_a.sent.messages, at_b.received.messages), (4, 4));
@@ -58,7 +58,7 @@ async fn both_sides_sample_peer_clock_on_connect() {
         let possible = before - error_ms..=after + error_ms;
         assert!(possible.contains(&shown), "{shown} is not in {possible:?}: {seen:?}");
     }
-    assert_eq!(a.reading(b.node).sent.messages, 0, "a beat is no use of the link");
+    assert_eq!(a.reading(b.node).sent.messages, 0, "heartbeats do not count as messages");
     a.stop().await;
     b.stop().await;
 }
@@ -73,7 +73,7 @@ async fn refused_request_returns_reason() {
     assert_eq!(refused(a.ask(b.node, b"refuse").await.unwrap_err()), "it said no");
     for body in [&b"break"[..], b"break later"] {
         let reason = refused(a.ask(b.node, body).await.unwrap_err());
-        assert!(reason.contains("broke"), "{reason}");
+        assert!(reason.contains("panicked"), "{reason}");
     }
     let to_nobody =
         a.links.ask(b.node, Service::Membership, TraceContext::default(), Bytes::new(), TIMEOUT);
@@ -108,7 +108,7 @@ async fn ten_thousand_concurrent_requests_complete() {
         let asked = a.ask_with(b.node, Bytes::from(n.to_be_bytes().to_vec()));
         async move { asked.await.is_ok_and(|body| *body == n.to_be_bytes()) }
     });
-    let responded = with_timeout("all answers", futures::future::join_all(asks)).await;
+    let responded = with_timeout("all responses", futures::future::join_all(asks)).await;
     assert!(responded.into_iter().all(|is_right| is_right));
     let sent = a.reading(b.node).sent;
     assert!(sent.batches < sent.messages / 4, "{sent:?}");
@@ -126,7 +126,7 @@ async fn pending_requests_fail_when_link_breaks() {
     b.up(a.node).await;
     let asks: Vec<_> = (0..100).map(|_| a.ask(b.node, b"wait")).collect();
     let asks = tokio::spawn(futures::future::join_all(asks));
-    until("all are in hand", || b.echo.requests.load(SeqCst) == 100).await;
+    until("all are in flight", || b.echo.requests.load(SeqCst) == 100).await;
     proxy.cut();
     let to = b.node.to_string();
     for response in with_timeout("the end of the requests", asks).await.unwrap() {
@@ -178,7 +178,7 @@ async fn request_by_address_reuses_open_link() {
     let opened = || b.links.inner.opened.load(SeqCst);
     let before = opened();
     assert_eq!(ask(&b, &a.address).await.unwrap().0, a.node, "again");
-    assert_eq!(opened(), before, "it knows by now who is there");
+    assert_eq!(opened(), before, "the address is cached");
     until("the useless streams are gone", || (a.link_count(), b.link_count()) == (1, 1)).await;
     let asks = (0..20).map(|_| ask(&c, &b.address));
     for response in futures::future::join_all(asks).await {
@@ -208,7 +208,8 @@ async fn wrong_network_or_node_fails_with_both_values() {
     let reason = unknown_peer(a.links.hold(c.node).await);
     assert!(reason.contains("elsewhere") && reason.contains("\"test\""), "{reason}");
     assert!(a.down(c.node).await.contains("elsewhere"));
-    // At the address where one is expected, another answers. That is no stranger: the one that was there may be lost.
+    // A different node responds at the expected address. It is not a foreign peer: the previous
+    // node may be lost.
     a.links.maintain(BTreeMap::from([(c.node, b.address.clone())]));
     let end = a.links.hold(c.node).await;
     let LinkError::Unreachable { reason, .. } = end.error else { panic!("{:?}", end.error) };
@@ -247,7 +248,7 @@ async fn stopped_node_closes_links_and_refuses_new() {
     a.down(b.node).await;
     let end = a.links.hold(b.node).await;
     assert!(end.error.to_string().contains("stopping"), "{end:?}");
-    // The last task may still be on its way out.
+    // The last task may still be exiting.
     a.until_linkless().await;
     b.until_linkless().await;
     b.server.abort();

@@ -1,4 +1,4 @@
-//! Handshakes that are not in order, and peers that keep to no limit.
+//! Invalid handshakes, and peers that ignore the limits.
 
 use super::{
     scripted_peer::{FakePeer, request, unbound_links},
@@ -22,7 +22,7 @@ async fn only_authenticated_peer_is_served() {
     responses.sort_by_key(|frame| frame.id);
     assert!(responses.iter().all(|frame| frame.kind() == Kind::Answer));
     assert_eq!((&*responses[0].body, &*responses[1].body), (&b"a"[..], &b"later"[..]));
-    // Frames before the proof are no handshake.
+    // Frames sent before the proof fail the handshake.
     let mut early = FakePeer::new(&links);
     early.frames(vec![request(1, b"a", 1000)]).await;
     assert_eq!(early.refused().await.0, Reason::Unknown);
@@ -43,7 +43,7 @@ async fn mismatched_hello_is_refused_with_both_values() {
     let cases: [Case<'_>; 5] = [
         (|hello| hello.network = "m".into(), "\"m\"", Reason::Stranger),
         (|hello| hello.version = 7, "version 7", Reason::Stranger),
-        // One of ours, which looks for another that was here.
+        // A node of this network that expects another node at this address.
         (|hello| hello.expected = vec![3; 32], &here, Reason::Full),
         (|hello| hello.node = vec![3; 5], "32 bytes", Reason::Stranger),
         (|hello| hello.nonce.clear(), "32 bytes", Reason::Stranger),
@@ -71,21 +71,21 @@ async fn replayed_or_foreign_proof_is_refused() {
     let recorded = first.own.prove(OPENER, &ours, &theirs).unwrap();
     first.prove(recorded.clone()).await;
     assert!(first.next().await.unwrap().welcome.is_some());
-    // The same proof again, with the same hello: the answering nonce is another.
+    // Replay of the same hello and proof: the acceptor's nonce differs.
     let mut again = FakePeer::with_key(&links, key.clone());
     again.send(Frames { hello: Some(ours.clone()), ..Frames::default() }).await;
     let response = again.next().await.unwrap();
     assert_ne!(response.hello.unwrap().nonce, theirs.nonce);
     again.prove(recorded).await;
     assert_eq!(again.refused().await.0, Reason::Stranger);
-    // The answer's own proof, sent back.
+    // Reflection of the acceptor's own proof.
     let mut mirror = FakePeer::with_key(&links, key.clone());
     let hello = mirror.own.hello(&OsEntropy, None, 1);
     mirror.send(Frames { hello: Some(hello), ..Frames::default() }).await;
     let response = mirror.next().await.unwrap();
     mirror.prove(response.proof.unwrap()).await;
     assert_eq!(mirror.refused().await.0, Reason::Stranger);
-    // Somebody else's key behind this node's name.
+    // Another key under this node's id.
     let mut thief = FakePeer::new(&links);
     let mut hello = thief.own.hello(&OsEntropy, None, 1);
     hello.node = first.own.node.key().to_vec();
@@ -140,7 +140,7 @@ async fn dial_times_out_without_hello() {
     assert!(matches!(events.recv().await, Some(LinkEvent::Down { .. })));
     let ask = links.ask(node, Service::Log, TraceContext::default(), Bytes::new(), TIMEOUT);
     let error = ask.await.unwrap_err().to_string();
-    assert!(error.contains("8s"), "the reason is told: {error}");
+    assert!(error.contains("8s"), "the error includes the reason: {error}");
     links.close().await;
 }
 
@@ -173,7 +173,7 @@ async fn requests_over_inbound_limit_get_busy() {
     assert_eq!(echo.requests.load(SeqCst), 10);
     let reading = &links.link_stats()[0];
     assert_eq!((reading.inbound_in_flight, reading.shed), (10, 20));
-    // By bytes: the first is always taken.
+    // The byte limit: the first request is always admitted.
     let mut peer = FakePeer::new(&links);
     peer.link().await;
     let large = |id| Frame { body: vec![0; 900].into(), ..request(id, b"", 60_000) };
@@ -184,7 +184,7 @@ async fn requests_over_inbound_limit_get_busy() {
     assert_eq!(
         kinds,
         [Kind::Answer, Kind::Busy],
-        "its answer gives its place back when it is sent"
+        "a permit is released only when its response is sent"
     );
     links.close().await;
 }
@@ -201,7 +201,7 @@ async fn link_closes_when_peer_never_reads() {
         peer.frames(ids.map(|id| request(id, b"wait", 60_000)).collect()).await;
     }
     match with_timeout("the end", events.recv()).await.unwrap() {
-        LinkEvent::Down { reason, .. } => assert!(reason.contains("reads no answers"), "{reason}"),
+        LinkEvent::Down { reason, .. } => assert!(reason.contains("reads no responses"), "{reason}"),
         event => panic!("{event:?}"),
     }
     assert!(links.link_stats().is_empty());
@@ -240,7 +240,7 @@ async fn full_send_queue_fails_immediately() {
     (0..30).for_each(|_| tell().unwrap());
     assert!(matches!(tell(), Err(LinkError::Full { waiting: 50, .. })));
     assert_eq!(links.link_stats()[0].refused, 2);
-    // The requests are given up in the queue, so only the notices are sent.
+    // The requests expire in the queue, so only the notifications are sent.
     for response in futures::future::join_all(asks).await {
         assert!(matches!(response, Err(LinkError::TimedOut { .. })), "{response:?}");
     }
@@ -269,7 +269,7 @@ async fn link_closes_on_unexpected_frame() {
         assert!(matches!(events.recv().await, Some(LinkEvent::Down { .. })));
         assert!(peer.next().await.is_none());
     }
-    // Answers that nobody asked for, and services that nobody knows, do no harm.
+    // Unsolicited responses and unknown services are harmless.
     let mut peer = FakePeer::new(&links);
     peer.link().await;
     let response = Frame { kind: Kind::Answer.into(), id: 77, ..Frame::default() };
@@ -294,7 +294,7 @@ async fn guest_links_are_bounded_and_close_when_idle() {
     let proof = third.own.prove(OPENER, &ours, &theirs).unwrap();
     third.prove(proof).await;
     assert_eq!(third.refused().await.0, Reason::Full);
-    // One of them is to be kept now: it stays, and makes room.
+    // One guest becomes maintained: it stays open and frees a guest slot.
     links.maintain(BTreeMap::from([(guests[0].own.node, "127.0.0.1:1".to_owned())]));
     let mut fourth = FakePeer::new(&links);
     fourth.link().await;

@@ -1,4 +1,4 @@
-//! A peer played by hand, that keeps to the handshake or not, over a stream in memory.
+//! A scripted peer on an in-memory stream, free to follow or violate the handshake.
 
 use super::*;
 use nomad_proto::link::{Frame, Hello, Proof, frame::Kind};
@@ -10,7 +10,7 @@ pub(super) fn unbound_links(
     let (sink, events) = mpsc::channel(4_096);
     let sink: LinkSink = Arc::new(move |event| {
         let sent = sink.try_send(event);
-        assert!(!matches!(sent, Err(mpsc::error::TrySendError::Full(_))), "room for events");
+        assert!(!matches!(sent, Err(mpsc::error::TrySendError::Full(_))), "the event channel is full");
     });
     let clock = GroupClock::new(Arc::new(PausedClock::new()), Skew::default());
     let key = Keypair::generate_ed25519();
@@ -40,7 +40,7 @@ impl Clock for PausedClock {
     }
 }
 
-/// A stream to a node's links, and who is played at its other end.
+/// The remote end of a stream to a node's links.
 pub(super) struct FakePeer {
     pub(super) own: LinkIdentity,
     pub(super) to: mpsc::Sender<Result<Frames, String>>,
@@ -71,7 +71,7 @@ impl FakePeer {
         let _ = self.to.send(Ok(message)).await;
     }
 
-    /// The next message, `None` at the end of the stream. Beats are passed over.
+    /// The next message, skipping heartbeats; `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> Option<Frames> {
         loop {
             let message = with_timeout("a message", self.from.next()).await;
@@ -89,7 +89,7 @@ impl FakePeer {
         (refusal.reason(), refusal.detail)
     }
 
-    /// Says hello and takes the answer.
+    /// Exchanges hellos.
     pub(super) async fn greet(&mut self) -> (Hello, Hello) {
         let hello = self.own.hello(&OsEntropy, None, 1);
         self.send(Frames { hello: Some(hello.clone()), ..Frames::default() }).await;
@@ -113,7 +113,7 @@ impl FakePeer {
         self.send(Frames { frames, ..Frames::default() }).await;
     }
 
-    /// Takes frames until as many have come.
+    /// Receives at least `count` frames.
     pub(super) async fn take(&mut self, count: usize) -> Vec<Frame> {
         let mut frames = Vec::new();
         while frames.len() < count {

@@ -1,11 +1,11 @@
-//! Links that cross, break and come back in random order.
+//! Links that cross, break and reconnect in random order.
 
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
 use super::*;
 
-/// Goal: of two links that cross one stays, the same for both sides, and no request is lost without a word. Method: both
-/// nodes open at the same moment, and ask all the time.
+/// Goal: of two crossed links, both sides keep the same one, and no request is silently lost.
+/// Method: both nodes dial simultaneously and send requests throughout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn simultaneous_dial_leaves_one_link_without_loss() {
     for round in 0..25 {
@@ -35,8 +35,9 @@ async fn simultaneous_dial_leaves_one_link_without_loss() {
     }
 }
 
-/// Goal: whatever breaks, every request ends, events tell of changes alone, and after healing everybody reaches everybody
-/// over one link per pair. Method: cables are cut and mended, links dropped and addresses changed from a printed seed.
+/// Goal: under any faults every request completes, events report only changes, and after healing
+/// each pair has exactly one link. Method: cut and restore proxies, drop links and change
+/// addresses, driven by a printed seed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_faults_converge_to_one_link_per_pair() {
     let seeds = std::env::var("NOMAD_SEED").map_or(1..=6, |seed| {
@@ -51,7 +52,7 @@ async fn random_faults_converge_to_one_link_per_pair() {
 
 struct Storm {
     peers: Vec<Peer>,
-    /// From the first to the second, two of each.
+    /// Two proxies per ordered pair of nodes.
     proxies: BTreeMap<(usize, usize), [TcpProxy; 2]>,
     held: BTreeMap<(usize, usize), AbortHandle>,
 }
@@ -139,7 +140,7 @@ async fn storm(seed: u64) {
         );
         asks.spawn(async move {
             match asked.await {
-                Ok(response) => assert_eq!(response, body, "another's answer"),
+                Ok(response) => assert_eq!(response, body, "response to another request"),
                 Err(LinkError::Unreachable { .. } | LinkError::Broken { .. }) => {}
                 Err(other) => panic!("NOMAD_SEED={seed}: {other}"),
             }
@@ -169,7 +170,7 @@ async fn storm(seed: u64) {
                 LinkEvent::Down { node, .. } => (node, false),
                 LinkEvent::Clock => continue,
             };
-            assert_ne!(reported.insert(node, is_up), Some(is_up), "NOMAD_SEED={seed}: said twice");
+            assert_ne!(reported.insert(node, is_up), Some(is_up), "NOMAD_SEED={seed}: reported twice");
         }
         assert!(reported.values().all(|is_up| *is_up), "NOMAD_SEED={seed}: {reported:?}");
     }

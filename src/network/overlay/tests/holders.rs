@@ -1,4 +1,4 @@
-//! The holders of objects: who they are, what they answer, and what becomes of them when nodes go.
+//! Holder tests: selection, request handling, and replacement when nodes leave.
 
 use std::{
     collections::BTreeSet,
@@ -26,7 +26,7 @@ use nomad_core::{
 use nomad_ports::Holders as _;
 use nomad_storage::MemoryStore;
 
-/// A clock that can be moved on, for all nodes of a test.
+/// A clock that can be advanced, shared by all nodes of a test.
 struct OffsetClock {
     real: SystemClock,
     ahead_us: AtomicU64,
@@ -48,7 +48,7 @@ struct Network {
 }
 
 impl Network {
-    /// Starts nodes that all know the first one, and waits until each knows all.
+    /// Starts nodes that bootstrap from the first, and waits until all know each other.
     async fn start(count: usize) -> Self {
         let clock = Arc::new(OffsetClock { real: SystemClock::new(), ahead_us: AtomicU64::new(0) });
         let mut network = Self { nodes: Vec::new(), clock };
@@ -63,7 +63,7 @@ impl Network {
         network
     }
 
-    /// Waits until each node knows of so many.
+    /// Waits until each node knows `count` nodes.
     async fn until_known(&self, count: usize) {
         for node in &self.nodes {
             let mut known_peers = node.overlay.known_peers();
@@ -78,7 +78,7 @@ impl Network {
         self.nodes.iter().find(|running| running.node() == node).unwrap()
     }
 
-    /// Asks all holders of an object from one node. Returns how many have granted it.
+    /// Sends a claim from one node to all holders. Returns the number of grants.
     async fn claim(&self, from: usize, request: &HolderRequest) -> usize {
         let overlay = &self.nodes[from].overlay;
         let holders = overlay.closest(request.id().unwrap()).await;
@@ -127,7 +127,7 @@ async fn nodes_agree_on_holders_and_replace_dead_one() {
     }
     let dead = network.nodes.iter().position(|node| node.node() == of_first[0]).unwrap();
     network.nodes.remove(dead);
-    // Each of the others sees that it has gone, and waits whether it is back.
+    // Each remaining node sees the disconnect and starts the grace period.
     for node in &network.nodes {
         node.until("lost", |overlay| !overlay.state().connected.contains(&of_first[0])).await;
     }
@@ -135,7 +135,7 @@ async fn nodes_agree_on_holders_and_replace_dead_one() {
     network.until_known(7).await;
     let now = network.nodes[0].overlay.closest(&ids[2]).await;
     assert!(now.len() == HOLDERS && now[..HOLDERS - 1] == of_first[1..]);
-    // The one that is new there knows nothing yet; the others are enough to keep another group out.
+    // The new holder knows nothing yet; the others suffice to reject another group.
     assert_eq!(network.claim(0, &claim(&network.clock, &ids[2], &theirs)).await, 1);
     assert!(network.of(now[HOLDERS - 1]).overlay.traffic().served > 0);
 }
@@ -173,7 +173,7 @@ async fn unsigned_claim_is_refused_and_counted() {
     let traffic = holder.overlay.traffic();
     assert_eq!((traffic.served, traffic.refused), (2, 1));
     assert_eq!(traffic.invalid_requests, [0, 0, 1, 0, 0]);
-    // Its own answer needs no network, and nobody answers for a node that is not there.
+    // A request to itself needs no network; one to an unknown node fails.
     assert!(client.ask(network.nodes[0].node(), lookup.clone(), TIMEOUT).await.is_ok());
     let nobody = NodeId::from_key(
         Keypair::generate_ed25519().public().try_into_ed25519().unwrap().to_bytes(),
@@ -181,7 +181,7 @@ async fn unsigned_claim_is_refused_and_counted() {
     assert!(client.ask(nobody, lookup, TIMEOUT).await.is_err());
 }
 
-/// Sends a node bytes that are no request. Returns what it answers.
+/// Sends a raw packet and returns the response.
 async fn send(from: &Running, to: NodeId, packet: Vec<u8>) -> HolderResponse {
     let (reply, response) = tokio::sync::oneshot::channel();
     from.overlay.shared.holders.call(HolderCall::Ask(to, packet, reply));
@@ -208,7 +208,7 @@ async fn invalid_messages_are_counted_by_error() {
         let response = send(client, holder.node(), packet).await;
         assert_eq!(response, HolderResponse::refused(fault));
     }
-    // What is wrong with an answer is found by whoever asked.
+    // The requester detects an invalid response.
     client.overlay.report_invalid(holder.node(), StatementError::Unsigned);
     assert_eq!(holder.overlay.traffic().invalid_requests, [1, 1, 0, 1, 0]);
     assert_eq!(client.overlay.traffic().invalid_responses, [0, 0, 1, 0, 0]);
