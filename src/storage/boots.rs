@@ -1,4 +1,4 @@
-//! The records of what is remembered of other nodes' starts (rule 17): one for each node.
+//! Persisted boot records of other nodes (rule 17), one per node.
 
 use std::collections::BTreeMap;
 
@@ -18,22 +18,19 @@ pub fn key(node: NodeId) -> Vec<u8> {
     [&[TAG_BOOT][..], &node.key()[..]].concat()
 }
 
-/// Adds what has changed to a batch, and returns up to which revision that is.
+/// Adds the changed records to a batch, and returns the revision that they cover.
 pub fn add(batch: &mut BTreeMap<Vec<u8>, Option<Bytes>>, boots: &dyn BootChangeSource) -> u64 {
     let BootChanges { known, forgotten, revision } = boots.changes();
     batch.extend(forgotten.into_iter().map(|node| (key(node), None)));
     for known in known {
-        // A record of numbers and 32 bytes always has a form.
+        // Encoding integers and a 32-byte key cannot fail.
         let record = postcard::to_extend(&known, vec![RECORD_FORMAT]).unwrap_or_default();
         batch.insert(key(known.node), Some(record.into()));
     }
     revision
 }
 
-/// Reads all of them.
-///
-/// # Errors
-/// Names the node whose record does not read back.
+/// Reads all boot records. The error names the node whose record is corrupt.
 pub fn read(table: &impl RecordTable) -> Result<Vec<BootRecord>, StoreError> {
     let records = table.range(vec![TAG_BOOT], vec![TAG_BOOT + 1]);
     let read = records.map(|found| {
@@ -42,7 +39,7 @@ pub fn read(table: &impl RecordTable) -> Result<Vec<BootRecord>, StoreError> {
             Some((&RECORD_FORMAT, known)) => postcard::from_bytes(known).ok(),
             _ => None,
         };
-        let reason = || format!("what is known of the node {key:02x?} does not read back");
+        let reason = || format!("the boot record of node {key:02x?} is corrupt");
         known.ok_or_else(|| StoreError::Engine(reason()))
     });
     read.collect()

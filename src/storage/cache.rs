@@ -1,8 +1,9 @@
-//! Records of objects and registers that were read lately, by their keys. To find one in the engine is a walk through its sorted lists,
-//! and a write looks for the same records several times on each replica.
+//! Cache of recently read object and register records. An engine lookup searches several sorted
+//! tables, and a write reads the same records several times on each replica.
 //!
-//! Invariant: a read gives what the engine would give at one moment of that read. So the cache is not used for a key while a batch with
-//! that key is being written, and what was read from the engine is not remembered if a batch has come between.
+//! Invariant: a read returns what the engine would return at some moment during that read. So the
+//! cache is bypassed for a key while a batch is writing it, and a value read from the engine is not
+//! cached if a batch intervened.
 
 use std::{
     collections::BTreeMap,
@@ -23,23 +24,23 @@ use super::{
 use nomad_core::model::object::Tier;
 use nomad_ports::object_store::StoreError;
 
-/// The largest record that is remembered. Of a larger one the search is the smallest cost.
+/// Maximum size of a cached record. For larger ones the lookup is a minor cost.
 const RECORD_BYTES_MAX: usize = 4 << 10;
-/// What an entry costs beside its key and its record.
+/// Per-entry overhead in addition to key and record.
 const ENTRY_BYTES: u64 = 160;
-/// Into how many stripes the keys are divided. A batch keeps readers from the stripes of its keys.
+/// Number of key stripes. During a batch, reads bypass the cache for the stripes of its keys.
 const STRIPES: usize = 4_096;
 
 /// The cache of one database.
 pub struct RecordCache {
-    /// By the hash of the key.
+    /// Keyed by the hash of the record key.
     entries: Cache<u64, CachedRecord, ByBytes>,
     hasher: RandomState,
-    /// Counts up when a batch begins and when it ends: it is odd in between.
+    /// Per-stripe seqlock counters: odd while a batch is being written.
     stripes: Box<[Mutex<u64>]>,
 }
 
-/// A key and what it holds, in one piece of memory.
+/// A key and its record in one allocation.
 #[derive(Clone)]
 struct CachedRecord {
     bytes: Bytes,
@@ -50,12 +51,12 @@ struct CachedRecord {
 impl CachedRecord {
     fn new(key: &[u8], record: Option<&Bytes>) -> Option<Self> {
         let (is_present, record) = (record.is_some(), record.map_or(&[][..], |record| record));
-        // A copy: what the engine gives may be a part of a whole block.
+        // Copy, because the engine's value may pin a whole block.
         let bytes = (record.len() <= RECORD_BYTES_MAX).then(|| [key, record].concat())?;
         Some(Self { bytes: bytes.into(), key_len: key.len(), is_present })
     }
 
-    /// Returns what a key holds, if it is of that key.
+    /// Returns the cached lookup result, or `None` on a hash collision.
     fn into_record(mut self, key: &[u8]) -> Option<Option<Bytes>> {
         (self.bytes.split_to(self.key_len) == key).then(|| self.is_present.then_some(self.bytes))
     }
@@ -77,24 +78,24 @@ impl fmt::Debug for RecordCache {
 }
 
 impl RecordCache {
-    /// Makes one that takes so much memory at most.
+    /// Creates a cache of at most `bytes`.
     pub fn new(bytes: u64) -> Self {
         let entries = Cache::with_weighter((bytes / (2 * ENTRY_BYTES)) as usize, bytes, ByBytes);
         let stripes = (0..STRIPES).map(|_| Mutex::new(0)).collect();
         Self { entries, hasher: RandomState::new(), stripes }
     }
 
-    /// Returns the records of a database, read through this cache.
+    /// Returns a table that reads the engine through this cache.
     pub fn table<'a>(&'a self, engine: &'a Engine) -> CachedTable<'a, Engine> {
         CachedTable { cache: self, table: engine }
     }
 
-    /// Forgets everything. Nobody may read or write meanwhile.
+    /// Empties the cache. There must be no concurrent reads or writes.
     pub fn clear(&self) {
         self.entries.clear();
     }
 
-    /// Returns the hash of a key and its stripe; `None` = such keys are not remembered.
+    /// Returns a key's hash and stripe; `None` for keys that are not cached.
     fn slot(&self, key: &[u8]) -> Option<(u64, &Mutex<u64>)> {
         let tag = *key.first()?;
         let hash = (tag == TAG_REGISTER || tag == tier_tag(Tier::Group))
@@ -102,7 +103,7 @@ impl RecordCache {
         Some((hash, self.stripes.get(hash as usize % STRIPES)?))
     }
 
-    /// Takes note of a batch that is about to be written. There is one at a time.
+    /// Marks the keys of a batch as being written. Only one batch may be in progress.
     pub fn begin(&self, batch: &BTreeMap<Vec<u8>, Option<Bytes>>) -> CacheWrite<'_> {
         let mut write = CacheWrite { cache: self, changed: Vec::new(), is_written: false };
         for (key, record) in batch {
@@ -120,7 +121,8 @@ impl RecordCache {
     }
 }
 
-/// A batch that is being written. Dropped without [`written`](Self::written) it has failed, and only the engine knows what its keys hold.
+/// Guard for a batch being written. Dropping it without [`written`](Self::written) means failure,
+/// and evicts the batch's keys.
 pub struct CacheWrite<'a> {
     cache: &'a RecordCache,
     changed: Vec<(u64, &'a Mutex<u64>)>,
@@ -128,7 +130,7 @@ pub struct CacheWrite<'a> {
 }
 
 impl CacheWrite<'_> {
-    /// The engine shows the batch.
+    /// Marks the batch as visible in the engine.
     pub fn written(mut self) {
         self.is_written = true;
     }
@@ -146,7 +148,7 @@ impl Drop for CacheWrite<'_> {
     }
 }
 
-/// A table whose single records are read through a cache. Two reads may see a batch come between.
+/// A table with cached point reads. A batch may commit between two reads.
 pub struct CachedTable<'a, T> {
     cache: &'a RecordCache,
     table: &'a T,
@@ -187,7 +189,7 @@ mod tests {
 
     const KEY: &[u8] = &[TAG_REGISTER, 0, b'a'];
 
-    /// Counts its reads, and lets something happen right after one.
+    /// Counts reads, and can run a callback right after one.
     #[derive(Default)]
     struct CountingTable<'a> {
         records: RefCell<Map>,

@@ -1,9 +1,10 @@
-//! Gives the disk back what deleted objects took, and those that were written over.
+//! Compaction: reclaims the disk space of deleted and overwritten objects.
 //!
-//! The engine drops what has been replaced when it merges tables, and it merges them when new ones come. After many deletions and
-//! few writes none come, and all would stay. So after each sweep it is looked how much the tables have that is not live.
+//! The engine drops dead data when it merges tables, which only new tables trigger. After many
+//! deletions and few writes, the space would never be reclaimed. So each expiry sweep is followed
+//! by a check of the reclaimable space.
 //!
-//! What is on disk is then at most twice what is live, and [`SPACE_OVERHEAD_BYTES`].
+//! Disk usage is then at most twice the live bytes plus [`SPACE_OVERHEAD_BYTES`].
 
 use tracing::{debug, warn};
 
@@ -13,40 +14,42 @@ use super::{
     format::{FORMAT, KEY_FORMAT},
 };
 
-/// How much of the tables is no matter, beside twice what is live.
+/// Tolerated table size in addition to twice the live bytes.
 const TABLE_SLACK_BYTES: u64 = 16 << 20;
-/// What the journal may take: 64 MB, what the engine writes before it looks at that, and one batch more.
+/// Bound on the journal: 64 MB, plus what the engine writes before it checks that limit, plus one
+/// batch.
 const JOURNAL_BYTES_MAX: u64 = 96 << 20;
-/// What a store may take on disk beside twice what is live.
+/// Disk space that a store may use in addition to twice its live bytes.
 pub const SPACE_OVERHEAD_BYTES: u64 = TABLE_SLACK_BYTES + JOURNAL_BYTES_MAX;
 
 impl StoreShared {
-    /// Tells whether it is worth while to write the tables anew.
+    /// Whether enough space is reclaimable to justify a compaction.
     pub fn needs_compaction(&self) -> bool {
         let max_bytes =
             self.metadata.lock().live_bytes.saturating_mul(2).saturating_add(TABLE_SLACK_BYTES);
         let slot = self.engine.read();
-        // What is not in a table yet will be in one.
+        // The write buffer will be flushed to a table.
         let bytes = |engine: &Engine| engine.objects.disk_space() + engine.db.write_buffer_size();
         slot.as_ref().is_some_and(|engine| bytes(engine) > max_bytes)
     }
 
-    /// Writes the tables anew, without what is not live. That takes as long as to read them all, beside reads and writes.
+    /// Rewrites the tables without dead data. Takes about as long as reading them all; reads and
+    /// writes continue.
     pub fn compact(&self) {
         let slot = self.engine.read();
         let Some(engine) = slot.as_ref() else { return };
         let before = engine.objects.disk_space();
         match rewrite(engine) {
             Ok(()) => {
-                debug!(before, after = engine.objects.disk_space(), "tables were written anew")
+                debug!(before, after = engine.objects.disk_space(), "tables were compacted")
             }
-            // What is there stays, and the next sweep tries again.
-            Err(reason) => warn!(%reason, "what was deleted still takes room on the disk"),
+            // The old tables remain, and the next sweep retries.
+            Err(reason) => warn!(%reason, "compaction failed; deleted data still uses disk space"),
         }
         self.measure(engine);
     }
 
-    /// Measures how much of the disk is used.
+    /// Updates the disk usage in the stats.
     pub fn measure(&self, engine: &Engine) {
         if let Some(used) = engine.disk_bytes(&self.options.dir) {
             self.counts.lock().disk_bytes = used;

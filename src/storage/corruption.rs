@@ -1,5 +1,5 @@
-//! Objects of the group tier that did not read back: each is named in the log once, and remembered until it has been written anew, so that
-//! repair finds it.
+//! Tracks corrupt objects of the group tier. Each is logged once, and remembered for repair until
+//! it has been rewritten.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,10 @@ use nomad_core::{
 };
 use nomad_ports::object_store::StoreError;
 
-/// The most objects that are remembered. Others are, once they are read after these.
+/// Maximum number of tracked objects. Others are tracked when they are read again after these are
+/// repaired.
 const TRACKED_MAX: usize = 1_024;
 
-/// What did not read back.
 #[derive(Debug, Default)]
 pub struct CorruptionTracker(Mutex<CorruptObjects>);
 
@@ -27,10 +27,8 @@ struct CorruptObjects {
 }
 
 impl CorruptionTracker {
-    /// Reads an object, expired or not.
-    ///
-    /// # Errors
-    /// As [`reading::object`].
+    /// Reads an object, expired or not, and tracks it if it is corrupt. Fails like
+    /// [`reader::object`].
     pub fn object(
         &self,
         table: &impl RecordTable,
@@ -46,10 +44,7 @@ impl CorruptionTracker {
         object
     }
 
-    /// Reads a register, with as much of it as reads back.
-    ///
-    /// # Errors
-    /// When the engine cannot read.
+    /// Reads a register; of a corrupt one, the readable part. Fails only if the engine cannot read.
     pub fn register(
         &self,
         table: &impl RecordTable,
@@ -62,7 +57,7 @@ impl CorruptionTracker {
                 reader::damaged_register(table, id).map(Some)
             }
             Ok(Some(register)) if register.value.is_damaged() => {
-                self.record(id, "it was found damaged before");
+                self.record(id, "its register marks it as damaged");
                 Ok(Some(register))
             }
             register => register,
@@ -73,11 +68,11 @@ impl CorruptionTracker {
         let mut found = self.0.lock();
         if found.ids.len() < TRACKED_MAX && found.ids.insert(id.clone()) {
             found.count += 1;
-            warn!(object = %id, reason, "an object does not read back from this disk; it is repaired from the other replicas");
+            warn!(object = %id, reason, "an object is corrupt on this disk; it will be repaired from the other replicas");
         }
     }
 
-    /// Returns the objects that still do not read back.
+    /// Returns the objects that are still corrupt.
     pub fn remaining(&self, table: &impl RecordTable, is_loose: bool) -> Vec<ObjectId> {
         let ids: Vec<_> = self.0.lock().ids.iter().cloned().collect();
         let is_intact = |id: &ObjectId| match reader::register(table, id, is_loose) {
@@ -92,7 +87,7 @@ impl CorruptionTracker {
         left
     }
 
-    /// Returns how many were found since the start, and how many are remembered.
+    /// Returns the number found since startup, and the number still tracked.
     pub fn counts(&self) -> (u64, u64) {
         let found = self.0.lock();
         (found.count, found.ids.len() as u64)

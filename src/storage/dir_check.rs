@@ -1,5 +1,5 @@
-//! The directory of an open database: tells whether it is still the one that was opened. Files that are removed while they are
-//! open go on taking writes, and nobody will ever read those.
+//! Detects that the directory of an open database was removed or replaced. Open files that are
+//! unlinked keep accepting writes, which are then lost.
 
 use std::{
     fs, io,
@@ -7,7 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The directory and its lock, which is there as long as the database is, as the file system knows them.
+/// Device and inode numbers of the directory and its lock file, which exists as long as the
+/// database does.
 #[derive(Debug)]
 pub struct DirIdentity {
     dir: PathBuf,
@@ -15,18 +16,12 @@ pub struct DirIdentity {
 }
 
 impl DirIdentity {
-    /// Takes note of the directory of a database that has just been opened.
-    ///
-    /// # Errors
-    /// When it cannot be looked at.
+    /// Captures the identity of a newly opened database's directory.
     pub fn capture(dir: &Path) -> io::Result<Self> {
         Ok(Self { dir: dir.to_owned(), known: inodes(dir)? })
     }
 
-    /// Looks whether it is still there.
-    ///
-    /// # Errors
-    /// Says that it is not, with the way out.
+    /// Checks that the directory is unchanged. The error includes the remedy.
     pub fn check(&self) -> Result<(), String> {
         let dir = self.dir.display();
         match inodes(&self.dir) {
@@ -37,8 +32,8 @@ impl DirIdentity {
     }
 }
 
-const REMEDY: &str = "while the node runs, and what is written now would be lost; stop the node, and put the directory \
-                       back, or start it with --rejoin-as-new";
+const REMEDY: &str = "while the node runs, and new writes would be lost; stop the node, and put \
+                      the directory back, or start it with --rejoin-as-new";
 
 fn inodes(dir: &Path) -> io::Result<[(u64, u64); 2]> {
     let name = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));

@@ -1,7 +1,7 @@
-//! How much room the disk has, and what that is enough for: all, deletions alone, or nothing.
+//! Free disk space checks: whether all writes, only deletions, or nothing is allowed.
 //!
-//! A batch that the disk has no room for is refused before it begins. Begun, it would fail half-way, and nobody would know what
-//! became of it.
+//! A batch that does not fit is refused up front. Otherwise it would fail half-way, with an unknown
+//! outcome.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,31 +9,33 @@ use super::fjall_store::StoreShared;
 use nomad_core::model::time::MonotonicUs;
 use nomad_ports::object_store::StoreHealth;
 
-/// The room that the engine needs beside that of what is not in its tables yet: for its own records, and to try the disk.
+/// Space that the engine needs in addition to its unflushed data: for its own records and the disk
+/// probe.
 const ENGINE_RESERVE_BYTES: u64 = 2 << 20;
-/// The most room that is asked for the rest; what is written to tables first makes room for what follows.
+/// Cap on the space reserved for unflushed data; early flushes free space for later ones.
 const UNFLUSHED_BYTES_MAX: u64 = 32 << 20;
-/// How old a look at the disk may be for those who only want to know.
+/// Maximum age of a cached result for health queries.
 const AGE_US_MAX: u64 = 10_000;
 
-/// What there is room for on the disk.
+/// The writes that the free space allows.
 pub(super) enum DiskSpace {
     Enough,
-    /// For this reason not for more.
+    /// Only deletions, for the given reason.
     ForDeletions(String),
     None(String),
 }
 
 impl StoreShared {
-    /// Returns how many bytes have to be free for the engine to go on.
+    /// Free bytes that the engine needs to keep working.
     pub fn needed_bytes(&self) -> u64 {
-        // While the database is being opened again, nothing waits to be written to a table.
+        // While the database is being reopened, there is no unflushed data.
         let slot = self.engine.try_read();
         let unflushed = slot.and_then(|slot| Some(slot.as_ref()?.db.write_buffer_size()));
         ENGINE_RESERVE_BYTES + unflushed.unwrap_or(0).min(UNFLUSHED_BYTES_MAX)
     }
 
-    /// Looks how much room there is for so many more bytes. A deletion may use the reserve, but for what the engine needs.
+    /// Checks the free space for `wanted_bytes` more. Deletions may use the reserve, except for
+    /// what the engine needs.
     pub fn check_space(&self, wanted_bytes: u64) -> DiskSpace {
         self.space_checked_at_us.store(self.options.clock.monotonic().0, Relaxed);
         let (min_free, needed) = (self.options.min_free_bytes, self.needed_bytes());
@@ -41,7 +43,7 @@ impl StoreShared {
             Some(free) if free < needed => {
                 DiskSpace::None(self.shortage_message(
                     free,
-                    &format!("the store needs {needed} to go on; make room"),
+                    &format!("the store needs {needed} to go on; free some disk space"),
                 ))
             }
             Some(free) if free < min_free.max(needed).saturating_add(wanted_bytes) => {
@@ -51,7 +53,7 @@ impl StoreShared {
                     format!("the store needs {needed} to go on, and {wanted_bytes} for this")
                 };
                 DiskSpace::ForDeletions(
-                    self.shortage_message(free, &format!("{why}; make room, or delete objects")),
+                    self.shortage_message(free, &format!("{why}; free some disk space, or delete objects")),
                 )
             }
             _ => DiskSpace::Enough,
@@ -70,12 +72,12 @@ impl StoreShared {
         }
     }
 
-    /// Tells whether the disk was too full for more.
+    /// Whether the last check found the disk too full.
     pub fn is_low_on_space(&self) -> bool {
         *self.shortage.read() != StoreHealth::Up
     }
 
-    /// Says what the disk has no room for. It looks itself unless somebody has just done so.
+    /// Returns the health implied by the free space, rechecking unless the last check is recent.
     pub fn shortage(&self) -> StoreHealth {
         let checked_at = MonotonicUs(self.space_checked_at_us.load(Relaxed));
         if self.options.clock.monotonic().since(checked_at) > AGE_US_MAX {

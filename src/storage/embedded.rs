@@ -1,4 +1,5 @@
-//! The store alone, for programs that embed it: no actors and no network, only async functions around the group commit.
+//! The standalone store for embedding: async functions around the group commit, without actors or
+//! networking.
 
 use std::sync::Arc;
 
@@ -39,19 +40,19 @@ pub struct Store {
     inner: Arc<FjallStore>,
 }
 
-/// Why a write was not done.
+/// A failed store operation.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum StoreWriteError {
-    /// The id is not one.
+    /// The id is invalid.
     #[error(transparent)]
     Id(#[from] ObjectIdError),
-    /// The content may not be kept.
+    /// The content is invalid, for example too large.
     #[error(transparent)]
     Content(#[from] ContentError),
-    /// What is there does not allow it.
+    /// The object's current state does not satisfy the write's condition.
     #[error(transparent)]
     Refused(#[from] WriteRefusal),
-    /// The store could not do it.
+    /// The store failed or is unavailable.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -65,22 +66,22 @@ impl Completion for PendingWrite {
     }
 
     fn complete(self: Box<Self>, receipt: Receipt) {
-        // A caller that has gone meanwhile has given up the answer, not the write.
+        // A caller that is gone has cancelled only the response, not the write.
         let _ = self.0.send(receipt.result);
     }
 }
 
 impl Store {
-    /// Opens the store of a directory, which one process may have open at a time.
+    /// Opens the store in a directory. Only one process may have it open at a time.
     ///
     /// # Errors
-    /// Says why it does not open, with the way out.
+    /// If the directory is locked, unusable, corrupt or in an unsupported format.
     pub fn open(options: StoreOptions) -> Result<Self, StoreOpenError> {
         Ok(Self { inner: Arc::new(FjallStore::open(options)?) })
     }
 
-    /// Creates an object; `ttl` is the Unix time in seconds from which on it is absent. Returns its version once it is
-    /// durable.
+    /// Creates an object and returns its version once it is durable. `ttl` is the expiry as Unix
+    /// time in seconds.
     ///
     /// # Errors
     /// [`WriteRefusal::Exists`] if the id is taken.
@@ -93,7 +94,7 @@ impl Store {
         self.write_value(id, value.into(), ttl, Condition::Absent).await
     }
 
-    /// Replaces an object and keeps its creation time.
+    /// Replaces an object, preserving its creation time.
     ///
     /// # Errors
     /// [`WriteRefusal::Missing`] if there is none.
@@ -114,10 +115,10 @@ impl Store {
         self.change(id, Change::Delete { condition: Condition::Any }).await.map(|_| ())
     }
 
-    /// Does any change under any condition.
+    /// Applies an arbitrary conditional change.
     ///
     /// # Errors
-    /// Says what refused it.
+    /// If the id or content is invalid, the condition fails, or the store cannot write.
     pub async fn change(&self, id: &str, change: Change) -> Result<Written, StoreWriteError> {
         let id = ObjectId::parse(id)?;
         let options = self.inner.options();
@@ -137,13 +138,14 @@ impl Store {
     /// Returns an object, `None` if there is none or it has expired.
     ///
     /// # Errors
-    /// When the id is not one or the engine cannot read.
+    /// If the id is invalid or the engine cannot read.
     pub fn get(&self, id: &str) -> Result<Option<Object>, StoreWriteError> {
         let now = self.inner.options().clock.wall();
         Ok(self.inner.get(Tier::Group, &ObjectId::parse(id)?, now)?)
     }
 
-    /// Returns up to `limit` objects whose ids start with `prefix`, sorted, from the one after `after` on.
+    /// Returns up to `limit` objects whose ids start with `prefix`, sorted by id, starting after
+    /// `after`.
     ///
     /// # Errors
     /// When the engine cannot read.
@@ -158,7 +160,8 @@ impl Store {
         self.inner.list(Tier::Group, &ListingQuery { prefix: prefix.to_owned(), after, limit }, now)
     }
 
-    /// Removes up to `limit` expired objects from the disk. They are absent already; this makes room.
+    /// Removes up to `limit` expired objects from the disk. They are already invisible; this only
+    /// frees space.
     ///
     /// # Errors
     /// When the store refuses writes.
@@ -169,7 +172,7 @@ impl Store {
         response.await.unwrap_or(Err(StoreError::Closed))
     }
 
-    /// Tells what the store can do at the moment.
+    /// Returns the store's current health.
     pub fn health(&self) -> StoreHealth {
         self.inner.health()
     }
@@ -182,7 +185,7 @@ impl Store {
     /// Makes everything durable and closes the store for all clones.
     pub async fn close(self) {
         let inner = self.inner;
-        // Joining the writer blocks: not on the caller's runtime thread.
+        // Joining the writer blocks, so keep it off the caller's runtime thread.
         let closed = tokio::task::spawn_blocking(move || inner.close()).await;
         debug_assert!(closed.is_ok(), "closing the store does not panic");
     }
@@ -199,7 +202,7 @@ impl Store {
             Content { value, creation_time: None, expires_at, content_type: None, spot: None };
         match self.change(id, Change::Write { content, condition }).await? {
             Written::Stored { version, .. } => Ok(version),
-            Written::Removed => unreachable!("a write of content keeps it"),
+            Written::Removed => unreachable!("a write of content never removes the object"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The open database. Writes a decided batch atomically, with one fsync: the core of the group commit.
+//! The open fjall database. Commits a staged batch atomically with one fsync: the core of the group
+//! commit.
 
 use std::{
     collections::BTreeMap, fs, os::unix::fs::MetadataExt as _, path::Path, sync::Arc, thread,
@@ -17,29 +18,29 @@ use super::{
 };
 use nomad_core::model::{hlc::HybridClock, time::UnixMs};
 
-/// The most sealed memtables that a batch is written behind. From four on the engine itself would wait for their flush,
-/// and go on waiting after the flush has failed.
+/// Maximum number of sealed memtables at the start of a commit. From four on, the engine itself
+/// stalls until they are flushed, even if the flush has failed.
 const SEALED_MAX: usize = 2;
-/// How often, and how many times, to look whether a flush is done: a minute in all.
+/// Interval and number of polls for a flush: one minute in total.
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FLUSH_POLLS_MAX: u32 = 6_000;
-/// What the system counts the room of a file in.
+/// Unit of the block count in file metadata.
 const BLOCK_BYTES: u64 = 512;
 
-/// Why a batch was not written.
+/// A failed commit.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum CommitError {
-    /// Nothing of it was written.
+    /// Nothing was written.
     #[error("{0}")]
     NotBegun(String),
-    /// It may or may not be on the disk.
+    /// The batch may or may not be on disk.
     #[error("{0}")]
     Failed(String),
 }
 
 impl From<fjall::Error> for CommitError {
     fn from(error: fjall::Error) -> Self {
-        // An engine that has failed before looks at that first.
+        // A poisoned engine refuses before it writes anything.
         match error {
             fjall::Error::Poisoned => Self::NotBegun(error.to_string()),
             error => Self::Failed(error.to_string()),
@@ -49,11 +50,10 @@ impl From<fjall::Error> for CommitError {
 
 /// The open database.
 pub struct Engine {
-    /// The database.
     pub db: Database,
-    /// Its one keyspace.
+    /// The only keyspace.
     pub objects: Keyspace,
-    /// Counts its batches.
+    /// Numbers the batches.
     pub sequence: Arc<Sequence>,
 }
 
@@ -64,19 +64,19 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// Waits until at most `sealed_max` memtables wait to be written to a table.
+    /// Waits until at most `sealed_max` memtables await flushing.
     ///
-    /// The engine's own ways to wait never look whether the flush has failed meanwhile, and would wait for ever.
+    /// The engine's own waits do not detect a failed flush, and would block forever.
     ///
     /// # Errors
-    /// Says that the flush failed, or that it takes too long.
+    /// If the flush fails or times out.
     pub fn wait_flushed(&self, sealed_max: usize) -> Result<(), String> {
         let mut polls = 0;
         while self.objects.sealed_memtable_count() > sealed_max {
             // Fails once a worker of the engine has failed.
             self.db.persist(PersistMode::Buffer).map_err(|error| error.to_string())?;
             if polls == FLUSH_POLLS_MAX {
-                return Err("the disk does not take the tables of the last minute".into());
+                return Err("flushing tables to the disk has stalled for a minute".into());
             }
             polls += 1;
             thread::park_timeout(FLUSH_POLL_INTERVAL);
@@ -84,8 +84,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns how many bytes of the disk the files in its directory take. A journal is made longer than what is written in it:
-    /// the disk gives it room only for that.
+    /// Disk space used by the database. Journals are sparse files, so only their allocated blocks
+    /// count.
     pub fn disk_bytes(&self, dir: &Path) -> Option<u64> {
         let tables = self.db.disk_space().ok()?.saturating_sub(self.db.journal_disk_space().ok()?);
         let journals = journals(dir).ok()?.into_iter();
@@ -93,10 +93,7 @@ impl Engine {
         Some(tables + journals.map(|journal| journal.blocks() * BLOCK_BYTES).sum::<u64>())
     }
 
-    /// Writes records that do not count as a state of the node.
-    ///
-    /// # Errors
-    /// What the engine says.
+    /// Writes records without advancing the durable sequence number.
     pub fn write_unnumbered(
         &self,
         records: BTreeMap<Vec<u8>, Option<Bytes>>,
@@ -118,11 +115,11 @@ impl Engine {
         }
     }
 
-    /// Writes the staged batch whole, with the clock. `sync` makes it durable before it becomes visible. Returns whether
-    /// there was anything to write.
+    /// Commits the staged batch atomically, together with the clock. `sync` makes it durable before
+    /// it becomes visible. Returns whether there was anything to write.
     ///
     /// # Errors
-    /// What the engine says, and whether the batch may be on disk then.
+    /// The variant says whether the batch may be on disk.
     pub fn commit(
         &self,
         staged: &mut StagedBatch,
@@ -143,7 +140,7 @@ impl Engine {
             let failed = |error: std::io::Error| CommitError::Failed(error.to_string());
             faults(FaultPoint::Write).map_err(failed)?;
             if sync && let Err(error) = faults(FaultPoint::Fsync) {
-                // As when the disk fails: the journal may hold the batch, and nobody knows.
+                // As with a real fsync failure, the journal may or may not hold the batch.
                 let _ = batch.commit();
                 return Err(failed(error));
             }

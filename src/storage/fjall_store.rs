@@ -1,6 +1,7 @@
-//! The store on fjall: the queue to the one writer thread (see `writer`), and reads beside it.
+//! The fjall-backed store: a queue to the single writer thread (see `writer`), and concurrent
+//! reads.
 //!
-//! Nothing here waits for the writer, for an fsync, or for the database to be opened again.
+//! Nothing here waits for the writer, an fsync or a reopen.
 
 use std::{
     sync::{
@@ -51,14 +52,15 @@ use nomad_ports::{
     },
 };
 
-/// The most jobs that wait for the writer.
+/// Maximum number of queued jobs.
 const QUEUE_MAX: usize = 16_384;
-/// The most bytes of values that wait for the writer.
+/// Maximum bytes of queued values.
 const QUEUE_BYTES_MAX: u64 = 256 << 20;
-/// What is said once the writer thread has ended by a defect.
+/// The failure reason after a panic of the writer thread.
 pub(super) const WRITER_FAILED: &str = "the store's writer thread has panicked";
 
-/// A store on fjall. Dropping it, or [`close`](Self::close), finishes what waits and stops the writer.
+/// A store on fjall. Dropping it, or [`close`](Self::close), finishes the queued jobs and stops the
+/// writer.
 #[derive(Debug)]
 pub struct FjallStore {
     shared: Arc<StoreShared>,
@@ -66,39 +68,37 @@ pub struct FjallStore {
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What the writer and the readers share.
+/// State shared by the writer and the readers.
 #[derive(Debug)]
 pub(super) struct StoreShared {
     pub options: StoreOptions,
-    /// `None` only while the database is being opened again.
+    /// `None` while the database is being reopened, and after closing.
     pub engine: RwLock<Option<Engine>>,
-    /// Of that database.
     pub cache: RecordCache,
     pub health: RwLock<StoreHealth>,
-    /// What the store does not do while its disk is too full for more. Nothing has failed then.
+    /// Health implied by low disk space, as opposed to a failure.
     pub shortage: RwLock<StoreHealth>,
     /// The directory that the database was opened in.
     pub opened: DirIdentity,
-    /// When somebody last looked how much room there is, in microseconds.
+    /// Monotonic time of the last free space check.
     pub space_checked_at_us: AtomicU64,
     pub writer_failed: AtomicBool,
-    /// The latest time seen, in milliseconds. A wall clock that is set back does not bring back what has expired.
+    /// The latest wall time seen, so that a clock that is set back does not revive expired objects.
     latest_ms: AtomicU64,
-    /// The time of the greatest version that the writer has given or seen.
+    /// Time part of the greatest version that the writer has assigned or seen.
     pub latest_version: AtomicU64,
-    /// What is known of the records; the writer sets it.
+    /// Set by the writer.
     pub metadata: Mutex<StoreMetadata>,
-    /// What the writer has done.
+    /// The writer's counters.
     pub counts: Mutex<StoreStats>,
     corruption: CorruptionTracker,
-    /// Where the objects stand.
     pub spatial_index: SpatialIndex,
     pub queue_depth: QueueDepth,
-    /// What is remembered of other nodes; set once somebody does.
+    /// Source of boot records to persist; set when the registry is attached.
     pub boots: OnceLock<Arc<dyn BootChangeSource>>,
 }
 
-/// What waits for the writer.
+/// Jobs and bytes queued for the writer.
 #[derive(Debug, Default)]
 pub(super) struct QueueDepth {
     pub jobs: AtomicU64,
@@ -106,10 +106,7 @@ pub(super) struct QueueDepth {
 }
 
 impl FjallStore {
-    /// Opens the store of a directory and starts its writer thread.
-    ///
-    /// # Errors
-    /// Says why it does not open, with the way out.
+    /// Opens the store in a directory and starts its writer thread.
     pub fn open(options: StoreOptions) -> Result<Self, StoreOpenError> {
         let (engine, found) = recovery::open(&options)?;
         let opened = DirIdentity::capture(&options.dir)
@@ -149,18 +146,13 @@ impl FjallStore {
         &self.shared.options
     }
 
-    /// Returns what this node remembers of the starts of others.
-    ///
-    /// # Errors
-    /// When that does not read back.
+    /// Returns the persisted boot records of other nodes. Fails if one is corrupt.
     pub fn boot_records(&self) -> Result<Vec<BootRecord>, StoreError> {
         self.shared.with_engine(boots::read)
     }
 
-    /// Forgets that, durably. To be called before [`attach_boot_registry`](Self::keep_starts).
-    ///
-    /// # Errors
-    /// When the engine does not write.
+    /// Durably deletes all boot records. Call before
+    /// [`attach_boot_registry`](Self::attach_boot_registry).
     pub fn clear_boot_records(&self) -> Result<(), StoreError> {
         self.shared.with_engine(|engine| {
             let known = boots::read(engine)?;
@@ -169,15 +161,16 @@ impl FjallStore {
         })
     }
 
-    /// Has what this remembers kept with the batches from now on.
+    /// Persists the registry's changes with subsequent batches.
     pub fn attach_boot_registry(&self, boots: Arc<dyn BootChangeSource>) {
         let _ = self.shared.boots.set(boots);
     }
 
-    /// Finishes what waits, makes it durable, and closes the database. Later writes get [`StoreError::Closed`].
+    /// Finishes the queued jobs, makes them durable, and closes the database. Later writes get
+    /// [`StoreError::Closed`].
     pub fn close(&self) {
         self.queue.lock().take();
-        // Nobody else waits at the lock for the writer to end.
+        // Release the lock before joining, so that other callers do not block on it.
         let writer = self.writer.lock().take();
         if let Some(writer) = writer
             && writer.join().is_err()
@@ -241,7 +234,8 @@ impl ObjectStore for FjallStore {
         let is_loose = self.shared.metadata.lock().is_loose;
         let StoreShared { corruption, cache, .. } = &*self.shared;
         self.shared.with_engine(|engine| {
-            // A register names its object: if a batch has come between the two, they do not fit, as if one was damaged.
+            // A batch between reading the register and its object makes them mismatch like
+            // corruption, so retry on a snapshot.
             if !is_loose
                 && let Ok(register) = reader::register(&cache.table(engine), id, false)
                 && register.as_ref().is_none_or(|register| !register.value.is_damaged())
@@ -382,7 +376,7 @@ impl LocationStore for FjallStore {
 }
 
 impl StoreShared {
-    /// Reads without ever waiting for a recovery: while the database is being opened again, that is the answer.
+    /// Runs a read, or fails with `Reopening` instead of waiting for a recovery.
     fn with_engine<T>(
         &self,
         read: impl FnOnce(&Engine) -> Result<T, StoreError>,
@@ -395,10 +389,10 @@ impl StoreShared {
         *self.health.write() = health;
     }
 
-    /// Returns `now`, or the latest time seen before if the clock was set back. What the clocks of other members confirm is right,
-    /// though it was later here before.
+    /// Returns `now`, or the latest time seen if the clock was set back. A time confirmed by the
+    /// other members' clocks is accepted even if it is earlier.
     pub fn latest_ms(&self, now: UnixMs) -> UnixMs {
-        // Read first: a write on each read of an object would make all of them wait for one another.
+        // Load first: an atomic write on every object read would make readers contend.
         let latest = self.latest_ms.load(Relaxed);
         let clock = &self.options.clock;
         if latest > clock.skew().after(now, 1).0 && clock.status().knows_time() {

@@ -1,20 +1,26 @@
 //! The on-disk format: keys with a tag byte per kind of record, values with a format version byte.
 //!
 //! ```text
-//! 01 name                        -> a fact about the store: "format", "clock", "loose", "live", "held", "batch" (see `sequence`)
-//! 02 id | 03 id                  -> an object of the group tier | of the overlay tier
-//! 04 expires_at(be) tier id      -> nothing: the expiry index, sorted by time, of objects without a register
-//! 05 shard id                    -> a register, but for its object      } see `records`
-//! 06 shard                       -> a shard's state                     }
-//! 07 id                          -> an entry of the outbox              }
-//! 08 expires_at(be) id           -> a version: the expiry index of objects with a register
-//! 09 node                        -> what is remembered of another node's start: see `starts`
-//! 0a id                          -> what this node keeps as a holder of the object: see `holders`
+//! 01 name                    -> store metadata: "format", "clock", "loose", "live", "held",
+//!                               "batch" (see `sequence`)
+//! 02 id | 03 id              -> an object of the group tier | of the overlay tier
+//! 04 expires_at(be) tier id  -> empty: expiry index of objects without a register
+//! 05 shard id                -> a register, without its object   } see `records`
+//! 06 shard                   -> a shard's state                  }
+//! 07 id                      -> an outbox entry                  }
+//! 08 expires_at(be) id       -> a version: expiry index of objects with a register
+//! 09 node                    -> another node's boot record (see `boots`)
+//! 0a id                      -> a location record (see `location_records`)
 //! ```
 //!
-//! Format 1 had the first three rows only. It had no "loose" (whether objects without a register may be there), and "clock" was only a version.
-//! Up to format 2 nothing had a checksum: what was written then is read on without one. Up to format 3 all objects expired at whole
-//! seconds. Up to format 4 none had a position. The indexes and the registers still have the first whole second at which an object is over.
+//! Older directory formats are still read:
+//! - Format 1 has only tags 01 to 04 and no "loose" key (which marks that objects without a
+//!   register may exist); its "clock" is only a version.
+//! - Up to format 2 there are no checksums; such records are read without one.
+//! - Up to format 3 objects expire at whole seconds.
+//! - Up to format 4 objects have no position.
+//!
+//! Indexes and registers store the expiry rounded up to a whole second.
 
 use std::{ops::Range, sync::Arc};
 
@@ -28,23 +34,23 @@ use nomad_core::model::{
 };
 use nomad_ports::object_store::StoreError;
 
-/// The format of the directory that this program writes, and the oldest that it reads.
+/// The directory format that is written, and the oldest that is read.
 pub const FORMAT: u8 = 5;
 pub const FORMAT_MIN: u8 = 1;
-/// The format of an object's record: with a checksum, and without one, as up to format 2 of the directory.
+/// Object record formats: with a checksum, and without (directory format 2 and older).
 const OBJECT_FORMAT: u8 = 2;
 const OBJECT_FORMAT_BARE: u8 = 1;
-/// With a checksum, and the milliseconds of an expiry that is not at a whole second.
+/// With a checksum and the milliseconds of a sub-second expiry.
 const OBJECT_FORMAT_MS: u8 = 3;
-/// The same, and behind the content type a position. The object's register may have a newer one.
+/// The same, with a position after the content type. The register may have a newer position.
 const OBJECT_FORMAT_POSITIONED: u8 = 4;
 
 pub const KEY_FORMAT: &[u8] = b"\x01format";
 /// The greatest version known, and the latest time seen.
 pub const KEY_CLOCK: &[u8] = b"\x01clock";
-/// Is there while there may be objects of the group tier without a register.
+/// Present while the group tier may have objects without a register.
 pub const KEY_LOOSE: &[u8] = b"\x01loose";
-/// How many bytes the records have that are not facts about the store.
+/// Total bytes of all records except store metadata.
 pub const KEY_LIVE: &[u8] = b"\x01live";
 pub const TAG_METADATA: u8 = 1;
 pub const TAG_EXPIRY: u8 = 4;
@@ -68,7 +74,7 @@ pub fn expiry_key(at: UnixSecs, tier: Tier, id: &str) -> Vec<u8> {
     [&[TAG_EXPIRY][..], &at.0.to_be_bytes(), &[tier_tag(tier)], id.as_bytes()].concat()
 }
 
-/// Reads an expiry key back: when, which tier, which object.
+/// Parses an expiry key into time, tier and object id.
 pub fn parse_expiry_key(key: &[u8]) -> Option<(UnixSecs, Tier, ObjectId)> {
     let (&tag, rest) = key.split_first()?;
     let (at, rest) = rest.split_first_chunk::<8>()?;
@@ -93,12 +99,12 @@ pub fn decode_version(bytes: &[u8]) -> Option<Version> {
     Some(Version { time: (number >> 64) as u64, node: number as u64 })
 }
 
-/// Writes the greatest version known and the latest time seen.
+/// Encodes the greatest version known and the latest time seen.
 pub fn encode_clock(version: Version, latest: UnixMs) -> Vec<u8> {
     [&encode_version(version)[..], &latest.0.to_be_bytes()[..]].concat()
 }
 
-/// Reads a clock back. Format 1 has only the version, which then was always this node's own.
+/// Decodes the clock. Format 1 has only the version, which is always this node's own there.
 pub fn decode_clock(bytes: &[u8]) -> Option<(Version, UnixMs)> {
     let (version, latest) = bytes.split_first_chunk::<16>()?;
     let version = decode_version(version)?;
@@ -111,7 +117,8 @@ pub fn decode_clock(bytes: &[u8]) -> Option<(Version, UnixMs)> {
 
 pub fn encode_object(object: &Object) -> Vec<u8> {
     let content_type = object.content_type.as_deref().unwrap_or_default().as_bytes();
-    // invariant: the edges take no content type longer than 255 bytes; a longer one would be cut, not misread.
+    // invariant: the APIs reject content types over 255 bytes; a longer one would be truncated, not
+    // misread.
     let content_type = content_type.get(..usize::from(u16::MAX)).unwrap_or(content_type);
     let header_bytes = HEADER_BYTES + CHECKSUM_BYTES + MS_BYTES;
     let mut out = Vec::with_capacity(header_bytes + content_type.len() + object.value.len());
@@ -143,37 +150,31 @@ pub fn encode_object(object: &Object) -> Vec<u8> {
     out
 }
 
-/// Writes a position behind what is there.
+/// Appends an encoded position.
 pub fn put_position(out: &mut Vec<u8>, position: &ObjectPosition) {
-    // invariant: it has no part that postcard cannot write. One that is not there would not read back.
+    // invariant: postcard can encode every position. A missing one would fail to decode.
     if let Ok(bytes) = postcard::to_allocvec(position) {
         out.extend_from_slice(&bytes);
     }
 }
 
-/// Reads a position, and returns what stands behind it.
+/// Decodes a position and returns the remaining bytes.
 pub fn take_position(bytes: &[u8]) -> Option<(Box<ObjectPosition>, &[u8])> {
     postcard::take_from_bytes(bytes).ok()
 }
 
-/// Reads an object back, whole or not at all. The value shares the memory of `record`.
-///
-/// # Errors
-/// Names the object and what is wrong with its record.
+/// Decodes an object and verifies its checksum. The value shares the memory of `record`.
 pub fn decode_object(id: &ObjectId, record: Bytes) -> Result<Object, StoreError> {
     let object = decode_unchecked(id, record)?;
     if object.is_intact() {
         return Ok(object);
     }
     let reason =
-        format!("version {} is not what was written: its checksum differs", object.version);
+        format!("version {} is corrupt: its checksum differs", object.version);
     Err(StoreError::Damaged { id: id.to_string(), reason })
 }
 
-/// Reads an object back as it is, for whoever looks at its form alone.
-///
-/// # Errors
-/// Names the object and what is wrong with its record.
+/// Decodes an object without verifying its checksum.
 pub fn decode_unchecked(id: &ObjectId, record: Bytes) -> Result<Object, StoreError> {
     let damaged = |reason: &str| StoreError::Damaged { id: id.to_string(), reason: reason.into() };
     let (checksum_bytes, ms_bytes) = match record.first() {
@@ -213,7 +214,7 @@ pub fn decode_unchecked(id: &ObjectId, record: Bytes) -> Result<Object, StoreErr
     let (position, value_at) = match record.first() {
         Some(&OBJECT_FORMAT_POSITIONED) => {
             let (position, value) = take_position(record.get(rest_at..).unwrap_or_default())
-                .ok_or_else(|| damaged("its position does not read back"))?;
+                .ok_or_else(|| damaged("its position is corrupt"))?;
             (Some(position), record.len() - value.len())
         }
         _ => (None, rest_at),
@@ -263,7 +264,7 @@ mod tests {
             let object = object.with_checksum();
             let record = encode_object(&object);
             prop_assert_eq!(decode_object(&object.id, record.clone().into()), Ok(object.clone()));
-            // Whatever changes in it, no other object comes out.
+            // Corruption of any byte is detected.
             for at in 0..record.len() {
                 let mut changed = record.clone();
                 changed[at] ^= 0x10;
@@ -296,7 +297,7 @@ mod tests {
         }
     }
 
-    /// The layout is fixed for ever: this vector may be added to, not changed.
+    /// The layout is frozen: vectors may be added, but never changed.
     #[test]
     fn object_layout_matches_golden_bytes() {
         let mut object = Object {

@@ -1,10 +1,11 @@
-//! Looks over the engine's journals before the engine replays them, and cuts off what a crash has left half written.
+//! Validates the engine's journals before replay, and truncates a torn tail.
 //!
-//! fjall checks the items of each batch against a checksum, but neither the batch's sequence number nor the lengths that
-//! frame it, and takes whatever does not parse for the torn end of a crash. So one flipped bit could reorder two writes
-//! of one object, or silently drop every batch behind it; and a last batch whose framing is whole, but not its values,
-//! would not let the store open at all. This check cuts off a torn tail and refuses damage that has whole batches behind
-//! it. Layout: fjall 3, `journal/entry.rs`; the checksum is over the items as they are written.
+//! fjall checksums the items of each batch, but not its sequence number or framing lengths, and
+//! treats anything unparsable as a torn tail. One flipped bit could therefore reorder two writes of
+//! an object, or silently drop all later batches. A last batch with intact framing but torn values
+//! would prevent the store from opening. This check truncates a torn tail, and refuses corruption
+//! that is followed by intact batches. Layout: fjall 3, `journal/entry.rs`; the checksum covers the
+//! items as written.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -19,35 +20,32 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::StoreOpenError;
 use nomad_core::model::object::ObjectId;
 
-/// Ends every batch.
+/// The trailer of every batch.
 const MAGIC: &[u8] = b"FJL\x03";
 const TAG_START: u8 = 1;
 const TAG_ITEM: u8 = 2;
 const TAG_END: u8 = 3;
 const TAG_CLEAR: u8 = 4;
 const CHUNK_BYTES: usize = 64 << 10;
-/// The longest key: one of the expiry index.
+/// Maximum key length, reached by expiry index keys.
 const KEY_BYTES_MAX: usize = 10 + ObjectId::BYTES_MAX;
-/// How far behind the last one the number of a batch behind damage may be. What looks like a batch and is farther away
-/// is part of a value.
+/// Maximum sequence number gap across corruption. An apparent batch with a larger gap is part of a
+/// value.
 const SEQNO_STEP_MAX: u64 = 65_536;
-/// The engine's marker of a directory that it has made, and how long it is.
+/// Name and length of the file with which the engine marks an initialized directory.
 const VERSION_MARKER: &str = "version";
 const VERSION_BYTES: usize = 4;
 
-/// What of a journal does not read back.
+/// A corrupt spot in a journal.
 struct JournalFault {
     at: usize,
     reason: String,
-    /// Whether nothing whole follows it.
+    /// Whether no intact batch follows it.
     torn: bool,
 }
 
-/// Removes what is left of a first start that was killed before the engine had marked the directory as its own: it
-/// refuses to make its files a second time. No object can be there yet.
-///
-/// # Errors
-/// What the operating system says.
+/// Removes the remains of a first start that was killed before the engine wrote its version marker.
+/// The engine refuses to create its files twice, and no object can exist yet.
 pub fn clear_incomplete_init(dir: &Path) -> io::Result<()> {
     let marker = dir.join(VERSION_MARKER);
     let marked = match fs::read(&marker) {
@@ -74,11 +72,9 @@ pub fn clear_incomplete_init(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Checks the journals of a directory, which is locked by the caller, and cuts off a torn tail. Where batches are not
-/// `durable` one by one a power cut may tear any of those since the last fsync: all from the first damage on is cut off.
-///
-/// # Errors
-/// Names the journal, the byte and what is wrong there.
+/// Checks the journals of a directory that the caller has locked, and truncates a torn tail. Unless
+/// each batch is `durable`, a power loss may tear any batch since the last fsync, so everything
+/// from the first corruption on is truncated.
 pub fn check(dir: &Path, durable: bool) -> Result<(), StoreOpenError> {
     let unreadable = |source| StoreOpenError::Dir { dir: dir.to_owned(), source };
     let mut last_seqno = None;
@@ -153,10 +149,10 @@ fn check_journal(bytes: &[u8], last: &mut Option<u64>) -> Result<(), JournalFaul
                 at += len;
             }
             Err(stopped) if has_valid_batch_after(rest, stopped, *last) => {
-                let reason = "a batch does not read back, and whole ones follow it".into();
+                let reason = "a batch is corrupt, and intact ones follow it".into();
                 return Err(JournalFault { at, reason, torn: false });
             }
-            // A batch that was not written to its end, so that nobody was told of it.
+            // An incomplete last batch, which was never acknowledged.
             Err(_) => {
                 let reason = "the last batch was not written to its end".into();
                 return Err(JournalFault { at, reason, torn: true });
@@ -166,8 +162,8 @@ fn check_journal(bytes: &[u8], last: &mut Option<u64>) -> Result<(), JournalFaul
     Ok(())
 }
 
-/// Reads one batch: its sequence number and its length in bytes. If the batch is not whole, returns the point up to which
-/// everything certainly belongs to it.
+/// Parses one batch into its sequence number and length in bytes. For an invalid batch, returns the
+/// offset up to which the bytes certainly belong to it.
 fn parse_batch(bytes: &[u8]) -> Result<(u64, usize), usize> {
     let mut reader = Cursor { bytes, at: 0 };
     let parsed = parse_framing(&mut reader);
@@ -194,14 +190,14 @@ fn parse_framing<'a>(reader: &mut Cursor<'a>) -> Option<(u64, Option<&'a [u8]>, 
                 reader.skip(2)?;
                 reader.u64()?;
                 let (key_len, value_len, disk_len) = (reader.u16()?, reader.u32()?, reader.u32()?);
-                // The journal is written uncompressed, so both lengths are one.
+                // The journal is uncompressed, so the two lengths are equal.
                 if value_len != disk_len || usize::from(key_len) > KEY_BYTES_MAX {
                     return None;
                 }
                 reader.skip(usize::from(key_len))?;
                 let value_len = value_len as usize;
                 if reader.skip(value_len).is_none() {
-                    // Torn inside the value: nothing in it is a batch.
+                    // Torn inside the value: its bytes must not be taken for a batch.
                     reader.at = reader.bytes.len();
                     return None;
                 }
@@ -218,7 +214,7 @@ fn parse_framing<'a>(reader: &mut Cursor<'a>) -> Option<(u64, Option<&'a [u8]>, 
     (reader.take(MAGIC.len())? == MAGIC).then_some((seqno, items, checksum))
 }
 
-/// Tells whether a whole batch starts at `from` or behind any trailer that follows.
+/// Whether an intact batch starts at `from` or after any later trailer.
 fn has_valid_batch_after(rest: &[u8], from: usize, last: Option<u64>) -> bool {
     let is_next = |start: usize| {
         let found = rest.get(start..).and_then(|bytes| parse_batch(bytes).ok());
@@ -231,7 +227,7 @@ fn has_valid_batch_after(rest: &[u8], from: usize, last: Option<u64>) -> bool {
     iter::once(from).chain(trailers.map(|(at, _)| from + at + MAGIC.len())).any(is_next)
 }
 
-/// Reads a journal but for the zeros at its end, to which the engine extends it beforehand.
+/// Reads a journal without the trailing zeros that the engine preallocates.
 fn read_without_tail(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     let (mut chunk, zeros) = (vec![0; CHUNK_BYTES], vec![0; CHUNK_BYTES]);

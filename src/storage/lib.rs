@@ -1,14 +1,16 @@
 //! The local store: [`ObjectStore`](nomad_ports::ObjectStore) on fjall, and on a map for tests.
 //!
-//! Invariants: one writer thread per store decides and writes; a write is answered only after the fsync that covers it
-//! (unless the store was opened with an interval); readers see only what a batch has written whole; on-disk records
-//! carry a format version. `storage` knows `core` and `ports`, no actor and no edge.
+//! Invariants: one writer thread per store stages and commits all writes; a write is acknowledged
+//! only after the fsync that covers it (unless the store has an fsync interval); readers see only
+//! whole batches; on-disk records carry a format version. `storage` depends on `core` and `ports`,
+//! not on actors or APIs.
 //!
-//! Decision: one fjall keyspace with a tag byte per kind of record, not one keyspace per kind. A keyspace that is seldom
-//! written pins old journals on disk, and one keyspace makes a batch over objects and expiry index one seqno range.
+//! Decision: one fjall keyspace with a tag byte per kind of record, not one keyspace per kind. A
+//! rarely written keyspace pins old journals on disk, and with one keyspace a batch over objects
+//! and the expiry index is one seqno range.
 //!
-//! What a batch changes (`stage`) and what a reader finds (`reading`) is decided over a table of records. fjall is such a table,
-//! and so is a map: the store for tests differs from the real one only in durability.
+//! Writes (`batch`) and reads (`reader`) are implemented over a table of records. Both fjall and a
+//! map are such tables, so the test store differs from the real one only in durability.
 
 mod batch;
 mod boots;
@@ -46,54 +48,56 @@ use thiserror::Error;
 use nomad_core::model::durability::Durability;
 use nomad_ports::{Clock, SystemClock};
 
-/// A step of the writer at which a test can make the disk fail.
+/// A step of the writer at which a test can inject a disk failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultPoint {
     /// Before a batch is written to the journal.
     Write,
     /// When the journal is flushed to the disk.
     Fsync,
-    /// When the store is opened again after a failure.
+    /// When the store is reopened after a failure.
     Reopen,
 }
 
-/// For tests: makes the disk fail. Returns the error for this step.
+/// Injects disk failures in tests: returns the result for the given step.
 pub type FaultInjector = Arc<dyn Fn(FaultPoint) -> io::Result<()> + Send + Sync>;
 
-/// How a store is opened.
+/// Options for opening a store.
 #[derive(Clone)]
 pub struct StoreOptions {
-    /// The directory of the store; created when it is not there.
+    /// The store's directory; created if it does not exist.
     pub dir: PathBuf,
-    /// When writes are made durable.
+    /// The fsync policy.
     pub durability: Durability,
-    /// Bytes of memory for records and blocks that were read.
+    /// Size of the record and block caches together, in bytes.
     pub cache_bytes: u64,
-    /// Writes are refused while the disk has less free space than this; deletes go on down to what the store itself needs.
+    /// Writes are refused while the disk has less free space than this. Deletes are allowed down to
+    /// the space that the store itself needs.
     pub min_free_bytes: u64,
-    /// How often to look whether the directory is still there, and how much of the disk is free.
+    /// Interval for checking that the directory still exists and how much disk space is free.
     pub health_check: Duration,
-    /// The most bytes of one value.
+    /// Maximum size of a value, in bytes.
     pub max_object_bytes: u64,
-    /// The most bytes that are kept for others, as a holder of objects.
+    /// Quota for the location records that this node stores as a holder, in bytes.
     pub held_bytes_max: u64,
-    /// The tag of this node in the versions that it gives.
+    /// This node's tag in the versions that it assigns.
     pub node_tag: u64,
-    /// Counts its batches.
+    /// The durable sequence number of the store's batches.
     pub sequence: Arc<Sequence>,
-    /// The clock.
+    /// The source of wall and monotonic time.
     pub clock: Arc<dyn Clock>,
     /// Faults to inject, for tests.
     pub faults: Option<FaultInjector>,
 }
 
 impl StoreOptions {
-    /// Returns the part of `cache_bytes` that is for single records. The rest is for the engine's blocks.
+    /// The record cache's share of `cache_bytes`. The rest is the engine's block cache.
     fn record_cache_bytes(&self) -> u64 {
         self.cache_bytes / 2
     }
 
-    /// Opens `dir` with the defaults: every write durable, 32 MiB of cache, 64 MiB kept free, values up to 4 MiB.
+    /// Default options for `dir`: every write durable, 32 MiB of cache, 64 MiB of disk reserved,
+    /// values up to 4 MiB.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
@@ -117,7 +121,7 @@ impl fmt::Debug for StoreOptions {
     }
 }
 
-/// Why a store could not be opened.
+/// A store could not be opened.
 #[derive(Debug, Error)]
 pub enum StoreOpenError {
     /// Another process, or another handle of this one, has it open.
@@ -129,18 +133,18 @@ pub enum StoreOpenError {
         /// The directory.
         dir: PathBuf,
     },
-    /// The directory cannot be made or read.
+    /// The directory cannot be created or read.
     #[error("the data directory {} cannot be used: {source}", dir.display())]
     Dir {
         /// The directory.
         dir: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A newer or older program wrote it.
+    /// The directory has an unsupported format version.
     #[error(
-        "the data directory {} has format {found}; this program reads format {expected}. Use the version of nomad that \
-         wrote it",
+        "the data directory {} has format {found}; this program reads format {expected}. Use the \
+         version of nomad that wrote it",
         dir.display()
     )]
     Format {
@@ -151,18 +155,19 @@ pub enum StoreOpenError {
         /// The format that this program reads.
         expected: u8,
     },
-    /// The journal does not read back and what follows the damage is no torn tail.
+    /// The journal is corrupt, and the corruption is not a torn tail.
     #[error(
-        "the journal {} is damaged at byte {at} ({reason}). A node is started with --rejoin-as-new to come back as a new \
-         one; an embedded store is moved away to start empty. Nothing was changed",
+        "the journal {} is damaged at byte {at} ({reason}). Start a node with --rejoin-as-new to \
+         have it come back as a new one; move an embedded store away to start empty. Nothing was \
+         changed",
         journal.display()
     )]
     Damaged {
         /// The journal file.
         journal: PathBuf,
-        /// Where the damage starts.
+        /// Byte offset of the corruption.
         at: u64,
-        /// What is wrong there.
+        /// Description of the corruption.
         reason: String,
     },
     /// The storage engine cannot open it.
@@ -170,7 +175,7 @@ pub enum StoreOpenError {
     Engine {
         /// The directory.
         dir: PathBuf,
-        /// What the engine says.
+        /// The engine's error message.
         reason: String,
     },
 }

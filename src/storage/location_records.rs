@@ -1,8 +1,9 @@
-//! The records of what this node keeps as a holder of objects: a page for each, and what they add up to.
+//! Storage of the location records that this node has as a holder, one per object, and of their
+//! totals.
 //!
 //! ```text
-//! 0a id          -> 01 check page      the check is XXH3 of the page, which is postcard's
-//! 01 "held"      -> how many pages there are, and their bytes
+//! 0a id          -> 01 check record    the record is postcard; the check is its XXH3
+//! 01 "held"      -> number of records, and their bytes
 //! ```
 
 use bytes::Bytes;
@@ -16,22 +17,19 @@ pub const TAG_HOLDER: u8 = 10;
 pub const KEY_HELD: &[u8] = b"\x01held";
 const LOCATION_FORMAT: u8 = 1;
 const CHECK_BYTES: usize = 8;
-/// From how many bytes on a reading of pages is complete.
+/// A page of records ends once it has this many bytes.
 const READ_BYTES: usize = 4 << 20;
 
 pub fn location_key(id: &ObjectId) -> Vec<u8> {
     [&[TAG_HOLDER][..], id.as_str().as_bytes()].concat()
 }
 
-/// Writes a page.
-///
-/// # Errors
-/// When it has no form.
+/// Encodes a location record with its checksum.
 pub fn encode_location_record(page: &LocationRecord) -> Result<Bytes, StoreError> {
     let mut record = vec![LOCATION_FORMAT];
     record.extend_from_slice(&[0; CHECK_BYTES]);
     let mut record = postcard::to_extend(page, record)
-        .map_err(|error| StoreError::Engine(format!("a page cannot be written: {error}")))?;
+        .map_err(|error| StoreError::Engine(format!("cannot encode a location record: {error}")))?;
     if let Some((head, page)) = record.split_at_mut_checked(1 + CHECK_BYTES) {
         let check = xxh3_64(page).to_be_bytes();
         head.iter_mut().skip(1).zip(check).for_each(|(to, byte)| *to = byte);
@@ -39,17 +37,15 @@ pub fn encode_location_record(page: &LocationRecord) -> Result<Bytes, StoreError
     Ok(record.into())
 }
 
-/// Reads a page back, whole or not at all: a holder that has forgotten an entry would grant what it must not.
-///
-/// # Errors
-/// Names the object.
+/// Decodes a location record, all or nothing: a holder that has lost a claim would grant a
+/// conflicting one.
 pub fn decode_location_record(id: &ObjectId, record: &[u8]) -> Result<LocationRecord, StoreError> {
     let read = || {
         let rest = record.strip_prefix(&[LOCATION_FORMAT])?;
         let (check, page) = rest.split_first_chunk::<CHECK_BYTES>()?;
         (xxh3_64(page).to_be_bytes() == *check).then(|| postcard::from_bytes(page).ok())?
     };
-    let reason = "what this node has of it as a holder does not read back";
+    let reason = "its location record on this node is corrupt";
     read().ok_or_else(|| StoreError::Damaged { id: id.to_string(), reason: reason.into() })
 }
 
@@ -57,10 +53,7 @@ pub fn encode_sum(sum: LocationUsage) -> Bytes {
     [sum.records.to_be_bytes(), sum.bytes.to_be_bytes()].concat().into()
 }
 
-/// Reads what the pages add up to.
-///
-/// # Errors
-/// When the engine cannot read.
+/// Reads the number and total size of the location records.
 pub fn sum(table: &impl RecordTable) -> Result<LocationUsage, StoreError> {
     let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
     let read = |record: Bytes| {
@@ -70,18 +63,12 @@ pub fn sum(table: &impl RecordTable) -> Result<LocationUsage, StoreError> {
     Ok(table.get(KEY_HELD)?.and_then(read).unwrap_or_default())
 }
 
-/// Reads the page of an object.
-///
-/// # Errors
-/// When the engine cannot read, or the page does not read back.
+/// Reads an object's location record. Fails if it is corrupt.
 pub fn page(table: &impl RecordTable, id: &ObjectId) -> Result<Option<LocationRecord>, StoreError> {
     table.get(&location_key(id))?.map(|record| decode_location_record(id, &record)).transpose()
 }
 
-/// Reads pages in the order of their ids.
-///
-/// # Errors
-/// When the engine cannot read.
+/// Reads location records in id order, skipping corrupt ones.
 pub fn pages(
     table: &impl RecordTable,
     after: Option<&ObjectId>,
@@ -101,7 +88,7 @@ pub fn pages(
                 bytes += record.len();
                 found.push((id, page));
             }
-            Err(error) => tracing::warn!(%error, "a holder's page is left out"),
+            Err(error) => tracing::warn!(%error, "skipping a corrupt location record"),
         }
     }
     Ok(found)
@@ -119,7 +106,7 @@ mod tests {
         model::node_id::NodeId,
     };
 
-    /// A holder that has forgotten what it has granted is worse than one that does not answer.
+    /// A holder that has forgotten a grant is worse than one that does not respond.
     #[test]
     fn location_record_round_trips_and_detects_corruption() {
         let id = ObjectId::parse("a").unwrap();

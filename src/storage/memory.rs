@@ -1,4 +1,4 @@
-//! A store in memory, for tests under paused time: it has no thread, decides at once, and forgets when dropped.
+//! An in-memory store for tests under paused time: it has no thread and applies jobs synchronously.
 
 use std::{fmt, sync::Arc};
 
@@ -34,10 +34,9 @@ use nomad_ports::{
     },
 };
 
-/// The most bytes that it keeps for others.
+/// Quota for location records.
 const HELD_BYTES_MAX: u64 = 64 << 20;
 
-/// A store in memory.
 pub struct MemoryStore {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
@@ -52,12 +51,11 @@ struct State {
     sweep_from: Vec<u8>,
     counts: StoreStats,
     health: StoreHealth,
-    /// The latest time seen: a wall clock that is set back does not bring back what has expired.
+    /// The latest wall time seen, so that a clock that is set back does not revive expired objects.
     latest: UnixMs,
 }
 
 impl MemoryStore {
-    /// Makes an empty store.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let state = State {
             records: Map::new(),
@@ -69,7 +67,7 @@ impl MemoryStore {
             health: StoreHealth::Up,
             latest: UnixMs(0),
         };
-        // Nothing is there that could fail to be read.
+        // Loading from an empty map cannot fail.
         let _ = state.spatial_index.load(&state.records);
         Self { clock, state: Mutex::new(state), corrupt: CorruptionTracker::default() }
     }
@@ -79,7 +77,7 @@ impl MemoryStore {
         self.state().health = health;
     }
 
-    /// Changes a bit of the last byte of an object of the group tier, as a disk might.
+    /// Flips a bit in the last byte of a group-tier object, to simulate disk corruption.
     pub fn corrupt(&self, id: &ObjectId) {
         let mut state = self.state();
         if let Some(record) = state.records.get_mut(&object_key(Tier::Group, id.as_str())) {
@@ -112,7 +110,7 @@ impl State {
         self.latest(UnixMs(now.0.saturating_mul(1000))).secs()
     }
 
-    /// Does a job as a batch of its own, and returns its answer.
+    /// Applies a job as its own batch, and returns the batch with its response.
     fn run(&mut self, job: StoreJob, clock: &dyn Clock) -> StagedBatch {
         let (now, start) = (self.latest(clock.wall()), clock.monotonic());
         let no_space_reason = self.health.refusal().map(str::to_owned);
@@ -151,7 +149,7 @@ impl ObjectStore for MemoryStore {
             return job.refuse(StoreError::ReadOnly { reason });
         }
         let staged = state.run(job, &*self.clock);
-        // Whoever is answered may submit again at once.
+        // Unlock first: a completion callback may submit again.
         drop(state);
         for response in staged.responses {
             response.send(None, 0, 1);

@@ -1,4 +1,4 @@
-//! The reads on the records, the same for every table.
+//! Read operations over any record table.
 
 use std::iter::Peekable;
 
@@ -29,34 +29,31 @@ use nomad_ports::{
     object_store::{Expired, ListingPage, ListingQuery, RegisterHead, StoreError},
 };
 
-/// The most records that one page of a listing looks at, however many of them have expired.
+/// Maximum number of records scanned per listing page, including expired ones.
 const SCAN_MAX: usize = 100_000;
-/// From how many bytes on a page of the outbox is complete.
+/// A page of the outbox ends once it has this many bytes.
 const OUTBOX_PAGE_BYTES: usize = 4 << 20;
 
-/// What is known of the records as a whole, so that most reads and writes need not look.
+/// A summary of the records that lets most reads and writes skip lookups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreMetadata {
     /// Whether there are registers.
     pub has_registers: bool,
     /// Whether there may be objects of the group tier without a register.
     pub is_loose: bool,
-    /// Entries of the outbox, and their bytes.
+    /// Number and bytes of outbox entries.
     pub outbox_entries: u64,
     pub outbox_bytes: u64,
-    /// Whether an entry may come from another group.
+    /// Whether an outbox entry may have been salvaged from another group.
     pub has_salvaged: bool,
     /// The bytes of all records of objects, with their keys.
     pub live_bytes: u64,
-    /// What is kept for others.
+    /// Totals of the location records.
     pub held: LocationUsage,
 }
 
 impl StoreMetadata {
-    /// Looks. `is_loose` stays as the records say: it costs more to find out.
-    ///
-    /// # Errors
-    /// When the engine cannot read.
+    /// Loads the metadata. `is_loose` is taken from its marker, because verifying it needs a scan.
     pub fn load(table: &impl RecordTable) -> Result<Self, StoreError> {
         let first = table.range(vec![TAG_REGISTER], vec![TAG_REGISTER + 1]).next().transpose()?;
         let counted = table.get(KEY_LIVE)?.and_then(|record| record[..].try_into().ok());
@@ -78,7 +75,7 @@ impl StoreMetadata {
     }
 }
 
-/// Counts the bytes of the records of objects, where no earlier version has kept count.
+/// Counts the live bytes by scanning, for a store that has no persisted count.
 fn live_bytes(table: &impl RecordTable) -> Result<u64, StoreError> {
     let records = table.range(vec![TAG_METADATA + 1], vec![TAG_EXPIRING + 1]);
     let held = table.range(vec![TAG_HOLDER], vec![TAG_HOLDER + 1]);
@@ -88,7 +85,8 @@ fn live_bytes(table: &impl RecordTable) -> Result<u64, StoreError> {
         .sum()
 }
 
-/// Reads an object, expired or not. If it has ever had a position, the newest one may stand in its register alone.
+/// Reads an object, expired or not. If it has ever had a position, the newest one may be only in
+/// its register.
 pub fn object(
     table: &impl RecordTable,
     tier: Tier,
@@ -106,7 +104,7 @@ pub fn object(
     Ok(Some(object))
 }
 
-/// Reads an object as it was written with its value.
+/// Reads an object's own record, without position updates from its register.
 fn written_object(
     table: &impl RecordTable,
     tier: Tier,
@@ -138,7 +136,7 @@ pub fn list(
             page.next = last;
             break;
         }
-        // What has been damaged is still there: to read it says what is wrong.
+        // A corrupt object is still listed; reading it reports the corruption.
         let object = decode_unchecked(&id, record)?;
         if !object.is_expired(now) {
             page.items.push(object.meta());
@@ -148,7 +146,8 @@ pub fn list(
     Ok(page)
 }
 
-/// Reads a register. The two records that it is in have to be of one batch.
+/// Reads a register and its object. The caller must ensure that no batch commits between the two
+/// reads.
 pub fn register(
     table: &impl RecordTable,
     id: &ObjectId,
@@ -166,10 +165,8 @@ pub fn register(
     record.into_register(id, object).map(Some)
 }
 
-/// Returns what is left of a register that does not read back whole. Its ballots count only if it has accepted something.
-///
-/// # Errors
-/// When the engine cannot read.
+/// Returns the readable part of a corrupt register. Its ballots count only if it has accepted a
+/// value.
 pub fn damaged_register(table: &impl RecordTable, id: &ObjectId) -> Result<Register, StoreError> {
     let Some(record) = table.get(&register_key(id))? else {
         return Ok(RegisterRecord::loose_without_object());
@@ -178,8 +175,8 @@ pub fn damaged_register(table: &impl RecordTable, id: &ObjectId) -> Result<Regis
     Ok(RegisterRecord::decode(id, &record).map_or(nothing, RegisterRecord::without_object))
 }
 
-/// Lists registers. An object has a register if its record is of the kind for that. So registers and objects without one are
-/// read side by side.
+/// Lists a shard's registers. Objects without a register record count too, so both key ranges are
+/// merged.
 pub fn registers(
     table: &impl RecordTable,
     shard: u8,
@@ -258,7 +255,8 @@ fn loose_head(id: ObjectId, record: Bytes) -> RegisterHead {
     }
 }
 
-/// Tells whether an object's record belongs to a shard. A record that cannot be read may not be skipped.
+/// Whether an object's record belongs to the shard. Unreadable records pass, so that their error is
+/// reported.
 fn in_shard(entry: &RecordResult, shard: u8) -> bool {
     entry.as_ref().map_or(true, |(key, _)| {
         ObjectId::read(key.get(1..).unwrap_or_default()).map_or(true, |id| shard_of(&id) == shard)
@@ -290,7 +288,7 @@ pub fn expired(
         let parsed = records::parse_expiring_key(&key).zip(format::decode_version(&version));
         match parsed {
             Some(((expires_at, id), version)) => found.push(Expired { id, version, expires_at }),
-            None => error!(?key, "an entry of the expiry index does not read back"),
+            None => error!(?key, "an expiry index entry is corrupt"),
         }
     }
     Ok(found)
@@ -301,7 +299,7 @@ pub fn outbox_entry(table: &impl RecordTable, id: &ObjectId) -> Result<Option<Va
     record.map(|record| records::decode_outbox(id, &record)).transpose()
 }
 
-/// Reads where an object goes that a fast move is about.
+/// Reads the target position of a fast move in the outbox.
 pub fn outbox_move(
     table: &impl RecordTable,
     id: &ObjectId,
@@ -345,7 +343,7 @@ pub fn outbox(
     Ok(found)
 }
 
-/// The first key behind `key`.
+/// The smallest key after `key`.
 fn key_after(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key

@@ -1,21 +1,24 @@
-//! The records of replication: registers, shard states, and the entries of the outbox.
+//! Record formats of replication: registers, shard states and outbox entries.
 //!
 //! ```text
-//! register      02 kind promised accepted [version] [expires_at checksum] [past [ancestry]] check   kind 0 = absent, 1 = object, 2 = tombstone, 3 = lost, 4 = damaged
-//!               03 the same with a position behind the checksum: that of an object which has one
-//!               01 the same without checksum and check: what was written before there were any
+//! register      02 kind promised accepted [version] [expires_at checksum] [history [vector]] check
+//!                  kind: 0 absent, 1 object, 2 tombstone, 3 unrecoverable, 4 damaged
+//!               03 the same, with the object's position after the checksum
+//!               01 the same, without checksum and check (older directories)
 //! shard state   01 postcard
-//! outbox entry  01 kind [ancestry] (the object's record | version)
+//! outbox entry  01 kind [vector] (the object's record | version)
 //! ```
 //!
-//! A ballot is epoch, counter, node; every number is big-endian. A past and an ancestry are postcard's; if there is a past, 128 is
-//! added to the kind, and 64 if it has something of other groups in it: an ancestry, or a tenure (see [`History`]). The object of a
-//! register stands in its own record, so that a promise does not write it again; the register says which version that is, and its
-//! checksum (0 = it has none), so that the two cannot be taken for each other's when one is damaged. The check is XXH3 of all that
-//! stands before it.
+//! A ballot is epoch, counter, node; all numbers are big-endian. The history and the version vector
+//! are postcard. 128 is added to the kind if there is a history, and 64 if it has cross-group data:
+//! a version vector or an ownership (see [`History`]). A register's object is a separate record, so
+//! that a promise does not rewrite it. The register stores the object's version and checksum (0 if
+//! none), which reveals a mismatch when one of the two is corrupt. The check is the XXH3 of all
+//! preceding bytes.
 //!
-//! Tenures came without another format: registers have them only in a group that is open, and an earlier build does not read the state
-//! of such a group's shards. So it refuses the directory, and one of a group that is alone goes on in either.
+//! Ownerships need no format of their own: only registers of a federated group have them, and a
+//! build without them cannot read such a group's shard states. That build refuses the directory,
+//! while the directory of a standalone group works with both.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -43,10 +46,10 @@ const TAG_SHARD: u8 = 6;
 pub const TAG_OUTBOX: u8 = 7;
 pub const TAG_EXPIRING: u8 = 8;
 
-/// The format of each record, but for registers.
+/// Format byte of all records except current registers.
 const RECORD_FORMAT: u8 = 1;
 const REGISTER_FORMAT: u8 = 2;
-/// Of an object with a position.
+/// Register of an object with a position.
 pub const REGISTER_FORMAT_POSITIONED: u8 = 3;
 const CHECK_BYTES: usize = 8;
 const KIND_ABSENT: u8 = 0;
@@ -54,15 +57,15 @@ const KIND_LIVE: u8 = 1;
 const KIND_TOMBSTONE: u8 = 2;
 const KIND_UNRECOVERABLE: u8 = 3;
 const KIND_DAMAGED: u8 = 4;
-/// Added to the kind of a register that has a past.
+/// Kind flag: the register has a history.
 const HAS_HISTORY: u8 = 0x80;
-/// Added to the kind of a register or an entry whose line has something of other groups in it.
+/// Kind flag: the register or outbox entry has cross-group data.
 const HAS_VERSION_VECTOR: u8 = 0x40;
 const VERSION_BYTES: usize = 16;
-/// Under what an object counts as accepted that was kept without a register.
+/// The ballot at which an object stored without a register counts as accepted.
 const LOOSE: Ballot = Ballot { epoch: 0, counter: 1, node: 0 };
 
-/// A register but for its object.
+/// A register without its object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisterRecord {
     pub promised: Ballot,
@@ -71,7 +74,7 @@ pub struct RegisterRecord {
     pub history: History,
 }
 
-/// What a register holds.
+/// A register's value, without the object's bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecordedValue {
     Absent,
@@ -79,7 +82,7 @@ pub enum RecordedValue {
         version: Version,
         expires_at: Option<UnixSecs>,
         checksum: Option<Checksum>,
-        /// The newest one: to move an object writes this record alone.
+        /// The newest position: a move rewrites only this record.
         position: Option<Box<ObjectPosition>>,
     },
     Tombstone {
@@ -145,13 +148,13 @@ impl RegisterRecord {
         }
     }
 
-    /// Returns a record for an object that was kept without a register.
+    /// The implied record of an object stored without a register.
     pub fn loose(object: &Object) -> Self {
         let value = RecordedValue::of(object);
         Self { promised: LOOSE, accepted: LOOSE, value, history: History::default() }
     }
 
-    /// Returns a register for an object that was kept without one and does not read back.
+    /// The implied register of a corrupt object stored without one.
     pub fn loose_without_object() -> Register {
         let value = Value::Damaged(Version::default());
         Register { promised: LOOSE, accepted: LOOSE, value, history: History::default() }
@@ -173,7 +176,7 @@ impl RegisterRecord {
         }
     }
 
-    /// Returns where the object stands, if it does.
+    /// Returns the object's spatial index entry, if it has a position.
     pub fn positioned(&self, id: &ObjectId) -> Option<PlacedObject> {
         self.value.positioned(id)
     }
@@ -208,10 +211,7 @@ impl RegisterRecord {
         }
     }
 
-    /// Writes a register.
-    ///
-    /// # Errors
-    /// When it cannot be written, which is a defect of its type.
+    /// Encodes the register. An error indicates a bug in its types.
     pub fn encode(&self) -> Result<Vec<u8>, StoreError> {
         let mut out = Vec::with_capacity(2 + 6 * 8 + VERSION_BYTES + 2 * 8 + 32 + CHECK_BYTES);
         let kind = match self.value {
@@ -253,11 +253,12 @@ impl RegisterRecord {
         }
         if !self.history.is_empty() {
             out = postcard::to_extend(&self.history, out).map_err(|error| {
-                StoreError::Engine(format!("the past of a register cannot be written: {error}"))
+                StoreError::Engine(format!("cannot encode a register's history: {error}"))
             })?;
         }
         if is_of_one_group && !self.history.is_empty() {
-            // The mark of there being none: so most registers are written as they were before there was any.
+            // Omit the final byte, which marks the absence of cross-group data, so that
+            // single-group registers keep the older layout.
             out.pop();
         }
         let check = xxh3_64(&out);
@@ -265,17 +266,15 @@ impl RegisterRecord {
         Ok(out)
     }
 
-    /// Reads a register back.
-    ///
-    /// # Errors
-    /// Names the object and what is wrong with its record.
+    /// Decodes a register and verifies its check.
     pub fn decode(id: &ObjectId, record: &[u8]) -> Result<Self, StoreError> {
         let (kind, rest, parts) = open_register(id, record)?;
         Self::parse(kind, rest, parts)
             .ok_or_else(|| damaged(id, &format!("{} bytes for kind {kind}", record.len())))
     }
 
-    /// Reads alone where the object of a record stands: what has led there takes longer. `None` = nowhere, or it does not read back.
+    /// Decodes only the position, skipping the slower history. `None` if there is none or the
+    /// record is corrupt.
     pub fn read_position(id: &ObjectId, record: &[u8]) -> Option<PlacedObject> {
         let (kind, mut rest, parts) = open_register(id, record).ok()?;
         take_ballot(&mut rest).and_then(|_| take_ballot(&mut rest))?;
@@ -290,17 +289,17 @@ impl RegisterRecord {
         let history = match (kind & HAS_HISTORY, kind & HAS_VERSION_VECTOR) {
             (0, 0) => rest.is_empty().then(History::default)?,
             (0, _) => return None,
-            // The mark that was left out.
+            // Restore the byte that `encode` omitted.
             (_, 0) => read_history(&[rest, &[0]].concat())?,
             _ => read_history(rest)?,
         };
         Some(Self { promised, accepted, value, history })
     }
 
-    /// Joins it with its object.
+    /// Combines the record with its object.
     ///
     /// # Errors
-    /// When the object is not the one that it names.
+    /// If the object is missing, or its version or checksum does not match.
     pub fn into_register(
         self,
         id: &ObjectId,
@@ -330,7 +329,7 @@ impl RegisterRecord {
         Ok(Register { promised, accepted, value, history })
     }
 
-    /// Joins it with an object that does not read back.
+    /// Converts the record to a register whose object is corrupt.
     pub fn without_object(self) -> Register {
         let Self { promised, accepted, history, .. } = self;
         let value = Value::Damaged(self.value.version().unwrap_or_default());
@@ -338,14 +337,15 @@ impl RegisterRecord {
     }
 }
 
-/// What a record has that earlier ones did not have.
+/// The optional fields that a record's format has.
 #[derive(Debug, Clone, Copy)]
 struct RecordParts {
     has_sums: bool,
     has_position: bool,
 }
 
-/// Checks a register's record. Returns its kind, and what is behind its header.
+/// Verifies a register record, and returns its kind, the bytes after the header, and its optional
+/// fields.
 fn open_register<'a>(
     id: &ObjectId,
     record: &'a [u8],
@@ -358,13 +358,13 @@ fn open_register<'a>(
         return open_unchecked(id, record);
     };
     if xxh3_64(body) != u64::from_be_bytes(*check) {
-        return Err(damaged(id, "its register is not what was written"));
+        return Err(damaged(id, "its register fails its checksum"));
     }
     let has_position = format == REGISTER_FORMAT_POSITIONED;
     Ok((kind, rest, RecordParts { has_sums: true, has_position }))
 }
 
-/// The same of an earlier program's record, which has no sum.
+/// The same for a format 01 record, which has no check.
 fn open_unchecked<'a>(
     id: &ObjectId,
     record: &'a [u8],
@@ -373,7 +373,7 @@ fn open_unchecked<'a>(
     Ok((kind, rest, RecordParts { has_sums: false, has_position: false }))
 }
 
-/// Takes what a register holds.
+/// Decodes a register's value and advances `rest`.
 fn take_value(kind: u8, rest: &mut &[u8], parts: RecordParts) -> Option<RecordedValue> {
     Some(match kind & !(HAS_HISTORY | HAS_VERSION_VECTOR) {
         KIND_ABSENT => RecordedValue::Absent,
@@ -416,7 +416,7 @@ pub fn register_key(id: &ObjectId) -> Vec<u8> {
     [&[TAG_REGISTER, shard_of(id)][..], id.as_str().as_bytes()].concat()
 }
 
-/// The keys of a shard's registers: the first, and the first behind them.
+/// The half-open key range of a shard's registers.
 pub fn register_keys(shard: u8) -> (Vec<u8>, Vec<u8>) {
     let end = shard.checked_add(1).map_or(vec![TAG_REGISTER + 1], |next| vec![TAG_REGISTER, next]);
     (vec![TAG_REGISTER, shard], end)
@@ -430,33 +430,26 @@ pub fn outbox_key(id: &ObjectId) -> Vec<u8> {
     [&[TAG_OUTBOX][..], id.as_str().as_bytes()].concat()
 }
 
-/// The expiry index of objects with a register.
+/// Key in the expiry index of objects with a register.
 pub fn expiring_key(at: UnixSecs, id: &ObjectId) -> Vec<u8> {
     [&[TAG_EXPIRING][..], &at.0.to_be_bytes(), id.as_str().as_bytes()].concat()
 }
 
-/// Reads a key of that index back: when, and which object.
+/// Parses such a key into time and object id.
 pub fn parse_expiring_key(key: &[u8]) -> Option<(UnixSecs, ObjectId)> {
     let (at, id) = key.get(1..)?.split_first_chunk::<8>()?;
     Some((UnixSecs(u64::from_be_bytes(*at)), ObjectId::read(id).ok()?))
 }
 
-/// Writes a shard's state.
-///
-/// # Errors
-/// When it cannot be written, which is a defect of its type.
+/// Encodes a shard's state. An error indicates a bug in its types.
 pub fn encode_shard(state: &ShardState) -> Result<Vec<u8>, StoreError> {
     postcard::to_extend(state, vec![RECORD_FORMAT])
-        .map_err(|error| StoreError::Engine(format!("a shard's state cannot be written: {error}")))
+        .map_err(|error| StoreError::Engine(format!("cannot encode a shard's state: {error}")))
 }
 
-/// Reads a shard's state back.
-///
-/// # Errors
-/// Names the shard and what is wrong with its record.
 pub fn decode_shard(shard: u8, record: &[u8]) -> Result<ShardState, StoreError> {
     let failed = |reason: String| {
-        StoreError::Engine(format!("the state of shard {shard} does not read back: {reason}"))
+        StoreError::Engine(format!("the state of shard {shard} is corrupt: {reason}"))
     };
     match record.split_first() {
         Some((&RECORD_FORMAT, rest)) => match postcard::take_from_bytes(rest) {
@@ -469,10 +462,8 @@ pub fn decode_shard(shard: u8, record: &[u8]) -> Result<ShardState, StoreError> 
     }
 }
 
-/// Writes an entry of the outbox; `None` = the value has no version, so it cannot be an entry.
-///
-/// # Errors
-/// When it cannot be written, which is a defect of its type.
+/// Encodes an outbox entry; `None` unless the value is an object or a tombstone. An error indicates
+/// a bug in its types.
 pub fn encode_outbox(
     value: &Value,
     version_vector: &GroupVersionVector,
@@ -489,12 +480,12 @@ pub fn encode_outbox(
     }
     let head = postcard::to_extend(version_vector, vec![RECORD_FORMAT, kind | HAS_VERSION_VECTOR]);
     let head = head.map_err(|error| {
-        StoreError::Engine(format!("the ancestry of an entry cannot be written: {error}"))
+        StoreError::Engine(format!("cannot encode an outbox entry's version vector: {error}"))
     })?;
     Ok(Some([head, rest].concat()))
 }
 
-/// Takes an entry of the outbox apart: its kind, what its line has in it of earlier groups, and the rest of it.
+/// Splits an outbox entry into kind, version vector and remaining bytes.
 fn parse_outbox<'a>(
     id: &ObjectId,
     record: &'a [u8],
@@ -508,15 +499,12 @@ fn parse_outbox<'a>(
     Ok((kind & !HAS_VERSION_VECTOR, version_vector, rest))
 }
 
-/// Tells whether the line of an entry has something of earlier groups in it.
+/// Whether an outbox entry has a version vector from former groups.
 pub fn is_salvaged(record: &[u8]) -> bool {
     matches!(record, [_, kind, ..] if kind & HAS_VERSION_VECTOR != 0)
 }
 
-/// Reads what the line of an entry has in it of earlier groups.
-///
-/// # Errors
-/// As [`decode_outbox`].
+/// Decodes the version vector of an outbox entry.
 pub fn decode_version_vector(
     id: &ObjectId,
     record: &[u8],
@@ -524,10 +512,7 @@ pub fn decode_version_vector(
     parse_outbox(id, record).map(|(_, version_vector, _)| version_vector)
 }
 
-/// Reads an entry of the outbox back. An object's bytes share the memory of `record`.
-///
-/// # Errors
-/// Names the object and what is wrong with its record.
+/// Decodes an outbox entry. An object's bytes share the memory of `record`.
 pub fn decode_outbox(id: &ObjectId, record: &Bytes) -> Result<Value, StoreError> {
     let (kind, _, mut rest) = parse_outbox(id, record)?;
     let value = match kind {
@@ -544,7 +529,7 @@ pub fn decode_outbox(id: &ObjectId, record: &Bytes) -> Result<Value, StoreError>
     value.ok_or_else(|| damaged(id, &format!("{} bytes for kind {kind}", record.len())))
 }
 
-/// What an entry of the outbox counts for.
+/// The size of an outbox entry in the accounting.
 pub fn outbox_bytes(id_len: usize, record_len: usize) -> u64 {
     (id_len + record_len) as u64
 }
@@ -647,7 +632,8 @@ mod tests {
         }
     }
 
-    /// The layout is fixed for ever: these vectors may be added to, not changed. The checks were made with Python's xxhash.
+    /// The layout is frozen: vectors may be added, but never changed. The checks were computed with
+    /// Python's xxhash.
     #[test]
     fn register_layout_matches_golden_bytes() {
         let id = ObjectId::parse("a").unwrap();
@@ -679,7 +665,7 @@ mod tests {
             let start = [&[2, kind][..], &numbers(&[1, 2, 3, 4, 5, 6]), &rest].concat();
             let expected = [&start[..], &u64::to_be_bytes(check)].concat();
             assert_eq!(record.encode().unwrap(), expected);
-            // What was written before there were checksums.
+            // Format 01, without checksums.
             let mut old = start;
             old[0] = 1;
             if record.is_live() {

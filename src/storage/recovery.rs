@@ -1,4 +1,5 @@
-//! Opens the database: checks the journals, the format, reads the clock. Also used to open it again after a failure.
+//! Opens the database: checks the journals and the format, and loads the clock. Also reopens it
+//! after a failure.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -33,35 +34,35 @@ const MEMTABLE_BYTES: u64 = 16 << 20;
 /// Journals on disk before the engine forces a flush; the engine allows no less than 64 MiB.
 const JOURNAL_BYTES: u64 = 128 << 20;
 
-/// How often, and after which pause, to try for the lock of the directory.
+/// Attempts and retry delay for locking the directory.
 const LOCK_ATTEMPTS: u32 = 3;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How many objects are looked at to find out whether all of them have a register.
+/// Maximum number of objects scanned to verify that all have a register.
 const LOOSE_SCAN_MAX: usize = 100_000;
-/// What is written to find out whether the disk works again.
+/// Size of the test write that checks whether the disk works again.
 const PROBE_BYTES: usize = 1 << 20;
 
-/// Returns how many tables a database keeps open in a process that may have so many open files.
+/// Number of table files that a database keeps open, given the process's limit on open files.
 pub fn open_tables_max(files: u64) -> usize {
     (files / 16).clamp(16, 256) as usize
 }
 
-/// A database of the engine on disk, and what it is opened with.
+/// Options for opening a fjall database.
 #[derive(Debug, Clone)]
 pub struct EngineOptions {
-    /// The directory; made when it is not there.
+    /// The directory; created if it does not exist.
     pub dir: PathBuf,
     /// The name of its one keyspace.
     pub keyspace: &'static str,
-    /// Whether each batch is made durable by itself, with an fsync.
+    /// Whether each batch is fsynced.
     pub durable: bool,
-    /// Bytes of memory for blocks that were read.
+    /// Size of the block cache.
     pub cache_bytes: u64,
     /// Bytes of memory for writes that are not yet in a table.
     pub memtable_bytes: u64,
-    /// How many threads the engine keeps for flushes and compactions.
+    /// Number of flush and compaction threads.
     pub worker_threads: usize,
-    /// Counts the batches.
+    /// Numbers the batches.
     pub sequence: Arc<Sequence>,
 }
 
@@ -77,20 +78,17 @@ fn engine_options(options: &StoreOptions) -> EngineOptions {
     }
 }
 
-/// What an opened database knows.
+/// State loaded from an opened database.
 #[derive(Debug, Clone, Copy)]
 pub struct RecoveredState {
-    /// The greatest version that it has given or seen.
+    /// The greatest version assigned or seen.
     pub clock: Option<Version>,
-    /// The latest time that it has seen.
+    /// The latest wall time seen.
     pub latest: UnixMs,
     pub metadata: StoreMetadata,
 }
 
-/// Opens the database of a directory.
-///
-/// # Errors
-/// Says why it does not open, with the way out.
+/// Opens the store's database and loads its state.
 pub fn open(options: &StoreOptions) -> Result<(Engine, RecoveredState), StoreOpenError> {
     let engine = open_engine(&engine_options(options))?;
     check_format(&engine, &options.dir)?;
@@ -109,7 +107,8 @@ fn load_state(engine: &Engine) -> Result<RecoveredState, StoreError> {
     Ok(RecoveredState { clock: clock.map(|(version, _)| version), latest, metadata })
 }
 
-/// Finds out whether there is an object of the group tier without a register, as far as a look over some of them tells.
+/// Whether the group tier may have an object without a register. Assumes so if the scan limit is
+/// reached.
 fn has_loose(engine: &Engine) -> Result<bool, StoreError> {
     let tag = tier_tag(Tier::Group);
     for (scanned, entry) in engine.range(vec![tag], vec![tag + 1]).enumerate() {
@@ -125,10 +124,7 @@ fn has_loose(engine: &Engine) -> Result<bool, StoreError> {
     Ok(false)
 }
 
-/// Opens the engine of a directory, after a look over its journals.
-///
-/// # Errors
-/// Says why it does not open, with the way out.
+/// Checks the journals of a directory, then opens its engine.
 pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenError> {
     let dir = &engine_options.dir;
     fs::create_dir_all(dir).map_err(|source| StoreOpenError::Dir { dir: dir.clone(), source })?;
@@ -138,7 +134,8 @@ pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenEr
     };
     let unusable = |source| StoreOpenError::Dir { dir: dir.clone(), source };
     {
-        // What is looked over, and cut, is nobody else's. The engine takes the lock again below.
+        // Lock out other processes while checking and truncating. The engine takes the lock again
+        // below.
         let _lock = lock(dir)?;
         journal_check::clear_incomplete_init(dir).map_err(unusable)?;
         journal_check::check(dir, engine_options.durable)?;
@@ -158,7 +155,8 @@ pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenEr
         if !matches!(opened, Err(fjall::Error::Locked)) {
             break;
         }
-        // A child process that is just being started has all open files of this one, and so the lock from above.
+        // A child process between fork and exec shares this process's open files, including the
+        // lock above.
         thread::park_timeout(LOCK_RETRY_DELAY);
         opened = open();
     }
@@ -176,7 +174,7 @@ pub fn open_engine(engine_options: &EngineOptions) -> Result<Engine, StoreOpenEr
     Ok(engine)
 }
 
-/// Takes the lock of the engine until the file is closed.
+/// Takes the engine's lock until the returned file is closed.
 fn lock(dir: &Path) -> Result<File, StoreOpenError> {
     let unusable = |source| StoreOpenError::Dir { dir: dir.to_owned(), source };
     let path = dir.join("lock");
@@ -185,7 +183,7 @@ fn lock(dir: &Path) -> Result<File, StoreOpenError> {
     for _ in 0..LOCK_ATTEMPTS {
         match file.try_lock() {
             Ok(()) => return Ok(file),
-            // One that has just been stopped may still be closing its files.
+            // A process that was just stopped may still be closing its files.
             Err(TryLockError::WouldBlock) => thread::park_timeout(LOCK_RETRY_DELAY),
             Err(TryLockError::Error(error)) => return Err(unusable(error)),
         }
@@ -193,11 +191,8 @@ fn lock(dir: &Path) -> Result<File, StoreOpenError> {
     Err(StoreOpenError::Locked { dir: dir.to_owned() })
 }
 
-/// Finds out whether the disk takes writes again, before anything that still reads is given up: writes a file, makes it
-/// durable and removes it. `needed` is how many bytes must be free besides.
-///
-/// # Errors
-/// Says what still fails.
+/// Checks that the disk accepts writes again, before the still readable database is closed: writes,
+/// syncs and removes a file. `needed` more bytes must be free.
 pub fn probe(options: &StoreOptions, needed: u64) -> Result<(), String> {
     if let Some(faults) = &options.faults {
         faults(FaultPoint::Reopen).map_err(|error| error.to_string())?;
@@ -212,15 +207,12 @@ pub fn probe(options: &StoreOptions, needed: u64) -> Result<(), String> {
     let free = rustix::fs::statvfs(&options.dir).map_err(|error| error.to_string())?;
     let free = free.f_bavail.saturating_mul(free.f_frsize);
     if free < needed {
-        return Err(format!("{free} bytes are free, and to recover takes {needed}; make room"));
+        return Err(format!("{free} bytes are free, and recovery needs {needed}; free some disk space"));
     }
     Ok(())
 }
 
-/// Opens the database again after a failed write, see [`renew`].
-///
-/// # Errors
-/// Says what still fails.
+/// Reopens the database after a failed write; see [`renew`].
 pub fn reopen(options: &StoreOptions) -> Result<(Engine, RecoveredState), String> {
     renew(&engine_options(options))?;
     let (engine, opened) = open(options).map_err(|error| error.to_string())?;
@@ -231,13 +223,11 @@ pub fn reopen(options: &StoreOptions) -> Result<(Engine, RecoveredState), String
     Ok((engine, opened))
 }
 
-/// Makes everything that is visible in a database durable again. After a failed fsync the operating system may believe that
-/// pages are on disk which are not. So the journal cannot be trusted, and nothing may be appended to it (Rebello et al., "Can
-/// Applications Recover from fsync Failures?", ATC 2020). All that it holds goes into tables, and a new journal takes its place.
-/// The database must not be open.
+/// Makes everything that is visible in a database durable again. The database must not be open.
 ///
-/// # Errors
-/// Says what still fails.
+/// After a failed fsync, the OS may mark pages as clean that are not on disk, so the journal can be
+/// neither trusted nor appended to (Rebello et al., "Can Applications Recover from fsync
+/// Failures?", ATC 2020). Its contents are flushed to tables, and a new journal replaces it.
 pub fn renew(engine_options: &EngineOptions) -> Result<(), String> {
     let engine = open_engine(engine_options).map_err(|error| error.to_string())?;
     engine.objects.rotate_memtable().map_err(|error| error.to_string())?;
@@ -246,8 +236,8 @@ pub fn renew(engine_options: &EngineOptions) -> Result<(), String> {
     replace_journals(&engine_options.dir).map_err(|error| error.to_string())
 }
 
-/// Puts an empty journal in the place of all that are there. There is one at any time: without any the engine would
-/// count its batches from the start again.
+/// Replaces all journals with an empty one. One must exist at all times, or the engine would
+/// restart its sequence numbers.
 fn replace_journals(dir: &Path) -> io::Result<()> {
     let old_journals = journal_check::journals(dir)?;
     let newest = old_journals.last().map_or(0, |(number, _)| *number);
@@ -269,7 +259,7 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Checks the format, and brings an older one that can be read to the present one.
+/// Checks the format, and upgrades a readable older one.
 fn check_format(engine: &Engine, dir: &Path) -> Result<(), StoreOpenError> {
     let failed = |error: fjall::Error| StoreOpenError::Engine {
         dir: dir.to_owned(),
@@ -279,7 +269,7 @@ fn check_format(engine: &Engine, dir: &Path) -> Result<(), StoreOpenError> {
     let mut batch = engine.db.batch();
     match found.as_deref() {
         Some([FORMAT]) => return Ok(()),
-        // Its objects have no registers.
+        // Objects of format 1 have no registers.
         Some([FORMAT_MIN]) => batch.insert(&engine.objects, KEY_LOOSE, []),
         Some([FORMAT_MIN..FORMAT]) => {}
         Some(other) => {

@@ -1,6 +1,8 @@
-//! Numbers the batches of a database, one after the other, under the name of the node's start that writes them (rules 16, 17).
+//! Durable sequence numbers: numbers a database's batches consecutively, tagged with the boot that
+//! writes them (rules 16, 17).
 //!
-//! The number is in the batch itself, so that it says how old a database is. It outlives a database that is opened again.
+//! The number is written in the batch itself, so it shows how current a database is. It survives a
+//! reopen.
 
 use std::sync::{
     OnceLock,
@@ -11,12 +13,12 @@ use fjall::OwnedWriteBatch;
 
 use super::Engine;
 
-/// Where a database keeps the number of its last batch.
+/// Key of the last batch's boot and number.
 const KEY_BATCH: &[u8] = b"\x01batch";
 
 type Observer = Box<dyn Fn(u64) + Send + Sync>;
 
-/// How far a database has got.
+/// A database's boot id and durable sequence number.
 #[derive(Default)]
 pub struct Sequence {
     boot: AtomicU64,
@@ -26,34 +28,36 @@ pub struct Sequence {
 
 impl std::fmt::Debug for Sequence {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Sequence({} of start {})", self.number(), self.boot())
+        write!(f, "Sequence({} of boot {})", self.number(), self.boot())
     }
 }
 
 impl Sequence {
-    /// Returns the start that batches are written under; before [`begin`](Self::begin), the one that wrote the last batch.
-    /// 0 = none has a name.
+    /// The boot that batches are tagged with; before [`begin`](Self::begin), that of the last
+    /// batch. 0 if there is none.
     pub fn boot(&self) -> u64 {
         self.boot.load(SeqCst)
     }
 
-    /// Returns the number of the last batch that was written; with `durability: always` it is durable. 0 = there is none.
+    /// The number of the last written batch, which is durable with `durability: always`. 0 if there
+    /// is none.
     pub fn number(&self) -> u64 {
         self.number.load(SeqCst)
     }
 
-    /// Names the start that the next batches are written under.
+    /// Sets the boot that subsequent batches are tagged with.
     pub fn begin(&self, boot: u64) {
         self.boot.store(boot, SeqCst);
     }
 
-    /// Says who takes the number of each batch once it is written. The first one does.
+    /// Registers a callback for the number of each written batch. Only the first registration takes
+    /// effect.
     pub fn observe(&self, observer: impl Fn(u64) + Send + Sync + 'static) {
         let _ = self.observer.set(Box::new(observer));
     }
 
     fn restore(&self, boot: u64, number: u64) {
-        // A database that is opened again goes on under the start of this process.
+        // A reopened database keeps the boot of this process.
         let _ = self.boot.compare_exchange(0, boot, SeqCst, SeqCst);
         self.number.store(number, SeqCst);
     }
@@ -67,14 +71,11 @@ impl Sequence {
 }
 
 /// The number of a batch that is not written yet.
-#[must_use = "a batch that is written has to be counted"]
+#[must_use = "pass it to `mark_written` after the commit"]
 pub struct BatchNumber(u64);
 
 impl Engine {
-    /// Looks how far the database has got.
-    ///
-    /// # Errors
-    /// When that does not read back.
+    /// Loads the boot and number of the last batch. Fails if the record is corrupt.
     pub(super) fn load_sequence(&self) -> Result<(), String> {
         let Some(record) = self.objects.get(KEY_BATCH).map_err(|error| error.to_string())? else {
             return Ok(());
@@ -82,12 +83,12 @@ impl Engine {
         let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
         let halves = record.split_at_checked(8);
         let read = halves.and_then(|(boot, batch)| Some((number(boot)?, number(batch)?)));
-        let (boot, batch) = read.ok_or("the number of its last batch does not read back")?;
+        let (boot, batch) = read.ok_or("the number of its last batch is corrupt")?;
         self.sequence.restore(boot, batch);
         Ok(())
     }
 
-    /// Gives a batch its number.
+    /// Adds the next number to a batch.
     pub fn assign_number(&self, batch: &mut OwnedWriteBatch) -> BatchNumber {
         let number = self.sequence.number() + 1;
         let record = [self.sequence.boot().to_be_bytes(), number.to_be_bytes()].concat();
@@ -95,12 +96,12 @@ impl Engine {
         BatchNumber(number)
     }
 
-    /// Takes note that a batch is written.
+    /// Advances the sequence after the batch has been written.
     pub fn mark_written(&self, BatchNumber(number): BatchNumber) {
         self.sequence.advance(number);
     }
 
-    /// Tells whether a key is the one that [`number`](Self::number) writes.
+    /// Whether `key` is the one that [`assign_number`](Self::assign_number) writes.
     pub fn is_sequence_key(key: &[u8]) -> bool {
         key == KEY_BATCH
     }

@@ -1,5 +1,5 @@
-//! Where the objects stand that this node keeps. It is in memory, read from the registers when the store opens, and follows what the
-//! writer commits.
+//! In-memory spatial index of this node's objects. Loaded from the registers when the store opens,
+//! and updated on each commit.
 
 use std::{
     collections::BTreeMap,
@@ -22,20 +22,19 @@ use nomad_core::{
 };
 use nomad_ports::object_store::StoreError;
 
-/// How many threads read where the objects stand when a store opens, and how many objects they hand over at a time.
+/// Number of loader threads, and of objects per chunk that they send.
 const READERS: usize = 2;
 const CHUNK_LEN: usize = 1_024;
 
-/// What changes of places: `None` = the object stands nowhere, or is gone.
+/// Position updates; `None` if the object has no position or is gone.
 pub type PositionChanges = BTreeMap<ObjectId, Option<PlacedObject>>;
 
-/// The places of a store.
 #[derive(Debug)]
 pub struct SpatialIndex(RwLock<IndexState>);
 
 #[derive(Debug)]
 enum IndexState {
-    /// What has changed since the loading began. It is newer than what is read.
+    /// Changes committed since loading began; they override the loaded data.
     Loading(PositionChanges),
     Ready(PositionIndex),
 }
@@ -47,17 +46,14 @@ impl Default for SpatialIndex {
 }
 
 impl SpatialIndex {
-    /// Forgets everything: it is to be loaded again.
+    /// Resets the index before it is loaded again.
     pub fn clear(&self) {
         *self.0.write() = IndexState::Loading(PositionChanges::new());
     }
 
-    /// Reads where all objects stand. What is committed meanwhile counts.
-    ///
-    /// # Errors
-    /// When the engine cannot read.
+    /// Loads all positions, then applies the changes committed meanwhile.
     pub fn load(&self, table: &(impl RecordTable + Sync)) -> Result<(), StoreError> {
-        // There may be millions: those that are read do not wait in memory for long.
+        // There may be millions of objects, so bound the chunks in transit.
         let (sender, found) = mpsc::sync_channel(2 * READERS);
         let index = thread::scope(|scope| {
             let readers = (0..READERS).map(|first| {
@@ -81,7 +77,7 @@ impl SpatialIndex {
         Ok(())
     }
 
-    /// Takes note of what is committed.
+    /// Applies committed changes.
     pub fn apply(&self, mut changed: PositionChanges) {
         if changed.is_empty() {
             return;
@@ -92,7 +88,7 @@ impl SpatialIndex {
         }
     }
 
-    /// Returns the next objects that a question wants; `None` = they are not known yet.
+    /// Returns the next page of a query; `None` while loading.
     pub fn page(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse {
         match &*self.0.read() {
             IndexState::Loading(_) => None,
@@ -100,7 +96,7 @@ impl SpatialIndex {
         }
     }
 
-    /// Counts the objects by where they stand; none as long as that is not known.
+    /// Counts the objects by area; empty while loading.
     pub fn density(&self, world: World) -> Density {
         match &*self.0.read() {
             IndexState::Loading(_) => Density::default(),
@@ -108,7 +104,7 @@ impl SpatialIndex {
         }
     }
 
-    /// Returns in which squares of the world objects stand; `None` = that is not known yet.
+    /// Returns the squares of the world that contain objects; `None` while loading.
     pub fn extent(&self, world: World) -> Option<Extent> {
         match &*self.0.read() {
             IndexState::Loading(_) => None,
@@ -117,7 +113,7 @@ impl SpatialIndex {
     }
 }
 
-/// Reads where the objects of a shard stand.
+/// Reads the positions of a shard's objects.
 fn read_shard(
     table: &impl RecordTable,
     shard: u8,
@@ -131,10 +127,10 @@ fn read_shard(
             continue;
         }
         let id = ObjectId::read(key.get(2..).unwrap_or_default()).ok();
-        // What does not read back is repaired, and comes in with that.
+        // A corrupt record is indexed when repair rewrites it.
         part.extend(id.and_then(|id| RegisterRecord::read_position(&id, &record)));
         if part.len() == CHUNK_LEN {
-            // Whoever takes them ends last.
+            // The receiver outlives the readers.
             let _ = found.send(std::mem::replace(&mut part, Vec::with_capacity(CHUNK_LEN)));
         }
     }

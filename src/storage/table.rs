@@ -1,4 +1,4 @@
-//! A table of records by key: fjall, or a map. The code that decides batches and reads knows only this.
+//! The sorted key-value table that batch building and reads work on: fjall, or a map.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,13 @@ pub type RecordResult = Result<(Bytes, Bytes), StoreError>;
 /// Sorted records.
 pub trait RecordTable {
     /// Reads one record.
-    ///
-    /// # Errors
-    /// When the engine cannot.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
-    /// Reads the records from `start` on and before `end`, in order.
+    /// Reads the records in `start..end`, in key order.
     fn range(&self, start: Vec<u8>, end: Vec<u8>) -> impl Iterator<Item = RecordResult>;
 }
 
-/// A map of records: a store that forgets.
+/// An in-memory table.
 pub type Map = BTreeMap<Vec<u8>, Bytes>;
 
 impl RecordTable for Map {
@@ -40,7 +37,7 @@ impl RecordTable for Map {
     }
 }
 
-/// Each read sees what has been written last; two of them may see a batch come between.
+/// Each read sees the latest commit; a batch may commit between two reads.
 impl RecordTable for Engine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let record = self.objects.get(key).map_err(failed)?;
@@ -52,7 +49,7 @@ impl RecordTable for Engine {
     }
 }
 
-/// The records of a database at one point: no batch comes between two reads.
+/// A point-in-time view of a database: no batch commits between two reads.
 pub struct RecordSnapshot<'a> {
     snapshot: Snapshot,
     objects: &'a Keyspace,

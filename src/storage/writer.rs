@@ -1,7 +1,8 @@
-//! The writer thread: the only one that decides and writes.
+//! The writer thread, which stages and commits all writes.
 //!
-//! All jobs that wait when it is free become one batch with one fsync. When a write fails, the store becomes read-only. It then
-//! refuses writes with the reason, and opens the database again and again until that works.
+//! Group commit: all jobs queued when it becomes free form one batch with one fsync. After a failed
+//! write the store is read-only: it refuses writes with the reason, and keeps trying to reopen the
+//! database.
 
 use std::{
     collections::BTreeMap,
@@ -42,44 +43,44 @@ use nomad_ports::{
     object_store::{OutboxChange, StoreError, StoreHealth, StoreJob},
 };
 
-/// The most jobs, and the most bytes of values, in one batch.
+/// Limits of one batch: jobs, and bytes of values.
 const BATCH_MAX: usize = 1_024;
 const BATCH_BYTES_MAX: usize = 16 << 20;
-/// The first and the longest pause between attempts to recover; it doubles from the one to the other.
+/// Initial and maximum exponential backoff between recovery attempts.
 const RECOVERY_BACKOFF_US: u64 = 250_000;
 const RECOVERY_BACKOFF_US_MAX: u64 = 8_000_000;
-/// How long a batch that nobody waits for is held open for one that somebody waits for.
+/// Time a batch of background jobs waits to share an fsync with a client's job.
 const LINGER_US: u64 = 2_000;
-/// What a record costs beside the bytes of its value.
+/// Per-record overhead in addition to its value.
 const RECORD_BYTES: usize = 128;
-/// How long what is known of other nodes waits for a batch that takes it along.
+/// Time that changed boot records wait to be piggybacked on a batch.
 const BOOT_FLUSH_INTERVAL_US: u64 = 1_000_000;
-/// How often to look how much room there is, and how much is used.
+/// Interval for measuring free and used disk space.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of the writer thread.
 pub(super) struct Writer {
     shared: Arc<StoreShared>,
     clock: HybridClock,
-    /// Since when there is something that no fsync covers; always `None` with [`Durability::Always`].
+    /// Time of the oldest write not yet fsynced; always `None` with [`Durability::Always`].
     unsynced_since: Option<MonotonicUs>,
-    /// When to try again to recover, and how often that has failed.
+    /// Time of the next recovery attempt, and the number of failed ones.
     attempt_at: MonotonicUs,
     attempts: u32,
-    /// Where the sweep goes on; empty = at the start.
+    /// Cursor of the expiry sweep; empty at the start.
     sweep_from: Vec<u8>,
-    /// Writes the tables anew; one at a time.
+    /// The compaction thread; at most one runs.
     compaction: Option<JoinHandle<()>>,
-    /// Reads where the objects stand.
+    /// The thread that loads the spatial index.
     loading: Option<JoinHandle<()>>,
     measured_at: MonotonicUs,
-    /// When it last looked whether its directory is there, and how much room.
+    /// Time of the last directory and free space check.
     disk_checked_at: MonotonicUs,
-    /// When it last wrote down by itself what is known of other nodes.
+    /// Time of the last standalone write of boot records.
     boots_persisted_at: MonotonicUs,
 }
 
-/// Tells the others when the thread ends in a panic.
+/// Marks the store as failed if the writer thread panics.
 struct PanicGuard(Arc<StoreShared>);
 
 impl Drop for PanicGuard {
@@ -130,16 +131,16 @@ impl Writer {
         self.persist_boots();
         self.sync();
         if let Some(loading) = self.loading.take() {
-            // It ends by itself, and a panic of it is in the log.
+            // The loader ends by itself, and its panic would already be logged.
             let _ = loading.join();
         }
         if let Some(compaction) = self.compaction.take() {
-            // A panic there has changed nothing here.
+            // A panic in compaction does not affect the writer's state.
             let _ = compaction.join();
         }
     }
 
-    /// How long to wait for a job before there is something else to do.
+    /// Time to wait for a job before periodic work is due.
     fn idle_timeout(&self) -> Duration {
         let now = self.shared.options.clock.monotonic();
         if self.is_read_only() {
@@ -152,7 +153,6 @@ impl Writer {
         self.time_until_sync().map_or(until_check, |sync| sync.min(until_check))
     }
 
-    /// How often to look at the disk.
     fn disk_check_interval(&self) -> Duration {
         if self.shared.is_low_on_space() {
             MEASURE_INTERVAL
@@ -172,8 +172,8 @@ impl Writer {
         matches!(*self.shared.health.read(), StoreHealth::ReadOnly { .. })
     }
 
-    /// Takes the jobs that wait behind the first one, within the limits of a batch. What nobody waits for has no fsync of its own if it
-    /// can ride with what comes next.
+    /// Collects queued jobs up to the batch limits. A batch of only background jobs lingers to
+    /// share an fsync with the next job.
     fn gather(&self, first: QueuedJob, jobs: &Receiver<QueuedJob>) -> Vec<QueuedJob> {
         let clock = &self.shared.options.clock;
         let until = clock.monotonic().plus_us(LINGER_US);
@@ -227,7 +227,7 @@ impl Writer {
         };
         let committed = catch_unwind(AssertUnwindSafe(commit)).unwrap_or_else(|panic| {
             shared.writer_failed.store(true, Relaxed);
-            // The batch may be on the disk: to drop the answers would say that it was not begun.
+            // The batch may be on disk, and dropping the responses would imply that it never began.
             let unknown = StoreError::OutcomeUnknown { reason: WRITER_FAILED.into() };
             response(std::mem::take(&mut staged), Some(&unknown), clock.monotonic().since(start));
             resume_unwind(panic)
@@ -294,7 +294,7 @@ impl Writer {
         counts.fsyncs += u64::from(wrote && sync);
         drop(counts);
         let mut staged = staged;
-        // Before the answers: whoever has moved an object finds it there.
+        // Before responding, so that a client's next query sees its move.
         self.shared.spatial_index.apply(std::mem::take(&mut staged.position_changes));
         let now = self.shared.options.clock.monotonic();
         if wrote && !sync {
@@ -306,8 +306,8 @@ impl Writer {
         }
     }
 
-    /// Writes what is remembered of other nodes' starts if no other batch has taken it along. The batch has no number: else two
-    /// idle nodes would have news of each other for ever.
+    /// Persists boot records that no batch has piggybacked. The write is unnumbered, or two idle
+    /// nodes would keep updating each other's sequence numbers forever.
     fn persist_boots(&mut self) {
         let shared = Arc::clone(&self.shared);
         self.boots_persisted_at = shared.options.clock.monotonic();
@@ -322,12 +322,12 @@ impl Writer {
                 shared.counts.lock().fsyncs += u64::from(sync);
                 boots.on_written(revision);
             }
-            // The next batch has it, or says what is wrong with the disk.
-            Err(reason) => debug!(reason, "what is known of other nodes could not be written"),
+            // The next batch includes them, or reports the disk failure.
+            Err(reason) => debug!(reason, "cannot persist the boot records"),
         }
     }
 
-    /// Has the places of the objects read. Nobody waits for it but who asks for them.
+    /// Loads the spatial index in the background. Only spatial queries depend on it.
     pub fn load_spatial_index(&mut self) {
         let shared = Arc::clone(&self.shared);
         let load = move || {
@@ -335,14 +335,14 @@ impl Writer {
             if let Some(engine) = slot.as_ref()
                 && let Err(error) = shared.spatial_index.load(&RecordSnapshot::of(engine))
             {
-                error!(%error, "where the objects stand cannot be read; nobody is told until the store is opened again");
+                error!(%error, "cannot load the spatial index; it is unavailable until the store is reopened");
             }
         };
         let thread = thread::Builder::new().name("nomad-places".into());
         self.loading = thread.spawn(load).ok();
     }
 
-    /// Measures how much of the disk is used.
+    /// Updates the disk usage in the stats.
     pub fn measure(&mut self) {
         self.measured_at = self.shared.options.clock.monotonic();
         if let Some(engine) = self.shared.engine.read().as_ref() {
@@ -350,7 +350,7 @@ impl Writer {
         }
     }
 
-    /// Has what is not live cleared away, if that is worth while. Nobody waits for it.
+    /// Starts a background compaction if it is worthwhile.
     fn start_compaction(&mut self) {
         let is_compacting = self.compaction.as_ref().is_some_and(|thread| !thread.is_finished());
         if is_compacting || !self.shared.needs_compaction() {
@@ -361,8 +361,8 @@ impl Writer {
         self.compaction = thread.spawn(move || shared.compact()).ok();
     }
 
-    /// Looks now and then whether the directory is still there, and how much room. So the first write after a change is refused
-    /// before it begins.
+    /// Periodically checks the directory and the free space, so that the first write after a
+    /// problem is refused up front.
     fn check_disk(&mut self) {
         let now = self.shared.options.clock.monotonic();
         let elapsed = Duration::from_micros(now.since(self.disk_checked_at));
@@ -386,7 +386,7 @@ impl Writer {
         }
     }
 
-    /// Makes durable what no fsync covers yet.
+    /// Fsyncs all writes that are not yet durable.
     fn sync(&mut self) {
         if self.unsynced_since.take().is_none() {
             return;
@@ -415,7 +415,8 @@ impl Writer {
             return;
         }
         let shared = Arc::clone(&self.shared);
-        // What has been written reads well until the disk is known to take more: only then is it given up.
+        // The open database still serves reads, so close it only once the disk accepts writes
+        // again.
         let needed = shared.needed_bytes();
         let dir_check = shared.opened.check();
         if let Err(reason) = dir_check.and_then(|()| recovery::probe(&shared.options, needed)) {
@@ -435,7 +436,7 @@ impl Writer {
                 }
                 self.unsynced_since = None;
                 shared.counts.lock().recoveries += 1;
-                // What was under way when the disk failed may be on it.
+                // The batch in flight at the failure may have reached the disk.
                 shared.spatial_index.clear();
                 self.load_spatial_index();
                 self.attempts = 0;
@@ -461,8 +462,8 @@ impl Writer {
     }
 }
 
-/// Tells whether no client waits for a job: an entry of the outbox that is done with, which is merged once more if it stays, or a
-/// replica's copy of a fast write, which another disk has.
+/// Whether no client waits for the job: the removal of a finished outbox entry, which is merely
+/// merged again if it stays, or a replica's copy of a fast write, which another disk already has.
 fn can_linger(job: &StoreJob) -> bool {
     match job {
         StoreJob::Outbox(job) => {
@@ -481,7 +482,7 @@ fn can_linger(job: &StoreJob) -> bool {
     }
 }
 
-/// What a job adds to the journal, roughly.
+/// Approximate bytes that a job adds to the journal.
 pub(super) fn value_bytes(job: &StoreJob) -> usize {
     match job {
         StoreJob::Write(job) => job.change.value_bytes(),

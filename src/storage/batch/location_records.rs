@@ -1,4 +1,5 @@
-//! What this node does as a holder of objects (home rule 5): a request is compared with the page and the page is set in one batch.
+//! Holder requests (home rule 5): each is checked against the location record and applied in the
+//! same batch.
 
 use bytes::Bytes;
 
@@ -21,11 +22,12 @@ use nomad_ports::{
     object_store::StoreError,
 };
 
-/// Entries are small and refuse what must not be: they may take this share more than there is room for.
+/// Claims are small and prevent duplicate homes, so records without a value may exceed the quota by
+/// `1 / ENTRIES_SHARE`.
 const ENTRIES_SHARE: u64 = 8;
 
 impl<T: RecordTable> BatchBuilder<'_, T> {
-    /// Answers a request to this node as a holder.
+    /// Applies a holder request and returns its response.
     pub(super) fn apply_holder_request(
         &mut self,
         request: &HolderRequest,
@@ -45,7 +47,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             let max_bytes =
                 if has_value { max_bytes } else { max_bytes + max_bytes / ENTRIES_SHARE };
             if self.staged.metadata.held.bytes + after.len() as u64 > max_bytes {
-                let reason = format!("this node keeps no more than {max_bytes} bytes for others");
+                let reason = format!("this node has reached its holder quota of {max_bytes} bytes");
                 return Ok(HolderResponse::unavailable(reason));
             }
         }
@@ -53,7 +55,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         Ok(response)
     }
 
-    /// Drops what is too old of some pages, or all but the entries.
+    /// Drops expired data from the given location records or, when low on space, their published
+    /// copies.
     pub(super) fn tidy(
         &mut self,
         LocationCleanup { ids, is_low_on_space }: &LocationCleanup,
@@ -71,7 +74,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         Ok(())
     }
 
-    /// Returns the page of an object, and how long its record is.
+    /// Returns the stored length and the contents of an object's location record.
     fn location_record(
         &self,
         id: &ObjectId,
@@ -98,7 +101,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     }
 }
 
-/// Writes a page; an empty one is not kept.
+/// Encodes a location record; `None` if it is empty and need not be stored.
 fn encode_non_empty(page: &LocationRecord) -> Result<Option<Bytes>, StoreError> {
     if page.is_empty() { Ok(None) } else { encode_location_record(page).map(Some) }
 }

@@ -1,7 +1,8 @@
-//! Decides a batch of jobs: what each job changes, and its answer once that is durable.
+//! Builds a write batch from jobs: the changes of each job, and the response to send once they are
+//! durable.
 //!
-//! Every job sees what is kept and what earlier jobs of the batch have changed. Nothing is written here. A job makes all its
-//! changes or none: everything that can fail comes before the first change.
+//! Each job sees the stored state and the changes of earlier jobs in the batch. Nothing is written
+//! here. A job is atomic: everything that can fail comes before its first change.
 
 mod location_records;
 mod outbox;
@@ -38,13 +39,13 @@ use nomad_ports::{
     },
 };
 
-/// A job, and since when it waits.
+/// A job and its enqueue time.
 pub struct QueuedJob {
     pub job: StoreJob,
     pub at: MonotonicUs,
 }
 
-/// An answer that waits for its batch to be durable.
+/// A response that waits for its batch to be durable.
 pub enum PendingResponse {
     Write { done: Box<dyn Completion>, result: WriteResult, queued_us: u64 },
     Sweep(Box<dyn FnOnce(Result<SweepResult, StoreError>) + Send>, Result<SweepResult, StoreError>),
@@ -52,57 +53,58 @@ pub enum PendingResponse {
     Holder(HolderDone, Result<HolderResponse, StoreError>),
 }
 
-/// What the writes of a batch add up to.
+/// The combined writes of a batch.
 #[derive(Default)]
 pub struct StagedBatch {
-    /// What each key is to hold in the end. All items of a batch share one sequence number, so that a key must be in it
-    /// only once.
+    /// The final value of each key. All items of a batch share one sequence number, so a key must
+    /// appear only once.
     pub ops: BTreeMap<Vec<u8>, Option<Bytes>>,
-    /// Whether the clock is to be kept even when nothing else is.
+    /// Whether to persist the clock even if nothing else changed.
     pub persists_clock: bool,
-    /// Whether the batch is to be durable before it is answered, whatever the store's durability: others build on it.
+    /// Whether to fsync before responding, regardless of the store's durability, because other
+    /// nodes rely on the batch.
     pub needs_fsync: bool,
     pub responses: Vec<PendingResponse>,
     pub writes: u64,
     pub register_writes: u64,
     pub swept: u64,
-    /// Where objects stand once it is.
+    /// Updates of the spatial index, applied after the commit.
     pub position_changes: PositionChanges,
-    /// What is known once the batch is written.
+    /// The store's metadata after the commit.
     pub metadata: StoreMetadata,
 }
 
 impl StagedBatch {
-    /// Tells whether there is nothing to write.
+    /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty() && !self.persists_clock
     }
 
-    /// Tells whether a sweep has come to its end.
+    /// Whether the batch completes an expiry sweep.
     pub fn is_sweep_finished(&self) -> bool {
         let is_end = |response: &PendingResponse| matches!(response, PendingResponse::Sweep(_, Ok(swept)) if !swept.more);
         self.responses.iter().any(is_end)
     }
 }
 
-/// What a batch is decided with.
+/// The inputs and staged output of one batch.
 pub struct BatchBuilder<'a, T> {
-    /// What is kept.
+    /// The committed records.
     pub table: &'a T,
-    /// The store's versions.
+    /// Generates the store's versions.
     pub clock: &'a mut HybridClock,
     pub now: UnixMs,
-    /// Where a sweep goes on; empty = at the start.
+    /// Cursor of the expiry sweep; empty at the start.
     pub sweep_from: &'a mut Vec<u8>,
-    /// Why nothing is taken that needs more room, if so.
+    /// If set, the reason for refusing writes that need more disk space.
     pub no_space_reason: Option<&'a str>,
-    /// The most bytes that are kept for others.
+    /// Quota for location records, in bytes.
     pub held_max: u64,
     pub staged: StagedBatch,
 }
 
 impl<T: RecordTable> BatchBuilder<'_, T> {
-    /// Decides all jobs, in their order.
+    /// Stages all jobs in order.
     pub fn run(mut self, batch: Vec<QueuedJob>, start: MonotonicUs) -> StagedBatch {
         for QueuedJob { job, at } in batch {
             let response = match job {
@@ -138,7 +140,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         self.staged
     }
 
-    /// What a key holds, as far as the batch has been decided.
+    /// Reads a key, including the changes staged so far.
     fn record(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         match self.staged.ops.get(key) {
             Some(op) => Ok(op.clone()),
@@ -156,7 +158,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         self.replace(key, before, Some(record.into()));
     }
 
-    /// Puts a record where there is none: to look for it would take as long as to write it.
+    /// Inserts a record known to be absent. Skips the lookup, which would cost as much as the
+    /// write.
     fn add(&mut self, key: Vec<u8>, record: impl Into<Bytes>) {
         self.replace(key, None, Some(record.into()));
     }
@@ -166,12 +169,14 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         self.replace(key, before, None);
     }
 
-    /// How long the record of a key is. One that cannot be read counts as none: what it is counted for is an estimate then.
+    /// Length of a key's record. An unreadable record counts as absent, which makes the live byte
+    /// count an estimate.
     fn record_len(&self, key: &[u8]) -> Option<usize> {
         self.record(key).ok().flatten().map(|record| record.len())
     }
 
-    /// Sets what a key is to hold, and counts what is live. `before`: the length of the record that it holds.
+    /// Stages a key's new value and updates the live byte count. `before` is the length of its
+    /// current record.
     fn replace(&mut self, key: Vec<u8>, before: Option<usize>, after: Option<Bytes>) {
         if key.first() != Some(&TAG_METADATA) {
             let bytes = |len: Option<usize>| len.map_or(0, |len| (key.len() + len) as u64);
@@ -181,7 +186,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         self.staged.ops.insert(key, after);
     }
 
-    /// Says why there is no room, if there is none.
+    /// Fails if the disk is too full for new data.
     fn ensure_space(&self) -> Result<(), StoreError> {
         self.no_space_reason
             .map_or(Ok(()), |reason| Err(StoreError::ReadOnly { reason: reason.into() }))
@@ -231,8 +236,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
     }
 
-    /// Removes up to `limit` expired objects, from where the last sweep ended: to walk again and again over what is left of
-    /// the entries before that would take longer with each batch.
+    /// Removes up to `limit` expired objects, resuming at the sweep cursor. Restarting would rescan
+    /// the engine's tombstones and get slower with each batch.
     fn sweep(&mut self, limit: usize) -> Result<SweepResult, StoreError> {
         let mut start = std::mem::take(self.sweep_from);
         if start.is_empty() {
@@ -266,7 +271,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     fn sweep_one(&mut self, index: &[u8]) -> Result<(), StoreError> {
         let Some((at, tier, id)) = format::parse_expiry_key(index) else { return Ok(()) };
         let stored = match self.object(tier, &id) {
-            // It stays for those who want to know why it does not read back, but is not looked at every time.
+            // Leave the corrupt object for diagnosis, but drop its index entry so that it is not
+            // retried.
             Err(error @ StoreError::Damaged { .. }) => {
                 warn!(%error, "an object that has expired cannot be removed");
                 None
@@ -288,7 +294,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
 }
 
 impl PendingResponse {
-    /// Answers, with `failure` in place of the result when the batch did not become durable.
+    /// Sends the response; `failure` replaces the result if the batch did not become durable.
     pub fn send(self, failure: Option<&StoreError>, commit_us: u64, batch_len: usize) {
         match self {
             Self::Write { done, result, queued_us } => {
@@ -302,7 +308,7 @@ impl PendingResponse {
     }
 }
 
-/// What had no effect anyway keeps its own error: nothing about it is unknown.
+/// A job that already failed keeps its own error: it had no effect, so its outcome is known.
 fn after<T>(result: Result<T, StoreError>, failure: Option<&StoreError>) -> Result<T, StoreError> {
     match failure {
         Some(failure) if result.is_ok() => Err(failure.clone()),

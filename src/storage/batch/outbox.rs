@@ -1,4 +1,4 @@
-//! What changes in the outbox.
+//! Stages changes to the outbox.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -29,7 +29,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
         let versions: Vec<_> = put.iter().filter_map(|(_, value)| value.version()).collect();
         let mut slots = BTreeMap::new();
-        // An entry can take the place of one with a higher version, if that one is to go.
+        // An entry may replace one with a higher version if the same job removes that one.
         let is_removed = |id: &ObjectId, held: Option<Version>| {
             remove.iter().any(|(removed, version)| removed == id && Some(*version) == held)
         };
@@ -101,12 +101,12 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     }
 }
 
-/// What the line of an entry has in it of earlier groups; of one that does not read back, nothing is known.
+/// An entry's version vector; empty if the entry is corrupt.
 fn entry_version_vector(id: &ObjectId, record: Option<&Bytes>) -> GroupVersionVector {
     record.and_then(|record| decode_version_vector(id, record).ok()).unwrap_or_default()
 }
 
-/// The version of an entry; one that does not read back has none, and gives way to any.
+/// An entry's version. A corrupt entry has none, so any write replaces it.
 fn entry_version(id: &ObjectId, record: Option<&Bytes>) -> Option<Version> {
     decode_outbox(id, record?).ok()?.version()
 }

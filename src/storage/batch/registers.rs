@@ -1,4 +1,4 @@
-//! The changes of a shard: registers with their objects, and the entries of the expiry index.
+//! Stages a shard's changes: registers, their objects, and expiry index entries.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use nomad_core::{
 };
 use nomad_ports::object_store::{JobDone, RegisterJob, StoreError};
 
-/// A job without its caller.
+/// A register job without its completion callback.
 pub struct ShardWrites {
     shard: u8,
     wipe: bool,
@@ -34,19 +34,19 @@ impl ShardWrites {
     }
 }
 
-/// What is kept of a register: what a change has to put in order.
+/// The stored records of a register, which a write must replace or remove.
 #[derive(Default)]
 struct Footprint {
-    /// `None` also of a record that does not read back.
+    /// Also `None` if the record is corrupt.
     record: Option<RegisterRecord>,
     has_record: bool,
     has_object: bool,
-    /// Its entry of an expiry index.
+    /// Key of its expiry index entry.
     index: Option<Vec<u8>>,
 }
 
 impl Footprint {
-    /// Tells whether the object may have had a position.
+    /// Whether the object may have had a position.
     fn had_position(&self) -> bool {
         match &self.record {
             Some(record) => record.position().is_some(),
@@ -55,7 +55,7 @@ impl Footprint {
     }
 }
 
-/// A write that has been looked at.
+/// A write together with the stored state that it replaces.
 struct PlannedWrite {
     id: ObjectId,
     register: Option<Register>,
@@ -69,11 +69,11 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         let ShardWrites { shard, wipe, state, writes } = shard_writes;
         let state = state.map(|state| records::encode_shard(&state)).transpose()?;
         let wiped = if wipe { self.shard_footprints(shard)? } else { BTreeMap::new() };
-        // Of several writes of one object the last one counts.
+        // The last write of an object wins.
         let writes: BTreeMap<ObjectId, Option<Register>> = writes.into_iter().collect();
         let mut planned = Vec::with_capacity(writes.len());
         for (id, register) in writes {
-            debug_assert_eq!(shard_of(&id), shard, "{id} is another shard's");
+            debug_assert_eq!(shard_of(&id), shard, "{id} belongs to another shard");
             planned.push(self.plan(id, register, wipe)?);
         }
         if planned.iter().any(|planned| planned.is_new) {
@@ -111,8 +111,9 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         Ok(PlannedWrite { id, register, before, is_new })
     }
 
-    /// Tells whether a register brings an object that is not kept yet. One ballot stands for one value. Under another ballot the
-    /// value may be the same again: to find that out, a read costs less than a write.
+    /// Whether the register holds an object that is not stored yet. A ballot identifies one value.
+    /// Under another ballot the value may still be the same, and reading it to compare is cheaper
+    /// than rewriting it.
     fn has_new_object(
         &self,
         id: &ObjectId,
@@ -127,7 +128,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         let moved = object.position.as_ref().map(|position| position.version);
         match stored {
             None => Ok(true),
-            // The object's own record has to say that there is a position to look for.
+            // The object's record must show that there is a position to look up in the register.
             Some(stored) if stored.position().is_none() && moved.is_some() => Ok(true),
             Some(stored)
                 if stored.accepted == register.accepted || stored.position_version() < moved =>
@@ -154,7 +155,8 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
     fn record_footprint(&self, id: &ObjectId, record: &[u8]) -> Result<Footprint, StoreError> {
         let expiring = |at: Option<UnixSecs>| at.map(|at| expiring_key(at, id));
         let Ok(record) = RegisterRecord::decode(id, record) else {
-            // Nothing of it is to be left behind.
+            // The register is corrupt: find the index entry through the object, so that nothing is
+            // left behind.
             let object = self.intact_object(id)?;
             let index = expiring(object.and_then(|object| object.expires_at).map(Expiry::whole));
             return Ok(Footprint { record: None, has_record: true, has_object: true, index });
@@ -181,7 +183,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         })
     }
 
-    /// Reads an object of the group tier; one that does not read back counts as none.
+    /// Reads an object of the group tier; a corrupt one counts as absent.
     fn intact_object(&self, id: &ObjectId) -> Result<Option<Object>, StoreError> {
         match self.object(Tier::Group, id) {
             Err(StoreError::Damaged { .. }) => Ok(None),
@@ -189,7 +191,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
     }
 
-    /// Finds all that is kept of a shard.
+    /// Collects the footprints of all objects of a shard.
     fn shard_footprints(&self, shard: u8) -> Result<BTreeMap<ObjectId, Footprint>, StoreError> {
         let mut found = BTreeMap::new();
         let (start, end) = register_keys(shard);
@@ -216,7 +218,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         Ok(found)
     }
 
-    /// Visits the records of a range, as far as the batch has been decided, in no particular order.
+    /// Visits the records of a range, including staged changes, in no particular order.
     fn for_each_record(
         &self,
         start: Vec<u8>,
@@ -250,7 +252,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
             before.record.as_ref().filter(|stored| stored.accepted == record.accepted)
             && register.value.is_damaged()
         {
-            // A promise leaves what does not read back as it is.
+            // A promise leaves a corrupt value's record unchanged.
             record.value = stored.value.clone();
         }
         if record.position().is_some() || before.had_position() {
@@ -258,7 +260,7 @@ impl<T: RecordTable> BatchBuilder<'_, T> {
         }
         let latest = |record: &RegisterRecord| record.version().max(record.position_version());
         self.observe(latest(&record));
-        // What members repeat to each other is no change of the object.
+        // Rewriting the same version does not count as a write of the object.
         let was = before.record.as_ref().and_then(latest);
         self.staged.writes += u64::from(latest(&record).is_some_and(|latest| Some(latest) != was));
         let index = match &record.value {

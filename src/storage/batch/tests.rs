@@ -1,4 +1,4 @@
-//! What jobs of one batch change, record by record.
+//! Record-level tests of batch building.
 
 use std::sync::mpsc;
 
@@ -17,7 +17,7 @@ use nomad_core::{
 };
 use nomad_ports::object_store::{OutboxChange, RegisterJob};
 
-/// A map with what a writer knows of it.
+/// An in-memory table with the writer's state.
 struct Fixture {
     records: Map,
     clock: HybridClock,
@@ -33,7 +33,7 @@ impl Fixture {
         }
     }
 
-    /// Decides jobs as one batch, applies it, and returns the keys that it writes.
+    /// Stages jobs as one batch, applies it, and returns the written keys.
     fn run(&mut self, jobs: Vec<StoreJob>) -> Vec<Vec<u8>> {
         let stage = BatchBuilder {
             table: &self.records,
@@ -58,7 +58,7 @@ impl Fixture {
             response.send(None, 0, 1);
         }
         let counted = StoreMetadata::load(&self.records).unwrap();
-        assert_eq!(self.metadata.live_bytes, counted.live_bytes, "what is live");
+        assert_eq!(self.metadata.live_bytes, counted.live_bytes, "live bytes");
         keys
     }
 
@@ -141,7 +141,8 @@ fn put(id: &ObjectId) -> (StoreJob, mpsc::Receiver<WriteResult>) {
     (StoreJob::Write(WriteJob { tier: Tier::Group, id: id.clone(), change, done }), response)
 }
 
-/// A promise costs the register's record, however large its object is; so does the same value under another ballot.
+/// A promise writes only the register's record, however large the object; so does the same value
+/// under another ballot.
 #[test]
 fn object_is_rewritten_only_when_changed() {
     let (mut fixture, a) = (Fixture::new(), id("a"));
@@ -151,7 +152,7 @@ fn object_is_rewritten_only_when_changed() {
     let again = Register { promised: ballot(6), accepted: ballot(6), ..promise };
     assert_eq!(fixture.run(vec![persist(&a, Some(again.clone()))]), [register_key(&a)]);
     assert_eq!(fixture.register(&a), Some(again.clone()));
-    // Another value is written even if, by a defect elsewhere, it has the same version.
+    // A different value is written even if a bug elsewhere gave it the same version.
     let Value::Live(mut object) = again.value else { panic!() };
     object.value = Bytes::from_static(b"another");
     let other = Register {
@@ -176,7 +177,7 @@ fn later_jobs_see_earlier_jobs_in_batch() {
     assert_eq!(fixture.register(&a), Some(tombstone(2)));
     let tags: Vec<_> = fixture.records.keys().map(|key| key[0]).collect();
     assert_eq!(tags, [TAG_REGISTER], "no object and no index entry is left");
-    // A write past the registers, and a register over what was just written.
+    // A write that bypasses a register, and a register that overwrites a write of the same batch.
     let ((bypass, refused), (loose, written)) = (put(&a), put(&b));
     fixture.run(vec![bypass, loose, persist(&b, Some(live(&b, 3)))]);
     assert!(matches!(refused.recv().unwrap(), Err(StoreError::Replicated { .. })));
