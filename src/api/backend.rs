@@ -1,5 +1,7 @@
-//! What both edges share: the node behind them, and a request as an edge has it in hand, which ends with a status code. REST
-//! and gRPC differ only in how they decode and encode around these calls.
+//! State shared by the REST and gRPC edges: the node behind them, and the in-flight request, which
+//! ends with a status code.
+//!
+//! The two edges differ only in how they decode and encode around these calls.
 
 use std::{
     collections::BTreeMap,
@@ -30,31 +32,30 @@ use nomad_service::{
     StorageStats,
 };
 
-/// Where a node is between its start and its end. Before its store is open it has no phase: see
-/// [`Starting`](super::startup::Starting).
+/// Lifecycle phase of a node. Until the store is open there is none: see
+/// [`StartupResponder`](super::startup::StartupResponder).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodePhase {
-    /// It takes requests.
     Serving,
-    /// It still does, but is about to stop: whoever sends requests is to look for another node.
+    /// Still serving, but about to stop: clients should switch to another node.
     LameDuck,
-    /// Finishing what was accepted.
+    /// Finishing the requests in flight.
     Draining,
-    /// It takes no part any more: others have gone on from its state. See [`SharedBootRegistry`].
+    /// Fenced: other members have continued from this node's state. See [`SharedBootRegistry`].
     Superseded,
 }
 
-/// What lies around the node's group. Read, never asked: nobody waits for it.
+/// Non-blocking access to the state of the network outside this node's group.
 #[derive(Clone)]
 pub struct Network {
-    /// Returns the groups that the node has heard of lately, the nearest to a position first.
+    /// Returns the recently advertised groups, nearest to the given position first.
     pub known_groups: Arc<dyn Fn(Position) -> Vec<GroupAdvert> + Send + Sync>,
-    /// Returns how the network looks from here.
+    /// Returns a snapshot of the overlay and the links.
     pub state: Arc<dyn Fn() -> NetworkState + Send + Sync>,
 }
 
 impl Network {
-    /// Returns how many groups the node has heard of lately, its own not counted.
+    /// Returns the number of recently advertised groups, excluding this node's own.
     pub fn other_groups(&self, view: &View) -> u64 {
         let own = view.group().map(|table| table.name.as_str());
         let known = (self.known_groups)(view.this.position);
@@ -62,52 +63,45 @@ impl Network {
     }
 }
 
-/// How the network looks from here.
+/// Snapshot of this node's overlay and links.
 #[derive(Debug, Clone, Default)]
 pub struct NetworkState {
-    /// The overlay.
     pub overlay: OverlayState,
-    /// What people call the nodes that there are links to.
+    /// Display names of the linked nodes.
     pub names: BTreeMap<NodeId, String>,
-    /// How many links to members stand.
+    /// Established links to members.
     pub links: u64,
-    /// How many messages of other nodes were refused because they were not theirs to send.
+    /// Messages rejected because the sender is not a member.
     pub non_member_messages: u64,
-    /// How many messages of other nodes were dropped because they had changed on their way.
+    /// Messages from peers dropped for a checksum failure.
     pub checksum_failures: u64,
-    /// What was sent over the links.
+    /// Outbound traffic on the links.
     pub sent: LinkFlow,
 }
 
-/// Everything that the edges need of the node.
+/// The parts of the node that the edges use.
 pub struct Backend {
-    /// What does what requests ask for.
+    /// Executes requests.
     pub service: Arc<NodeService>,
-    /// What the actors of the storage show of themselves.
+    /// Stats published by the storage actors.
     pub storage_stats: StorageStats,
-    /// What lies around the group.
     pub network: Network,
-    /// What is known of the starts of this node and of the other members.
+    /// Boot records of this node and of the other members.
     pub boots: Arc<SharedBootRegistry>,
-    /// The node's phase.
     pub phase: watch::Receiver<NodePhase>,
-    /// The effective configuration.
     pub config: Config,
-    /// Permits.
     pub admission: Arc<Admission>,
-    /// Places for the connections of clients.
+    /// Connection limit for clients.
     pub connection_slots: Arc<ConnectionSlots>,
-    /// Figures.
     pub metrics: Metrics,
-    /// The store's state.
     pub store_stats: StoreStatsFn,
-    /// When the node started.
     pub started: MonotonicUs,
 }
 
-/// A request in hand at an edge: what can be asked of the node, and the status code that it ends with. Finished once, by
-/// [`Call::finish`] or by being dropped when its client has gone. Boxed, because a call is handed through several futures, and
-/// each would copy it.
+/// An in-flight request at an edge.
+///
+/// It is finished exactly once: by [`Call::finish`], or by being dropped when the client
+/// disconnects. Boxed because it moves through several futures, each of which would copy it.
 pub struct Call(Box<EdgeCall>);
 
 struct EdgeCall {
@@ -143,12 +137,11 @@ impl Call {
         Self(Box::new(EdgeCall { call, backend: Arc::clone(backend), edge }))
     }
 
-    /// Returns the node.
     pub fn backend(&self) -> &Arc<Backend> {
         &self.0.backend
     }
 
-    /// Ends the request with the HTTP status or gRPC code of its answer, and records it.
+    /// Ends the request and records it with the HTTP status or gRPC code of its response.
     pub fn finish(mut self, code: u16) {
         self.end(Outcome::Responded(code), code);
     }
@@ -167,7 +160,7 @@ impl Drop for Call {
     }
 }
 
-/// Returns what requests are held to by a configuration.
+/// Extracts the service's request limits from the configuration.
 pub fn service_limits(config: &Config) -> ServiceLimits {
     ServiceLimits {
         request_timeout: config.limits.request_timeout,
@@ -177,18 +170,18 @@ pub fn service_limits(config: &Config) -> ServiceLimits {
     }
 }
 
-/// The headers that say where an answer comes from, in a network of several groups.
+/// Provenance headers, for networks with several groups.
 const HOME: HeaderName = HeaderName::from_static("nomad-home");
 const SOURCE: HeaderName = HeaderName::from_static("nomad-source");
-/// Which lost group the object was taken over from for this request, and the version of the copy.
+/// Names the lost group from which this request adopted the object, and the version of the copy.
 const ADOPTED: HeaderName = HeaderName::from_static("nomad-adopted");
 
-/// Says where an answer comes from: which group is the object's home, and whose copy it is.
+/// Sets the provenance headers: the object's home group and the source of the copy.
 pub fn set_provenance_headers(headers: &mut HeaderMap, provenance: Option<&Provenance>) {
     let Some(Provenance { home, source, adopted }) = provenance else { return };
     headers.insert(SOURCE, HeaderValue::from_static(source.as_str()));
     let taken = adopted.as_ref().map(|adopted| match adopted.epoch {
-        // Nobody had a copy.
+        // No copy existed.
         HomeEpoch::NONE => adopted.group.to_string(),
         _ => format!("{} {}", adopted.group, adopted.version),
     });
@@ -200,7 +193,7 @@ pub fn set_provenance_headers(headers: &mut HeaderMap, provenance: Option<&Prove
     }
 }
 
-/// Says how durable what an answer tells is, as `Nomad-Durability` does.
+/// Formats the value of `Nomad-Durability`.
 pub fn durability_header(durability: DurabilityGuarantee) -> HeaderValue {
     match durability.text() {
         std::borrow::Cow::Borrowed(text) => HeaderValue::from_static(text),

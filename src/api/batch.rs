@@ -1,5 +1,7 @@
-//! A batch as both edges take and answer it: what is no operation at all refuses the whole, what an operation asks for is its own
-//! affair. The statuses are those that the resource API gives for the same call.
+//! Batch execution, shared by REST and gRPC.
+//!
+//! A structurally malformed operation fails the whole batch; any other failure affects only its own
+//! operation. Each result has the status that the resource API returns for the same call.
 
 use http::StatusCode;
 
@@ -16,29 +18,20 @@ use nomad_core::{
 };
 use nomad_service::{BATCH_MAX, BatchOperation, BatchOutput, DurabilityGuarantee, DurabilityScope};
 
-/// An operation on an object.
 pub type BatchItem = (ObjectId, BatchOperation);
 
-/// How one operation has ended.
 #[derive(Debug)]
 pub struct OperationResult {
-    /// The status.
     pub status: StatusCode,
-    /// The version of the object as it is now, or was read; `None` = there is none, or nothing was done.
+    /// The version written or read; `None` if the object is absent or the operation failed.
     pub version: Option<Version>,
-    /// The object that was read.
     pub object: Option<Object>,
-    /// Why it was not done.
     pub error: Option<ApiError>,
-    /// How durable what this tells is.
     pub durability: DurabilityGuarantee,
 }
 
-/// Puts an object together with the condition under which it is to be kept. `version`: replace this version; `is_new`: only if
-/// there is none.
-///
-/// # Errors
-/// When it asks for both.
+/// Builds a conditional put: `version` replaces only that version, `is_new` only creates. The two
+/// are mutually exclusive.
 pub fn put(
     id: ObjectId,
     content: Content,
@@ -59,16 +52,13 @@ pub fn put(
     Ok((id, BatchOperation::Change(Change::Write { content, condition })))
 }
 
-/// Removes an object, or only a version of it.
+/// Builds a delete, conditional on `version` if given.
 pub fn delete(id: ObjectId, version: Option<Version>) -> BatchItem {
     let condition = version.map_or(Condition::Any, Condition::Version);
     (id, BatchOperation::Change(Change::Delete { condition }))
 }
 
-/// Looks whether a batch may have so many operations.
-///
-/// # Errors
-/// When it has none, or too many.
+/// Checks that a batch has 1 to [`BATCH_MAX`] operations.
 pub fn check_count(count: usize) -> Result<(), ApiError> {
     if (1..=BATCH_MAX).contains(&count) {
         return Ok(());
@@ -77,10 +67,11 @@ pub fn check_count(count: usize) -> Result<(), ApiError> {
     Err(ApiError::invalid("operations", detail))
 }
 
-/// Does the operations that can be read, and answers all of them in their order.
+/// Executes the operations that parsed and returns one result per item, in order.
 ///
 /// # Errors
-/// When nothing was begun: there are too many or none, or the request has the name of another one.
+/// Nothing is executed if the count is out of range or the idempotency key belongs to another
+/// request.
 pub async fn run(
     call: &mut Call,
     items: Vec<Result<BatchItem, ApiError>>,
@@ -90,10 +81,7 @@ pub async fn run(
     run_all(call, items, mode).await
 }
 
-/// The same with as many as there are.
-///
-/// # Errors
-/// When nothing was begun, because the request has the name of another one.
+/// Like [`run`], without the limit on the count.
 pub async fn run_all(
     call: &mut Call,
     items: Vec<Result<BatchItem, ApiError>>,
@@ -129,7 +117,8 @@ fn is_conditional(operation: &BatchOperation) -> bool {
     matches!(operation, BatchOperation::Change(change) if !change.is_unconditional() && !change.is_move())
 }
 
-/// A condition that does not hold is that, whatever is there instead.
+/// Reports a conditional operation that finds the object missing or present as a failed
+/// precondition.
 fn map_precondition_error(error: ApiError, is_conditional: bool) -> ApiError {
     match error.code {
         ErrorCode::NotFound | ErrorCode::AlreadyExists if is_conditional => {

@@ -1,4 +1,4 @@
-//! The closed set of error codes, and the one table that gives each its HTTP status and its gRPC code.
+//! API error codes, and the single table that maps each to an HTTP status and a gRPC code.
 
 use std::{fmt, time::Duration};
 
@@ -15,15 +15,15 @@ use nomad_core::{
 };
 use nomad_service::{ErrorKind, LogLevelError, RETRY_AFTER, ServiceError};
 
-/// Makes the set of the codes and their one table: a row is a code with its word, HTTP status, gRPC code and title.
+/// Defines [`ErrorCode`] and its table. A row is: variant, wire name, HTTP status, gRPC code,
+/// title.
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $code:ident: $name:literal, $http:ident, $grpc:ident, $title:literal;)+) => {
-        /// Every way in which a request can fail.
+        /// The closed set of API error codes.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum ErrorCode { $($(#[$doc])* $code,)+ }
 
         impl ErrorCode {
-            /// All codes.
             pub const ALL: &[Self] = &[$(Self::$code),+];
 
             fn properties(self) -> (&'static str, StatusCode, Code, &'static str) {
@@ -39,80 +39,72 @@ error_codes! {
     /// The request is malformed or out of range.
     InvalidArgument: "INVALID_ARGUMENT", BAD_REQUEST, InvalidArgument, "The request is not valid";
     /// There is no such object or path.
-    NotFound: "NOT_FOUND", NOT_FOUND, NotFound, "There is no such thing";
-    /// The path does not take the method.
-    MethodNotAllowed: "METHOD_NOT_ALLOWED", METHOD_NOT_ALLOWED, Unimplemented, "The path does not take this method";
-    /// The id is taken.
-    AlreadyExists: "ALREADY_EXISTS", CONFLICT, AlreadyExists, "The id is taken";
-    /// A condition of the request does not hold.
-    FailedPrecondition: "FAILED_PRECONDITION", PRECONDITION_FAILED, FailedPrecondition, "A condition does not hold";
-    /// The request has the name of another one.
-    RequestIdReused: "REQUEST_ID_REUSED", UNPROCESSABLE_ENTITY, InvalidArgument, "The request id belongs to another request";
+    NotFound: "NOT_FOUND", NOT_FOUND, NotFound, "Not found";
+    MethodNotAllowed: "METHOD_NOT_ALLOWED", METHOD_NOT_ALLOWED, Unimplemented, "Method not allowed";
+    AlreadyExists: "ALREADY_EXISTS", CONFLICT, AlreadyExists, "The object already exists";
+    /// A precondition of the request does not hold.
+    FailedPrecondition: "FAILED_PRECONDITION", PRECONDITION_FAILED, FailedPrecondition, "Precondition failed";
+    /// The idempotency key was already used for a different request.
+    RequestIdReused: "REQUEST_ID_REUSED", UNPROCESSABLE_ENTITY, InvalidArgument, "The idempotency key was already used";
     /// The value, or the body, is too large.
     TooLarge: "TOO_LARGE", PAYLOAD_TOO_LARGE, InvalidArgument, "The body is too large";
-    /// The body is of a media type that the path does not take.
-    UnsupportedMediaType: "UNSUPPORTED_MEDIA_TYPE", UNSUPPORTED_MEDIA_TYPE, InvalidArgument, "The media type is not taken here";
-    /// No byte of the value lies in the range asked for.
-    RangeNotSatisfiable: "RANGE_NOT_SATISFIABLE", RANGE_NOT_SATISFIABLE, OutOfRange, "The range holds no byte of the value";
-    /// The request's headers are too large.
+    /// The path does not accept the body's media type.
+    UnsupportedMediaType: "UNSUPPORTED_MEDIA_TYPE", UNSUPPORTED_MEDIA_TYPE, InvalidArgument, "Unsupported media type";
+    /// The requested range lies outside the value.
+    RangeNotSatisfiable: "RANGE_NOT_SATISFIABLE", RANGE_NOT_SATISFIABLE, OutOfRange, "Range not satisfiable";
     HeadersTooLarge: "HEADERS_TOO_LARGE", REQUEST_HEADER_FIELDS_TOO_LARGE, ResourceExhausted, "The headers are too large";
     /// The client took too long to send its request.
-    RequestTimeout: "REQUEST_TIMEOUT", REQUEST_TIMEOUT, Cancelled, "The request came too slowly";
-    /// The node has as much to do as it may; try again later.
-    ResourceExhausted: "RESOURCE_EXHAUSTED", TOO_MANY_REQUESTS, ResourceExhausted, "The node has all that it can do";
-    /// The node cannot do it at the moment; try again later.
-    Unavailable: "UNAVAILABLE", SERVICE_UNAVAILABLE, Unavailable, "The node cannot do this at the moment";
-    /// The deadline passed; whether it was done is unknown.
+    RequestTimeout: "REQUEST_TIMEOUT", REQUEST_TIMEOUT, Cancelled, "The request was sent too slowly";
+    /// The node is overloaded; retry later.
+    ResourceExhausted: "RESOURCE_EXHAUSTED", TOO_MANY_REQUESTS, ResourceExhausted, "The node is overloaded";
+    /// The node cannot serve the request now; retry later.
+    Unavailable: "UNAVAILABLE", SERVICE_UNAVAILABLE, Unavailable, "The node is temporarily unavailable";
+    /// The deadline passed; the outcome is unknown.
     DeadlineExceeded: "DEADLINE_EXCEEDED", GATEWAY_TIMEOUT, DeadlineExceeded, "The outcome is unknown";
-    /// The caller is not known.
-    Unauthenticated: "UNAUTHENTICATED", UNAUTHORIZED, Unauthenticated, "The caller is not known";
-    /// The caller may not do it.
-    PermissionDenied: "PERMISSION_DENIED", FORBIDDEN, PermissionDenied, "The caller may not do this";
-    /// This node does not offer it.
-    Unimplemented: "UNIMPLEMENTED", NOT_IMPLEMENTED, Unimplemented, "This node does not offer this";
-    /// A defect of the node.
-    Internal: "INTERNAL", INTERNAL_SERVER_ERROR, Internal, "The node has a defect";
+    Unauthenticated: "UNAUTHENTICATED", UNAUTHORIZED, Unauthenticated, "The caller is not authenticated";
+    PermissionDenied: "PERMISSION_DENIED", FORBIDDEN, PermissionDenied, "Permission denied";
+    /// Not supported by this node.
+    Unimplemented: "UNIMPLEMENTED", NOT_IMPLEMENTED, Unimplemented, "Not implemented";
+    /// A bug in the node.
+    Internal: "INTERNAL", INTERNAL_SERVER_ERROR, Internal, "Internal error";
 }
 
 impl ErrorCode {
-    /// Returns the code's word, as in `code` of a problem document.
+    /// Returns the wire name, as in `code` of a problem document.
     pub fn as_str(self) -> &'static str {
         self.properties().0
     }
 
-    /// Returns the HTTP status.
     pub fn http(self) -> StatusCode {
         self.properties().1
     }
 
-    /// Returns the gRPC code.
     pub fn grpc(self) -> Code {
         self.properties().2
     }
 
-    /// Returns the short text that is the same for every error of this code.
+    /// Returns the `title` of a problem document, which is fixed per code.
     pub fn title(self) -> &'static str {
         self.properties().3
     }
 }
 
-/// An error as both edges answer it.
+/// An error response, independent of the protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiError {
-    /// What kind of error it is.
     pub code: ErrorCode,
-    /// What failed, with which value, and the way out.
+    /// What failed, with which value, and how to fix it.
     pub detail: String,
-    /// The field of the request that is at fault, if one is.
+    /// The offending request field, if any.
     pub field: Option<&'static str>,
-    /// When to try again, if that helps.
+    /// Delay before a retry, if retrying can help.
     pub retry_after: Option<Duration>,
-    /// The methods that the path takes, for [`ErrorCode::MethodNotAllowed`].
+    /// The allowed methods, for [`ErrorCode::MethodNotAllowed`].
     pub allow: Option<&'static str>,
 }
 
 impl ApiError {
-    /// Makes an error of a code; codes that ask for another try get a hint of one second.
+    /// Creates an error. Retryable codes get a retry hint of one second.
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
         let is_retryable = matches!(code, ErrorCode::ResourceExhausted | ErrorCode::Unavailable);
         Self {
@@ -124,7 +116,7 @@ impl ApiError {
         }
     }
 
-    /// Says that a request's headers have more than `max` bytes.
+    /// Creates the error for request headers larger than `max` bytes.
     pub fn headers_too_large(max: u64) -> Self {
         let detail = format!(
             "the request's headers have more than the {max} bytes that limits.headerBytes allows"
@@ -132,7 +124,7 @@ impl ApiError {
         Self::new(ErrorCode::HeadersTooLarge, detail)
     }
 
-    /// Makes an [`ErrorCode::InvalidArgument`] about a field of the request.
+    /// Creates an [`ErrorCode::InvalidArgument`] for a request field.
     pub fn invalid(field: &'static str, detail: impl Into<String>) -> Self {
         Self { field: Some(field), ..Self::new(ErrorCode::InvalidArgument, detail) }
     }
@@ -146,7 +138,7 @@ impl fmt::Display for ApiError {
 
 impl std::error::Error for ApiError {}
 
-/// Makes errors about one field of a request errors of the edge.
+/// Converts each parse error into an [`ErrorCode::InvalidArgument`] for the given field.
 macro_rules! invalid_fields {
     ($($error:ty: $field:literal;)+) => {$(
         impl From<$error> for ApiError {
@@ -217,7 +209,7 @@ mod tests {
             assert!(code.http().is_client_error() || code.http().is_server_error(), "{code:?}");
             assert_ne!(code.grpc(), Code::Ok);
             assert_ne!(code.grpc(), Code::Unknown, "{code:?}");
-            // What the caller did is never the node's defect.
+            // `Internal` is reserved for the node's own bugs, in both protocols.
             assert_eq!(
                 code.http() == StatusCode::INTERNAL_SERVER_ERROR,
                 code.grpc() == Code::Internal

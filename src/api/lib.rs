@@ -1,8 +1,11 @@
-//! The edges: gRPC and REST. They decode, admit, ask and encode; they decide nothing.
+//! The edges: gRPC and REST. They decode, admit, call the service and encode; they make no
+//! decisions.
 //!
-//! Invariants: an edge never touches the store: it asks the room `service`, as programs that embed a node do; every request
-//! holds a permit until it is answered, or is refused at once; REST and gRPC answer from one table of error codes; protobuf
-//! types stop here.
+//! Invariants:
+//! - An edge never touches the store. It calls the `service` crate, as embedding programs do.
+//! - Every request holds an admission permit until its response is sent, or is rejected at once.
+//! - REST and gRPC share one table of error codes.
+//! - Protobuf types go no further than this crate.
 
 pub mod backend;
 mod batch;

@@ -1,4 +1,4 @@
-//! Questions about places, the same for REST and gRPC: checks what is asked, and finds the values that are wanted too.
+//! Spatial queries, shared by REST and gRPC: validation, cursors, and fetching of values.
 
 use std::sync::Arc;
 
@@ -14,62 +14,53 @@ use nomad_core::{
 };
 use nomad_service::{BatchOperation, BatchOutput, SpatialResult};
 
-/// The objects of a page that asks for no number.
+/// Default page size.
 const PAGE_DEFAULT: usize = 100;
 
-/// What a client asks.
+/// The parameters of a spatial query.
 #[derive(Debug)]
 pub struct SpatialParams {
-    /// From where the distance counts; `None` = the order is that of the ids.
+    /// Origin for distances; `None` orders by id.
     pub from: Option<Position>,
-    /// Where the objects have to stand; `None` = anywhere.
+    /// The area to search; `None` means the whole world.
     pub shape: Option<Shape>,
-    /// What the ids start with.
+    /// Id prefix.
     pub prefix: String,
-    /// The least and the greatest height.
+    /// Minimum and maximum height.
     pub heights: (Option<f64>, Option<f64>),
-    /// The most objects; `None` = a hundred.
+    /// Page size; `None` means [`PAGE_DEFAULT`].
     pub limit: Option<usize>,
-    /// Where to go on; empty = at the start.
+    /// Empty for the first page.
     pub cursor: String,
-    /// Whether the values are wanted too.
     pub with_values: bool,
-    /// Whether a part is better than nothing; `None` = as the mode says.
+    /// Whether a partial result is acceptable; `None` leaves it to the mode.
     pub partial: Option<bool>,
 }
 
-/// What was found.
+/// One page of results.
 #[derive(Debug)]
 pub struct SpatialHits {
-    /// The objects, in their order.
     pub items: Vec<SpatialHit>,
     /// The cursor of the next page.
     pub next: Option<String>,
-    /// Whether it is all.
     pub is_complete: bool,
-    /// The groups that were asked, and how they have answered.
+    /// The queried groups and the state of each response.
     pub groups: Vec<(Arc<str>, &'static str)>,
-    /// How old the oldest word of a group is by which these were chosen.
+    /// Age of the oldest advertisement used to choose the groups.
     pub directory_age_ms: u64,
 }
 
-/// An object that was found.
 #[derive(Debug)]
 pub struct SpatialHit {
-    /// Where it stands.
     pub object: PlacedObject,
-    /// How far it is.
     pub distance: Option<f64>,
-    /// Where it lives.
+    /// The object's home group.
     pub home: Arc<str>,
-    /// Its value, if it is wanted and still there.
+    /// Set if values were requested and the object still exists.
     pub value: Option<Bytes>,
 }
 
-/// Answers a question.
-///
-/// # Errors
-/// Names what is wrong with it, or says who does not answer.
+/// Validates and executes a query.
 pub async fn find(
     call: &mut Call,
     params: SpatialParams,
@@ -105,7 +96,7 @@ pub async fn find(
     Ok(SpatialHits { items, next, is_complete, groups, directory_age_ms })
 }
 
-/// Reads the values of what was found, as far as one answer has room for them.
+/// Fetches the values of the hits, within the size limit of a batch response.
 async fn add_values(
     call: &mut Call,
     items: &mut [SpatialHit],
@@ -131,7 +122,7 @@ fn write_cursor(fingerprint: u64, next: &Rank) -> String {
     URL_SAFE_NO_PAD.encode([&numbers, next.id.as_str().as_bytes()].concat())
 }
 
-/// Reads where to go on.
+/// Decodes a cursor and checks that it belongs to the query with this fingerprint.
 fn read_cursor(fingerprint: u64, text: &str) -> Result<Option<Rank>, ApiError> {
     if text.is_empty() {
         return Ok(None);
@@ -147,7 +138,7 @@ fn read_cursor(fingerprint: u64, text: &str) -> Result<Option<Rank>, ApiError> {
     read().map(Some).ok_or_else(|| {
         let text = truncate(text, 80);
         let detail = format!(
-            "cursor is {text:?}, which no page of this question gave; ask the same again with it, or leave it out"
+            "cursor is {text:?}, which was not issued for this query; use it with its original query, or omit it"
         );
         ApiError::invalid("cursor", detail)
     })

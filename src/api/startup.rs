@@ -1,5 +1,7 @@
-//! What a node answers while its store is being opened: that it is alive, and to everything else that it is starting. A long
-//! journal may take minutes to replay; the actors, and the edges with them, come after that.
+//! Edges for the time while the store opens: liveness probes succeed, and all else is unavailable.
+//!
+//! Replaying a long journal can take minutes, and the actors and the real edges start only
+//! afterwards.
 
 use std::{
     future::{Future, ready},
@@ -21,7 +23,7 @@ use super::{
 use nomad_core::model::{node_id::NodeId, trace::TraceId};
 use nomad_runtime::TraceRecorder;
 
-/// A node that is starting.
+/// State shared by the startup edges.
 #[derive(Debug, Clone)]
 pub struct StartupResponder {
     node: NodeId,
@@ -29,12 +31,11 @@ pub struct StartupResponder {
 }
 
 impl StartupResponder {
-    /// Answers for this node.
     pub fn new(node: NodeId, recorder: Arc<TraceRecorder>) -> Self {
         Self { node, recorder }
     }
 
-    /// Names a request.
+    /// Returns the request's id, generating one if needed.
     fn request_id<B>(&self, request: &Request<B>) -> TraceId {
         request_id::trace(request.headers()).unwrap_or_else(|| self.recorder.new_trace()).trace
     }
@@ -51,7 +52,7 @@ fn starting_error() -> ApiError {
     ApiError::new(ErrorCode::Unavailable, "the node is starting: its store is being opened")
 }
 
-/// The REST listener of a node that is starting.
+/// The REST edge during startup.
 #[derive(Debug, Clone)]
 pub struct StartupRestEdge(pub StartupResponder);
 
@@ -80,7 +81,7 @@ impl Edge for StartupRestEdge {
     }
 }
 
-/// A gRPC listener of a node that is starting.
+/// A gRPC edge during startup.
 #[derive(Debug, Clone)]
 pub struct StartupGrpcEdge(pub StartupResponder);
 
@@ -116,7 +117,7 @@ mod tests {
     use nomad_doubles::ManualClock;
     use nomad_ports::OsEntropy;
 
-    /// What REST answers is tested where the sockets are, in the room `node`.
+    /// The REST side is tested over sockets, in the `node` crate.
     #[test]
     fn grpc_call_during_startup_is_unavailable() {
         let clock = Arc::new(ManualClock::at(UnixMs(1_000)));

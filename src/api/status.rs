@@ -1,4 +1,4 @@
-//! What a node tells of itself: the status document, and whether it is ready.
+//! The node's status document and readiness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,8 @@ use nomad_ports::overlay::UnreachableBootstrap;
 use nomad_service::DurabilityScope;
 
 impl Backend {
-    /// Says why the node is not ready, if it is not. Ready is a node that has started, does not stop, and is in a group.
+    /// Returns why the node is not ready, if so. A ready node has started, is not stopping, and is
+    /// in a group.
     pub fn unready_reason(&self) -> Option<String> {
         let view_reason = || {
             let reason = self.service.view.load().unready_reason()?;
@@ -38,7 +39,7 @@ impl Backend {
         }
     }
 
-    /// Describes this node.
+    /// Builds the status document.
     pub fn status(&self) -> NodeStatus {
         let view = self.service.view.load();
         let (health, counts) = (self.store_stats)();
@@ -51,7 +52,7 @@ impl Backend {
         let reason = unready.or_else(|| read_only.map(|why| format!("writes are refused: {why}")));
         let trouble = self.service.system.clock.fault();
         let ahead_ms = trouble.map_or(0, |trouble| trouble.ahead_ms());
-        // That it was not compared yet is no trouble: it is a matter of a second.
+        // An unchecked clock is not worth reporting: the check takes about a second.
         let reportable = trouble.filter(|trouble| trouble.status != ClockStatus::Unchecked);
         let reason = reason.or_else(|| reportable.map(|trouble| trouble.to_string()));
         let network = (self.network.state)();
@@ -148,17 +149,17 @@ impl Backend {
     }
 }
 
-/// Why a node that stops is not ready.
+/// The readiness reason of a stopping node.
 pub const SHUTTING_DOWN: &str = "the node is shutting down";
 
-/// What `GET /nomad/v1/status` tells.
+/// The status of a node.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Status)]
 pub struct NodeStatus {
     /// The node's id.
     pub node_id: String,
-    /// What people call it (`node.name`); null = nothing.
+    /// The display name (`node.name`); null if unset.
     pub name: Option<String>,
     /// `peer` or `super-peer`.
     pub role: &'static str,
@@ -168,88 +169,92 @@ pub struct NodeStatus {
     pub permanent: bool,
     /// The name of its group; null while it has none.
     pub group: Option<String>,
-    /// The name of the group that it waits for a place in; null if there is none.
+    /// The group that it is waiting to join; null if there is none.
     pub awaited_group: Option<String>,
-    /// Whether the group knows of others: then an object may live in any of them.
+    /// Whether the group is federated: it knows other groups, any of which may be an object's home.
     pub open: bool,
-    /// The number of the group's configuration; 0 without a group.
+    /// The epoch of the group's configuration; 0 without a group.
     pub epoch: u64,
-    /// The term of the group's super-peer, which grows with every election.
+    /// The Raft term of the group's super-peer, which increases with every election.
     pub term: u64,
     /// The id of the group's super-peer; null during an election and without a group.
     pub super_peer: Option<String>,
-    /// Whether most of the voters are there: without them the members and the group's settings do not change.
+    /// Whether a majority of the voters is reachable. Without it, the members and the group's
+    /// settings cannot change.
     pub majority: bool,
-    /// Whether it takes requests: it has started, does not stop, and is in a group.
+    /// Whether it accepts requests: it has started, is not stopping, and is in a group.
     pub ready: bool,
-    /// Why it is not ready, or what it refuses.
+    /// Why it is not ready or is degraded.
     pub reason: Option<String>,
     /// The group's members.
     pub members: Vec<MemberStatus>,
-    /// The change of members or of the replication factor that is under way; null at rest.
+    /// The change of members or of the replication factor in progress; null if there is none.
     pub change: Option<ChangeStatus>,
-    /// How many more members the group can lose now, whichever they are, and still have a majority of its voters and of the
-    /// replicas of every object.
+    /// Failures tolerated: how many arbitrary members the group can lose now and still have a
+    /// majority of its voters and of every object's replicas.
     pub tolerates: u32,
-    /// The most members that the group may have.
+    /// Maximum number of members.
     pub capacity: u32,
-    /// Where this node stands.
+    /// This node's position.
     pub position: PositionStatus,
-    /// The cell that it stands in, if it is to go to the group of that; null = it stands in the cell of its own group, or
-    /// migration is off.
+    /// Set if the node is in another group's cell and is due to migrate; null in its own group's
+    /// cell or if migration is off.
     pub away: Option<AwayStatus>,
-    /// What clients may change.
+    /// The settings that can be changed at runtime.
     pub settings: SettingsStatus,
     /// The local store.
     pub store: StoreStatus,
     /// The fast writes that wait to be replicated.
     pub outbox: OutboxStatus,
-    /// How many objects of the group have their newest version on fewer members than they should; null where it is not known,
-    /// because this node does not keep the ledger or has not counted yet.
+    /// Objects whose newest version is on too few members; null if this node does not hold the full
+    /// ledger or has not counted yet.
     pub under_replicated_objects: Option<u64>,
-    /// Who holds which object.
+    /// The ledger of which member has which object.
     pub ledger: LedgerStatus,
-    /// Repair of replicas that differ.
+    /// Anti-entropy repair.
     pub repair: RepairStatusShown,
-    /// How many objects this node has found, since it started, that two groups had both changed when they became one.
+    /// Conflicts that this node has found since it started: objects changed concurrently in two
+    /// groups that merged.
     pub conflicts: u64,
     /// The name of the network.
     pub network: String,
-    /// Where the node's overlay listens, as multiaddrs that `--bootstrap` takes.
+    /// The overlay's listen addresses, as multiaddrs for `--bootstrap`.
     pub overlay: Vec<String>,
-    /// The addresses of `bootstrap.peers` and `bootstrap.dns` at which no node answers; they are tried again and again.
+    /// The unreachable addresses of `bootstrap.peers` and `bootstrap.dns`; they are retried
+    /// indefinitely.
     pub silent_bootstrap: Vec<SilentAddressStatus>,
-    /// How many other groups it has heard of lately.
+    /// Number of other groups advertised recently.
     pub known_groups: u64,
     /// The program's version.
     pub version: &'static str,
-    /// The node's time, in milliseconds since 1970. If its clock is wrong, that of its group.
+    /// The node's time, in Unix milliseconds; the group's time if the node's clock is wrong.
     pub at: u64,
-    /// How far its clock is ahead of those of its group, in milliseconds; 0 = no further off than `clock.maxSkew` allows.
+    /// How far its clock is ahead of the group's, in milliseconds; 0 if within `clock.maxSkew`.
     pub clock_ahead_ms: i64,
-    /// The id of its process.
+    /// The process id.
     pub pid: u32,
     /// Seconds since it started.
     pub uptime_seconds: u64,
     /// Resident memory in bytes.
     pub resident_bytes: u64,
-    /// Requests admitted and not answered yet.
+    /// Requests in flight.
     pub requests_in_hand: u64,
-    /// Open connections of clients.
+    /// Open client connections.
     pub connections: u64,
-    /// How many there may be: `limits.connections`, or fewer where the process may not open as many files.
+    /// The limit on client connections: `limits.connections`, or less if the open file limit is
+    /// lower.
     pub connections_max: u64,
 }
 
-/// An address to start from at which no node answers.
+/// An unreachable bootstrap address.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[schema(as = SilentAddress)]
 pub struct SilentAddressStatus {
-    /// As it is configured.
+    /// The address as configured.
     pub address: String,
-    /// Since when it is tried in vain, in milliseconds since 1970.
+    /// Since when it has been unreachable, in Unix milliseconds.
     pub since: u64,
-    /// What came of the last try.
+    /// Why the last attempt failed.
     pub reason: String,
 }
 
@@ -257,9 +262,9 @@ pub struct SilentAddressStatus {
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
-    /// Its id.
+    /// The member's id.
     pub node_id: String,
-    /// What people call it, as it has said itself; null = nothing.
+    /// The display name that it reported; null if unset.
     pub name: Option<String>,
     /// `peer` or `super-peer`.
     pub role: &'static str,
@@ -273,15 +278,16 @@ pub struct MemberStatus {
     pub peer: String,
     /// Its storage address.
     pub storage: String,
-    /// Where it stands.
+    /// Its position.
     pub position: PositionStatus,
-    /// When this node last heard of it, in milliseconds since 1970; null for this node itself, and where it never did.
+    /// When this node last observed it alive, in Unix milliseconds; null for this node itself and
+    /// for a member never observed.
     pub last_seen: Option<u64>,
 }
 
 impl MemberStatus {
     fn of(view: &View, table: &GroupTable, entry: &MemberEntry, this_is_leaving: bool) -> Self {
-        // The table learns a moment later what a node says of itself.
+        // For this node, prefer the local state: the table lags behind it.
         let is_this = entry.member.node == view.this.node;
         let member = if is_this { &view.this } else { &entry.member };
         let node = member.node;
@@ -303,21 +309,21 @@ impl MemberStatus {
     }
 }
 
-/// A change of the group's configuration that is under way: the old and the new one hold together until it ends.
+/// A membership change in progress. The old and the new configuration are joint until it completes.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ChangeStatus {
-    /// The ids of the nodes that come.
+    /// The ids of the joining nodes.
     pub joining: Vec<String>,
-    /// The ids of the members that go.
+    /// The ids of the leaving members.
     pub leaving: Vec<String>,
-    /// The ids of those that are lost: they were away for too long or have given their place up, and the change goes on without
-    /// them.
+    /// The ids of the members that the change proceeds without, because they were unreachable for
+    /// too long or gave up their membership.
     pub lost: Vec<String>,
-    /// How many members are to keep each object.
+    /// The new replication factor.
     pub replication_factor: u32,
-    /// The ids of those who have not handed on what they keep. The change ends when most members of before have; where objects
-    /// have lost the majority of their replicas, when all have.
+    /// The ids of the members that have not finished their rescan. The change completes when a
+    /// majority of the old members has, or all of them if objects have lost their replica majority.
     pub waits_for: Vec<String>,
 }
 
@@ -336,7 +342,7 @@ impl ChangeStatus {
     }
 }
 
-/// A point of the world.
+/// A point in the world.
 #[derive(Debug, Clone, Copy, Serialize, utoipa::ToSchema)]
 pub struct PositionStatus {
     /// From 0 to the world's width.
@@ -346,19 +352,18 @@ pub struct PositionStatus {
 }
 
 impl PositionStatus {
-    /// Shows a position.
     pub fn of(Position { x, y }: Position) -> Self {
         Self { x, y }
     }
 }
 
-/// That a node stands in the cell of another group.
+/// The foreign cell that a node is in.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[schema(as = Away)]
 pub struct AwayStatus {
-    /// The group whose cell it is.
+    /// The group that owns the cell.
     pub cell: String,
-    /// Whether that group has no place for it: then it stays where it is.
+    /// Whether that group is full, in which case the node does not migrate.
     pub full: bool,
 }
 
@@ -368,17 +373,17 @@ impl AwayStatus {
     }
 }
 
-/// The settings that clients may change.
+/// The settings that can be changed at runtime.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SettingsStatus {
-    /// The mode of a write that names none.
+    /// The default write mode.
     pub storage_mode: &'static str,
-    /// The mode of a read that names none.
+    /// The default read mode.
     pub retrieval_mode: &'static str,
-    /// Whether nodes move to the group of the cell they are in.
+    /// Whether nodes migrate to the group of their cell.
     pub migration: bool,
-    /// How many members keep each object, where the group has so many.
+    /// Replicas per object, provided that the group has that many members.
     pub replication_factor: u32,
 }
 
@@ -399,20 +404,21 @@ impl SettingsStatus {
 pub struct StoreStatus {
     /// `up` or `read-only`.
     pub state: &'static str,
-    /// How durable an acknowledged write is.
+    /// The durability of an acknowledged write.
     pub durability: String,
-    /// Changes of the objects that this node keeps since the start, whichever member took them.
+    /// Writes to this node's replicas since it started, whichever member accepted them.
     pub writes: u64,
-    /// Flushes of the journal since the start.
+    /// Journal flushes since the node started.
     pub fsyncs: u64,
-    /// Writes waiting.
+    /// Writes queued for the store.
     pub waiting: u64,
     /// Bytes on disk.
     pub disk_bytes: u64,
-    /// Bytes of what is kept of objects. The rest on disk is journal, or goes after the next clean-up.
+    /// Bytes of live object data. The rest of the disk usage is journal, or is reclaimed by the
+    /// next clean-up.
     pub live_bytes: u64,
     /// Times that the store was reopened after a failure.
     pub recoveries: u64,
-    /// Objects that did not read back from the disk and are not repaired yet.
+    /// Corrupt objects not yet repaired.
     pub damaged: u64,
 }

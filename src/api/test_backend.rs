@@ -1,4 +1,4 @@
-//! A node's inside for tests of the edges: real actors over a store in memory, with a clock that stands still.
+//! Test backend for the edges: real actors over an in-memory store, with a manual clock.
 
 use std::{
     collections::VecDeque,
@@ -48,41 +48,37 @@ use nomad_runtime::{
 use nomad_service::{NodeService, Storage, StorageArgs, WorldMap, latency::OperationLatencies};
 use nomad_storage::MemoryStore;
 
-/// What the clock of a test node says at first, in seconds.
+/// Initial time of a test node's clock, in Unix seconds.
 pub const NOW: u64 = 1_750_000_000;
 
 /// The id of a test node.
 pub const NODE: &str = "12D3KooWAHoEkEqnKzM5PXFygh2movVBCSX3k8tDsT2cneU68Gyt";
 
-/// A node's inside, to be stopped at the end of the test.
+/// A node without listeners. Call [`TestNode::stop`] at the end of the test.
 pub struct TestNode {
-    /// What the edges take.
     pub backend: Arc<Backend>,
-    /// The store below the actors.
     pub store: Arc<MemoryStore>,
-    /// The clock of everything.
     pub clock: Arc<ManualClock>,
-    /// The node's phase.
     pub phase: watch::Sender<NodePhase>,
-    /// What its membership is asked, and what it answers, if it has one.
     pub membership: Arc<MembershipScript>,
-    /// The groups that it has heard of.
+    /// The advertisements that the node has received.
     pub known_groups: Arc<Mutex<Vec<GroupAdvert>>>,
     root: RootSupervisor,
 }
 
-/// What a scripted membership is asked, and what it answers: `true` while nothing else is said.
+/// Recorded requests and queued responses of the fake membership. The default response is `true`.
 #[derive(Debug, Default)]
 pub struct MembershipScript {
-    /// Set to answer as the core decides, and to publish what that changes; what would need others is `true` at once.
+    /// Use the core's decision logic and publish its changes. Anything that needs other nodes
+    /// returns `true` at once.
     decides: bool,
-    /// What it was asked, oldest first.
+    /// Oldest first.
     pub requests: Mutex<Vec<ControlRequest>>,
-    /// What it answers next, first to last.
+    /// Consumed from the front.
     pub responses: Mutex<VecDeque<Result<bool, ControlError>>>,
 }
 
-/// Answers what it is told to.
+/// A fake membership actor driven by a [`MembershipScript`].
 struct ScriptedMembership {
     script: Arc<MembershipScript>,
     view: GroupView,
@@ -143,11 +139,11 @@ impl Worker for ScriptedMembership {
             }
             other => return Err(format!("no test sends {other:?}")),
         }
-        Ok(Outcome::Done("answered"))
+        Ok(Outcome::Done("responded"))
     }
 }
 
-/// Says of every address but the one with port 1 that a node serves there.
+/// Reports every address as serving, except those with port 1.
 struct FakeProbe;
 
 impl PeerProbe for FakeProbe {
@@ -156,7 +152,7 @@ impl PeerProbe for FakeProbe {
     }
 }
 
-/// The network of a node that has none.
+/// Returns a network without peers.
 pub fn no_network() -> Network {
     Network { known_groups: Arc::new(|_| Vec::new()), state: Arc::new(NetworkState::default) }
 }
@@ -172,7 +168,7 @@ impl TestNode {
         Self::build(config, true).await
     }
 
-    /// Starts a serving node whose membership answers what the test says.
+    /// Starts a serving node whose membership returns scripted responses.
     pub async fn scripted() -> Self {
         Self::build(Config::default(), false).await
     }
@@ -283,14 +279,14 @@ impl TestNode {
         Self { backend, store, clock, phase, membership: script, known_groups, root }
     }
 
-    /// Publishes another view.
+    /// Modifies the view and publishes it.
     pub fn update_view(&self, update_view: impl FnOnce(&mut View)) {
         let mut view = View::clone(&self.backend.service.view.load());
         update_view(&mut view);
         self.backend.service.view.publish(view);
     }
 
-    /// Lets another node into the group, alive and with a vote.
+    /// Adds a live voter to the group.
     pub fn add_member(&self, key: u8) {
         let entry =
             MemberEntry { member: Founder::example(key).this, incarnation: 1, permanent: false };

@@ -1,4 +1,4 @@
-//! The world as REST and gRPC show it: the groups' cells, and who stands in them.
+//! The world map for REST and gRPC: the groups' cells and the positions of their members.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use nomad_core::{
 };
 use nomad_service::{KnownGroup, KnownWorld};
 
-/// The most other groups that are asked where their members stand: the nearest.
+/// Maximum number of other groups, nearest first, that are queried for their members' positions.
 const QUERIED_GROUPS_MAX: usize = 64;
 
 /// The world as this node knows it.
@@ -22,81 +22,83 @@ const QUERIED_GROUPS_MAX: usize = 64;
 #[serde(rename_all = "camelCase")]
 #[schema(as = World)]
 pub struct WorldStatus {
-    /// Its sides.
+    /// The world's dimensions.
     pub world: WorldSides,
     /// The id of this node.
     pub node_id: String,
     /// The group of this node; null while it has none.
     pub group: Option<String>,
-    /// The cells, by the names of their groups.
+    /// The cells, sorted by group name.
     pub cells: Vec<CellStatus>,
-    /// Groups that had objects and are not heard of any more, for `group.removeAfter`.
+    /// Groups that had objects and are no longer advertised. Each is listed for
+    /// `group.removeAfter`.
     pub lost: Vec<LostGroupStatus>,
 }
 
-/// A group that is not heard of any more.
+/// A group that is no longer advertised.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LostGroupStatus {
-    /// The group.
+    /// The group's name.
     pub group: String,
-    /// Where it stood.
+    /// Its last known site.
     pub site: PositionStatus,
-    /// For how long nothing was heard of it.
+    /// Time since its last advertisement, in milliseconds.
     pub silent_ms: u64,
 }
 
-/// The sides of the world. It begins at (0, 0).
+/// The dimensions of the world, whose origin is (0, 0).
 #[derive(Debug, Serialize, ToSchema)]
 pub struct WorldSides {
-    /// In x.
+    /// Extent along x.
     pub width: f64,
-    /// In y.
+    /// Extent along y.
     pub height: f64,
 }
 
-/// What belongs to one group: all that is nearer to its site than to the others.
+/// A group's Voronoi cell: all points nearer to its site than to any other.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Cell)]
 pub struct CellStatus {
-    /// The group.
+    /// The group's name.
     pub group: String,
     /// The id of its super-peer; null during an election.
     pub super_peer: Option<String>,
-    /// How many members it has.
+    /// Number of members.
     pub members: u32,
-    /// How many it may have.
+    /// Maximum number of members.
     pub capacity: u32,
-    /// Where it stands.
+    /// The group's site.
     pub site: PositionStatus,
-    /// The corners of the cell, anticlockwise; none if another group stands in the same place and comes first by name.
+    /// The vertices of the cell, anticlockwise; empty if another group has the same site and sorts
+    /// first by name.
     pub corners: Vec<PositionStatus>,
-    /// The groups whose cells have a side in common with this one.
+    /// The groups whose cells share an edge with this one.
     pub neighbours: Vec<String>,
-    /// Its members; null if none of them answers. Only the 64 nearest groups are asked.
+    /// Its members; null if none of them responds. Only the 64 nearest groups are queried.
     pub nodes: Option<Vec<PlacedNode>>,
 }
 
-/// A node and its place.
+/// A node and its position.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlacedNode {
-    /// Its id.
+    /// The node's id.
     pub node_id: String,
-    /// What people call it, as far as this node knows; null = nothing.
+    /// Its display name; null if unset or unknown to this node.
     pub name: Option<String>,
     /// `peer` or `super-peer`.
     pub role: &'static str,
     /// `alive`, `suspect`, `dead` or `leaving`.
     pub state: &'static str,
-    /// Where it stands.
+    /// Its position.
     pub position: PositionStatus,
-    /// The group in whose cell that is, if it is another one; else null.
+    /// The group whose cell contains the position, if not its own; otherwise null.
     pub cell: Option<String>,
 }
 
-/// What is known of a group beside its cell.
+/// A group's super-peer and size.
 #[derive(Default)]
 struct GroupInfo {
     super_peer: Option<NodeId>,
@@ -119,7 +121,7 @@ impl GroupInfo {
     }
 }
 
-/// Looks at the world.
+/// Builds the world map, querying the nearest groups for their members.
 pub async fn world_status(call: &mut Call) -> WorldStatus {
     let backend = call.backend();
     let view = backend.service.view.load_full();
@@ -176,7 +178,7 @@ impl PlacedNode {
         cells: &Cells,
         names: &BTreeMap<NodeId, String>,
     ) -> Self {
-        // Groups may stand in one place: then none is nearer than the other.
+        // If groups share a site, neither counts as nearer.
         let cell = cells.better_owner(group, member.position, 0.0).map(|site| site.group.clone());
         Self {
             node_id: member.node.to_string(),

@@ -1,4 +1,4 @@
-//! Batches between the wire and what both edges share of them.
+//! Conversion between protobuf batch messages and [`crate::batch`].
 
 use super::{call::GrpcCall, object};
 use crate::{
@@ -8,10 +8,10 @@ use crate::{
 use nomad_proto::groupstorage::{BatchOperation, BatchPut, BatchResult, batch_operation};
 use nomad_service::BatchOperation as ServiceOperation;
 
-/// Does the operations of a batch.
+/// Executes a batch.
 ///
 /// # Errors
-/// When the request is malformed as a whole: then none of them was begun.
+/// The request as a whole is malformed; no operation was started.
 pub(super) async fn run(
     ctx: &mut GrpcCall,
     operations: Vec<BatchOperation>,

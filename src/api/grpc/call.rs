@@ -1,5 +1,8 @@
-//! How a call passes through tonic's server: the edge lays it into the request's extensions, the handler takes it out
-//! and ends it. A call that still lies there when the server has answered was refused before its handler was reached.
+//! Per-call context, passed through tonic's server.
+//!
+//! The edge stores the call in the request's extensions; the handler takes it out and finishes it.
+//! A call that is still there once the server has responded was rejected before it reached its
+//! handler.
 
 use std::{
     pin::Pin,
@@ -23,13 +26,11 @@ use crate::{
 };
 use nomad_core::{group::ModeError, model::trace::TraceId};
 
-/// Says how durable what an answer tells is.
 pub(super) const DURABILITY: HeaderName = HeaderName::from_static("nomad-durability");
 
-/// What a method of a generated service returns.
 pub(super) type GrpcResult<M> = Result<Response<M>, Status>;
 
-/// Where a call lies until its handler is reached.
+/// Holds a call until its handler takes it.
 #[derive(Clone)]
 pub(super) struct CallSlot(Arc<PendingCall>);
 
@@ -43,37 +44,38 @@ impl CallSlot {
         Self(Arc::new(PendingCall { call: Mutex::new(Some(call)), timeout }))
     }
 
-    /// Takes the call, unless it was taken before.
+    /// Takes the call; `None` if it was already taken.
     pub(super) fn take(&self) -> Option<Call> {
         self.0.call.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-/// A call whose message has been read.
+/// A call whose request message has been decoded.
 pub(super) struct GrpcCall {
     pub(super) call: Call,
     headers: HeaderMap,
     timeout: Option<Duration>,
-    /// The bytes of value that the answer carries.
+    /// Size of the object values in the response.
     value_bytes: usize,
 }
 
-/// What an answer may carry without being counted: less than a message's frame costs.
+/// Responses with at most this many value bytes are not charged to admission: a message frame costs
+/// more.
 const UNCOUNTED_BYTES: usize = 16 << 10;
 
 impl GrpcCall {
-    /// Takes a request apart: its call, and its message.
+    /// Splits a request into its call and its message.
     pub(super) fn take<M>(request: Request<M>) -> Result<(Self, M), Status> {
         let (metadata, extensions, message) = request.into_parts();
         let pending = extensions.get::<CallSlot>().map(|slot| (slot.take(), slot.0.timeout));
         let Some((Some(call), timeout)) = pending else {
-            return Err(Status::internal("the request has no call; it did not come by the edge"));
+            return Err(Status::internal("the request has no call; it bypassed the edge"));
         };
         let headers = metadata.into_headers();
         Ok((Self { call, headers, timeout, value_bytes: 0 }, message))
     }
 
-    /// Takes a request apart that has one message, and notes what it asks for.
+    /// Splits a unary request and, if it has an idempotency key, records its fingerprint.
     pub(super) fn read<M: Message>(request: Request<M>) -> Result<(Self, M), Status> {
         let (mut ctx, message) = Self::take(request)?;
         if ctx.call.has_idempotency_key() {
@@ -82,20 +84,17 @@ impl GrpcCall {
         Ok((ctx, message))
     }
 
-    /// Returns the mode that the request names, if it names one.
-    ///
-    /// # Errors
-    /// When it is no mode for this kind of request.
+    /// Parses the `nomad-mode` metadata, if present.
     pub(super) fn mode<M: FromStr<Err = ModeError>>(&self) -> Result<Option<M>, ApiError> {
         metadata::mode(&self.headers)
     }
 
-    /// Says how many bytes of value the answer carries.
+    /// Sets the size of the object values in the response, for admission accounting.
     pub(super) fn set_value_bytes(&mut self, value_bytes: usize) {
         self.value_bytes = value_bytes;
     }
 
-    /// Ends the call with its answer.
+    /// Finishes the call and builds its response.
     pub(super) fn respond<M>(self, result: Result<M, ApiError>) -> GrpcResult<M> {
         let Self { call, value_bytes, .. } = self;
         let mut response_headers = HeaderMap::with_capacity(8);
@@ -123,7 +122,8 @@ impl GrpcCall {
         result
     }
 
-    /// Ends the call with messages that come one by one, for as long as the caller waits at most.
+    /// Finishes the call with a streaming response that ends at the caller's deadline at the
+    /// latest.
     pub(super) fn stream<M>(
         self,
         messages: Result<impl Stream<Item = Result<M, ApiError>> + Send + 'static, ApiError>,
@@ -137,13 +137,13 @@ impl GrpcCall {
     }
 }
 
-/// Records the end of a call.
+/// Records the call with its gRPC code.
 pub(super) fn finish(call: Call, code: Code) {
     // The codes are 0 to 16.
     call.finish(code as i32 as u16);
 }
 
-/// The messages of a stream, which ends with its first error, or at its deadline with one.
+/// A response stream that ends after its first error. Reaching the deadline is an error.
 pub(super) struct MessageStream<M> {
     /// `None` once it has ended.
     inner: Option<BoxStream<'static, Result<M, ApiError>>>,
@@ -171,13 +171,16 @@ impl<M> Stream for MessageStream<M> {
     }
 }
 
-/// Makes a service out of its methods, one row each: what it takes, what it answers, and the work that gives the fields of
-/// the answer, or the whole answer where the row names no fields. Methods that are more than that follow in braces.
+/// Implements a generated service trait from one row per unary method.
+///
+/// A row gives the request type, the response type, and an expression that yields the listed
+/// response fields, or the whole response if none are listed. Other methods follow in a second pair
+/// of braces.
 macro_rules! unary_service {
     ($service:ident, $ctx:ident {$(
         $method:ident($request:ident: $request_ty:ty) -> $response_ty:ty $({ $($field:ident),+ })? = $work:expr;
     )+} {$($more:tt)*}) => {
-        #[allow(unused_parens, reason = "most answers have one field, some two")]
+        #[allow(unused_parens, reason = "most responses have one field, some two")]
         #[tonic::async_trait]
         impl $service for Services {
             $(async fn $method(&self, request: Request<$request_ty>) -> GrpcResult<$response_ty> {

@@ -1,7 +1,8 @@
-//! Everything about groups and peers: decoded, asked of whoever decides about members, encoded.
+//! Handlers of the group and peer control RPCs: validate, forward to membership, encode.
 //!
-//! Arguments are checked first, so that a caller with a mistake in its request hears of that and not of the group. Any
-//! client that reaches the peer listener may ask, and may ask any member; what is granted is decided in `core`.
+//! Arguments are validated first, so that a malformed request is reported as such regardless of the
+//! group's state. Any client that can reach the peer listener may call any member; `core` decides
+//! what is granted.
 
 use std::collections::HashMap;
 
@@ -26,13 +27,14 @@ use nomad_proto::superpeerservice::{
     MigrationRequest, MultiMapPair, PositionUpdateRequest, PositionUpdateResponse, VirtualPosition,
 };
 
-/// How much of a name that is none an error shows.
+/// Maximum characters of an invalid name that an error quotes.
 const NAME_CHARS_SHOWN: usize = 100;
 
-/// The most objects that one request may name.
+/// Maximum object ids per repair request.
 const REPAIR_IDS_MAX: usize = 1_000;
 
-/// The most entries of each ledger in the answer to a join: with the longest ids, half of what clients take by default.
+/// Maximum entries per ledger in a join response. With the longest ids this is half of the clients'
+/// default message limit.
 const LEDGER_ENTRIES_MAX: usize = 1_000;
 
 /// `addToGroupLedger` and `addObjectReference`.
@@ -71,7 +73,8 @@ pub(super) async fn handle_super_peer_leave(call: &mut Call) -> Result<bool, Api
     send_control(call, ControlRequest::SuperPeerLeaves).await
 }
 
-/// `SuperPeerService/handleLeave`. The peer address names who leaves; the storage address only has to be one.
+/// `SuperPeerService/handleLeave`. The peer address identifies the leaving member; the storage
+/// address is only validated.
 pub(super) async fn handle_leave(
     call: &mut Call,
     request: &LeaveRequest,
@@ -92,7 +95,8 @@ pub(super) async fn migrate(call: &mut Call, request: &MigrationRequest) -> Resu
     send_control(call, ControlRequest::Migrate { peer, new_super_peer }).await
 }
 
-/// `SuperPeerService/handleJoin`. Who is to ask elsewhere is told so in the answer; everything else is an error.
+/// `SuperPeerService/handleJoin`. A redirect to another super-peer is a normal response; any other
+/// refusal is an error.
 pub(super) async fn handle_join(
     call: &mut Call,
     request: &JoinRequest,
@@ -136,7 +140,8 @@ pub(super) async fn handle_join(
     })
 }
 
-/// The first entries of the group's ledger. A joiner that gets none asks for it later: it has joined all the same.
+/// Returns the first entries of the group's ledger, by object and by peer. On failure both are
+/// empty: the join still succeeds, and the joiner fetches the ledger later.
 async fn ledgers(call: &mut Call) -> (MultiMapPair, MultiMapPair) {
     let page = call.ledger(None, LEDGER_ENTRIES_MAX).await.unwrap_or_default();
     let mut by_object = HashMap::<String, MetaDataCollection>::new();
@@ -198,7 +203,8 @@ pub(super) async fn ping_peer(call: &Call, peer: &str) -> Result<bool, ApiError>
     Ok(call.probe(address).await?)
 }
 
-/// `SuperPeerService/updatePositionReference`. The answer names the group of the nearest site that this node knows.
+/// `SuperPeerService/updatePositionReference`. The response names the known group with the nearest
+/// site.
 pub(super) async fn update_position(
     call: &mut Call,
     request: &PositionUpdateRequest,
@@ -215,7 +221,7 @@ pub(super) async fn update_position(
     Ok(PositionUpdateResponse { acknowledge, new_super_peer, new_group_name })
 }
 
-/// Reads a position. The world is flat: `z` only has to be a number.
+/// Validates a position. The world is two-dimensional, so `z` only has to be finite.
 fn position(view: &View, proto_position: Option<VirtualPosition>) -> Result<Position, ApiError> {
     let VirtualPosition { x, y, z } = proto_position.ok_or_else(|| {
         ApiError::invalid("position", "the request has no position; set its field `position`")
@@ -226,7 +232,7 @@ fn position(view: &View, proto_position: Option<VirtualPosition>) -> Result<Posi
     Ok(view.world.position(x, y)?)
 }
 
-/// Checks that a text names a node: by its id, or by an address of it.
+/// Checks that `text` is a node id or `host:port`.
 fn check_node_or_host(field: &'static str, text: &str) -> Result<(), ApiError> {
     if text.parse::<NodeId>().is_ok() || is_address(text) {
         return Ok(());
@@ -238,7 +244,7 @@ fn check_node_or_host(field: &'static str, text: &str) -> Result<(), ApiError> {
     Err(ApiError::invalid(field, detail))
 }
 
-/// Checks that a text is `check_host:port`.
+/// Checks that `text` is `host:port`.
 fn check_host(field: &'static str, text: &str) -> Result<(), ApiError> {
     if is_address(text) {
         return Ok(());

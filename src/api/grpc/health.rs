@@ -1,5 +1,6 @@
-//! Whether the node serves, which it does while it is ready: `grpc.health.v1.Health`, and what `GroupStorageService` says
-//! of the same. A watch ends when the node drains.
+//! Health checks: `grpc.health.v1.Health` and the equivalent methods of `GroupStorageService`.
+//!
+//! A service is `SERVING` while the node is ready. Watches end when the node drains.
 
 use std::{
     pin::Pin,
@@ -42,12 +43,12 @@ impl pb::health_server::Health for Services {
     }
 }
 
-/// The health of one listener's services.
+/// Health state of one listener's services.
 pub(super) struct HealthService {
     services: Arc<[&'static str]>,
     phase: watch::Receiver<NodePhase>,
     view: GroupView,
-    /// A watch holds no permit of a request, so the number of watches has a limit of its own.
+    /// Watches hold no admission permit, so they have a separate limit.
     watch_slots: Arc<Semaphore>,
     watches_max: usize,
 }
@@ -68,7 +69,7 @@ impl HealthService {
         service.is_empty() || self.services.contains(&service)
     }
 
-    /// Tells the status of a service now.
+    /// Returns the current status of a service.
     ///
     /// # Errors
     /// [`ErrorCode::NotFound`] when this listener does not serve it.
@@ -83,11 +84,11 @@ impl HealthService {
         Ok(serving_status(*self.phase.borrow(), &self.view))
     }
 
-    /// Tells the status of a service now and whenever it changes, each time in a message of the caller's. A service that
-    /// is not served here stays unknown.
+    /// Streams the status of a service, now and on every change, wrapped by `message`. A service
+    /// that this listener does not serve stays `SERVICE_UNKNOWN`.
     ///
     /// # Errors
-    /// [`ErrorCode::ResourceExhausted`] when too many watch already.
+    /// [`ErrorCode::ResourceExhausted`] if the limit on watches is reached.
     pub(super) fn watch<M: 'static>(
         &self,
         service: &str,
@@ -121,10 +122,10 @@ fn serving_status(phase: NodePhase, view: &GroupView) -> ServingStatus {
     }
 }
 
-/// The statuses that one watch tells.
+/// The status stream of one watch.
 struct HealthWatch {
     phases: WatchStream<NodePhase>,
-    /// The last one of them.
+    /// The latest item of `phases`.
     phase: NodePhase,
     views: WatchStream<()>,
     view: GroupView,
@@ -142,7 +143,7 @@ impl Stream for HealthWatch {
             match self.phases.poll_next_unpin(cx) {
                 Poll::Ready(Some(phase)) => self.phase = phase,
                 Poll::Ready(None) => break,
-                // The view outlives the watch, so that this stream does not end.
+                // The view outlives the watch, so `views` never ends.
                 Poll::Pending => {
                     ready!(self.views.poll_next_unpin(cx));
                 }

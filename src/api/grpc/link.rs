@@ -1,5 +1,6 @@
-//! Links between nodes: hands the stream on to what makes links, and its messages back. The call ends when the stream
-//! stands; from then on the link has limits of its own.
+//! The `Link` service: hands the bidirectional stream to the link acceptor.
+//!
+//! The call is finished once the stream is established; from then on the link's own limits apply.
 
 use std::error::Error;
 
@@ -25,7 +26,7 @@ impl Link for Services {
             request.extensions().get::<AuthenticatedFlag>().cloned().unwrap_or_default();
         let (ctx, messages) = GrpcCall::take(request)?;
         let links = self.links.as_ref().ok_or_else(|| {
-            let detail = "this node takes no links from others";
+            let detail = "this node accepts no links from other nodes";
             ApiError::new(ErrorCode::Unavailable, detail)
         });
         let opened = links.map(|links| {
@@ -36,7 +37,7 @@ impl Link for Services {
     }
 }
 
-/// The innermost cause of a broken stream, which is the one that says something.
+/// Returns the innermost cause of a stream error; the outer ones are uninformative.
 fn root_cause(status: &Status) -> String {
     let mut cause = status.source();
     while let Some(inner) = cause.and_then(Error::source) {

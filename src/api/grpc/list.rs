@@ -1,5 +1,7 @@
-//! Listings as streams of pages. Each page is a request of its own, begun when the client is ready to take it: a client that reads
-//! slowly holds one page, and a long listing has no deadline but its caller's.
+//! Object listings as streams of pages.
+//!
+//! Each page is a separate request, started when the client is ready to receive it. A slow client
+//! therefore holds only one page, and a long listing has no deadline but the caller's.
 
 use std::sync::Arc;
 
@@ -25,7 +27,7 @@ use nomad_core::{
 use nomad_proto::groupstorage::{ListObjectsRequest, ListObjectsResponse, ObjectItem};
 use nomad_service::Frontend;
 
-/// A listing that is under way.
+/// State of a listing between pages.
 struct Listing {
     backend: Arc<Backend>,
     kind: &'static str,
@@ -33,8 +35,8 @@ struct Listing {
     request: ListObjectsRequest,
 }
 
-/// Answers with all pages. The first one is there before the answer begins, so that a listing that cannot be made is an error and
-/// no stream.
+/// Streams all pages. The first is fetched before the response starts, so a listing that fails at
+/// once returns an error instead of a stream.
 pub(super) async fn pages(
     mut ctx: GrpcCall,
     request: ListObjectsRequest,
@@ -64,7 +66,7 @@ impl Listing {
     async fn next(&self) -> Result<ListObjectsResponse, ApiError> {
         if *self.backend.phase.borrow() == NodePhase::Draining {
             let detail =
-                "the node shuts down; go on at another member, with the last `next` as `after`";
+                "the node is shutting down; continue at another member, with the last `next` as `after`";
             return Err(ApiError::new(ErrorCode::Unavailable, detail));
         }
         let mut call =

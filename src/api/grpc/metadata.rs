@@ -1,4 +1,4 @@
-//! What a request says before its message: that it is gRPC, how long it may take, in which mode it wants to be done.
+//! Validation of gRPC request metadata: content type, encoding, timeout and mode.
 
 use std::{str::FromStr, time::Duration};
 
@@ -11,10 +11,7 @@ const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const MODE: HeaderName = HeaderName::from_static("nomad-mode");
 
-/// Checks that the request is a gRPC call in an encoding that this node takes.
-///
-/// # Errors
-/// Names what it is instead.
+/// Checks that the request is a gRPC call in a supported encoding.
 pub(super) fn check(parts: &Parts) -> Result<(), ApiError> {
     if parts.method != Method::POST {
         let detail = format!("a gRPC call is a POST, not a {}", parts.method);
@@ -35,8 +32,8 @@ pub(super) fn check(parts: &Parts) -> Result<(), ApiError> {
         Some(encoding) => {
             let shown = String::from_utf8_lossy(encoding);
             let detail = format!(
-                "messages encoded with {shown:?} are not taken here; send them as they are, with \
-                 the encoding identity"
+                "the message encoding {shown:?} is not supported; send messages uncompressed, \
+                 with the encoding identity"
             );
             Err(ApiError::new(ErrorCode::Unimplemented, detail))
         }
@@ -47,10 +44,7 @@ fn is_proto(rest: &[u8]) -> bool {
     rest.strip_prefix(b"+proto").is_some_and(|rest| matches!(rest.first(), None | Some(b';')))
 }
 
-/// Returns how long the caller waits, if it says so.
-///
-/// # Errors
-/// When the header is none of the gRPC specification: at most 8 digits and a unit.
+/// Parses `grpc-timeout`, if present: at most 8 digits and a unit, as in the gRPC specification.
 pub(super) fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
     let Some(value) = headers.get(TIMEOUT) else { return Ok(None) };
     match parse_timeout(value.as_bytes()) {
@@ -82,10 +76,7 @@ fn parse_timeout(value: &[u8]) -> Option<Duration> {
     })
 }
 
-/// Returns the mode that the request names, if it names one.
-///
-/// # Errors
-/// When it is no mode for this kind of request.
+/// Parses `nomad-mode`, if present, as a read or a write mode.
 pub(super) fn mode<M: FromStr<Err = ModeError>>(
     headers: &HeaderMap,
 ) -> Result<Option<M>, ApiError> {

@@ -1,16 +1,19 @@
 //! The gRPC edge: the storage listener and the peer listener.
 //!
-//! Decision: tonic's generated servers answer the calls, inside the accept loop that all our listeners share. They frame
-//! messages, encode statuses and trailers, and stream. tonic's own transport is not used: its loop knows no permits, no
-//! limits of a body and no drain that ends watches, and a router in front of the servers would match paths that are
-//! matched here already. What is left to do around a server: look its path up, check the head, begin and finish the
-//! call, name the request in the answer, and give a text and the right code to what tonic refuses by itself, since it
-//! calls a malformed message INTERNAL. Rejected: framing by hand, which is faster by a few boxes a call and would be
-//! ours to keep right.
+//! tonic's generated servers handle the calls inside the accept loop that all listeners share. They
+//! frame messages, encode statuses and trailers, and stream. tonic's own transport is not used: it
+//! has no admission permits, no body limits and no drain that ends watches, and its router would
+//! match the paths a second time.
 //!
-//! Invariants: no bare UNKNOWN or INTERNAL for what a caller did; every answer carries `nomad-request-id` and
-//! `nomad-durability`; every request that is answered is recorded with its code; no stream outlives the drain, except
-//! links, which whoever holds them ends before.
+//! Around each server this module looks up the route, validates the metadata, begins and finishes
+//! the call, and sets the request id. It also rewrites tonic's own rejections, because tonic
+//! reports a malformed message as `INTERNAL`. Hand-written framing would save a few allocations per
+//! call, but is not worth maintaining.
+//!
+//! Invariants:
+//! - A client error never yields a bare `UNKNOWN` or `INTERNAL`.
+//! - Every response has `nomad-request-id` and `nomad-durability`, and is recorded with its code.
+//! - No stream outlives the drain, except links, which their owner closes beforehand.
 
 mod batch;
 mod call;
@@ -71,10 +74,10 @@ use nomad_proto::{
 };
 use nomad_service::{DurabilityScope, Frontend};
 
-/// What a message may have beside the value of its object.
+/// Allowance for the fields of a message other than the object's value.
 const OVERHEAD_BYTES: u64 = 64 << 10;
 
-/// Answers gRPC requests on one listener. Cheap to clone.
+/// Serves gRPC requests on one listener. Cheap to clone.
 #[derive(Clone)]
 pub struct GrpcEdge {
     inner: Arc<Inner>,
@@ -87,10 +90,10 @@ struct Inner {
     message_bytes_max: u64,
 }
 
-/// What takes the links that other nodes open.
+/// Accepts the links that other nodes open.
 pub type FrameAcceptor = Arc<dyn LinkAcceptor<Frames>>;
 
-/// What implements the generated traits. The calls bring everything else that they need.
+/// Implements the generated service traits. All other state comes with each call.
 struct Services {
     /// The full names of the services of this listener, sorted.
     names: Arc<[&'static str]>,
@@ -98,7 +101,7 @@ struct Services {
     links: Option<FrameAcceptor>,
 }
 
-/// tonic's servers of all services. The routes say which of them a listener has.
+/// The tonic servers of all services. A listener's routes select the ones it exposes.
 struct Servers {
     group_storage: GroupStorageServiceServer<Services>,
     peer_storage: PeerStorageServiceServer<Services>,
@@ -111,7 +114,7 @@ struct Servers {
     reflection_alpha: ServerReflectionAlphaServer<Services>,
 }
 
-/// A request whose head is in order.
+/// A request whose metadata is valid.
 struct Accepted {
     server: Server,
     timeout: Option<Duration>,
@@ -122,8 +125,8 @@ pub fn storage_edge(backend: Arc<Backend>) -> GrpcEdge {
     GrpcEdge::new(backend, &STORAGE, None)
 }
 
-/// Returns the edge of the peer listener: the links between nodes, the two control services, health and reflection.
-/// Without `links` no node can open one.
+/// Returns the edge of the peer listener: links between nodes, the two control services, health and
+/// reflection. Without `links`, opening a link fails.
 pub fn peer_edge(backend: Arc<Backend>, links: Option<FrameAcceptor>) -> GrpcEdge {
     GrpcEdge::new(backend, &PEER, links)
 }
@@ -153,7 +156,7 @@ impl Servers {
         }
     }
 
-    /// Lets a server answer. A generated server is always ready.
+    /// Dispatches to a server. Generated servers are always ready, so `poll_ready` is skipped.
     fn handle_request<B>(
         &self,
         server: Server,
@@ -177,7 +180,7 @@ impl Servers {
 }
 
 impl GrpcEdge {
-    /// Has it answer on a socket. See [`ListenerArgs::with`].
+    /// Adds this edge to a listener on `socket`. See [`ListenerArgs::with`].
     #[inline(never)]
     pub fn listen(
         self,
@@ -200,7 +203,7 @@ impl GrpcEdge {
         Self { inner: Arc::new(Inner { backend, routes, servers, message_bytes_max }) }
     }
 
-    /// Answers a request, whatever its body comes from.
+    /// Handles a request. Generic over the body for tests.
     async fn handle_request<B>(&self, request: Request<B>) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static,
@@ -217,7 +220,7 @@ impl GrpcEdge {
         let request = Request::from_parts(parts, body);
         let Ok(mut response) = self.inner.servers.handle_request(server, request).await;
         if let Some(call) = slot.take() {
-            // No handler took it: tonic could not read the message.
+            // No handler took the call: tonic could not decode the message.
             let status = response.extensions().get::<Status>();
             let error = status.map_or_else(unknown_method_error, status::decode_error);
             return reject_call(call, &error);
@@ -226,7 +229,7 @@ impl GrpcEdge {
         response
     }
 
-    /// Begins the call, and says why it goes no further if it does not.
+    /// Begins the call and validates its route and metadata.
     fn begin(&self, parts: &Parts) -> (Call, Result<Accepted, ApiError>) {
         let path = parts.uri.path();
         let route = route::find(self.inner.routes, path);
@@ -254,13 +257,13 @@ impl GrpcEdge {
         } else if route::find(&STORAGE, path).is_some() {
             format!("{path} is served on this node's storage listener, {}", this.storage)
         } else {
-            format!("there is no method {path}; server reflection lists those that there are")
+            format!("there is no method {path}; server reflection lists the available ones")
         };
         ApiError::new(ErrorCode::Unimplemented, detail)
     }
 }
 
-/// Ends a call that never reached its handler.
+/// Finishes a call that never reached its handler.
 fn reject_call(call: Call, error: &ApiError) -> Response<Body> {
     let id = call.request_id();
     let mut response = status::response(error, id);
@@ -269,7 +272,7 @@ fn reject_call(call: Call, error: &ApiError) -> Response<Body> {
     response
 }
 
-/// Names the request, and says how durable what the answer tells is, unless its handler has said so.
+/// Sets the request id and, unless the handler already has, the durability header.
 fn set_common_headers(response: &mut Response<Body>, backend: &Backend, id: TraceId) {
     set_request_id(response, id);
     let headers = response.headers_mut();
@@ -281,23 +284,23 @@ fn set_common_headers(response: &mut Response<Body>, backend: &Backend, id: Trac
     }
 }
 
-/// Names the request in its answer.
 fn set_request_id(response: &mut Response<Body>, id: TraceId) {
     if let Ok(mut name) = HeaderValue::from_bytes(&id.digits()) {
-        // Not secret, but never the same twice: it would only push other headers out of the compression's table.
+        // Not secret, but unique per request: indexing it would only evict other headers from the
+        // HPACK table.
         name.set_sensitive(true);
         response.headers_mut().insert(REQUEST_ID, name);
     }
 }
 
-/// Answers a request that reaches no edge with an error.
+/// Builds the error response for a request that reaches no edge.
 pub(super) fn error_response(error: &ApiError, id: TraceId) -> Response<Body> {
     let mut response = status::response(error, id);
     set_request_id(&mut response, id);
     response
 }
 
-/// The table of routes names a method that its server does not know.
+/// The route table lists a method that its server does not implement.
 fn unknown_method_error() -> ApiError {
     ApiError::new(ErrorCode::Internal, "the server of this service does not know its method")
 }
@@ -308,7 +311,8 @@ impl Edge for GrpcEdge {
     const PROTOCOL: HttpProtocol = HttpProtocol::Http2;
 
     fn body_bytes_max(&self) -> u64 {
-        // A message over its limit is refused by its head, with a better text, before its body reaches this one.
+        // Above the message limit, so that an oversized message is rejected by its length prefix
+        // first, with a better error.
         self.inner.message_bytes_max + OVERHEAD_BYTES
     }
 

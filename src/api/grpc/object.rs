@@ -1,4 +1,4 @@
-//! Objects between the wire and the core.
+//! Conversion between protobuf objects and the core model.
 
 use bytes::Bytes;
 
@@ -14,10 +14,7 @@ use nomad_core::{
 };
 use nomad_proto::models::{GameObjectGrpc, Position};
 
-/// Takes the object of a `put` or an `update` apart: its id, and what is to be kept.
-///
-/// # Errors
-/// Names the field and its value.
+/// Decodes the object of a `put` or an `update`. Errors name the field and its value.
 pub(super) fn decode(object: Option<GameObjectGrpc>) -> Result<GrpcObject, ApiError> {
     let object = object.ok_or_else(|| {
         ApiError::invalid("object", "the request has no object; set its field `object`")
@@ -25,7 +22,7 @@ pub(super) fn decode(object: Option<GameObjectGrpc>) -> Result<GrpcObject, ApiEr
     let id = id("object.id", &object.id)?;
     let creation_time = seconds("object.creationTime", object.creation_time)?;
     let expires_at = seconds("object.ttl", object.ttl)?.map(Expiry::from);
-    // Checked like the others, but the node's to set.
+    // Validated like the other times, but set by the node.
     seconds("object.lastModified", object.last_modified)?;
     let content_type = parse_content_type(&object.content_type)
         .map_err(|error| ApiError::invalid("object.contentType", error.to_string()))?;
@@ -34,21 +31,16 @@ pub(super) fn decode(object: Option<GameObjectGrpc>) -> Result<GrpcObject, ApiEr
     Ok(GrpcObject { id, content, version: object.version })
 }
 
-/// An object as a client gives it.
+/// An object as sent by a client.
 #[derive(Debug)]
 pub(super) struct GrpcObject {
-    /// Its id.
     pub(super) id: ObjectId,
-    /// What to keep.
     pub(super) content: Content,
-    /// The text of the version that it names; empty = none.
+    /// The expected version, unparsed; empty if none.
     pub(super) version: String,
 }
 
-/// Reads where an object is to stand.
-///
-/// # Errors
-/// When there is something to be told with the position, and no position.
+/// Decodes a position. A `detail` without a position is an error.
 pub(super) fn spot(position: Option<Position>, detail: Bytes) -> Result<Option<Spot>, ApiError> {
     match position {
         Some(Position { x, y, z }) => Ok(Some(Spot { at: Point { x, y }, z, detail })),
@@ -60,41 +52,31 @@ pub(super) fn spot(position: Option<Position>, detail: Bytes) -> Result<Option<S
     }
 }
 
-/// Writes a place.
 pub(super) fn point(Point { x, y }: Point, z: Option<f64>) -> Position {
     Position { x, y, z }
 }
 
-/// Reads an id.
-///
-/// # Errors
-/// Names the field.
+/// Parses an object id; an error names `field`.
 pub(super) fn id(field: &'static str, text: &str) -> Result<ObjectId, ApiError> {
     ObjectId::parse(text).map_err(|error| ApiError { field: Some(field), ..error.into() })
 }
 
-/// Reads a time; 0 is none.
-///
-/// # Errors
-/// Names the field and the value.
+/// Parses a time in Unix seconds; 0 means none.
 pub(super) fn seconds(field: &'static str, value: i64) -> Result<Option<UnixSecs>, ApiError> {
     let value = u64::try_from(value).map_err(|_| {
         let detail =
-            format!("the {field} {value} is negative; give Unix seconds, or 0 for none of its own");
+            format!("the {field} {value} is negative; give Unix seconds, or 0 to leave it unset");
         ApiError::invalid(field, detail)
     })?;
     Ok((value != 0).then_some(UnixSecs(value)))
 }
 
-/// Reads the version that a write names; empty = none.
-///
-/// # Errors
-/// When it is none that this store gives.
+/// Parses the expected version of a write; empty means none.
 pub(super) fn version(text: &str) -> Result<Option<Version>, ApiError> {
     Ok((!text.is_empty()).then(|| text.parse()).transpose()?)
 }
 
-/// Says that the field at fault is one of the request's object.
+/// Prefixes the error's field with `object.` if it is a field of the object.
 pub(super) fn qualify_field(mut error: ApiError) -> ApiError {
     error.field = match error.field {
         Some("id") => Some("object.id"),
@@ -107,7 +89,7 @@ pub(super) fn qualify_field(mut error: ApiError) -> ApiError {
     error
 }
 
-/// Writes an object. Its value is shared, not copied.
+/// Encodes an object without copying its value.
 pub(super) fn encode(object: Object) -> GameObjectGrpc {
     let moved = object.position.map(|position| (position.version.to_string(), position.spot));
     let (position_version, spot) = moved.unwrap_or_default();
@@ -127,7 +109,7 @@ pub(super) fn encode(object: Object) -> GameObjectGrpc {
     }
 }
 
-/// The greatest time on the wire stands for all later ones.
+/// Converts to the wire's signed seconds, saturating.
 pub(super) fn to_wire_secs(time: UnixSecs) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! The two services of the peer listener about peers and their groups, method by method; `control` knows the answers.
+//! `PeerService` and `SuperPeerService`. Each method delegates to `control`.
 
 use tonic::Request;
 

@@ -1,8 +1,8 @@
-//! Server reflection, so that a generic client works with no proto files at hand.
+//! Server reflection, so that generic clients work without the proto files.
 //!
-//! The messages of v1 and v1alpha are the same on the wire (a test holds it), so those of v1 stand for both. An unknown
-//! name is an answer of its own, after which the client may go on asking; the service that comes with tonic ends the
-//! stream there.
+//! v1 and v1alpha have the same wire format (a test checks this), so the v1 types serve both. An
+//! unknown name yields an error response and leaves the stream open; tonic's own service would end
+//! it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +34,7 @@ use crate::{
 };
 use nomad_proto::FILE_DESCRIPTOR_SET;
 
-/// The most bytes of a question, which is a name.
+/// Maximum size of a reflection request, which holds only a name.
 pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 #[tonic::async_trait]
@@ -67,7 +67,7 @@ impl v1alpha::server_reflection_server::ServerReflection for Services {
 }
 
 impl Services {
-    /// Answers a stream of questions, until the client ends it or the node drains.
+    /// Responds to a stream of requests until the client ends it or the node drains.
     fn response_stream(
         &self,
         call: &Call,
@@ -76,7 +76,7 @@ impl Services {
         let services = self.names.clone();
         let mut phase = call.backend().phase.clone();
         let drained = async move {
-            // A node that is gone has drained.
+            // A closed channel counts as drained.
             let _ = phase.wait_for(|phase| *phase == NodePhase::Draining).await;
         };
         queries.take_until(drained).map(move |query| match query {
@@ -86,7 +86,7 @@ impl Services {
     }
 }
 
-/// Turns a message of one version into the other's. Their forms are the same, so it always reads.
+/// Converts a message between v1 and v1alpha. The wire formats are equal, so decoding cannot fail.
 fn transcode<M: Message + Default>(message: &impl Message) -> M {
     M::decode(message.encode_to_vec().as_slice()).unwrap_or_default()
 }
@@ -129,7 +129,7 @@ fn reflect(
                 service: services.iter().map(named).collect(),
             })
         }
-        None => error(Code::InvalidArgument, "the request asks nothing; set one of its questions"),
+        None => error(Code::InvalidArgument, "the request is empty; set its message_request"),
     };
     ServerReflectionResponse {
         valid_host: request.host.clone(),
@@ -142,7 +142,7 @@ fn error(code: Code, text: impl Into<String>) -> Reply {
     Reply::ErrorResponse(ErrorResponse { error_code: code.into(), error_message: text.into() })
 }
 
-/// Proto files by their name and by what they declare.
+/// Proto files, indexed by file name and by declared symbol.
 struct DescriptorIndex {
     by_name: BTreeMap<String, DescriptorFile>,
     by_symbol: BTreeMap<String, String>,
@@ -158,7 +158,7 @@ impl DescriptorIndex {
     fn of(sets: &[&[u8]]) -> Self {
         let mut files = Self { by_name: BTreeMap::new(), by_symbol: BTreeMap::new() };
         for set in sets {
-            let set = FileDescriptorSet::decode(*set).expect("a generated descriptor reads back");
+            let set = FileDescriptorSet::decode(*set).expect("a generated descriptor is valid");
             set.file.into_iter().for_each(|file| files.add(&file));
         }
         files
@@ -190,7 +190,7 @@ impl DescriptorIndex {
         self.by_name.insert(name, file);
     }
 
-    /// Gives a file and all that it imports, or says that what was asked for is not there.
+    /// Returns a file with its transitive imports, or a `NOT_FOUND` reply.
     fn reply(&self, name: Option<&str>, what: &str, requested: &str) -> Reply {
         let mut found = Vec::new();
         let mut wanted = Vec::from_iter(name);
@@ -210,7 +210,7 @@ impl DescriptorIndex {
     }
 }
 
-/// Takes in a message and what is declared inside it.
+/// Adds the names of a message and of its nested types.
 fn collect_symbols(symbols: &mut BTreeSet<String>, scope: &str, message: &DescriptorProto) {
     let name = format!("{scope}.{}", message.name());
     for kind in &message.enum_type {
@@ -284,7 +284,7 @@ mod tests {
         let Reply::AllExtensionNumbersResponse(none) =
             send_query(MessageRequest::AllExtensionNumbersOfType(known.into()))
         else {
-            panic!("no answer")
+            panic!("unexpected reply")
         };
         assert_eq!((none.base_type_name.as_str(), none.extension_number.len()), (known, 0));
     }

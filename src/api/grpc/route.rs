@@ -1,36 +1,27 @@
-//! Which paths each of the two listeners serves, and which generated server answers them.
+//! Route tables of the two gRPC listeners: path to generated server.
 
 /// The generated server that a path belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Server {
-    /// `GroupStorageService`.
     GroupStorage,
-    /// `PeerStorageService`.
     PeerStorage,
-    /// `SpatialService`.
     Spatial,
-    /// `PeerService`.
     Peer,
-    /// `SuperPeerService`.
     SuperPeer,
     /// `grpc.health.v1.Health`.
     Health,
     /// `nomad.link.v1.Link`.
     Link,
-    /// Server reflection.
     Reflection,
-    /// Server reflection as older clients ask for it.
+    /// Server reflection v1alpha, for older clients.
     ReflectionAlpha,
 }
 
-/// One path of a listener.
 #[derive(Debug)]
 pub struct Route {
-    /// The path on the wire.
     pub path: &'static str,
-    /// What answers it.
     pub server: Server,
-    /// Whether it asks for the node's health, and so is answered by a busy node too.
+    /// Health checks are exempt from admission, so that an overloaded node still serves them.
     pub is_health: bool,
 }
 
@@ -43,7 +34,7 @@ const fn health(path: &'static str, server: Server) -> Route {
 }
 
 impl Route {
-    /// Returns the service without its package, and the method: what records and figures call the rpc.
+    /// Returns `Service/method` without the package: the RPC's name in traces and metrics.
     pub fn kind(&self) -> &'static str {
         self.path.rsplit_once('.').map_or(self.path, |(_, kind)| kind)
     }
@@ -55,12 +46,11 @@ impl Route {
     }
 }
 
-/// Returns the route of a path.
 pub fn find<'a>(routes: &'a [Route], path: &str) -> Option<&'a Route> {
     routes.iter().find(|route| route.path == path)
 }
 
-/// The paths of the storage listener, the busy ones first.
+/// The routes of the storage listener, most frequent first.
 pub static STORAGE: [Route; 23] = [
     route("/grpc.groupstorage.GroupStorageService/get", Server::GroupStorage),
     route("/grpc.groupstorage.GroupStorageService/put", Server::GroupStorage),
@@ -90,10 +80,10 @@ pub static STORAGE: [Route; 23] = [
     ),
 ];
 
-/// Opens a link between two nodes.
+/// The path that opens a link between two nodes.
 pub const LINK: &str = "/nomad.link.v1.Link/Open";
 
-/// The paths of the peer listener.
+/// The routes of the peer listener.
 pub static PEER: [Route; 18] = [
     route(LINK, Server::Link),
     route("/grpc.peerservice.PeerService/addPeer", Server::Peer),

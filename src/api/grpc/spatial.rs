@@ -1,4 +1,4 @@
-//! The service of places.
+//! `SpatialService`: spatial queries, moves and the world map.
 
 use tonic::Request;
 
@@ -109,7 +109,7 @@ async fn find(
     })
 }
 
-/// Moves an object: whether it is there, and the version of its position.
+/// Moves an object. Returns whether it exists, and the version of its position.
 async fn set_position(
     ctx: &mut GrpcCall,
     request: SetPositionRequest,

@@ -1,4 +1,4 @@
-//! An [`ApiError`] as a gRPC status with the details of `google.rpc`, and tonic's own statuses as an [`ApiError`].
+//! Conversion between [`ApiError`] and gRPC statuses with `google.rpc` details.
 
 use std::{borrow::Cow, collections::HashMap, error::Error as _};
 
@@ -9,15 +9,15 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::model::trace::TraceId;
 
-/// The longest text of an error. It goes out percent-encoded and twice more in base64, and common clients take 8 KiB
-/// of trailers in all.
+/// Maximum length of an error text. It is sent once percent-encoded and twice in base64, and common
+/// clients accept 8 KiB of trailers in total.
 const TEXT_BYTES_MAX: usize = 960;
 
-/// Returns the answer that is an error: a head and nothing else.
+/// Builds a trailers-only error response.
 pub(super) fn response(error: &ApiError, id: TraceId) -> Response<Body> {
     let mut response = status(error, id).into_http::<Body>();
     match error.code {
-        // A client that does not speak gRPC looks at the HTTP status.
+        // A client that does not speak gRPC sees only the HTTP status.
         ErrorCode::MethodNotAllowed | ErrorCode::UnsupportedMediaType => {
             *response.status_mut() = error.code.http();
         }
@@ -30,7 +30,6 @@ pub(super) fn response(error: &ApiError, id: TraceId) -> Response<Body> {
     response
 }
 
-/// Returns the status.
 pub(super) fn status(error: &ApiError, id: TraceId) -> Status {
     let text = truncate_middle(&error.detail);
     let mut details = ErrorDetails::new();
@@ -45,8 +44,10 @@ pub(super) fn status(error: &ApiError, id: TraceId) -> Status {
     Status::with_error_details(error.code.grpc(), text, details)
 }
 
-/// Says in our codes why tonic could not read a request. It blames itself or nobody in particular; but either a limit of
-/// the body was broken, whose error lies at the bottom, or the caller sent something that is no message.
+/// Classifies tonic's failure to decode a request.
+///
+/// tonic reports `INTERNAL` or `UNKNOWN`, but the cause is either a body limit, whose error is in
+/// the source chain, or a malformed message from the client.
 pub(super) fn decode_error(status: &Status) -> ApiError {
     let mut cause = status.source();
     while let Some(error) = cause {
@@ -60,18 +61,19 @@ pub(super) fn decode_error(status: &Status) -> ApiError {
         Code::OutOfRange => ApiError::new(
             ErrorCode::TooLarge,
             format!(
-                "the message is too large: {message}; that is node.storage.maxObjectBytes and room \
-                 for the other fields, or less where no object is sent"
+                "the message is too large: {message}; the limit is node.storage.maxObjectBytes \
+                 plus an allowance for the other fields, or less for calls without an object"
             ),
         ),
         _ => ApiError::new(
             ErrorCode::InvalidArgument,
-            format!("the message cannot be read: {message}; send a whole one, not compressed"),
+            format!("the message cannot be read: {message}; send it complete and uncompressed"),
         ),
     }
 }
 
-/// Takes out the middle of a long text: what failed stands at its start, the way out at its end.
+/// Cuts the middle out of a long text, because the start says what failed and the end how to fix
+/// it.
 fn truncate_middle(text: &str) -> Cow<'_, str> {
     if text.len() <= TEXT_BYTES_MAX {
         return text.into();

@@ -1,5 +1,5 @@
-//! The two storage services. Their messages are types of their own with the same fields; what they do differs in the
-//! tier alone.
+//! `GroupStorageService` and `PeerStorageService`. Their message types are distinct but have the
+//! same fields; only the tier differs.
 
 use tonic::Request;
 
@@ -54,7 +54,7 @@ unary_service! {
 
         async fn health_check(&self, request: Request<()>) -> GrpcResult<HealthCheckResponse> {
             let (ctx, ()) = GrpcCall::take(request)?;
-            // The statuses of both health services have the same numbers.
+            // Both health services use the same status numbers.
             let status = self.health.check("").map(Into::into);
             ctx.respond(status.map(|status| HealthCheckResponse { status }))
         }
@@ -84,10 +84,7 @@ unary_service! {
     } {}
 }
 
-/// Reads an object: whether it is there, and itself.
-///
-/// # Errors
-/// When the request is malformed or the node cannot read.
+/// Reads an object. Returns whether it exists, and the object.
 async fn get(
     ctx: &mut GrpcCall,
     tier: Tier,
@@ -104,13 +101,10 @@ async fn get(
     Ok((shown.is_some(), shown))
 }
 
-/// What a write answers: whether it took effect, the version that it wrote, and how durable that is.
+/// Whether the write took effect, the version written, and its durability.
 type WriteResponse = (bool, String, String);
 
-/// Creates an object.
-///
-/// # Errors
-/// When the request is malformed or the node cannot write. An id that is taken is a `false`.
+/// Creates an object. Returns `false` if the id exists.
 async fn put(
     ctx: &mut GrpcCall,
     tier: Tier,
@@ -130,10 +124,7 @@ fn write_response(ctx: &GrpcCall, written: Option<Written>) -> WriteResponse {
     (written.is_some(), version, ctx.call.durability().text().into_owned())
 }
 
-/// Replaces an object.
-///
-/// # Errors
-/// As [`put`], and when the object is not at the version that the request names. A missing object is a `false`.
+/// Replaces an object. Returns `false` if it is missing; a version mismatch is an error.
 async fn update(
     ctx: &mut GrpcCall,
     tier: Tier,
@@ -146,10 +137,7 @@ async fn update(
     Ok(write_response(ctx, written))
 }
 
-/// Creates or replaces an object.
-///
-/// # Errors
-/// As [`put`], and when the object is not at the version that the request names.
+/// Creates or replaces an object. A version mismatch is an error.
 async fn upsert(
     ctx: &mut GrpcCall,
     object: Option<GameObjectGrpc>,
@@ -170,22 +158,20 @@ async fn upsert(
     Ok((is_new, version, durability))
 }
 
-/// Removes an object.
-///
-/// # Errors
-/// As [`update`].
+/// Deletes an object. Returns `false` if it is missing; a version mismatch is an error.
 async fn delete(ctx: &mut GrpcCall, tier: Tier, id: &str, version: &str) -> Result<bool, ApiError> {
     let id = ObjectId::parse(id)?;
     let change = Change::Delete { condition: condition(version)? };
     Ok(write(ctx, tier, &id, change).await?.is_some())
 }
 
-/// What an update or a delete is subject to.
+/// Returns the precondition of an update or a delete.
 fn condition(version: &str) -> Result<Condition, ApiError> {
     Ok(object::version(version)?.map_or(Condition::Present, Condition::Version))
 }
 
-/// What is there or is not there is a business answer, `None`; another version than the named one is an error.
+/// Executes a write. An unexpectedly present or missing object is a normal result, `None`; a
+/// version mismatch is an error.
 async fn write(
     ctx: &mut GrpcCall,
     tier: Tier,

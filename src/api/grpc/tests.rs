@@ -1,5 +1,5 @@
-//! The edge over real actors and a store in memory: what each request answers, what a malformed one answers, and that
-//! tonic's own client understands it through the real listener.
+//! Tests of the gRPC edge over real actors and an in-memory store: valid requests, malformed
+//! requests, and tonic's client against the real listener.
 
 mod control;
 mod health;
@@ -21,10 +21,10 @@ use crate::test_backend::TestNode;
 pub(super) const GROUP: &str = "/grpc.groupstorage.GroupStorageService";
 pub(super) const OVERLAY: &str = "/grpc.peerstorage.PeerStorageService";
 
-/// An answer: what stands in its head and its trailers, and its message or its status.
+/// Headers and trailers of a response, and its message or error status.
 pub(super) type CallResult<M> = (HeaderMap, Result<M, Status>);
 
-/// A message as it stands in a body.
+/// Encodes a message with its gRPC length prefix.
 pub(super) fn framed(message: &impl Message) -> Bytes {
     let mut frame = BytesMut::new();
     frame.put_u8(0);
@@ -33,7 +33,7 @@ pub(super) fn framed(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-/// Sends these bytes as the body of a call.
+/// Sends raw bytes as the body of a call.
 pub(super) async fn send(
     edge: &GrpcEdge,
     path: &str,
@@ -50,7 +50,7 @@ pub(super) async fn send(
     let trailers = body.trailers().cloned();
     let mut message = body.to_bytes();
     head.extend(trailers.unwrap_or_default());
-    let status = Status::from_header_map(&head).expect("every answer has a status");
+    let status = Status::from_header_map(&head).expect("every response has a status");
     if status.code() == tonic::Code::Ok {
         (head, Ok(message.split_off(5)))
     } else {
@@ -70,7 +70,6 @@ pub(super) async fn call_with<M: Message + Default>(
     (head, result.map(|message| M::decode(message).unwrap()))
 }
 
-/// Makes a call.
 pub(super) async fn call<M: Message + Default>(
     edge: &GrpcEdge,
     path: &str,
@@ -79,7 +78,7 @@ pub(super) async fn call<M: Message + Default>(
     call_with(edge, path, &[], message).await.1
 }
 
-/// Both edges of a node.
+/// Returns the storage edge and the peer edge.
 pub(super) fn edges(node: &TestNode) -> (GrpcEdge, GrpcEdge) {
     (super::storage_edge(node.backend.clone()), super::peer_edge(node.backend.clone(), None))
 }

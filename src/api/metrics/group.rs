@@ -1,4 +1,4 @@
-//! The figures of the node's group and of the network around it, read from the published view when they are asked for.
+//! Metrics of the node's group and the overlay, read from the published view on each scrape.
 
 use std::{fmt, sync::Arc};
 
@@ -12,7 +12,7 @@ use crate::backend::Network;
 use nomad_actors::{shared::group_view::GroupView, starts::SharedBootRegistry};
 use nomad_core::group::view::{Liveness, RoleState, View};
 
-/// All states of a role; the figure of the present one is 1.
+/// All role states. The gauge of the current one is 1.
 const STATES: [RoleState; 8] = [
     RoleState::Discovering,
     RoleState::Joining,
@@ -24,21 +24,18 @@ const STATES: [RoleState; 8] = [
     RoleState::Dissolved,
 ];
 
-/// Reads them.
 pub struct GroupCollector {
-    /// The node and its group.
     pub view: GroupView,
-    /// What lies around.
     pub network: Network,
 }
 
 impl fmt::Debug for GroupCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("GroupFigures")
+        f.write_str("GroupCollector")
     }
 }
 
-/// Reads whether the node's state is in the way of its part in the group.
+/// Collects whether rollback and clone detection stops this node from taking part in its group.
 #[derive(Debug)]
 pub struct BootCollector(pub Arc<SharedBootRegistry>);
 
@@ -47,8 +44,8 @@ impl Collector for BootCollector {
         let is_superseded = self.0.superseded().borrow().is_some();
         let waits = !is_superseded && self.0.ineligibility_reason().is_some();
         let gauges = [
-            ("superseded", "1 once others have gone on from this node's state", is_superseded),
-            ("waits_for_notes", "1 while others have to take note of the node's restart", waits),
+            ("superseded", "1 once this node is fenced: others continued from its state", is_superseded),
+            ("waits_for_notes", "1 while the node waits for its boot to be acknowledged", waits),
         ];
         for (name, help, value) in gauges {
             let metric = ConstGauge::<f64>::new(f64::from(u8::from(value)));
@@ -66,29 +63,29 @@ impl Collector for GroupCollector {
         let count = |liveness| count_members(&view, liveness);
         let gauges = [
             ("group_members", "Members of the group", view.members().count() as u64),
-            ("group_suspect_members", "Members that look gone", count(Liveness::Suspect)),
-            ("group_dead_members", "Members that nobody reaches", count(Liveness::Dead)),
-            ("group_epoch", "The number of the group's configuration", view.epoch()),
+            ("group_suspect_members", "Members suspected to have failed", count(Liveness::Suspect)),
+            ("group_dead_members", "Members that no node can reach", count(Liveness::Dead)),
+            ("group_epoch", "Epoch of the group's configuration", view.epoch()),
             (
                 "group_change_waits_for",
-                "Members whose rescan the change of the members under way still wants",
+                "Members whose rescan the current membership change still waits for",
                 view.group().map_or(0, |table| table.pending_rescans().len() as u64),
             ),
             (
                 "group_forced_changes",
-                "Changes in this group that went on by force although objects may have lost their majority",
+                "Membership changes forced although objects may have lost their majority",
                 view.group().map_or(0, |table| table.forced),
             ),
-            ("group_term", "The term of the group's super-peer", view.term),
+            ("group_term", "Raft term of the group's super-peer", view.term),
             ("group_voters", "Members that vote on the group table", view.voters.len() as u64),
             (
                 "group_majority",
-                "1 while most of the voters are there",
+                "1 while a majority of the voters is reachable",
                 u64::from(view.group().is_some() && view.has_majority),
             ),
             (
                 "group_tolerates",
-                "Members that the group can lose now, whichever they are, and go on",
+                "Member failures that the group currently tolerates",
                 view.tolerates().into(),
             ),
             (
@@ -97,52 +94,52 @@ impl Collector for GroupCollector {
                 u64::from(view.state.leads()),
             ),
             ("ready", "1 while the node is ready", u64::from(view.unready_reason().is_none())),
-            ("links", "Links to other members that stand", state.links),
+            ("links", "Established links to other members", state.links),
             (
                 "overlay_peers",
                 "Nodes connected in the overlay",
                 state.overlay.connected.len() as u64,
             ),
-            ("known_groups", "Other groups heard of lately", known),
+            ("known_groups", "Other groups advertised recently", known),
         ];
         for (name, help, value) in gauges {
             let metric = ConstGauge::<f64>::new(value as f64);
             metric.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
         }
         let counters = [
-            ("group_joins", "Members that came into the group", counts.joins),
-            ("group_removals", "Members that went", counts.removals),
+            ("group_joins", "Members that joined the group", counts.joins),
+            ("group_removals", "Members that left or were removed", counts.removals),
             (
                 "group_leader_changes",
-                "Times the group got another super-peer",
+                "Changes of the group's super-peer",
                 counts.leader_changes,
             ),
             (
                 "migrations",
-                "Times this node moved to the group of the cell that it stood in",
+                "Migrations of this node to the group of its cell",
                 counts.migrations,
             ),
             (
                 "links_changed",
-                "Messages of other nodes dropped because they had changed on their way",
+                "Link messages dropped for a checksum failure",
                 state.checksum_failures,
             ),
             ("link_messages", "Messages sent to other members", state.sent.messages),
-            ("link_bytes", "Bytes of their bodies", state.sent.bytes),
-            ("link_frames", "How often some of them were sent at once", state.sent.batches),
+            ("link_bytes", "Body bytes of the messages sent to other members", state.sent.bytes),
+            ("link_frames", "Batches of messages sent to other members", state.sent.batches),
             (
                 "overlay_refused",
-                "Nodes refused: of another network or protocol version",
+                "Nodes refused for a different network name or protocol version",
                 state.overlay.refused,
             ),
             (
                 "offers_refused",
-                "Offers of groups dropped because those who may make them have not signed them",
+                "Group advertisements dropped for a bad signature",
                 state.overlay.refused_adverts,
             ),
             (
                 "group_intrusions",
-                "Messages refused because only members may send them; a few may come with a new member",
+                "Messages from non-members that were rejected; a few are normal during a join",
                 state.non_member_messages,
             ),
         ];
@@ -150,7 +147,7 @@ impl Collector for GroupCollector {
             let metric = ConstCounter::new(value);
             metric.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
         }
-        let help = "1 for the state of the node's role";
+        let help = "1 for the node's current role state";
         let mut role = encoder.encode_descriptor("role", help, None, MetricType::Gauge)?;
         for state in STATES {
             let labels = [("state", state.as_str())];

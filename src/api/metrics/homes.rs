@@ -1,4 +1,4 @@
-//! The figures of objects that live in other groups, or go there. Read when they are asked for.
+//! Metrics of object location and transfer between groups, read on each scrape.
 
 use std::{fmt, sync::Arc};
 
@@ -12,28 +12,27 @@ use prometheus_client::{
 use crate::metrics::{put_counters, put_gauges};
 use nomad_actors::{homes::HomesStatusCell, settler::SettlerStatusCell};
 
-/// Reads them.
 #[derive(Debug)]
 pub struct HomesCollector(pub Arc<HomesStatusCell>);
 
 impl Collector for HomesCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let homes = self.0.read();
-        let help = "Requests for objects that do not live in this group, or not yet, in hand";
+        let help = "Requests in flight for objects whose home is not, or not yet, this group";
         put_gauges(&mut encoder, [("homes_in_hand", help, homes.in_flight as f64)])?;
         let operations = homes.operations;
-        let (help, unit) = ("Time from the begin of look-ups to their end", Some(&Unit::Seconds));
+        let (help, unit) = ("Total duration of home look-ups", Some(&Unit::Seconds));
         let time = encoder.encode_descriptor("homes_look_up", help, unit, MetricType::Counter)?;
         ConstCounter::new(operations.lookup_us as f64 / 1e6).encode(time)?;
         let counters = [
             (
                 "homes_look_ups",
-                "Requests that had to ask where their object lives",
+                "Requests that had to look up their object's home group",
                 operations.lookups,
             ),
             (
                 "homes_look_up_hops",
-                "How often these waited for other nodes",
+                "Round trips to holders or groups during home look-ups",
                 operations.lookup_hops,
             ),
             (
@@ -43,52 +42,52 @@ impl Collector for HomesCollector {
             ),
             (
                 "homes_claims_granted",
-                "Claims that enough holders granted",
+                "Ownership claims granted by enough holders",
                 operations.claims_granted,
             ),
             (
                 "homes_claims_denied",
-                "Claims that too few holders granted",
+                "Ownership claims granted by too few holders",
                 operations.claims_denied,
             ),
             (
                 "homes_moves",
-                "Moves to another group that this node saw through",
+                "Object transfers to another group that this node completed",
                 operations.transfers,
             ),
-            ("homes_forwarded", "Requests that another group has done", homes.forwarded),
+            ("homes_forwarded", "Requests executed by another group", homes.forwarded),
             (
                 "homes_ended_here",
-                "Requests that ended in this group: births, and objects that there are not",
+                "Requests completed in this group: creates, and requests for absent objects",
                 homes.completed_locally,
             ),
             ("homes_refused", "Requests for which no home was found in time", homes.refused),
-            ("homes_asked", "Requests of other groups", homes.requests_received),
-            ("homes_holders_asked", "Questions to holders of objects", homes.holder_requests),
-            ("homes_groups_asked", "Questions to other groups", homes.group_requests),
-            ("homes_groups_silent", "Those of them without an answer", homes.group_requests_failed),
-            ("adoptions", "Objects that this group has taken over from lost ones", homes.adoptions),
+            ("homes_asked", "Requests received from other groups", homes.requests_received),
+            ("homes_holders_asked", "Requests sent to DHT holders", homes.holder_requests),
+            ("homes_groups_asked", "Requests sent to other groups", homes.group_requests),
+            ("homes_groups_silent", "Unanswered requests to other groups", homes.group_requests_failed),
+            ("adoptions", "Objects that this group took over from lost groups", homes.adoptions),
             (
                 "adoptions_without_copy",
-                "Those of them of which nobody had a copy: they count as deleted",
+                "Objects taken over without a surviving copy, which count as deleted",
                 homes.adopted_without_copy,
             ),
-            ("forks", "Objects that lived here and in another group, where they stay", homes.forks),
+            ("forks", "Duplicate homes resolved in favour of another group", homes.forks),
         ];
         put_counters(&mut encoder, counters)
     }
 }
 
-/// Reads what becomes of objects that stand in the cell of another group.
+/// Collects the metrics of rebalancing by position.
 #[derive(Debug)]
 pub struct SettlingCollector(pub Arc<SettlerStatusCell>);
 
 impl Collector for SettlingCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let settling = self.0.read();
-        let help = "Objects that this node looks after and that stand in the cell of another group";
+        let help = "Misplaced objects: this node's objects positioned in another group's cell";
         put_gauges(&mut encoder, [("stray_objects", help, settling.strays as f64)])?;
-        let help = "Objects that this node has moved to the group of their cell";
+        let help = "Objects that this node rebalanced to the group of their cell";
         put_counters(&mut encoder, [("settled_objects", help, settling.transferred)])
     }
 }

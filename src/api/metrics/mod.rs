@@ -1,4 +1,5 @@
-//! The node's figures in the OpenMetrics text format. One registry per node, so that several run in one process.
+//! Metrics in the OpenMetrics text format. Each node has its own registry, so that several can run
+//! in one process.
 
 pub mod group;
 pub mod homes;
@@ -26,27 +27,27 @@ use nomad_service::latency::{LatencyHistogram, OperationLatencies};
 /// Reads the store's state without going through its writer.
 pub type StoreStatsFn = Arc<dyn Fn() -> (StoreHealth, StoreStats) + Send + Sync>;
 
-/// Which request a figure is about.
+/// Labels of the request duration histogram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
 pub struct RequestLabels {
     /// `rest` or `grpc`.
     pub edge: &'static str,
-    /// The route or the rpc.
+    /// The route or the RPC.
     pub operation: &'static str,
 }
 
-/// Which request a figure is about, and how it ended.
+/// Labels of the request counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, EncodeLabelSet)]
 pub struct ResponseLabels {
     /// `rest` or `grpc`.
     pub edge: &'static str,
-    /// The route or the rpc.
+    /// The route or the RPC.
     pub operation: &'static str,
     /// The HTTP status or the gRPC code.
     pub code: u16,
 }
 
-/// The figures of a node.
+/// The metrics registry of a node.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -54,7 +55,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Registers everything that the node shows.
+    /// Registers the request, node and group collectors.
     pub fn new(
         actor_registry: Arc<ActorRegistry>,
         store: StoreStatsFn,
@@ -71,14 +72,13 @@ impl Metrics {
         Self { registry, requests }
     }
 
-    /// Shows more figures.
     #[must_use]
     pub fn with_collector(mut self, collector: Box<dyn Collector>) -> Self {
         self.registry.register_collector(collector);
         self
     }
 
-    /// Counts one answered request.
+    /// Records a completed request.
     pub fn record_request(
         &self,
         edge: &'static str,
@@ -97,7 +97,7 @@ impl Metrics {
         requests.entry(labels).or_default().observe(duration_us);
     }
 
-    /// Writes all figures as text.
+    /// Encodes all metrics as text.
     pub fn encode(&self) -> String {
         let mut out = String::new();
         // Writing into a string does not fail.
@@ -106,8 +106,8 @@ impl Metrics {
     }
 }
 
-/// The requests answered, by how they ended. The library's own families would be looked up once for the number of
-/// requests and once for their durations.
+/// Request latencies by edge, operation and code. One map serves the counter and the histogram; the
+/// library's metric families would need a lookup for each.
 #[derive(Debug, Default)]
 struct RequestDurations(RwLock<BTreeMap<ResponseLabels, LatencyHistogram>>);
 
@@ -117,7 +117,7 @@ struct RequestCollector(Arc<RequestDurations>, Arc<OperationLatencies>);
 impl Collector for RequestCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let requests = self.0.0.read().unwrap_or_else(PoisonError::into_inner);
-        let help = "Requests answered, by edge, operation and code.";
+        let help = "Completed requests, by edge, operation and code.";
         let mut counters =
             encoder.encode_descriptor("requests", help, None, MetricType::Counter)?;
         let mut operations: BTreeMap<RequestLabels, LatencyHistogram> = BTreeMap::new();
@@ -127,7 +127,7 @@ impl Collector for RequestCollector {
             let &ResponseLabels { edge, operation, .. } = labels;
             operations.entry(RequestLabels { edge, operation }).or_default().add(durations);
         }
-        let (name, help) = ("request_duration", "Time from the head of a request to its answer.");
+        let (name, help) = ("request_duration", "Time from a request's headers to its response.");
         let unit = Some(&Unit::Seconds);
         let mut histograms = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
         for (operation, durations) in &operations {
@@ -137,24 +137,23 @@ impl Collector for RequestCollector {
     }
 }
 
-/// Which node the figures are of.
+/// Labels that identify the node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct NodeInfo {
-    /// Its id.
     pub node_id: String,
-    /// What people call it; empty = nothing.
+    /// Display name; empty if unset.
     pub name: String,
 }
 
 impl Collector for NodeInfo {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let help = "Which node this is";
+        let help = "Id and name of this node";
         let mut family = encoder.encode_descriptor("node_info", help, None, MetricType::Gauge)?;
         ConstGauge::<f64>::new(1.0).encode(family.encode_family(self)?)
     }
 }
 
-/// Figures that are read when asked for.
+/// Collects store, admission, process and actor metrics on each scrape.
 struct NodeCollector {
     actor_registry: Arc<ActorRegistry>,
     store: StoreStatsFn,
@@ -163,7 +162,7 @@ struct NodeCollector {
 
 impl std::fmt::Debug for NodeCollector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("State")
+        f.write_str("NodeCollector")
     }
 }
 
@@ -171,11 +170,11 @@ impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let (health, counts) = (self.store)();
         let counters = [
-            ("store_writes", "Changes of the objects that this node keeps", counts.writes),
+            ("store_writes", "Writes to the objects stored on this node", counts.writes),
             ("store_batches", "Batches written", counts.batches),
             ("store_fsyncs", "Flushes of the journal to the disk", counts.fsyncs),
             ("store_swept", "Expired objects removed from the disk", counts.swept),
-            ("store_damaged", "Objects that did not read back from the disk", counts.damaged),
+            ("store_damaged", "Corrupt objects found on the disk", counts.damaged),
             ("store_recoveries", "Times the store was reopened after a failure", counts.recoveries),
             ("requests_refused", "Requests refused by admission", self.admission.refused()),
         ];
@@ -190,15 +189,15 @@ impl Collector for NodeCollector {
             ("store_waiting", "Writes waiting for the store", counts.waiting),
             (
                 "store_damaged_left",
-                "Objects that did not read back and are not repaired yet",
+                "Corrupt objects not yet repaired",
                 counts.damaged_left,
             ),
             ("store_disk_bytes", "Bytes on disk", counts.disk_bytes),
-            ("store_live_bytes", "Bytes of what is kept of objects", counts.live_bytes),
+            ("store_live_bytes", "Bytes of live object data", counts.live_bytes),
             ("store_read_only", "1 while the store refuses writes", read_only),
             (
                 "requests_in_hand",
-                "Requests admitted and not answered yet",
+                "Requests in flight",
                 self.admission.in_flight(),
             ),
             ("resident_bytes", "Resident memory of the process", resident_bytes()),
@@ -219,7 +218,7 @@ const ACTOR_METRICS: [ActorMetric; 5] = [
     ("actor_handled", "Messages handled", MetricType::Counter, |actor| actor.handled),
     ("actor_failed", "Messages that ended in a failure", MetricType::Counter, |actor| actor.failed),
     ("actor_dropped", "Messages dropped unread", MetricType::Counter, |actor| actor.dropped),
-    ("actor_restarts", "Times an actor was started again", MetricType::Counter, |actor| {
+    ("actor_restarts", "Restarts of an actor by its supervisor", MetricType::Counter, |actor| {
         actor.restarts
     }),
     ("actor_mailbox", "Messages waiting for an actor", MetricType::Gauge, |actor| actor.mailbox),
@@ -244,7 +243,7 @@ impl NodeCollector {
     }
 }
 
-/// Returns the resident memory of this process in bytes, 0 where the system does not say.
+/// Returns the resident memory of this process in bytes, or 0 if it is unavailable.
 pub fn resident_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm")
         .ok()
@@ -252,7 +251,7 @@ pub fn resident_bytes() -> u64 {
     pages.unwrap_or_default() * rustix::param::page_size() as u64
 }
 
-/// Writes figures that go up and down: the name, what it is, and how it stands.
+/// Encodes gauges, each given as name, help text and value.
 pub fn put_gauges<'a>(
     encoder: &mut DescriptorEncoder<'_>,
     gauges: impl IntoIterator<Item = (&'a str, &'a str, f64)>,
@@ -264,7 +263,7 @@ pub fn put_gauges<'a>(
     Ok(())
 }
 
-/// Writes figures that only rise, in the same way.
+/// Encodes counters, each given as name, help text and value.
 pub fn put_counters<'a>(
     encoder: &mut DescriptorEncoder<'_>,
     counters: impl IntoIterator<Item = (&'a str, &'a str, u64)>,

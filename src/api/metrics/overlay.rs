@@ -1,4 +1,4 @@
-//! The figures of what nodes keep for other groups: what this one has published, and what it holds. Read when they are asked for.
+//! Metrics of DHT publication, as publisher and as holder, read on each scrape.
 
 use std::{fmt, sync::Arc};
 
@@ -13,21 +13,18 @@ use nomad_actors::publisher::PublisherStatus;
 use nomad_core::home::holder_message::StatementError;
 use nomad_ports::{Clock, Holders, LocationStore, holders::HolderTraffic};
 
-/// Reads them.
 pub struct OverlayCollector {
-    /// For the time.
     pub clock: Arc<dyn Clock>,
-    /// What the publisher shows of itself.
     pub publisher: Arc<PublisherStatus>,
-    /// The way to the holders.
+    /// Client for the DHT holders.
     pub holders: Arc<dyn Holders>,
-    /// What this node holds.
+    /// The location records that this node stores as a holder.
     pub store: Arc<dyn LocationStore>,
 }
 
 impl fmt::Debug for OverlayCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("OverlayFigures")
+        f.write_str("OverlayCollector")
     }
 }
 
@@ -41,57 +38,57 @@ impl Collector for OverlayCollector {
         let gauges = [
             (
                 "overlay_nodes",
-                "Nodes of the network that this one knows of, itself too",
+                "Known nodes of the network, including this one",
                 nodes as f64,
             ),
-            ("overlay_held_objects", "Objects that this node is a holder of", held.records as f64),
-            ("overlay_held_bytes", "Bytes that it keeps for that", held.bytes as f64),
+            ("overlay_held_objects", "Objects for which this node is a DHT holder", held.records as f64),
+            ("overlay_held_bytes", "Bytes stored as a DHT holder", held.bytes as f64),
             (
                 "overlay_waiting_objects",
-                "Changed objects of this group that their holders do not have yet",
+                "Changed objects of this group not yet published to their holders",
                 published.waiting as f64,
             ),
-            ("overlay_lag_seconds", "For how long the first of them waits", lag),
+            ("overlay_lag_seconds", "Age of the oldest unpublished change", lag),
         ];
         put_gauges(&mut encoder, gauges)?;
         let counters = [
-            ("overlay_published", "Objects that were published", published.published),
+            ("overlay_published", "Objects published to their holders", published.published),
             (
                 "overlay_publish_failures",
-                "Times that too few holders took one, to be tried again",
+                "Publications accepted by too few holders; they are retried",
                 published.failed,
             ),
             (
                 "overlay_handed_over",
-                "Objects that were handed over to new holders",
+                "Objects handed off to new holders",
                 published.handoffs,
             ),
-            ("overlay_published_bytes", "Bytes sent for all of that", published.bytes),
-            ("overlay_asked", "Requests of this node to holders", traffic.requests_sent),
-            ("overlay_served", "Requests that it has answered as a holder", traffic.served),
+            ("overlay_published_bytes", "Bytes sent for publication and handoff", published.bytes),
+            ("overlay_asked", "Requests sent to DHT holders", traffic.requests_sent),
+            ("overlay_served", "Requests served as a DHT holder", traffic.served),
             (
                 "overlay_unserved",
-                "Those of them that it has refused: malformed, not signed, too old, or without room",
+                "Requests refused as a DHT holder: malformed, unsigned, too old, or out of space",
                 traffic.refused,
             ),
             (
                 "overlay_received_bytes",
-                "Bytes of these requests and answers received",
+                "Bytes of holder requests and responses received",
                 traffic.bytes_in,
             ),
-            ("overlay_sent_bytes", "Bytes of these requests and answers sent", traffic.bytes_out),
+            ("overlay_sent_bytes", "Bytes of holder requests and responses sent", traffic.bytes_out),
         ];
         put_counters(&mut encoder, counters)?;
         put_statement_errors(&mut encoder, &traffic)
     }
 }
 
-/// Says what was wrong with words of other nodes about objects.
+/// Encodes the counts of invalid signed statements, by direction and fault.
 fn put_statement_errors(
     encoder: &mut DescriptorEncoder<'_>,
     traffic: &HolderTraffic,
 ) -> Result<(), fmt::Error> {
-    let help = "What other nodes have said about objects that does not count, by what is wrong";
+    let help = "Invalid signed statements about objects, by direction (word) and fault";
     let mut family =
         encoder.encode_descriptor("overlay_false_words", help, None, MetricType::Counter)?;
     let both = [("request", traffic.invalid_requests), ("answer", traffic.invalid_responses)];

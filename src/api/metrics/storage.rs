@@ -1,4 +1,5 @@
-//! The figures of the objects of the group: the outbox, the rounds, the hedges, the ledger, repair. Read when they are asked for.
+//! Metrics of the group's storage, read on each scrape: outbox, rounds, hedged reads, ledger and
+//! repair.
 
 use std::fmt;
 
@@ -15,13 +16,10 @@ use nomad_core::{
 use nomad_runtime::ActorSystem;
 use nomad_service::{ReadPath, StorageStats};
 
-/// Reads them.
 pub struct StorageCollector {
-    /// For the time.
     pub system: ActorSystem,
-    /// What the actors show of themselves.
     pub stats: StorageStats,
-    /// The way to read, which counts hedges.
+    /// Source of the hedge count.
     pub reads: ReadPath,
 }
 
@@ -48,77 +46,77 @@ impl Collector for StorageCollector {
                 trouble.map_or(0.0, |trouble| trouble.ahead_ms() as f64 / 1_000.0),
             ),
             ("outbox_entries", "Fast writes that wait to be replicated", outbox.entries as f64),
-            ("outbox_bytes", "Bytes of these writes", outbox.bytes as f64),
+            ("outbox_bytes", "Bytes of the fast writes in the outbox", outbox.bytes as f64),
             (
                 "outbox_oldest_seconds",
-                "Age of the oldest of them",
+                "Age of the oldest fast write in the outbox",
                 seconds(outbox.oldest.map(hlc::to_wall)),
             ),
-            ("outbox_merging", "Those that are being replicated", outbox.in_flight as f64),
+            ("outbox_merging", "Fast writes being replicated", outbox.in_flight as f64),
             (
                 "ledger_keeps",
-                "1 while this node keeps its group's ledger",
+                "1 while this node holds its group's full ledger",
                 f64::from(u8::from(ledger.has_full_ledger)),
             ),
             ("ledger_objects", "Objects in the ledger", ledger.objects as f64),
             ("ledger_replicas", "Replicas in the ledger", ledger.holdings as f64),
             (
                 "under_replicated_objects",
-                "Objects whose newest version too few members hold, where the ledger is kept",
+                "Objects whose newest version is on too few members; 0 without the full ledger",
                 ledger.totals.map_or(0, |registry| registry.under_replicated) as f64,
             ),
-            ("repair_left", "Objects that wait for a repair or are in one", repair.left as f64),
+            ("repair_left", "Objects queued for repair or being repaired", repair.left as f64),
             (
                 "repair_oldest_seconds",
-                "For how long the oldest of them waits",
+                "Age of the oldest pending repair",
                 seconds(repair.oldest),
             ),
             (
                 "repair_kept_tombstones",
-                "Tombstones that have to stay for now",
+                "Tombstones that wait for a watermark before they can be purged",
                 repair.retained_tombstones as f64,
             ),
         ];
         put_gauges(&mut encoder, gauges)?;
         let counters = [
             ("outbox_drained", "Fast writes that were replicated", outbox.drained),
-            ("outbox_retried", "Times that this failed and is tried again", outbox.retried),
+            ("outbox_retried", "Retries of fast write replication", outbox.retried),
             ("outbox_discarded", "Fast writes dropped as too old", outbox.discarded),
-            ("rounds_prepares", "First phases of rounds begun", rounds.prepares),
-            ("rounds_accepts", "Second phases of rounds begun", rounds.accepts),
-            ("rounds_piggybacks", "Second phases that needed no first one", rounds.piggybacks),
+            ("rounds_prepares", "Prepare phases started", rounds.prepares),
+            ("rounds_accepts", "Accept phases started", rounds.accepts),
+            ("rounds_piggybacks", "Accept phases that skipped prepare", rounds.piggybacks),
             (
                 "rounds_baseless",
-                "Replicas that lacked the object which a move builds on, and got all of it",
+                "Replicas that lacked the base of a move and were sent the whole object",
                 rounds.missing_base,
             ),
-            ("rounds_batched", "Changes decided along with others of their object", rounds.batched),
+            ("rounds_batched", "Changes batched with others of the same object", rounds.batched),
             ("rounds_agreed", "Safe reads that needed no round", rounds.agreed),
-            ("rounds_conflicts", "Rounds that met another one and began again", rounds.conflicts),
-            ("rounds_resends", "Messages of rounds sent again", rounds.resends),
-            ("rounds_rescans", "Rounds for a change of the members", rounds.rescans),
+            ("rounds_conflicts", "Rounds restarted after a ballot conflict", rounds.conflicts),
+            ("rounds_resends", "Round messages retransmitted", rounds.resends),
+            ("rounds_rescans", "Rescan rounds for a membership change", rounds.rescans),
             (
                 "rounds_forced",
-                "Copies of objects that had lost the majority of their replicas in a change",
+                "Objects copied by force after losing their replica majority in a membership change",
                 rounds.forced,
             ),
             ("unknown_outcomes", "Requests for a round whose outcome is unknown", rounds.unknown),
             ("no_quorum", "Requests for a round that had no quorum in time", rounds.no_quorum),
             (
                 "rounds_declined",
-                "Requests for a round refused because stores of replicas do not take them",
+                "Requests for a round refused by the stores of replicas",
                 rounds.declined,
             ),
             ("rounds_busy", "Requests for a round refused as busy", rounds.busy),
-            ("rounds_dropped", "Messages of other members dropped", rounds.dropped),
+            ("rounds_dropped", "Round messages from members dropped", rounds.dropped),
             (
                 "rounds_changed_on_the_way",
-                "Messages of other members dropped because the value in them has changed on the way",
+                "Round messages dropped for a checksum failure of their value",
                 rounds.checksum_failures,
             ),
             (
                 "rounds_damaged",
-                "Times that a round met a register of this node that does not read back",
+                "Corrupt local registers encountered by rounds",
                 rounds.damaged,
             ),
             (
@@ -128,48 +126,48 @@ impl Collector for StorageCollector {
             ),
             (
                 "read_hedges",
-                "Fast reads that asked another member because one was slow",
+                "Fast reads hedged to another member because the first was slow",
                 self.reads.hedges(),
             ),
-            ("ledger_notices", "Notices of other members taken", ledger.notifications),
-            ("ledger_gaps", "Notices of other members that were missing", ledger.gaps),
-            ("ledger_corrected", "Entries that a comparison has corrected", ledger.corrected),
-            ("repair_comparisons", "Comparisons with other members finished", repair.compared),
+            ("ledger_notices", "Ledger notifications received", ledger.notifications),
+            ("ledger_gaps", "Ledger notifications missed", ledger.gaps),
+            ("ledger_corrected", "Ledger entries corrected by reconciliation", ledger.corrected),
+            ("repair_comparisons", "Anti-entropy comparisons completed", repair.compared),
             ("repair_equal", "Comparisons that found no difference", repair.equal),
-            ("repair_interrupted", "Comparisons that were not finished", repair.interrupted),
+            ("repair_interrupted", "Comparisons interrupted", repair.interrupted),
             ("repair_differing", "Objects whose replicas differed", repair.differing),
             ("repair_repaired", "Objects that were repaired", repair.repaired),
-            ("repair_repaired_bytes", "Bytes that repairs have moved", repair.repaired_bytes),
-            ("repair_expired", "Expired objects that were made tombstones", repair.expired),
-            ("repair_cleared", "Tombstones that were cleared away", repair.purged),
+            ("repair_repaired_bytes", "Bytes transferred by repairs", repair.repaired_bytes),
+            ("repair_expired", "Expired objects replaced by tombstones", repair.expired),
+            ("repair_cleared", "Tombstones purged", repair.purged),
             (
                 "conflicts",
-                "Objects that two groups had both changed when they became one",
+                "Objects changed concurrently in two groups that merged",
                 conflicts.found(),
             ),
-            ("conflicts_dropped", "Those whose losing value is not kept", conflicts.dropped()),
-            ("repair_failed", "Rounds of repair that were given up", repair.failed),
+            ("conflicts_dropped", "Conflicts whose losing value was not retained", conflicts.dropped()),
+            ("repair_failed", "Repair rounds abandoned", repair.failed),
         ];
         put_counters(&mut encoder, counters)?;
         Ok(())
     }
 }
 
-/// The fast writes of this node that no quorum has yet.
+/// This node's fast writes that no quorum has yet.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OutboxStatus {
-    /// How many objects are written so.
+    /// Number of objects with such a write.
     pub entries: u64,
-    /// Their bytes, with those of the ids and a little for each.
+    /// Their size in bytes, including ids and a small overhead per entry.
     pub bytes: u64,
-    /// When the oldest of them was written, in milliseconds since 1970; null when there are none.
+    /// Time of the oldest entry, in Unix milliseconds; null if there is none.
     pub oldest: Option<u64>,
-    /// How many are being replicated.
+    /// Entries currently being replicated.
     pub merging: u64,
-    /// How many were replicated since the node was started.
+    /// Entries replicated since the node started.
     pub drained: u64,
-    /// How often that failed, to be tried again.
+    /// Replication attempts that failed and are retried.
     pub retried: u64,
 }
 
@@ -186,23 +184,24 @@ impl From<OutboxStats> for OutboxStatus {
     }
 }
 
-/// The ledger of the group, as this node keeps it.
+/// This node's copy of the group's ledger.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LedgerStatus {
-    /// Whether this node keeps it: the super-peer does, and the redundant ones. If not, the rest is of this node alone.
+    /// Whether this node holds the full ledger, as the super-peer and the redundant super-peers do.
+    /// If false, the other fields cover only this node.
     pub keeps: bool,
-    /// Whether all members have said what they hold.
+    /// Whether all members have reported their inventory.
     pub complete: bool,
-    /// How many objects are in it.
+    /// Objects in the ledger.
     pub objects: u64,
-    /// How many replicas of them.
+    /// Replicas in the ledger.
     pub replicas: u64,
-    /// How many objects have their newest version on fewer members than they should; null where it is not known.
+    /// Objects whose newest version is on too few members; null if unknown.
     pub under_replicated: Option<u64>,
-    /// Since when there are any, in milliseconds since 1970; null when there are none.
+    /// Since when objects have been under-replicated, in Unix milliseconds; null if none is.
     pub under_replicated_since: Option<u64>,
-    /// Some of them.
+    /// A sample of the under-replicated objects.
     pub under_replicated_ids: Vec<String>,
 }
 
@@ -221,37 +220,37 @@ impl From<LedgerSyncStatus> for LedgerStatus {
     }
 }
 
-/// What repair has done since the node was started, and what it is at.
+/// Progress of anti-entropy repair, and its totals since the node started.
 #[derive(Debug, Clone, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RepairStatusShown {
-    /// Since when it is at work, in milliseconds since 1970; null when there is nothing to do.
+    /// Since when repair has been running, in Unix milliseconds; null if idle.
     pub running_since: Option<u64>,
-    /// The member that it compares with; null between comparisons.
+    /// The member currently being compared with; null between comparisons.
     pub comparing_with: Option<String>,
-    /// The members that are still to be compared with because somebody asked for it.
+    /// Explicitly requested comparisons that are still pending, one per member.
     pub ordered: u64,
-    /// Comparisons finished.
+    /// Comparisons completed.
     pub compared: u64,
-    /// When the last one was, in milliseconds since 1970.
+    /// Time of the last comparison, in Unix milliseconds.
     pub last_compared: Option<u64>,
     /// Objects whose replicas differed.
     pub differing: u64,
     /// Objects that were repaired.
     pub repaired: u64,
-    /// Objects that wait for a repair or are in one.
+    /// Objects queued for repair or being repaired.
     pub left: u64,
-    /// Since when the oldest of them waits, in milliseconds since 1970.
+    /// Since when the oldest of them has been waiting, in Unix milliseconds.
     pub oldest: Option<u64>,
-    /// Expired objects that were made tombstones.
+    /// Expired objects replaced by tombstones.
     pub expired: u64,
-    /// Tombstones that were cleared away.
+    /// Tombstones purged.
     pub cleared: u64,
-    /// Tombstones that have to stay for now.
+    /// Tombstones that cannot be collected yet.
     pub kept_tombstones: u64,
-    /// The member that does not answer, for whose sake they stay.
+    /// The unresponsive member that blocks tombstone collection.
     pub kept_for: Option<String>,
-    /// Rounds that were given up; the next comparison finds their objects again.
+    /// Repair rounds abandoned; the next comparison finds their objects again.
     pub failed: u64,
 }
 

@@ -1,4 +1,5 @@
-//! The live tree of actors, and the call that kills one of them where the configuration allows it.
+//! Debug endpoints for actors: the supervision tree, and killing an actor if the configuration
+//! allows it.
 
 use http::StatusCode;
 use serde::Serialize;
@@ -22,21 +23,21 @@ pub static KILL: RestRoute =
 /// All actors.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ActorTree {
-    /// Sorted by name; `parent` makes the tree.
+    /// Sorted by name; `parent` defines the tree.
     actors: Vec<ActorReading>,
 }
 
-/// A reading of one actor.
+/// A snapshot of one actor's stats.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ActorReading {
-    /// Its name.
+    /// The actor's name.
     name: String,
     /// The name of its supervisor; null for the root.
     parent: Option<String>,
     /// `starting`, `running`, `restarting` or `stopped`.
     state: &'static str,
-    /// Messages waiting for it.
+    /// Messages in its mailbox.
     mailbox: u64,
     /// Messages handled.
     handled: u64,
@@ -44,9 +45,9 @@ pub struct ActorReading {
     failed: u64,
     /// Messages dropped unread.
     dropped: u64,
-    /// Times that it was started again.
+    /// Restarts by its supervisor.
     restarts: u64,
-    /// The last causes of restarts, oldest first.
+    /// The most recent restart causes, oldest first.
     causes: Vec<RestartCause>,
     /// Time in the mailbox.
     wait_micros: Percentiles,
@@ -54,16 +55,16 @@ pub struct ActorReading {
     run_micros: Percentiles,
 }
 
-/// Why an actor was started again.
+/// The cause of an actor's restart.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RestartCause {
-    /// When it failed, in milliseconds since 1970.
+    /// Time of the failure, in Unix milliseconds.
     at: u64,
-    /// What it failed of.
+    /// The failure message.
     text: String,
 }
 
-/// Microseconds.
+/// Latency percentiles, in microseconds.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Percentiles {
     /// The median.
@@ -75,7 +76,7 @@ pub struct Percentiles {
 /// The actor that was killed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Killed {
-    /// Its name.
+    /// The actor's name.
     killed: String,
 }
 
@@ -99,7 +100,7 @@ impl From<ActorSnapshot> for ActorReading {
     }
 }
 
-/// Shows the live tree of actors.
+/// Returns the live supervision tree.
 #[utoipa::path(
     get, path = "/nomad/debug/actors", operation_id = "actors", tag = "debug",
     responses((status = 200, description = "All actors", body = ActorTree))
@@ -117,12 +118,12 @@ pub async fn actors(request: RestRequest) -> Response {
     request.respond_untraced(Ok(response::ok(&ActorTree { actors })))
 }
 
-/// Kills an actor as a fault would, to see how its supervisor starts it again.
+/// Kills an actor, to observe how its supervisor restarts it.
 #[utoipa::path(
     post, path = "/nomad/debug/actors/{name}/kill", operation_id = "killActor", tag = "debug",
     params(("name" = String, Path, description = "The actor's name", min_length = 1, example = "local_store")),
     responses(
-        (status = 202, description = "It is killed", body = Killed),
+        (status = 202, description = "The actor was killed", body = Killed),
         BadInput, Forbidden, Missing
     )
 )]
@@ -134,12 +135,12 @@ fn try_kill(request: &RestRequest) -> RestResult {
     let name = request.name()?;
     let backend = request.backend();
     if !backend.config.debug.allow_kill {
-        let detail = "this node lets nobody kill its actors; start it with debug.allowKill: true";
+        let detail = "killing actors is disabled; start the node with debug.allowKill: true";
         return Err(ApiError::new(ErrorCode::PermissionDenied, detail));
     }
     if !backend.service.system.registry.kill(&name) {
         let name = shorten(&name);
-        let detail = format!("no actor {name:?} is running; GET /nomad/debug/actors names all");
+        let detail = format!("no actor {name:?} is running; GET /nomad/debug/actors lists them");
         return Err(ApiError::new(ErrorCode::NotFound, detail));
     }
     Ok(response::json(StatusCode::ACCEPTED, &Killed { killed: name.into_owned() }))

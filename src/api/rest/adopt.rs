@@ -1,4 +1,4 @@
-//! Declares a group lost for good, so that other groups take its objects over.
+//! Endpoint that declares a group permanently lost, so that other groups adopt its objects.
 
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -19,39 +19,40 @@ pub static ADOPT: RestRoute =
     RestRoute::post(&["POST /nomad/v1/groups/{group}/adopt"], BodyKind::Nothing)
         .with_query(&["dryRun"]);
 
-/// What is left of a group that is lost, or would be.
+/// What survives of a lost group, or would in a dry run.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LostGroup {
-    /// The group.
+    /// The group's name.
     group: String,
-    /// When it was declared lost, in milliseconds since 1970; null = it is not.
+    /// When it was declared lost, in Unix milliseconds; null if it has not been.
     lost_since: Option<u64>,
-    /// What other nodes have of its objects.
+    /// Inventory of its objects on other nodes.
     objects: LostObjects,
-    /// How many nodes have counted them.
+    /// Nodes that reported an inventory.
     counted_by: usize,
-    /// How many were asked. Those that are missing may be of the lost group.
+    /// Nodes that were queried. Those that did not report may belong to the lost group.
     nodes: usize,
-    /// How many nodes have not heard yet that the group is lost. They are told as soon as they answer.
+    /// Nodes not yet notified of the loss. They are notified as soon as they are reachable.
     untold: usize,
 }
 
-/// How many objects of a group other nodes know of.
+/// Counts of a group's objects that other nodes know of.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LostObjects {
-    /// Those of which there is a copy.
+    /// Objects with a published copy.
     copies: u64,
-    /// The bytes of these copies.
+    /// Total size of those copies, in bytes.
     bytes: u64,
-    /// Those whose values the group alone has: they were too large to be published, or `overlay.mode` is `pointer`.
+    /// Objects whose value only the group has: it was too large to publish, or `overlay.mode` is
+    /// `pointer`.
     without_value: u64,
-    /// Those that the group may have, and has not published.
+    /// Objects that the group may have but has not published.
     unpublished: u64,
-    /// Deleted ones, which stay deleted.
+    /// Deleted objects, which stay deleted.
     deleted: u64,
-    /// Whether there may be more: there was no time to count all.
+    /// Whether the counts are lower bounds because counting timed out.
     at_least: bool,
 }
 
@@ -78,19 +79,21 @@ impl LostGroup {
     }
 }
 
-/// Declares a group lost for good.
+/// Declares a group permanently lost.
 ///
-/// From then on any node can change its objects again: the newest published copy of each counts, taken over by the group that is asked for it
-/// first. This cannot be undone. If members of the group come back, they join other groups anew; what they have goes to the present
-/// homes, or to the lost-and-found if it was changed there since. With `dryRun=true` it only counts what other nodes have.
+/// Its objects become writable again through any node: the first group that receives a request for
+/// an object adopts its newest published copy. This cannot be undone. Members of the lost group
+/// that return join other groups as new members; their objects go to the current homes, or to the
+/// lost-and-found if they have changed there since. With `dryRun=true` the call only counts what
+/// other nodes have.
 #[utoipa::path(
     post, path = "/nomad/v1/groups/{group}/adopt", operation_id = "adoptGroup", tag = "node",
     params(
         ("group" = String, Path, description = "The group's name", min_length = 1, max_length = 64, pattern = "^[0-9A-Za-z._-]+$"),
-        ("dryRun" = Option<bool>, Query, description = "Whether to count only"),
+        ("dryRun" = Option<bool>, Query, description = "Only count the surviving objects"),
     ),
     responses(
-        (status = 200, description = "It is lost, or would be: what is left of it", body = LostGroup),
+        (status = 200, description = "What survives of the group", body = LostGroup),
         BadInput, Missing, PreconditionFailed, Unready
     )
 )]
@@ -102,7 +105,7 @@ async fn declare_lost(call: &mut Call, request: &RestRequest) -> RestResult {
     let group = request.name()?.into_owned();
     if !is_group_name(&group) {
         let detail = format!(
-            "group is {:?}, which is no group's name; `nomad locate ID` shows in which group an object lives",
+            "group is {:?}, which is not a valid group name; `nomad locate ID` shows an object's home group",
             shorten(&group)
         );
         return Err(ApiError::invalid("group", detail));

@@ -1,4 +1,4 @@
-//! `POST /nomad/v1/batch`: many operations in one request, as a JSON document or one on each line.
+//! `POST /nomad/v1/batch`: many operations in one request, as a JSON document or as NDJSON.
 
 use std::{borrow::Cow, fmt};
 
@@ -34,9 +34,8 @@ use nomad_service::{BATCH_MAX, BatchOperation};
 
 pub static BATCH: RestRoute = RestRoute::post(&["POST /nomad/v1/batch"], BodyKind::Batch);
 
-// ---- what it takes ----
 
-/// A document with operations.
+/// The JSON form of a batch.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document<'a> {
@@ -44,7 +43,7 @@ struct Document<'a> {
     operations: Vec<RawOperation<'a>>,
 }
 
-/// An operation as it was given.
+/// An operation whose fields are not yet validated.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum RawOperation<'a> {
@@ -76,7 +75,7 @@ impl RawOperation<'_> {
     }
 }
 
-/// Reads at most as many as a batch may have, however many there are.
+/// Deserializes the operations, failing as soon as there are more than [`BATCH_MAX`].
 fn operations<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<RawOperation<'de>>, D::Error> {
     struct OperationsVisitor;
 
@@ -108,7 +107,7 @@ fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError>
     if !is_ndjson {
         let document: Document<'_> = serde_json::from_slice(body).map_err(|error| {
             let detail = format!(
-                "the body is no batch: {error}. It is {{\"operations\":[..]}}, each of them {wanted}"
+                "the body is not a valid batch: {error}. Send {{\"operations\":[..]}}, each of them {wanted}"
             );
             ApiError::invalid("body", detail)
         })?;
@@ -123,26 +122,25 @@ fn read(body: &[u8], is_ndjson: bool) -> Result<Vec<RawOperation<'_>>, ApiError>
             batch::check_count(BATCH_MAX + 1)?;
         }
         found.push(serde_json::from_slice(line).map_err(|error| {
-            let detail = format!("line {number} is no operation: {error}. One is {wanted}");
+            let detail = format!("line {number} is not an operation: {error}. Send {wanted}");
             ApiError::invalid("body", detail)
         })?);
     }
     Ok(found)
 }
 
-// ---- what it answers ----
 
 /// The results, in the order of the operations.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BatchResults<'a> {
-    /// One for each operation.
+    /// One result per operation.
     results: Vec<ShownResult<'a>>,
 }
 
-/// How one operation has ended.
+/// The result of one operation.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ShownResult<'a> {
-    /// The HTTP status that the operation by itself would have had at `/nomad/v1/objects/{id}`.
+    /// The HTTP status that the operation would have had on its own at `/nomad/v1/objects/{id}`.
     #[schema(minimum = 200, maximum = 599)]
     status: u16,
     /// The version of the object that was read or written.
@@ -152,15 +150,15 @@ pub struct ShownResult<'a> {
     /// The object that was read.
     #[serde(skip_serializing_if = "Option::is_none")]
     object: Option<GameObject<'a>>,
-    /// How durable what this tells is, as in `Nomad-Durability`.
+    /// Durability of the result, as in `Nomad-Durability`.
     durability: Cow<'static, str>,
-    /// The code of what went wrong.
+    /// The error code, if the operation failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<&'static str>,
-    /// What went wrong, with which value, and the way out.
+    /// What failed, with which value, and how to fix it.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<&'a str>,
-    /// The part of the operation that is at fault, if one is.
+    /// The offending field of the operation, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<&'static str>,
 }
@@ -180,12 +178,12 @@ impl<'a> ShownResult<'a> {
     }
 }
 
-// Only for the OpenAPI document: `RawOperation::read` reads what they say.
+// Schema for the OpenAPI document only; `RawOperation::read` does the parsing.
 /// Up to 1,000 operations.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewBatch {
-    /// What is to be done.
+    /// The operations to execute.
     #[schema(min_items = 1, max_items = 1000)]
     operations: Vec<NewOperation>,
 }
@@ -193,17 +191,17 @@ pub struct NewBatch {
 /// One operation.
 #[derive(ToSchema)]
 #[schema(rename_all = "lowercase")]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub enum NewOperation {
     /// Creates or replaces an object. With `version` only that version is replaced.
     Put(NewPut),
     /// Reads an object.
     Get(NamedObject),
-    /// Removes an object, or only one version of it.
+    /// Deletes an object. With `version` only that version is deleted.
     Delete(OldObject),
 }
 
-/// An object to be kept, and whether it has to be a new one.
+/// An object to store, with the `create` flag.
 #[derive(Debug)]
 pub struct NewPut;
 
@@ -211,7 +209,7 @@ impl PartialSchema for NewPut {
     fn schema() -> RefOr<Schema> {
         let create = ObjectBuilder::new()
             .schema_type(Type::Boolean)
-            .description(Some("Keep it only if there is no such object; absent = false"));
+            .description(Some("Store the object only if it does not exist; default false"));
         let more = ObjectBuilder::new().property("create", create);
         AllOfBuilder::new().item(Ref::from_schema_name("NewObject")).item(more).into()
     }
@@ -223,37 +221,38 @@ impl ToSchema for NewPut {
     }
 }
 
-/// An object by its id.
+/// An object to read.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NamedObject {
-    /// Its name.
+    /// The object's id.
     #[schema(min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
     id: String,
 }
 
-/// An object to be removed.
+/// An object to delete.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct OldObject {
-    /// Its name.
+    /// The object's id.
     #[schema(min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
     id: String,
-    /// Remove this version only.
+    /// Delete only this version.
     #[schema(nullable, pattern = "^([0-9a-f]{16}-[0-9a-f]{16})?$")]
     version: Option<String>,
 }
 
-/// Does up to 1,000 puts, gets and deletes.
+/// Executes up to 1,000 puts, gets and deletes.
 ///
-/// It is no transaction: each is done or refused by itself, and has its own result. Those on the same object are done in their
-/// order, the others in any. `Nomad-Mode` is that of all of them. As `application/x-ndjson`, the body has one operation on each
-/// line, and the answer one result.
+/// A batch is not a transaction: each operation succeeds or fails independently and has its own
+/// result. Operations on the same object run in the given order, others in any order. `Nomad-Mode`
+/// applies to all of them. With `application/x-ndjson`, the request has one operation per line and
+/// the response one result per line.
 #[utoipa::path(
     post, path = "/nomad/v1/batch", operation_id = "batch", tag = "objects",
     params(WriteHeaders), request_body = NewBatch,
     responses(
-        (status = 200, description = "What became of each of them, in their order", body = BatchResults),
+        (status = 200, description = "One result per operation, in order", body = BatchResults),
         BadInput, TooLarge, MediaType, RequestIdReused
     )
 )]

@@ -1,4 +1,4 @@
-//! Collects a request's body within its limits. Nothing else here reads one.
+//! Buffers request bodies within their limits. No other REST module reads a body.
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{Stream, StreamExt as _};
@@ -7,25 +7,25 @@ use http::{HeaderMap, header};
 use super::route::BodyKind;
 use crate::error::{ApiError, ErrorCode};
 
-/// The bytes that a JSON body may have beside its value: the other members, escaped.
+/// Allowance for the escaped members of a JSON body other than the value.
 const JSON_OVERHEAD_BYTES: u64 = 16 << 10;
 
-/// The most bytes of a small JSON body.
+/// Maximum size of a [`BodyKind::Small`] body.
 const SMALL_BYTES: u64 = 16 << 10;
 
-/// The most parts of a refused body that are read and thrown away, so that a client that sends before it reads still
-/// gets its answer. A part is what one read of the socket brings, 16 KiB as a rule.
+/// Maximum chunks of a rejected body that are read and discarded, so that a client that writes
+/// before it reads still gets its response. A chunk is one socket read, typically 16 KiB.
 const DISCARDED_CHUNKS_MAX: usize = 256;
 
-/// Returns the most bytes that the body of a JSON object with a value of `value_bytes` may have.
+/// Returns the maximum size of a JSON body that holds a value of `value_bytes` in base64.
 pub fn object_bytes_max(value_bytes: u64) -> u64 {
     value_bytes.div_ceil(3) * 4 + JSON_OVERHEAD_BYTES
 }
 
-/// Collects the body that a row reads.
+/// Buffers a body of the given kind.
 ///
 /// # Errors
-/// When it is of a media type that is not taken, too large, too slow, or ends early.
+/// The media type is unsupported, or the body is too large, too slow or truncated.
 pub async fn collect<S, B>(
     kind: BodyKind,
     headers: &HeaderMap,
@@ -43,7 +43,7 @@ where
         }
         BodyKind::Batch => (
             object_bytes_max(value_bytes_max),
-            "a batch, which is what one value of node.storage.maxObjectBytes takes in base64",
+            "a batch, the size of one value of node.storage.maxObjectBytes in base64",
         ),
         BodyKind::Small => (SMALL_BYTES, "a call without a value"),
         BodyKind::Raw => (value_bytes_max, "node.storage.maxObjectBytes"),
@@ -60,7 +60,7 @@ where
         Err(error) => Some(error),
     };
     if let Some(error) = refused {
-        // A client that asks first is not made to send.
+        // A client that sent `Expect` is not prompted for the body.
         if !headers.contains_key(header::EXPECT) {
             discard(&mut parts).await;
         }
@@ -82,7 +82,7 @@ where
     S: Stream<Item = Result<B, warp::Error>> + Unpin,
     B: Buf,
 {
-    // A body that came in one part, as small ones do, is not copied.
+    // A single-chunk body, as small ones are, is not copied.
     let mut first = Bytes::new();
     let mut all = BytesMut::new();
     while let Some(part) = parts.next().await {
@@ -110,7 +110,7 @@ where
             None => return,
             Some(Ok(_)) => {}
             Some(Err(error)) => match to_api_error(&error).code {
-                // Parts over the limit are errors too, and the next one can still be read.
+                // Chunks over the limit are errors too, but the next one can still be read.
                 ErrorCode::TooLarge | ErrorCode::ResourceExhausted => {}
                 _ => return,
             },
@@ -121,18 +121,19 @@ where
 fn to_api_error(error: &warp::Error) -> ApiError {
     let reason = std::error::Error::source(error).and_then(|source| source.downcast_ref());
     reason.cloned().unwrap_or_else(|| {
-        ApiError::invalid("body", format!("the body did not arrive whole: {error}"))
+        ApiError::invalid("body", format!("the body is incomplete: {error}"))
     })
 }
 
-/// JSON is also taken when it claims to be a form, because that is what `curl -d` says of everything.
+/// Checks content coding and type. The form type is accepted as JSON because `curl -d` sends it by
+/// default.
 fn check_types(kind: BodyKind, headers: &HeaderMap) -> Result<(), ApiError> {
     let refuse = |detail| Err(ApiError::new(ErrorCode::UnsupportedMediaType, detail));
     if let Some(coding) = headers.get(header::CONTENT_ENCODING)
         && !coding.as_bytes().eq_ignore_ascii_case(b"identity")
     {
         return refuse(format!(
-            "the content coding {coding:?} is not taken; send the bytes as they are"
+            "the content coding {coding:?} is not supported; send the body unencoded"
         ));
     }
     let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(()) };
@@ -146,10 +147,10 @@ fn check_types(kind: BodyKind, headers: &HeaderMap) -> Result<(), ApiError> {
     if taken || essence.is_empty() || kind == BodyKind::Batch && is_ndjson(headers) {
         return Ok(());
     }
-    refuse(format!("the content type {text:?} is not taken here; send JSON as application/json"))
+    refuse(format!("the content type {text:?} is not supported; send JSON as application/json"))
 }
 
-/// Tells whether a body says that it has a JSON value on each line.
+/// Returns whether the content type is newline-delimited JSON.
 pub fn is_ndjson(headers: &HeaderMap) -> bool {
     let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let essence = given.and_then(|text| text.split(';').next()).unwrap_or_default().trim();

@@ -1,4 +1,4 @@
-//! The older paths: objects as JSON with the value in base64, in the group's storage and in the overlay.
+//! Compatibility API: objects as JSON with a base64 value, in the group and overlay tiers.
 
 use http::header;
 use serde::Serialize;
@@ -25,7 +25,6 @@ use nomad_core::{
     },
 };
 
-// ---- routes ----
 
 pub static GET: RestRoute = RestRoute::get(&["GET /nomad/storage/get/{id}"]).except_values(&[
     "health",
@@ -41,12 +40,11 @@ pub static UPDATE: RestRoute = RestRoute::new(
 pub static DELETE: RestRoute =
     RestRoute::new("DELETE", &["DELETE /nomad/storage/delete/{id}"], BodyKind::Nothing);
 
-// ---- handlers ----
 
 /// Whether a write took effect.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Done {
-    /// For a delete, whether the object was there; else true.
+    /// For a delete, whether the object existed; otherwise true.
     result: bool,
 }
 
@@ -60,12 +58,12 @@ pub async fn get(request: RestRequest) -> Response {
     read(request, Tier::Group, None).await
 }
 
-/// Keeps a new object.
+/// Creates an object.
 #[utoipa::path(
     post, path = "/nomad/storage/put", operation_id = "put", tag = "storage",
     params(WriteHeaders), request_body = NewObject,
     responses(
-        (status = 200, description = "It is kept", body = Done),
+        (status = 200, description = "The object was created", body = Done),
         BadInput, Conflict, TooLarge, MediaType, RequestIdReused
     )
 )]
@@ -73,12 +71,12 @@ pub async fn put(request: RestRequest) -> Response {
     create(request, Tier::Group, None).await
 }
 
-/// Replaces an object that is there. It keeps its creation time.
+/// Replaces an existing object, preserving its creation time.
 #[utoipa::path(
     put, path = "/nomad/storage/update", operation_id = "update", tag = "storage",
     params(WriteHeaders, IfMatch), request_body = NewObject,
     responses(
-        (status = 200, description = "It is replaced", body = Done),
+        (status = 200, description = "The object was replaced", body = Done),
         BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
     )
 )]
@@ -86,31 +84,31 @@ pub async fn update(request: RestRequest) -> Response {
     request.respond(replace).await
 }
 
-/// Replaces an object that is there, as an older client asks for it.
+/// Replaces an existing object; the POST form for older clients.
 #[utoipa::path(
     post, path = "/nomad/storage/update", operation_id = "updateByPost", tag = "storage",
     params(WriteHeaders, IfMatch), request_body = NewObject,
     responses(
-        (status = 200, description = "It is replaced", body = Done),
+        (status = 200, description = "The object was replaced", body = Done),
         BadInput, Missing, PreconditionFailed, TooLarge, MediaType, RequestIdReused
     )
 )]
-#[expect(dead_code, reason = "for the document alone: update answers both methods")]
+#[expect(dead_code, reason = "OpenAPI only: `update` handles both methods")]
 pub fn update_by_post() {}
 
-/// Removes an object.
+/// Deletes an object.
 #[utoipa::path(
     delete, path = "/nomad/storage/delete/{id}", operation_id = "delete", tag = "storage",
     params(IdPath, WriteHeaders),
-    responses((status = 200, description = "Whether it was there", body = Done), BadInput, RequestIdReused)
+    responses((status = 200, description = "Whether the object existed", body = Done), BadInput, RequestIdReused)
 )]
 pub async fn delete(request: RestRequest) -> Response {
     request.respond(remove).await
 }
 
-// ---- those whose paths name the tier and the mode ----
 
-/// Makes the row and the handler of each read, with its part of the document.
+/// Defines the route, handler and OpenAPI operation of each read whose path fixes the tier and
+/// mode.
 macro_rules! reads {
     ($($(#[$doc:meta])* $route:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
         pub static $route: RestRoute = RestRoute::get(&[concat!("GET ", $path)]);
@@ -126,7 +124,7 @@ macro_rules! reads {
     )+};
 }
 
-/// As `reads`, of writes that create an object.
+/// Like `reads`, for creates.
 macro_rules! creates {
     ($($(#[$doc:meta])* $route:ident, $handler:ident: $path:tt, $name:tt, $tag:tt => $tier:expr, $mode:expr;)+) => {$(
         pub static $route: RestRoute = RestRoute::post(&[concat!("POST ", $path)], BodyKind::Object);
@@ -134,7 +132,7 @@ macro_rules! creates {
         $(#[$doc])*
         #[utoipa::path(
             post, path = $path, operation_id = $name, tag = $tag, request_body = NewObject,
-            responses((status = 200, description = "It is kept", body = Done), BadInput, Conflict, TooLarge, MediaType)
+            responses((status = 200, description = "The object was created", body = Done), BadInput, Conflict, TooLarge, MediaType)
         )]
         pub async fn $handler(request: RestRequest) -> Response {
             create(request, $tier, $mode).await
@@ -149,27 +147,26 @@ reads! {
     /// Reads an object from the first replica that has it.
     PARALLEL_GET, parallel_get: "/nomad/group-storage/parallel-get/{id}", "parallelGet", "group-storage"
         => Tier::Group, Some(RetrievalMode::Parallel);
-    /// Reads an object on which a quorum agrees.
+    /// Reads an object with a quorum read.
     SAFE_GET, safe_get: "/nomad/group-storage/safe-get/{id}", "safeGet", "group-storage"
         => Tier::Group, Some(RetrievalMode::Safe);
-    /// Reads the nearest copy of an object, wherever in the network it lives.
+    /// Reads the nearest copy of an object, whichever group is its home.
     OVERLAY_GET, overlay_get: "/nomad/overlay-storage/get/{id}", "overlayGet", "overlay-storage"
         => Tier::Overlay, None;
 }
 
 creates! {
-    /// Keeps a new object, answered once it is durable on this node.
+    /// Creates an object; responds once it is durable on this node.
     FAST_PUT, fast_put: "/nomad/group-storage/fast-put", "fastPut", "group-storage"
         => Tier::Group, Some(StorageMode::Fast);
-    /// Keeps a new object, answered once a quorum of its replicas has it durable.
+    /// Creates an object; responds once it is durable on a quorum of its replicas.
     SAFE_PUT, safe_put: "/nomad/group-storage/safe-put", "safePut", "group-storage"
         => Tier::Group, Some(StorageMode::Safe);
-    /// Keeps a new object for the whole network, answered once it is durable on this node.
+    /// Creates an object in the overlay tier; responds once it is durable on this node.
     OVERLAY_PUT, overlay_put: "/nomad/overlay-storage/put", "overlayPut", "overlay-storage"
         => Tier::Overlay, None;
 }
 
-// ---- what they do ----
 
 async fn read(request: RestRequest, tier: Tier, mode: Option<RetrievalMode>) -> Response {
     request
@@ -210,7 +207,8 @@ async fn replace(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok(&Done { result: true }))
 }
 
-/// An update names the version that it replaces in its body or in `If-Match`, if at all.
+/// Returns the precondition of an update. The expected version is optional, and may be in the body
+/// or in `If-Match`.
 fn condition(request: &RestRequest, in_body: Option<Version>) -> Result<Condition, ApiError> {
     let tags = Tags::read(request.headers(), &header::IF_MATCH)?;
     let in_header = tags.and_then(|tags| tags.versions());
@@ -250,12 +248,12 @@ async fn remove(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok(&Done { result }))
 }
 
-/// Says that there is no such object.
+/// Returns the not-found error for an object.
 pub fn missing(id: &ObjectId) -> ApiError {
     refused(id, WriteRefusal::Missing)
 }
 
-/// Says which object a refusal is about.
+/// Converts a write refusal into an error that names the object.
 pub fn refused(id: &ObjectId, refusal: WriteRefusal) -> ApiError {
     let error = ApiError::from(refusal);
     ApiError { detail: format!("object {:?}: {}", id.as_str(), error.detail), ..error }

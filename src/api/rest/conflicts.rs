@@ -1,5 +1,6 @@
-//! The lost-and-found: values that had to go because others stay. Listed, read, removed. It has two names: what two groups had both changed
-//! when they became one was looked for under `conflicts` first.
+//! The lost-and-found: endpoints that list, read and delete conflict losers.
+//!
+//! `/nomad/v1/conflicts` is an alias of `/nomad/v1/lost`.
 
 use http::{Method, StatusCode};
 use serde::Serialize;
@@ -39,49 +40,49 @@ pub static CONFLICT: RestRoute = RestRoute::new(
     BodyKind::Nothing,
 );
 
-/// The conflicts of a page that asks for no number, and the most that one may have.
+/// Default and maximum page size.
 const PAGE_DEFAULT: usize = 100;
 
 /// A page of conflicts.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ConflictList {
-    /// The conflicts, by the versions that have lost, oldest first.
+    /// The conflicts, ordered by losing version, oldest first.
     items: Vec<ConflictItem>,
-    /// Where the next page starts, as `cursor`; null on the last one.
+    /// The `cursor` of the next page; null on the last page.
     next: Option<String>,
 }
 
-/// A value that had to go because another one stays.
+/// A conflict between two values of an object.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConflictItem {
-    /// The conflict's own name.
+    /// The conflict's key.
     key: String,
-    /// The object.
+    /// The object's id.
     #[schema(value_type = String)]
     id: AsText<ObjectId>,
-    /// When it was found out, in seconds since 1970. It is kept for seven days.
+    /// When the conflict was detected, in Unix seconds. It is retained for seven days.
     found_at: u64,
-    /// What has lost.
+    /// The loser.
     lost: SideItem,
-    /// What has stayed.
+    /// The winner.
     stayed: SideItem,
-    /// Why one of the two had to go: `merged` (two groups that became one had both changed the object), `returned` (a group that was
-    /// declared lost has come back, and others have changed the object since), `outdated` (a fast write was so late that nobody can
-    /// tell whether the object was deleted after it).
+    /// `merged` (two groups that merged had both changed the object), `returned` (a group declared
+    /// lost came back after the object had changed elsewhere) or `outdated` (a fast write arrived
+    /// too late to tell whether the object was deleted after it).
     cause: &'static str,
 }
 
-/// What one of the groups had.
+/// One side of a conflict.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SideItem {
-    /// The group.
+    /// The group that had this value.
     #[schema(value_type = String)]
     group: std::sync::Arc<str>,
     /// The version of its last change.
     #[schema(value_type = String)]
     version: AsText<Version>,
-    /// The bytes of the value; null where the group had deleted the object.
+    /// Size of the value in bytes; null if the group had deleted the object.
     size: Option<u64>,
 }
 
@@ -100,15 +101,16 @@ impl ConflictItem {
     }
 }
 
-/// Lists the values that had to go because others stay.
+/// Lists the conflict losers in the lost-and-found.
 ///
-/// Two groups that became one had both changed an object; a group that was declared lost has come back; a fast write was more than a day
-/// late. Each is kept for seven days.
+/// A value ends up here when two groups that merged had both changed an object, when a group
+/// declared lost comes back, or when a fast write is more than a day late. Each is retained for
+/// seven days.
 #[utoipa::path(
     get, path = "/nomad/v1/lost", operation_id = "listLost", tag = "objects",
     params(
-        ("limit" = Option<u32>, Query, description = "The most entries of the page, 100 by default", minimum = 1, maximum = 100),
-        ("cursor" = Option<String>, Query, description = "The `next` of the page before", max_length = 100, pattern = "^[0-9a-f-]*$"),
+        ("limit" = Option<u32>, Query, description = "Maximum entries per page; default 100", minimum = 1, maximum = 100),
+        ("cursor" = Option<String>, Query, description = "The `next` of the previous page", max_length = 100, pattern = "^[0-9a-f-]*$"),
     ),
     responses((status = 200, description = "A page", body = ConflictList), BadInput)
 )]
@@ -116,7 +118,7 @@ pub async fn lost(request: RestRequest) -> Response {
     request.respond(page).await
 }
 
-/// Answers all methods of an entry's URL.
+/// Dispatches the methods of an entry's URL.
 pub async fn lost_one(request: RestRequest) -> Response {
     request
         .respond(async |call, request| match *request.method() {
@@ -136,14 +138,14 @@ async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok(&ConflictList { items, next: page.next.map(|key| key.as_str().to_owned()) }))
 }
 
-/// Reads a value that had to go. To have it back, put it under the object's id.
+/// Reads a losing value. To restore it, put it under the object's id.
 #[utoipa::path(
     get, path = "/nomad/v1/lost/{key}", operation_id = "getLost", tag = "objects",
-    params(("key" = String, Path, description = "The entry's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
+    params(("key" = String, Path, description = "The entry's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses(
-        (status = 200, description = "The value, of the media type that was put with it", body = inline(RawBytes), content_type = "application/octet-stream",
-         headers(("ETag" = String, description = "The version that has lost, in quotes"), ("Last-Modified" = String))),
-        (status = 204, description = "What has lost is a deletion"),
+        (status = 200, description = "The value, with its stored media type", body = inline(RawBytes), content_type = "application/octet-stream",
+         headers(("ETag" = String, description = "The losing version, in quotes"), ("Last-Modified" = String))),
+        (status = 204, description = "The loser is a deletion"),
         BadInput, Missing
     )
 )]
@@ -158,11 +160,11 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     }
 }
 
-/// Removes a value that had to go.
+/// Deletes an entry of the lost-and-found.
 #[utoipa::path(
     delete, path = "/nomad/v1/lost/{key}", operation_id = "dropLost", tag = "objects",
-    params(("key" = String, Path, description = "The entry's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
-    responses((status = 204, description = "It is removed"), BadInput, Missing)
+    params(("key" = String, Path, description = "The entry's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
+    responses((status = 204, description = "The entry was deleted"), BadInput, Missing)
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let key = key("key", &request.name()?)?;
@@ -175,7 +177,7 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
 fn key(field: &'static str, text: &str) -> Result<ConflictKey, ApiError> {
     ConflictKey::parse(text).ok_or_else(|| {
         let detail = format!(
-            "{field} is {:?}, which names nothing in the lost-and-found; GET /nomad/v1/lost lists what is there",
+            "{field} is {:?}, which is not a key of the lost-and-found; GET /nomad/v1/lost lists the entries",
             shorten(text)
         );
         ApiError::invalid(field, detail)
@@ -184,47 +186,46 @@ fn key(field: &'static str, text: &str) -> Result<ConflictKey, ApiError> {
 
 fn missing(key: &ConflictKey) -> ApiError {
     let detail = format!(
-        "there is no {:?} in the lost-and-found; GET /nomad/v1/lost lists what is there",
+        "there is no {:?} in the lost-and-found; GET /nomad/v1/lost lists the entries",
         key.as_str()
     );
     ApiError::new(ErrorCode::NotFound, detail)
 }
 
-// ---- the earlier name ----
 
-/// Lists the objects that two groups had both changed when they became one.
+/// Lists conflicts, such as objects changed concurrently in two groups that merged.
 ///
-/// The newer version stays. The other one is kept for seven days.
+/// An alias of `/nomad/v1/lost`. The newer version wins; the loser is retained for seven days.
 #[utoipa::path(
     get, path = "/nomad/v1/conflicts", operation_id = "listConflicts", tag = "objects",
     params(
-        ("limit" = Option<u32>, Query, description = "The most conflicts of the page, 100 by default", minimum = 1, maximum = 100),
-        ("cursor" = Option<String>, Query, description = "The `next` of the page before", max_length = 100, pattern = "^[0-9a-f-]*$"),
+        ("limit" = Option<u32>, Query, description = "Maximum conflicts per page; default 100", minimum = 1, maximum = 100),
+        ("cursor" = Option<String>, Query, description = "The `next` of the previous page", max_length = 100, pattern = "^[0-9a-f-]*$"),
     ),
     responses((status = 200, description = "A page", body = ConflictList), BadInput)
 )]
-#[expect(dead_code, reason = "for the document alone: one function answers both names")]
+#[expect(dead_code, reason = "OpenAPI only: one handler serves both paths")]
 pub fn conflicts() {}
 
-/// Reads the value that has lost. To have it back, put it under the object's id.
+/// Reads the losing value of a conflict. To restore it, put it under the object's id.
 #[utoipa::path(
     get, path = "/nomad/v1/conflicts/{key}", operation_id = "getConflict", tag = "objects",
-    params(("key" = String, Path, description = "The conflict's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
+    params(("key" = String, Path, description = "The conflict's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
     responses(
-        (status = 200, description = "The value, of the media type that was put with it", body = inline(RawBytes), content_type = "application/octet-stream",
-         headers(("ETag" = String, description = "The version that has lost, in quotes"), ("Last-Modified" = String))),
-        (status = 204, description = "What has lost is a deletion"),
+        (status = 200, description = "The value, with its stored media type", body = inline(RawBytes), content_type = "application/octet-stream",
+         headers(("ETag" = String, description = "The losing version, in quotes"), ("Last-Modified" = String))),
+        (status = 204, description = "The loser is a deletion"),
         BadInput, Missing
     )
 )]
-#[expect(dead_code, reason = "for the document alone: one function answers both names")]
+#[expect(dead_code, reason = "OpenAPI only: one handler serves both paths")]
 pub fn get_conflict() {}
 
-/// Removes a conflict, with the value that has lost.
+/// Deletes a conflict and its losing value.
 #[utoipa::path(
     delete, path = "/nomad/v1/conflicts/{key}", operation_id = "deleteConflict", tag = "objects",
-    params(("key" = String, Path, description = "The conflict's own name", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
-    responses((status = 204, description = "It is removed"), BadInput, Missing)
+    params(("key" = String, Path, description = "The conflict's key", min_length = 1, max_length = 100, pattern = "^[0-9a-f-]+$")),
+    responses((status = 204, description = "The entry was deleted"), BadInput, Missing)
 )]
-#[expect(dead_code, reason = "for the document alone: one function answers both names")]
+#[expect(dead_code, reason = "OpenAPI only: one handler serves both paths")]
 pub fn delete_conflict() {}

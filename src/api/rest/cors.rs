@@ -1,35 +1,34 @@
-//! Pages of other origins that may call this node (`rest.cors.origins`), by the CORS protocol (Fetch standard, section 3.2).
+//! CORS for the origins in `rest.cors.origins` (Fetch standard, section 3.2).
 //!
-//! A browser asks before it sends what a form could not, and lets a page read an answer only if that names the page's origin. No
-//! page of another origin is let in by this file: whose writes are refused is for `origin` to say.
+//! A browser sends a preflight before any request that a form could not make, and lets a page read
+//! a response only if the response names its origin. This module only sets headers; `origin`
+//! decides which writes are rejected.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use warp::reply::Response;
 
 use super::response;
 
-/// What the API takes.
 const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE");
-/// What a page may read of an answer, besides what every page may.
+/// Response headers that a page may read, in addition to the CORS-safelisted ones.
 const EXPOSED: HeaderValue = HeaderValue::from_static(
     "Accept-Ranges, Content-Range, ETag, Location, Nomad-Adopted, Nomad-Durability, Nomad-Expires, \
      Nomad-Home, Nomad-Next-Cursor, Nomad-Position, Nomad-Position-Detail, \
      Nomad-Position-Version, Nomad-Request-Id, Nomad-Source, Retry-After",
 );
-/// For how many seconds a browser need not ask again.
+/// Lifetime of a cached preflight, in seconds.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("600");
-/// How a browser asks for a page of the internet whether it may call a node in the local network, and is told.
+/// Private Network Access: the preflight of a public page that calls a node on the local network.
 const REQUEST_PRIVATE_NETWORK: HeaderName =
     HeaderName::from_static("access-control-request-private-network");
 const ALLOW_PRIVATE_NETWORK: HeaderName =
     HeaderName::from_static("access-control-allow-private-network");
 
-/// Tells whether an origin is one of these.
 pub fn is_listed(origins: &[String], origin: &HeaderValue) -> bool {
     origins.iter().any(|listed| listed.as_bytes() == origin.as_bytes())
 }
 
-/// Answers a browser that asks what a page of these origins may do. `None` = that is not what is asked.
+/// Responds to a preflight from a listed origin; `None` for any other request.
 pub fn preflight(origins: &[String], method: &Method, headers: &HeaderMap) -> Option<Response> {
     let is_preflight = *method == Method::OPTIONS
         && headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
@@ -50,7 +49,7 @@ pub fn preflight(origins: &[String], method: &Method, headers: &HeaderMap) -> Op
     Some(response)
 }
 
-/// Lets the page that has asked read the answer, if it is of one of these origins.
+/// Lets a listed origin read the response.
 pub fn set_headers(
     origins: &[String],
     request_origin: Option<HeaderValue>,
@@ -60,7 +59,7 @@ pub fn set_headers(
         return;
     }
     let response_headers = response.headers_mut();
-    // Whoever keeps the answer for others has to know that it is not the same for all.
+    // Caches must know that the response depends on the origin.
     response_headers.append(header::VARY, HeaderValue::from_static("Origin"));
     if let Some(origin) = request_origin.filter(|origin| is_listed(origins, origin)) {
         response_headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);

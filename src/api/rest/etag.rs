@@ -1,4 +1,4 @@
-//! Entity tags: versions in quotes, and the conditions that are made of them (RFC 9110, section 13.1).
+//! Entity tags (quoted versions) and the preconditions built from them (RFC 9110, section 13.1).
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,6 @@ use super::json::shorten;
 use crate::error::{ApiError, ErrorCode};
 use nomad_core::model::object::Version;
 
-/// Returns the entity tag of a version.
 pub fn from_version(version: Version) -> String {
     let mut tag = String::with_capacity(35);
     // Writing into a string does not fail.
@@ -16,29 +15,25 @@ pub fn from_version(version: Version) -> String {
     tag
 }
 
-/// What `If-Match` or `If-None-Match` names.
+/// The value of `If-Match` or `If-None-Match`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tags {
     /// `*`: any version.
     Any,
-    /// These; not empty.
+    /// Never empty.
     List(Vec<Tag>),
 }
 
-/// One entity tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tag {
-    /// Whether it has a `W/` before it.
+    /// Whether the tag has the `W/` prefix.
     pub weak: bool,
-    /// What stands between the quotes.
+    /// The text between the quotes.
     pub opaque: String,
 }
 
 impl Tags {
-    /// Reads a condition header, whose values make one list; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is neither `*` nor a list of quoted tags.
+    /// Parses a precondition header, `*` or a list of quoted tags. Repeated headers form one list.
     pub fn read(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Self>, ApiError> {
         let field = if *name == header::IF_MATCH { "If-Match" } else { "If-None-Match" };
         let refuse = |value: &str| {
@@ -63,7 +58,8 @@ impl Tags {
         if tags.is_empty() { Err(refuse("")) } else { Ok(Some(Self::List(tags))) }
     }
 
-    /// Tells whether a version is named, when weak tags count (`If-None-Match`) or do not (`If-Match`).
+    /// Returns whether a tag matches `version`. Weak tags count for `If-None-Match`, not for
+    /// `If-Match`.
     pub fn matches(&self, version: Version, weak_counts: bool) -> bool {
         let version = version.to_string();
         match self {
@@ -74,7 +70,8 @@ impl Tags {
         }
     }
 
-    /// Returns the versions that a write may replace; `None` = any. A weak tag, and one that no node gives, matches none.
+    /// Returns the versions that a write may replace; `None` means any. Weak tags and tags that are
+    /// not canonical versions match nothing.
     pub fn versions(&self) -> Option<Vec<Version>> {
         let Self::List(tags) = self else { return None };
         let strong = tags.iter().filter(|tag| !tag.weak);
@@ -86,23 +83,23 @@ impl Tags {
     }
 }
 
-/// Shows a condition header as it was given.
+/// Returns a header's values, truncated for an error message.
 pub fn header_text(headers: &HeaderMap, name: &HeaderName) -> String {
     let values =
         headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
     shorten(&values.collect::<Vec<_>>().join(", ")).into_owned()
 }
 
-/// Says that a write can meet no version, since its `If-Match` names none that an object can have.
+/// Returns the error for an `If-Match` that contains no valid version.
 pub fn no_match_error(headers: &HeaderMap) -> ApiError {
     let text = header_text(headers, &header::IF_MATCH);
     let detail = format!(
-        "If-Match is {text}, which no object can have; give the ETag of an answer as it stands there"
+        "If-Match is {text}, which no object can have; send the ETag of a response unchanged"
     );
     ApiError::new(ErrorCode::FailedPrecondition, detail)
 }
 
-/// Reads `"a", W/"b"`. A tag may hold a comma, so this is no mere splitting.
+/// Parses `"a", W/"b"`. A tag may contain a comma, so splitting is not enough.
 fn parse_list(text: &str) -> Option<Vec<Tag>> {
     let mut tags = Vec::new();
     let mut rest = text.trim();

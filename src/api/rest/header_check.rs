@@ -1,5 +1,6 @@
-//! What HTTP asks of a request's head before anything else looks at it: whom it was sent to, and how its body is coded
-//! (RFC 9112, sections 3.2 and 6.1). A node that takes what others read differently can be used to get past them.
+//! Validation of `Host` and `Transfer-Encoding` before routing (RFC 9112, sections 3.2 and 6.1).
+//!
+//! Accepting what a proxy parses differently would allow request smuggling.
 
 use http::{HeaderMap, HeaderValue, Request, Uri, Version, header, uri::Authority};
 
@@ -9,7 +10,8 @@ use crate::{
     request_id,
 };
 
-/// Gives an HTTP/2 request the Host that it names in its target alone (RFC 9113, section 8.3.1), so that the rest is the same.
+/// Copies `:authority` into `Host` on HTTP/2 (RFC 9113, section 8.3.1), so that later checks are
+/// the same for all versions.
 pub fn set_host_from_authority<B>(request: &mut Request<B>) {
     if request.version() < Version::HTTP_2 || request.headers().contains_key(header::HOST) {
         return;
@@ -20,17 +22,15 @@ pub fn set_host_from_authority<B>(request: &mut Request<B>) {
     }
 }
 
-/// Checks a request's head, which may have so many bytes.
-///
-/// # Errors
-/// When it does not name one host, is too large, or its body is coded in a way that is not known here.
+/// Checks that the headers fit in `max_bytes`, name exactly one host, and use a supported transfer
+/// coding.
 pub fn check(
     version: Version,
     target: &Uri,
     headers: &HeaderMap,
     max_bytes: u64,
 ) -> Result<(), ApiError> {
-    // What is too large on HTTP/1.1 is not even read.
+    // On HTTP/1.1, hyper has already rejected oversized headers.
     if version >= Version::HTTP_2 {
         request_id::check_size(headers, max_bytes)?;
     }
@@ -45,7 +45,7 @@ fn check_host(version: Version, target: &Uri, headers: &HeaderMap) -> Result<(),
         (Some(host), None) => host,
         (None, _) if version < Version::HTTP_11 => return Ok(()),
         (None, _) => {
-            return refuse("the request names no host; HTTP/1.1 asks for a Host header".into());
+            return refuse("the request names no host; HTTP/1.1 requires a Host header".into());
         }
         (Some(_), Some(_)) => {
             return refuse("the header Host is there several times; give it once".into());
@@ -57,7 +57,8 @@ fn check_host(version: Version, target: &Uri, headers: &HeaderMap) -> Result<(),
         let text = shorten(&text);
         return refuse(format!("Host is {text:?}, but must be a host name or address, and a port"));
     }
-    // The target rules where it names a host too. They are to be the same, so that nobody needs to know that.
+    // An authority in the target overrides `Host`. Requiring them to match spares other code that
+    // rule.
     match target.authority() {
         Some(named) if !is_same_host(named.as_str(), &text) => {
             let (named, text) = (shorten(named.as_str()), shorten(&text));
@@ -74,7 +75,8 @@ fn is_same_host(a: &str, b: &str) -> bool {
     bare(a) == bare(b)
 }
 
-/// A body whose end cannot be told is refused by hyper before; one that is compressed as well would be kept as it is.
+/// Accepts only `chunked`. hyper rejects a body without framing, but would pass on one that is also
+/// compressed, and it would be stored that way.
 fn check_coding(headers: &HeaderMap) -> Result<(), ApiError> {
     let codings = headers.get_all(header::TRANSFER_ENCODING).iter();
     let mut codings = codings.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
@@ -85,7 +87,7 @@ fn check_coding(headers: &HeaderMap) -> Result<(), ApiError> {
     }
     let given = super::etag::header_text(headers, &header::TRANSFER_ENCODING);
     let detail = format!(
-        "Transfer-Encoding is {given:?}, but only chunked is known here; send the bytes as they are"
+        "Transfer-Encoding is {given:?}, but only chunked is supported; send the body unencoded"
     );
     Err(ApiError {
         field: Some("Transfer-Encoding"),

@@ -1,5 +1,7 @@
-//! Reads a JSON object of scalars, as all bodies here are, without trusting it: members are kept as they were given, so
-//! that a refusal can name the member and its value. Nested arrays are skipped; serde_json bounds the depth of nested objects.
+//! Parser for untrusted JSON request bodies, which are mostly objects of scalars.
+//!
+//! Members retain their original form, so that an error can name the member and its value. Nested
+//! arrays are skipped; `serde_json` bounds the depth of nested objects.
 
 use std::{borrow::Cow, fmt};
 
@@ -9,19 +11,19 @@ use serde::de::{Deserialize, Deserializer, Error as _, IgnoredAny, MapAccess, Se
 use crate::error::ApiError;
 use nomad_core::model::truncate;
 
-/// The most members that an object may have, known or not.
+/// Maximum members of an object, known or not.
 const MEMBERS_MAX: usize = 64;
 
-/// The most objects of an array that are read.
+/// Maximum array elements that are parsed.
 const ITEMS_MAX: usize = 10_000;
 
-/// The most characters of a refused value that are shown.
+/// Maximum characters of an invalid value that an error quotes.
 const SHOWN_CHARS_MAX: usize = 100;
 
-/// The greatest integer that a float can hold without doubt: 2^53.
+/// 2^53, up to which an `f64` represents every integer exactly.
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// A JSON value as it was given.
+/// A JSON value in its original form.
 #[derive(Debug, Clone, PartialEq)]
 enum JsonValue<'a> {
     Null,
@@ -39,16 +41,13 @@ enum JsonValue<'a> {
 pub struct Members<'a>(Vec<(Cow<'a, str>, JsonValue<'a>)>);
 
 impl<'a> Members<'a> {
-    /// Reads a body that must be one JSON object and nothing else.
-    ///
-    /// # Errors
-    /// Says where the body stops being one.
+    /// Parses a body that must be exactly one JSON object.
     pub fn read(body: &'a [u8]) -> Result<Self, ApiError> {
         if body.is_empty() {
             return Err(ApiError::invalid("body", "the body is empty; send a JSON object"));
         }
         serde_json::from_slice(body).map_err(|error| {
-            ApiError::invalid("body", format!("the body is no JSON object as wanted: {error}"))
+            ApiError::invalid("body", format!("the body is not a valid JSON object: {error}"))
         })
     }
 
@@ -58,10 +57,7 @@ impl<'a> Members<'a> {
         found.filter(|given| **given != JsonValue::Null)
     }
 
-    /// Returns a text; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is no string.
+    /// Returns a string member, if present.
     pub fn text(&self, name: &'static str) -> Result<Option<&str>, ApiError> {
         match self.get(name) {
             None => Ok(None),
@@ -70,10 +66,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Returns a truth value; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is neither `true` nor `false`.
+    /// Returns a boolean member, if present.
     pub fn flag(&self, name: &'static str) -> Result<Option<bool>, ApiError> {
         match self.get(name) {
             None => Ok(None),
@@ -82,10 +75,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Returns an integer, given as a number; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is none, or beyond 64 bits.
+    /// Returns an `i64` member given as a number, if present.
     pub fn number(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
         match self.get(name) {
             Some(text @ JsonValue::Text(_)) => Err(refuse(name, text, "must be a number")),
@@ -93,10 +83,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Returns an integer, given as a number or as a decimal string; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is none, or beyond 64 bits.
+    /// Returns an `i64` member given as a number or a decimal string, if present.
     pub fn integer(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
         let Some(given) = self.get(name) else { return Ok(None) };
         let integer = match given {
@@ -114,10 +101,7 @@ impl<'a> Members<'a> {
         integer.map(Some).ok_or_else(|| refuse(name, given, range))
     }
 
-    /// Returns a number that may not be negative, such as a Unix time; absent = 0.
-    ///
-    /// # Errors
-    /// When it is no integer, or negative.
+    /// Returns a non-negative integer member, such as a Unix time; 0 if absent.
     pub fn unsigned(&self, name: &'static str) -> Result<u64, ApiError> {
         match self.integer(name)?.unwrap_or_default() {
             number @ 0.. => Ok(number.unsigned_abs()),
@@ -128,10 +112,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Returns a number with or without a fraction; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is none.
+    /// Returns a numeric member, if present.
     pub fn float(&self, name: &'static str) -> Result<Option<f64>, ApiError> {
         match self.get(name) {
             None => Ok(None),
@@ -142,10 +123,7 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Returns the members of a nested object; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is none.
+    /// Returns a nested object, if present.
     pub fn object(&self, name: &'static str) -> Result<Option<&Self>, ApiError> {
         match self.get(name) {
             None => Ok(None),
@@ -154,27 +132,21 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Returns bytes that were given in standard base64; absent = none.
-    ///
-    /// # Errors
-    /// When it is no standard base64 with padding.
+    /// Decodes a member in padded standard base64; empty if absent.
     pub fn base64(&self, name: &'static str) -> Result<Vec<u8>, ApiError> {
         let Some(text) = self.text(name)? else { return Ok(Vec::new()) };
         STANDARD.decode(text).map_err(|error| {
             let (shown, form) = (shorten(text), "the standard alphabet with its padding");
-            let detail = format!("{name} is {shown:?}, which is no base64 in {form}: {error}");
+            let detail = format!("{name} is {shown:?}, which is not base64 in {form}: {error}");
             ApiError::invalid(name, detail)
         })
     }
 }
 
-/// Reads a body with objects: as an array, or one on each line.
-///
-/// # Errors
-/// Says where the body stops being that, and when there are none or more than `max`.
+/// Parses a JSON array or NDJSON body of 1 to `max` objects.
 pub fn array(body: &[u8], is_ndjson: bool, max: usize) -> Result<Vec<Members<'_>>, ApiError> {
     let failed = |location: &str, error: serde_json::Error| {
-        let detail = format!("{location} is no JSON as wanted: {error}");
+        let detail = format!("{location} is not the expected JSON: {error}");
         ApiError::invalid("body", detail)
     };
     let mut found = Vec::new();
@@ -193,11 +165,11 @@ pub fn array(body: &[u8], is_ndjson: bool, max: usize) -> Result<Vec<Members<'_>
     if (1..=max).contains(&found.len()) {
         return Ok(found);
     }
-    let count = if found.is_empty() { "none" } else { "more" };
+    let count = if found.is_empty() { "no items" } else { "too many items" };
     Err(ApiError::invalid("body", format!("there are {count}; give 1 to {max} in one request")))
 }
 
-/// An array of objects, of which no more are read than any request may have, and one.
+/// An array of objects, of which at most `ITEMS_MAX + 1` are parsed.
 struct BoundedArray<'a>(Vec<Members<'a>>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for BoundedArray<'a> {
@@ -230,14 +202,14 @@ fn refuse(name: &'static str, given: &JsonValue<'_>, wanted: &str) -> ApiError {
     ApiError::invalid(name, format!("{name} is {given}, but {wanted}"))
 }
 
-/// Reads a decimal string: digits, with a minus before them at most.
+/// Parses decimal digits with an optional leading minus.
 pub fn decimal(text: &str) -> Option<i64> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let plain = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
     plain.then(|| text.parse().ok()).flatten()
 }
 
-/// Cuts a refused value to what is worth showing.
+/// Truncates an invalid value for an error message.
 pub fn shorten(text: &str) -> Cow<'_, str> {
     truncate::truncate(text, SHOWN_CHARS_MAX)
 }

@@ -1,4 +1,4 @@
-//! The call that takes this node out of its group.
+//! Endpoint that makes this node leave its group.
 
 use http::StatusCode;
 use serde::Serialize;
@@ -16,22 +16,22 @@ use nomad_core::group::control::ControlRequest;
 
 pub static LEAVE: RestRoute = RestRoute::post(&["POST /nomad/v1/leave"], BodyKind::Nothing);
 
-/// That the node is on its way out.
+/// Confirms that the node has started to leave.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Leaving {
-    /// The group that it leaves.
+    /// The group that it is leaving.
     group: Option<String>,
 }
 
-/// Takes this node out of its group.
+/// Makes this node leave its group.
 ///
-/// The answer comes once the node is on its way out; it has left when `group` of its status is null. It then looks for no
-/// other group until it is started again or asked into one (`addPeer`, `handleJoin`). Stopping a node is not leaving: it
-/// comes back as the same member.
+/// The response is sent once leaving has started; the node has left when `group` in its status is
+/// null. It then joins no other group until it is restarted or added to one (`addPeer`,
+/// `handleJoin`). Stopping a node is not leaving: it returns as the same member.
 #[utoipa::path(
     post, path = "/nomad/v1/leave", operation_id = "leave", tag = "node",
     responses(
-        (status = 202, description = "It is on its way out", body = Leaving),
+        (status = 202, description = "The node has started to leave", body = Leaving),
         PreconditionFailed, NotImplemented, Unready
     )
 )]

@@ -1,4 +1,4 @@
-//! Listings: pages of the objects of the node's group, and the group's ledger, shown both ways.
+//! Paginated listings: the group's objects, and its ledger by peer and by object.
 
 use std::collections::BTreeMap;
 
@@ -29,43 +29,43 @@ pub static PEER_LEDGER: RestRoute =
 pub static OBJECT_LEDGER: RestRoute =
     RestRoute::get(&["GET /nomad/storage/get/object-ledger"]).with_query(&["limit", "cursor"]);
 
-/// The objects of a page that asks for no number.
+/// Default page size of an object listing.
 const PAGE_DEFAULT: usize = 100;
 
-/// The most entries of one answer about a ledger.
+/// Default and maximum entries of a ledger page.
 const LEDGER_ENTRIES_MAX: usize = 10_000;
 
-/// Says where the rest of a ledger starts.
+/// Holds the cursor of the next ledger page.
 const NEXT_CURSOR: HeaderName = HeaderName::from_static("nomad-next-cursor");
 
-/// A page of objects, without their bytes.
+/// A page of object metadata.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ObjectPage {
     /// The objects, sorted by id.
     items: Vec<ObjectItem>,
-    /// Where the next page starts, as `cursor`; null on the last one.
+    /// The `cursor` of the next page; null on the last page.
     next: Option<String>,
 }
 
-/// An object without its bytes.
+/// The metadata of an object.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectItem {
-    /// Its id.
+    /// The object's id.
     #[schema(value_type = String)]
     id: AsText<ObjectId>,
-    /// The bytes of its value.
+    /// Size of the value in bytes.
     size: u64,
-    /// When it was created, in seconds since 1970.
+    /// Creation time, in Unix seconds.
     creation_time: u64,
-    /// From when on it is absent, in seconds since 1970; 0 = never.
+    /// Expiry time, in Unix seconds; 0 = never.
     ttl: u64,
-    /// The node's time at the last change, in seconds since 1970.
+    /// Time of the last change by the node's clock, in Unix seconds.
     last_modified: u64,
     /// The version of the last change.
     #[schema(value_type = String)]
     version: AsText<Version>,
-    /// The media type of the value; null where none came with it.
+    /// The media type of the value; null if none was stored.
     #[schema(value_type = Option<String>)]
     content_type: Option<std::sync::Arc<str>>,
 }
@@ -87,23 +87,23 @@ impl From<ObjectMeta> for ObjectItem {
 /// One entry of a ledger.
 #[derive(Debug, Clone, Serialize, ToSchema)]
 pub struct LedgerEntry {
-    /// The object, or the peer that holds it.
+    /// The id of the object, or of the peer that has a replica.
     id: String,
-    /// Until when, in seconds since 1970; 0 = for ever.
+    /// Expiry time, in Unix seconds; 0 = never.
     ttl: u64,
 }
 
-/// Lists the objects that this group holds, whichever members keep them.
+/// Lists the objects of this group, across all members.
 ///
-/// Each is named once. A page may have fewer objects than its limit although there are more: only `next` tells. Where too
-/// few members answer for a whole list, the answer is 503.
+/// Each object appears once. A page may be shorter than its limit even if more objects follow: only
+/// `next` marks the end. Returns 503 if too few members respond for a complete list.
 #[utoipa::path(
     get, path = "/nomad/v1/objects", operation_id = "listObjects", tag = "objects",
     params(
-        ("prefix" = Option<String>, Query, description = "What the ids start with"),
-        ("limit" = Option<u32>, Query, description = "The most objects of the page, 100 by default, up to limits.pageSize",
+        ("prefix" = Option<String>, Query, description = "Only ids with this prefix"),
+        ("limit" = Option<u32>, Query, description = "Maximum objects per page; default 100, at most limits.pageSize",
          minimum = 1, maximum = 1000),
-        ("cursor" = Option<String>, Query, description = "The `next` of the page before", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
+        ("cursor" = Option<String>, Query, description = "The `next` of the previous page", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
     ),
     responses((status = 200, description = "A page", body = ObjectPage), BadInput)
 )]
@@ -125,16 +125,16 @@ async fn page(call: &mut Call, request: &RestRequest) -> RestResult {
     }))
 }
 
-/// Shows which objects each peer of the group holds. The pages have an order of their own.
+/// Lists the group's ledger by peer. Pages follow an internal order.
 #[utoipa::path(
     get, path = "/nomad/storage/get/peer-ledger", operation_id = "peerLedger", tag = "storage",
     params(
-        ("limit" = Option<u32>, Query, description = "The most entries, 10000 by default. The peers of one object stay together, so that there may be a few more", minimum = 1, maximum = 10_000),
-        ("cursor" = Option<String>, Query, description = "The `Nomad-Next-Cursor` of the answer before", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
+        ("limit" = Option<u32>, Query, description = "Maximum entries; default 10000. A page may have a few more, because an object's peers are never split", minimum = 1, maximum = 10_000),
+        ("cursor" = Option<String>, Query, description = "The `Nomad-Next-Cursor` of the previous response", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
     ),
     responses(
         (status = 200, description = "The objects by peer", body = BTreeMap<String, Vec<LedgerEntry>>,
-         headers(("Nomad-Next-Cursor" = String, description = "Where the rest starts, if there is more"))),
+         headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"))),
         BadInput
     )
 )]
@@ -144,16 +144,16 @@ pub async fn peer_ledger(request: RestRequest) -> Response {
         .await
 }
 
-/// Shows which peers of the group hold each object. The pages have an order of their own.
+/// Lists the group's ledger by object. Pages follow an internal order.
 #[utoipa::path(
     get, path = "/nomad/storage/get/object-ledger", operation_id = "objectLedger", tag = "storage",
     params(
-        ("limit" = Option<u32>, Query, description = "The most entries, 10000 by default. The peers of one object stay together, so that there may be a few more", minimum = 1, maximum = 10_000),
-        ("cursor" = Option<String>, Query, description = "The `Nomad-Next-Cursor` of the answer before", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
+        ("limit" = Option<u32>, Query, description = "Maximum entries; default 10000. A page may have a few more, because an object's peers are never split", minimum = 1, maximum = 10_000),
+        ("cursor" = Option<String>, Query, description = "The `Nomad-Next-Cursor` of the previous response", max_length = 1366, pattern = "^([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?$"),
     ),
     responses(
         (status = 200, description = "The peers by object", body = BTreeMap<String, Vec<LedgerEntry>>,
-         headers(("Nomad-Next-Cursor" = String, description = "Where the rest starts, if there is more"))),
+         headers(("Nomad-Next-Cursor" = String, description = "The cursor of the next page, if any"))),
         BadInput
     )
 )]
@@ -163,7 +163,8 @@ pub async fn object_ledger(request: RestRequest) -> Response {
         .await
 }
 
-/// Reads the ledger up to a bound, and puts each entry where it belongs: given are the object, the peer and the ttl.
+/// Returns one page of the ledger. `key_and_value` maps an object and a peer to the map key and the
+/// entry's id.
 async fn ledger(
     call: &mut Call,
     request: &RestRequest,
@@ -193,7 +194,8 @@ fn encode_cursor(id: &str) -> String {
     URL_SAFE_NO_PAD.encode(id)
 }
 
-/// Reads where to go on: a place in the order of ids, which need not be an id. An empty cursor is the start.
+/// Decodes the cursor: a point in id order, not necessarily a valid id. An empty cursor means the
+/// first page.
 fn cursor(request: &RestRequest) -> Result<Option<String>, ApiError> {
     let Some(text) = request.query("cursor")?.filter(|text| !text.is_empty()) else {
         return Ok(None);
@@ -203,7 +205,7 @@ fn cursor(request: &RestRequest) -> Result<Option<String>, ApiError> {
     let decoded = decoded.ok_or_else(|| {
         let text = shorten(&text);
         let detail = format!(
-            "cursor is {text:?}, which no page of this node gave; leave it out to start anew"
+            "cursor is {text:?}, which this node did not issue; omit it to get the first page"
         );
         ApiError::invalid("cursor", detail)
     })?;

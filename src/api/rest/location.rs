@@ -1,4 +1,4 @@
-//! Where an object lives, and its move to another group.
+//! Endpoints that locate an object and transfer it to another group.
 
 use std::sync::Arc;
 
@@ -31,93 +31,93 @@ pub static LOCATION: RestRoute = RestRoute::get(&["GET /nomad/v1/objects/{id}/lo
 pub static HOME: RestRoute =
     RestRoute::post(&["POST /nomad/v1/objects/{id}/home"], BodyKind::Small);
 
-/// Where an object lives, and who knows.
+/// The location of an object: its home group, replicas and DHT holders.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectLocation {
-    /// The group that is its home; null = there is no such object, or it is on its way.
+    /// The home group; null if the object does not exist or is in transfer.
     home: Option<HomeItem>,
-    /// Set while it is on its way between two groups.
+    /// Set while the object is in transfer between two groups.
     on_its_way: Option<WayItem>,
-    /// The version of its last change, as far as is known.
+    /// The latest known version.
     #[schema(value_type = Option<String>)]
     version: Option<AsText<Version>>,
-    /// When it expires, in seconds since 1970; null = never, or it is not known here.
+    /// Expiry time, in Unix seconds; null if it never expires or the time is unknown here.
     expires_at: Option<u64>,
-    /// The members that keep it, if it lives in the group of the node that is asked.
+    /// The replicas, if the home is the group of the queried node.
     replicas: Vec<ReplicaItem>,
-    /// The nodes that know where it lives; none where there is one group alone.
+    /// The DHT holders, which record the object's home; empty in a standalone group.
     holders: Vec<HolderItem>,
 }
 
-/// A group that is the home of an object, or may be.
+/// A group that is or may become the home of an object.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct HomeItem {
-    /// The group.
+    /// The group's name.
     #[schema(value_type = String)]
     group: Arc<str>,
-    /// The number under which it is: of two homes the later one has the higher number.
+    /// The home epoch, a fencing token: of two homes, the later one has the higher epoch.
     #[schema(value_type = String)]
     epoch: AsText<Version>,
 }
 
-/// The way of an object.
+/// A transfer in progress.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct WayItem {
-    /// The group that it leaves.
+    /// The source group.
     #[schema(value_type = String)]
     from: Arc<str>,
-    /// The group where it is to live.
+    /// The target group.
     #[schema(value_type = String)]
     to: Arc<str>,
 }
 
-/// A member that keeps the object.
+/// A replica of the object.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicaItem {
-    /// The member.
+    /// The member's id.
     #[schema(value_type = String)]
     node_id: AsText<NodeId>,
-    /// `alive`, `suspect` or `dead`, as the member of its group sees it that was asked.
+    /// `alive`, `suspect` or `dead`, as seen by the queried member of its group.
     state: &'static str,
-    /// The version of its copy; null = it has none, or does not answer.
+    /// The version of its copy; null if it has none or does not respond.
     #[schema(value_type = Option<String>)]
     version: Option<AsText<Version>>,
 }
 
-/// A node that knows where the object lives.
+/// A DHT holder of the object's location.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HolderItem {
-    /// The node.
+    /// The node's id.
     #[schema(value_type = String)]
     node_id: AsText<NodeId>,
-    /// Whether it answers.
+    /// Whether it responded.
     answers: bool,
-    /// The groups that may be the home, as far as it knows.
+    /// The ownership claims that it knows of.
     entries: Vec<HomeItem>,
-    /// What the home has published last.
+    /// The copy that the home published last.
     record: Option<RecordItem>,
 }
 
 /// A copy of an object that its home has published.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RecordItem {
-    /// The home.
+    /// The home that published the copy.
     home: HomeItem,
     /// The version of the copy.
     #[schema(value_type = String)]
     version: AsText<Version>,
-    /// `object`, `pointer` (the home has the value) or `deleted`.
+    /// `object`, `pointer` (only the home has the value) or `deleted`.
     kind: &'static str,
-    /// When it was published, in milliseconds since 1970.
+    /// Publication time, in Unix milliseconds.
     at: u64,
 }
 
-/// The group where an object is to live.
+/// The target of a transfer.
 #[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewHome {
     /// The group's name, as `GET /nomad/v1/groups` shows it.
     #[schema(pattern = "^[0-9A-Za-z._-]+$", min_length = 1, max_length = 64)]
@@ -172,11 +172,11 @@ impl From<Location> for ObjectLocation {
     }
 }
 
-/// Finds out where an object lives.
+/// Locates an object.
 #[utoipa::path(
     get, path = "/nomad/v1/objects/{id}/location", operation_id = "locateObject", tag = "objects",
     params(IdPath),
-    responses((status = 200, description = "Where it lives, and who knows", body = ObjectLocation), BadInput, Unready)
+    responses((status = 200, description = "The object's location", body = ObjectLocation), BadInput, Unready)
 )]
 pub async fn location(request: RestRequest) -> Response {
     request
@@ -187,14 +187,14 @@ pub async fn location(request: RestRequest) -> Response {
         .await
 }
 
-/// Has an object live in another group from now on.
+/// Transfers an object to another group.
 ///
-/// Any node may be asked. The answer comes once the object lives there. If its time is over first, the move goes on; its location
-/// shows how far it is.
+/// Any node accepts the request, and responds once the transfer is complete. If the request times
+/// out first, the transfer continues; the object's location shows its progress.
 #[utoipa::path(
     post, path = "/nomad/v1/objects/{id}/home", operation_id = "moveObject", tag = "objects",
     params(IdPath), request_body = NewHome,
-    responses((status = 204, description = "It lives there"), BadInput, MediaType, Missing, Unready)
+    responses((status = 204, description = "The group is now the object's home"), BadInput, MediaType, Missing, Unready)
 )]
 pub async fn move_home(request: RestRequest) -> Response {
     request.respond(async |call, request| transfer_home(call, request).await).await
@@ -209,7 +209,7 @@ async fn transfer_home(call: &mut Call, request: &RestRequest) -> RestResult {
     })?;
     if !is_group_name(group) {
         let detail = format!(
-            "group is {:?}, which is no group's name; GET /nomad/v1/groups lists them",
+            "group is {:?}, which is not a valid group name; GET /nomad/v1/groups lists them",
             shorten(group)
         );
         return Err(ApiError::invalid("group", detail));

@@ -1,4 +1,4 @@
-//! What the node logs, shown and changed while it runs.
+//! Endpoints that read and change the log filter at runtime.
 
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -20,15 +20,16 @@ pub static LOG_LEVEL: RestRoute = RestRoute::new(
     BodyKind::Small,
 );
 
-/// What is logged.
+/// The log filter.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct LogLevel {
-    /// `off`, `error`, `warn`, `info`, `debug` or `trace`, and `target=level` pairs behind commas, as in `log.level`.
+    /// `off`, `error`, `warn`, `info`, `debug` or `trace`, and comma-separated `target=level`
+    /// pairs, as in `log.level`.
     #[schema(example = "info,nomad=debug")]
     level: String,
 }
 
-/// Answers all methods.
+/// Dispatches by method.
 pub async fn level(request: RestRequest) -> Response {
     match request.method().as_str() {
         "PUT" => set(request).await,
@@ -36,7 +37,7 @@ pub async fn level(request: RestRequest) -> Response {
     }
 }
 
-/// Shows what the node logs.
+/// Returns the log level.
 #[utoipa::path(
     get, path = "/nomad/v1/log-level", operation_id = "logLevel", tag = "node",
     responses((status = 200, description = "The level", body = LogLevel), PreconditionFailed)
@@ -45,11 +46,12 @@ pub async fn get(request: RestRequest) -> Response {
     request.respond(async |_, _| level_response()).await
 }
 
-/// Changes what the node logs, until it is changed again, the node is told to read its configuration (SIGHUP), or ends.
+/// Sets the log level until it is set again, the node reloads its configuration (SIGHUP), or the
+/// process exits.
 #[utoipa::path(
     put, path = "/nomad/v1/log-level", operation_id = "setLogLevel", tag = "node",
     request_body = LogLevel,
-    responses((status = 200, description = "The level as it now is", body = LogLevel), BadInput, MediaType, PreconditionFailed)
+    responses((status = 200, description = "The new level", body = LogLevel), BadInput, MediaType, PreconditionFailed)
 )]
 pub async fn set(request: RestRequest) -> Response {
     request

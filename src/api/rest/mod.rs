@@ -1,11 +1,14 @@
-//! The REST edge, on warp: one filter per path, made from the table of routes, in front of one handler each.
+//! The REST edge, on warp: one filter per route, each in front of one handler.
 //!
-//! Invariants: a handler never rejects, it answers; only a path or a method that nobody takes is rejected, and one
-//! `recover` turns that into a problem document. Nothing here reads a body but `body`, and what is read by hand is
-//! described to the OpenAPI document beside it.
+//! Invariants:
+//! - A handler always responds and never rejects. Only an unknown path or method is rejected, and a
+//!   single `recover` turns that into a problem document.
+//! - Only `body` reads request bodies. Manually parsed input has an OpenAPI schema type next to its
+//!   parser.
 //!
-//! Decision: paths are matched whole and not segment by segment, because an id may hold an encoded slash, and because an
-//! empty id is to be refused by name. The most frequent paths stand first and unboxed.
+//! Paths are matched whole rather than by segment, because an id may contain an encoded slash and
+//! an empty id must get an error that names it. The most frequent routes come first and are not
+//! boxed.
 
 mod actors;
 mod adopt;
@@ -70,37 +73,34 @@ use nomad_core::model::{
 };
 use nomad_service::Frontend;
 
-/// Filters that answer.
 type Routes = BoxedFilter<(Response,)>;
 
-/// Answers REST requests.
+/// Serves REST requests.
 #[derive(Clone)]
 pub struct RestEdge {
     shared: RestContext,
     routes: Routes,
 }
 
-/// Makes the REST edge of a node.
 pub fn edge(backend: Arc<Backend>) -> RestEdge {
     let shared = RestContext::new(backend);
     RestEdge { routes: routes(&shared), shared }
 }
 
-/// Tells whether a path asks no more than that the process is alive.
+/// Returns whether `path` is the liveness probe.
 pub fn is_liveness(path: &str) -> bool {
     status::HEALTHZ.matches_path(path)
 }
 
-/// Says that a node is alive.
+/// Builds the response to the liveness probe.
 pub fn alive(node: NodeId, request: TraceId) -> Response {
     let mut response = status::alive(node);
     response::set_request_id(&mut response, request);
     response
 }
 
-/// Gives warp's body, which has no public name, one.
+/// Names warp's body type, which is not exported.
 pub trait HasBody {
-    /// The body.
     type Body;
 }
 
@@ -148,13 +148,13 @@ impl Edge for RestEdge {
             }
             StatusCode::BAD_REQUEST => {
                 let detail =
-                    "what was sent is no HTTP/1.1 request; look at its first line and headers";
+                    "the request is not valid HTTP/1.1; check its request line and headers";
                 ApiError::new(ErrorCode::InvalidArgument, detail)
             }
             _ => return None,
         };
         let (head, body) = request::error_response(backend, None, error).into_parts();
-        // A problem is in memory as a whole.
+        // A problem document is fully buffered, so this is ready at once.
         let body = body.collect().now_or_never()?.ok()?.to_bytes();
         Some(http::Response::from_parts(head, body))
     }
@@ -170,7 +170,7 @@ impl Edge for RestEdge {
 }
 
 impl RestEdge {
-    /// Has it answer on a socket. See [`ListenerArgs::with`].
+    /// Adds this edge to a listener on `socket`. See [`ListenerArgs::with`].
     #[inline(never)]
     pub fn listen(
         self,
@@ -181,7 +181,7 @@ impl RestEdge {
         args.with(socket, limits, self)
     }
 
-    /// Answers a request, whatever its body comes from, and lets the pages read the answer that may.
+    /// Handles a request and applies CORS. Generic over the body for tests.
     async fn handle_request<B>(&self, request: Request<B>) -> Response
     where
         B: http_body::Body<Error: Into<Box<dyn Error + Send + Sync>>> + Send + Sync + 'static,
@@ -225,7 +225,8 @@ impl RestEdge {
         response
     }
 
-    /// Answers a request that names no path but a host, as CONNECT does. warp would panic on it.
+    /// Rejects a request whose target is a host without a path, as in CONNECT. warp would panic on
+    /// it.
     fn refuse_without_path<B>(&self, request: &Request<B>) -> Response {
         let method = request.method().clone();
         let trace = request_id::trace(request.headers());
@@ -234,11 +235,11 @@ impl RestEdge {
     }
 }
 
-// ---- routes ----
 
 fn routes(shared: &RestContext) -> Routes {
     let recovering = shared.clone();
-    // Each `or` around a route is one more future to poll and to carry its answer: the most frequent has two, and no box.
+    // Each enclosing `or` adds a future to poll and a move of the response. The most frequent route
+    // has two, and no box.
     route_filter(shared, &objects::OBJECT, objects::object)
         .or(route_filter(shared, &compat::GET, compat::get).or(other_routes(shared)).unify())
         .unify()
@@ -249,7 +250,7 @@ fn routes(shared: &RestContext) -> Routes {
         .boxed()
 }
 
-/// All other routes; those below `/nomad` are branched by the next segment.
+/// Builds the remaining routes. Those under `/nomad` branch on the next segment.
 fn other_routes(shared: &RestContext) -> Routes {
     let nested = |segment, routes| warp::path("nomad").and(warp::path(segment)).and(routes).boxed();
     let v1 = first_of([
@@ -327,13 +328,12 @@ fn other_routes(shared: &RestContext) -> Routes {
     ])
 }
 
-/// The first of these that takes a request; it is unknown where none does.
+/// Tries the routes in order, and rejects with [`UnknownPath`] if none matches.
 fn first_of<const COUNT: usize>(routes: [Routes; COUNT]) -> Routes {
     let later = |later: Routes, route: Routes| route.or(later).unify().boxed();
     routes.into_iter().rev().fold(route::unknown().boxed(), later)
 }
 
-/// Makes the filter of a row.
 fn route<F, A>(shared: &RestContext, rest_route: &'static RestRoute, handler: F) -> Routes
 where
     F: Fn(RestRequest) -> A + Clone + Send + Sync + 'static,
@@ -342,15 +342,15 @@ where
     any_route(shared, rest_route, Arc::new(move |request| handler(request).boxed()))
 }
 
-/// A handler of any type.
+/// A type-erased handler.
 type AnyHandler = Arc<dyn Fn(RestRequest) -> BoxFuture<'static, Response> + Send + Sync>;
 
-/// Not generic, so that the program has these filters once, and not once for each route.
+/// Not generic, so that the filter chain is instantiated once instead of once per route.
 fn any_route(shared: &RestContext, rest_route: &'static RestRoute, handler: AnyHandler) -> Routes {
     route_filter(shared, rest_route, move |request| handler(request)).boxed()
 }
 
-/// Path, then method, then query and body, then the handler.
+/// Builds a route's filter: path, method, query and body, then the handler.
 fn route_filter<F, A>(
     shared: &RestContext,
     rest_route: &'static RestRoute,
@@ -379,19 +379,20 @@ where
                 }
                 handler(request).await
             };
-            // Each filter around it would copy it, some kilobytes.
+            // Boxed because each enclosing filter would copy the future, which is several
+            // kilobytes.
             response.boxed()
         })
 }
 
-/// Answers what no row took.
+/// Responds to a request that no route matched.
 fn recover(shared: &RestContext, rejection: &Rejection) -> Response {
     if let Some(refused) = rejection.find() {
         return method_not_allowed(shared, refused);
     }
     let unknown = rejection.find::<UnknownPath>();
     let path = json::shorten(unknown.map_or("", |unknown| &unknown.path));
-    let detail = format!("there is no path {path:?}; /nomad/openapi.json describes all");
+    let detail = format!("there is no path {path:?}; /nomad/openapi.json lists the paths");
     let trace = unknown.and_then(|unknown| unknown.trace);
     refuse(shared, "an unknown path", trace, ApiError::new(ErrorCode::NotFound, detail))
 }
@@ -416,7 +417,7 @@ fn refuse(
     response
 }
 
-/// Names and counts an answer that nobody else does.
+/// Sets the request id and records a response that no handler produced.
 fn record(
     shared: &RestContext,
     kind: &'static str,

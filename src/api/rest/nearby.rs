@@ -1,4 +1,4 @@
-//! Questions about places: which objects are near a point, and which are in an area.
+//! Spatial query endpoints: objects near a point, and objects within an area.
 
 use std::sync::Arc;
 
@@ -35,69 +35,70 @@ pub static WITHIN: RestRoute = RestRoute::new(
 )
 .with_query(&["bbox", "limit", "prefix", "minZ", "maxZ", "value", "cursor", "partial"]);
 
-/// Says whether an answer has everything.
+/// States whether the result is complete.
 const COMPLETE: HeaderName = HeaderName::from_static("nomad-complete");
 
-/// A page of objects with their places.
+/// A page of spatial query results.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlacePage<'a> {
-    /// The objects, nearest first; those of an area by id.
+    /// The objects: nearest first for `nearby`, by id for `within`.
     items: Vec<PlaceItem<'a>>,
-    /// The `cursor` of the next page; null on the last one.
+    /// The `cursor` of the next page; null on the last page.
     next: Option<String>,
-    /// Whether every object that was asked for could be found. At rest such an answer is exact.
+    /// Whether all matching objects could be found. A complete result is exact while nothing moves.
     complete: bool,
-    /// The groups that were asked: those that may have something there.
+    /// The groups that were queried because they may have objects in the area.
     groups: Vec<AskedGroup<'a>>,
-    /// Who is asked is chosen by what the groups say of themselves. So many milliseconds ago the group was heard of that has been silent for
-    /// longest; 0 = there is no other one. Usually less than 20,000.
+    /// Age in milliseconds of the oldest group advertisement used to choose the groups; 0 if there
+    /// is no other group. Usually below 20,000.
     directory_age_ms: u64,
 }
 
-/// An object with its place.
+/// An object and its position.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlaceItem<'a> {
-    /// Its name.
+    /// The object's id.
     id: &'a str,
     /// The version of its value.
     #[schema(value_type = String)]
     version: AsText<Version>,
-    /// Where it stands.
+    /// Its position.
     position: PointJson,
     /// The version of its last move.
     #[schema(value_type = String)]
     position_version: AsText<Version>,
-    /// How far it is from the point that was asked about.
+    /// Its distance from the query point.
     #[serde(skip_serializing_if = "Option::is_none")]
     distance: Option<f64>,
-    /// The group in which it lives.
+    /// Its home group.
     #[schema(value_type = String)]
     home: &'a str,
-    /// Its bytes in standard base64, if they were asked for and it still has them.
+    /// Its value in standard base64, if values were requested and the object still exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = Byte)]
     value: Option<Base64<'a>>,
 }
 
-/// A group that was asked.
+/// A group that was queried.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct AskedGroup<'a> {
-    /// Its name.
+    /// The group's name.
     name: &'a str,
-    /// `answered`, `partial` (too few of its members have), `timeout`, `unreachable`, or `lost` (it is gone from the network too).
+    /// `answered`, `partial` (too few of its members responded), `timeout`, `unreachable`, or
+    /// `lost` (it has also disappeared from the network).
     state: &'static str,
 }
 
-/// An area; one of these.
+/// An area. Set exactly one field.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AskedArea {
-    /// The corners of a polygon that does not cross itself, each as x and y: 3 to 1,000.
+    /// The 3 to 1,000 vertices of a polygon that does not intersect itself, each as x and y.
     #[schema(min_items = 3, max_items = 1000)]
     polygon: Option<Vec<[f64; 2]>>,
-    /// All that is at most so far from a point.
+    /// All points within a radius of a centre.
     circle: Option<AskedCircle>,
     /// A rectangle: minX, minY, maxX, maxY.
     bbox: Option<[f64; 4]>,
@@ -111,29 +112,30 @@ pub struct AskedCircle {
     x: f64,
     /// The y of its centre.
     y: f64,
-    /// How far it reaches.
+    /// Its radius.
     #[schema(minimum = 0)]
     radius: f64,
 }
 
 /// Finds the objects near a point, nearest first.
 ///
-/// Give a `radius`, a `limit`, or both. The border belongs to the circle. Pages go on behind the last object: one that does not move meanwhile
-/// comes once.
+/// Give a `radius`, a `limit`, or both. The circle includes its boundary. Each page continues after
+/// the last object of the previous one, so an object that does not move meanwhile appears exactly
+/// once.
 #[utoipa::path(
     get, path = "/nomad/v1/nearby", operation_id = "nearby", tag = "objects",
     params(
         ReadModeHeader,
         ("x" = f64, Query, description = "The x of the point"),
         ("y" = f64, Query, description = "The y of the point"),
-        ("radius" = Option<f64>, Query, description = "How far away they may be", minimum = 0),
-        ("limit" = Option<u32>, Query, description = "The most objects of the page, 100 by default, up to limits.pageSize", minimum = 1, maximum = 1000),
-        ("prefix" = Option<String>, Query, description = "What the ids start with"),
-        ("minZ" = Option<f64>, Query, description = "The least height"),
-        ("maxZ" = Option<f64>, Query, description = "The greatest height"),
-        ("value" = Option<bool>, Query, description = "Whether the values are wanted too; absent = false"),
-        ("cursor" = Option<String>, Query, description = "The `next` of the page before"),
-        ("partial" = Option<String>, Query, description = "allow = answer with what was found when too few answer; refuse = 503. Absent: allow when fast, refuse when safe", pattern = "^(allow|refuse)$"),
+        ("radius" = Option<f64>, Query, description = "Maximum distance from the point", minimum = 0),
+        ("limit" = Option<u32>, Query, description = "Maximum objects per page; default 100, at most limits.pageSize", minimum = 1, maximum = 1000),
+        ("prefix" = Option<String>, Query, description = "Only ids with this prefix"),
+        ("minZ" = Option<f64>, Query, description = "Minimum height"),
+        ("maxZ" = Option<f64>, Query, description = "Maximum height"),
+        ("value" = Option<bool>, Query, description = "Include the values; default false"),
+        ("cursor" = Option<String>, Query, description = "The `next` of the previous page"),
+        ("partial" = Option<String>, Query, description = "If too few nodes respond: allow = return a partial result, refuse = 503. Default: allow in fast mode, refuse in safe mode", pattern = "^(allow|refuse)$"),
     ),
     responses((status = 200, description = "A page", body = PlacePage, headers(("Nomad-Complete" = bool))), BadInput, Unready)
 )]
@@ -152,7 +154,7 @@ pub async fn nearby(request: RestRequest) -> Response {
                 && request.query("limit")?.is_none()
                 && request.query("cursor")?.is_none()
             {
-                let detail = "neither a radius nor a limit is given; say how far, or how many";
+                let detail = "neither a radius nor a limit is given; give at least one";
                 return Err(ApiError::invalid("radius", detail));
             }
             run_query(call, request, (Some(centre), shape)).await
@@ -160,36 +162,36 @@ pub async fn nearby(request: RestRequest) -> Response {
         .await
 }
 
-/// Finds the objects in a rectangle, by id.
+/// Finds the objects in a rectangle, ordered by id.
 #[utoipa::path(
     get, path = "/nomad/v1/within", operation_id = "withinBox", tag = "objects",
     params(
         ReadModeHeader,
-        ("bbox" = String, Query, description = "minX,minY,maxX,maxY; the border belongs to it", example = "0,0,0.5,0.5"),
-        ("limit" = Option<u32>, Query, description = "The most objects of the page, 100 by default, up to limits.pageSize", minimum = 1, maximum = 1000),
-        ("prefix" = Option<String>, Query, description = "What the ids start with"),
-        ("minZ" = Option<f64>, Query, description = "The least height"),
-        ("maxZ" = Option<f64>, Query, description = "The greatest height"),
-        ("value" = Option<bool>, Query, description = "Whether the values are wanted too; absent = false"),
-        ("cursor" = Option<String>, Query, description = "The `next` of the page before"),
+        ("bbox" = String, Query, description = "minX,minY,maxX,maxY; the boundary is included", example = "0,0,0.5,0.5"),
+        ("limit" = Option<u32>, Query, description = "Maximum objects per page; default 100, at most limits.pageSize", minimum = 1, maximum = 1000),
+        ("prefix" = Option<String>, Query, description = "Only ids with this prefix"),
+        ("minZ" = Option<f64>, Query, description = "Minimum height"),
+        ("maxZ" = Option<f64>, Query, description = "Maximum height"),
+        ("value" = Option<bool>, Query, description = "Include the values; default false"),
+        ("cursor" = Option<String>, Query, description = "The `next` of the previous page"),
         ("partial" = Option<String>, Query, description = "As in nearby", pattern = "^(allow|refuse)$"),
     ),
     responses((status = 200, description = "A page", body = PlacePage, headers(("Nomad-Complete" = bool))), BadInput, Unready)
 )]
-#[expect(dead_code, reason = "for the document alone: one function answers both methods")]
+#[expect(dead_code, reason = "OpenAPI only: `within` handles both methods")]
 pub fn within_box() {}
 
-/// Finds the objects in a polygon, a circle or a rectangle, by id.
+/// Finds the objects in a polygon, a circle or a rectangle, ordered by id.
 #[utoipa::path(
     post, path = "/nomad/v1/within", operation_id = "within", tag = "objects",
     params(
         ReadModeHeader,
-        ("limit" = Option<u32>, Query, description = "The most objects of the page, 100 by default, up to limits.pageSize", minimum = 1, maximum = 1000),
-        ("prefix" = Option<String>, Query, description = "What the ids start with"),
-        ("minZ" = Option<f64>, Query, description = "The least height"),
-        ("maxZ" = Option<f64>, Query, description = "The greatest height"),
-        ("value" = Option<bool>, Query, description = "Whether the values are wanted too; absent = false"),
-        ("cursor" = Option<String>, Query, description = "The `next` of the page before"),
+        ("limit" = Option<u32>, Query, description = "Maximum objects per page; default 100, at most limits.pageSize", minimum = 1, maximum = 1000),
+        ("prefix" = Option<String>, Query, description = "Only ids with this prefix"),
+        ("minZ" = Option<f64>, Query, description = "Minimum height"),
+        ("maxZ" = Option<f64>, Query, description = "Maximum height"),
+        ("value" = Option<bool>, Query, description = "Include the values; default false"),
+        ("cursor" = Option<String>, Query, description = "The `next` of the previous page"),
         ("partial" = Option<String>, Query, description = "As in nearby", pattern = "^(allow|refuse)$"),
     ),
     request_body = AskedArea,
@@ -230,7 +232,7 @@ fn body(request: &RestRequest) -> Result<Shape, ApiError> {
         r#"{"polygon":[[x,y],..]}, {"circle":{"x":..,"y":..,"radius":..}} or {"bbox":[..]}"#;
     let refused = |why: &str| ApiError::invalid("body", format!("{why}; send {wanted}"));
     let area: AskedArea = serde_json::from_slice(&body)
-        .map_err(|error| refused(&format!("the body is no area: {error}")))?;
+        .map_err(|error| refused(&format!("the body is not a valid area: {error}")))?;
     match area {
         AskedArea { polygon: Some(corners), circle: None, bbox: None } => {
             Ok(Shape::Polygon(corners.into_iter().map(point).collect()))
@@ -239,7 +241,7 @@ fn body(request: &RestRequest) -> Result<Shape, ApiError> {
             Ok(Shape::Circle(Circle { centre: Position { x, y }, radius }))
         }
         AskedArea { polygon: None, circle: None, bbox: Some(corners) } => Ok(rectangle(corners)),
-        _ => Err(refused("the body has not one area")),
+        _ => Err(refused("the body must have exactly one area")),
     }
 }
 

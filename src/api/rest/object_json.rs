@@ -1,4 +1,4 @@
-//! The JSON form of an object, as the older paths take and give it.
+//! The JSON representation of an object, as used by the compatibility API and batches.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -29,37 +29,37 @@ use nomad_core::{
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GameObject<'a> {
-    /// Its name: 1 to 1024 bytes of UTF-8 without control characters.
+    /// The object's id: 1 to 1024 bytes of UTF-8 without control characters.
     id: &'a str,
-    /// When it was created, in seconds since 1970.
+    /// Creation time, in Unix seconds.
     creation_time: u64,
-    /// From when on it is absent, in seconds since 1970; 0 = never.
+    /// Expiry time, in Unix seconds; 0 = never.
     ttl: u64,
-    /// The node's time at the last change, in seconds since 1970.
+    /// Time of the last change by the node's clock, in Unix seconds.
     last_modified: u64,
-    /// Its bytes in standard base64.
+    /// The value in standard base64.
     #[schema(value_type = String, format = Byte)]
     value: Base64<'a>,
     /// The version of the last change; the `ETag` of the resource API.
     #[schema(value_type = String)]
     version: AsText<Version>,
-    /// The media type that came with the value, if one did.
+    /// The media type of the value, if one was stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<&'a str>,
-    /// Where it stands, if it does.
+    /// The position, if the object has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<PointJson>,
-    /// The version of the last move: a move changes this one, and not `version`.
+    /// The version of the last move. A move changes this and leaves `version` unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     position_version: Option<AsText<Version>>,
-    /// What was told with the position, in standard base64.
+    /// The payload attached to the position, in standard base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = Byte)]
     position_detail: Option<Base64<'a>>,
 }
 
-/// A point of the world.
+/// A point in the world.
 #[derive(Debug, Clone, Copy, Serialize, ToSchema)]
 #[schema(as = Point)]
 pub struct PointJson {
@@ -73,13 +73,12 @@ pub struct PointJson {
 }
 
 impl PointJson {
-    /// Shows where something stands.
     pub fn of(spot: &Spot) -> Self {
         Self { x: spot.at.x, y: spot.at.y, z: spot.z }
     }
 }
 
-/// Bytes that JSON shows in base64.
+/// Serializes bytes as base64.
 #[derive(Debug)]
 pub struct Base64<'a>(pub &'a [u8]);
 
@@ -89,7 +88,7 @@ impl Serialize for Base64<'_> {
     }
 }
 
-/// Something that JSON shows as its text.
+/// Serializes a value through its `Display` implementation.
 #[derive(Debug)]
 pub struct AsText<T>(pub T);
 
@@ -100,7 +99,6 @@ impl<T: std::fmt::Display> Serialize for AsText<T> {
 }
 
 impl<'a> GameObject<'a> {
-    /// Shows an object.
     pub fn of(object: &'a Object) -> Self {
         let spot = object.position.as_ref().and_then(|position| position.spot.as_ref());
         let detail = spot.map(|spot| &spot.detail[..]).filter(|detail| !detail.is_empty());
@@ -119,36 +117,28 @@ impl<'a> GameObject<'a> {
     }
 }
 
-/// An object as a client sends it.
+/// An object as sent by a client.
 #[derive(Debug)]
 pub struct RestObject {
-    /// Its id.
     pub id: ObjectId,
-    /// What is to be kept.
     pub content: Content,
-    /// The version that an update is to replace, if it names one.
+    /// The version that an update expects to replace, if any.
     pub version: Option<Version>,
 }
 
 impl RestObject {
-    /// Reads the body of a put or an update.
-    ///
-    /// # Errors
-    /// Names the member that is wrong, and its value.
+    /// Parses the body of a put or an update. Errors name the member and its value.
     pub fn read(body: &[u8]) -> Result<Self, ApiError> {
         Self::of(&Members::read(body)?)
     }
 
-    /// Reads the members of an object.
-    ///
-    /// # Errors
-    /// As [`read`](Self::read).
+    /// Like [`read`](Self::read), from parsed members.
     pub fn of(members: &Members<'_>) -> Result<Self, ApiError> {
         let id = ObjectId::parse(members.text("id")?.unwrap_or_default())?;
         let seconds = |name| members.unsigned(name).map(|n| (n > 0).then_some(UnixSecs(n)));
         let creation_time = seconds("creationTime")?;
         let expires_at = seconds("ttl")?.map(Expiry::from);
-        // Checked like the others, but the node's to set.
+        // Validated like the other times, but set by the node.
         seconds("lastModified")?;
         let value = Bytes::from(members.base64("value")?);
         let content_type = content_type(members.text("contentType")?)?;
@@ -167,10 +157,8 @@ impl RestObject {
     }
 }
 
-/// Reads a point from the members `x`, `y` and `z`. Whether it is in the world is the service's to see.
-///
-/// # Errors
-/// Names the member that is missing or wrong.
+/// Parses a point from the members `x`, `y` and `z`. The service checks that it is inside the
+/// world.
 pub fn read_spot(point: &Members<'_>, detail: Vec<u8>) -> Result<Spot, ApiError> {
     let number = |name: &'static str| {
         point.float(name)?.ok_or_else(|| {
@@ -181,25 +169,23 @@ pub fn read_spot(point: &Members<'_>, detail: Vec<u8>) -> Result<Spot, ApiError>
     Ok(Spot { at, z: point.float("z")?, detail: detail.into() })
 }
 
-/// Takes a content type to be kept; empty = none.
-///
-/// # Errors
-/// When it is too long, or could not be given back in a header.
+/// Validates a content type for storage: bounded in length and valid as a header value. Empty means
+/// none.
 pub fn content_type(given: Option<&str>) -> Result<Option<Arc<str>>, ApiError> {
     parse_content_type(given.unwrap_or_default())
         .map_err(|error| ApiError::invalid("contentType", error.to_string()))
 }
 
-// Only for the OpenAPI document: `JsonValue::read` reads what it says.
-/// An object to be kept.
+// Schema for the OpenAPI document only; `RestObject::read` does the parsing.
+/// An object to store.
 #[derive(Debug, ToSchema)]
 #[schema(
     rename_all = "camelCase",
     example = json!({ "id": "item:99", "ttl": 0, "value": "eyJ4IjoxfQ==" })
 )]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewObject {
-    /// Its name: 1 to 1024 bytes of UTF-8 without control characters.
+    /// The object's id: 1 to 1024 bytes of UTF-8 without control characters.
     #[schema(
         min_length = 1,
         max_length = 1024,
@@ -207,13 +193,13 @@ pub struct NewObject {
         pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$"
     )]
     id: String,
-    /// When it was created; 0 or absent = now. An update keeps the time that is there.
+    /// Creation time, in Unix seconds; 0 or absent = now. An update preserves the stored time.
     creation_time: Option<Integer>,
-    /// The Unix time in seconds at which it expires, which must lie in the future; 0 or absent = never.
+    /// Expiry time, in Unix seconds, which must be in the future; 0 or absent = never.
     ttl: Option<Integer>,
-    /// Accepted and not used: the node sets it.
+    /// Accepted but ignored: the node sets it.
     last_modified: Option<Integer>,
-    /// Its bytes in standard base64 with padding; absent = none.
+    /// The value in padded standard base64; absent = empty.
     #[schema(
         nullable, format = Byte, example = "eyJ4IjoxfQ==",
         pattern = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$"
@@ -230,27 +216,27 @@ pub struct NewObject {
         example = "application/json"
     )]
     content_type: Option<String>,
-    /// Where it is to stand; absent = where it does, if it is there.
+    /// The position; if absent, an existing object retains its position.
     position: Option<NewPoint>,
-    /// What is told with the position: at most 64 bytes in standard base64.
+    /// A payload attached to the position: at most 64 bytes, in standard base64.
     #[schema(nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
     position_detail: Option<String>,
 }
 
-/// A point of the world, to be set.
+/// A position to set.
 #[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewPoint {
     /// From 0 to the world's width.
     x: f64,
     /// From 0 to the world's height.
     y: f64,
-    /// The height, if it matters.
+    /// The height; optional.
     z: Option<f64>,
 }
 
-// Only for the OpenAPI document, like the object.
-/// A whole number that is not negative, as a number or, as proto3 JSON writes it, as a string of digits.
+// Schema for the OpenAPI document only.
+/// A non-negative integer, as a number or, as in proto3 JSON, a string of digits.
 #[derive(Debug)]
 pub struct Integer;
 
@@ -262,12 +248,12 @@ impl PartialSchema for Integer {
         OneOfBuilder::new()
             .item(number)
             .item(text)
-            .description(Some("A whole number, also as a string of digits"))
+            .description(Some("An integer, as a number or a string of digits"))
             .into()
     }
 }
 
-/// Bytes as they are.
+/// Schema of a binary body.
 #[derive(Debug)]
 pub struct RawBytes;
 

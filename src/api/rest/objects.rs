@@ -1,4 +1,5 @@
-//! The resource API: an object as raw bytes under its own URL, with versions, conditions, ranges and expiry.
+//! The resource API: each object as raw bytes at its own URL, with versions, preconditions, ranges
+//! and expiry.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -51,24 +52,23 @@ pub static OBJECT: RestRoute = RestRoute::new(
 )
 .except_suffixes(&["/location", "/home", "/position"]);
 
-/// The header with the time of expiry.
+/// Expiry time, in Unix seconds.
 const EXPIRES: HeaderName = HeaderName::from_static("nomad-expires");
-/// The headers with the position, and with its version.
 const POSITION: HeaderName = HeaderName::from_static("nomad-position");
 const POSITION_DETAIL: HeaderName = HeaderName::from_static("nomad-position-detail");
 const POSITION_VERSION: HeaderName = HeaderName::from_static("nomad-position-version");
 
-/// What a URL may hold unescaped in a segment.
+/// The characters to percent-encode in a path segment.
 const SEGMENT: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':');
 
-/// The most seconds from now that an object may be asked to live; 0 seconds would be none.
+/// Maximum `Nomad-Ttl`. The minimum is 1.
 const TTL_SECS_MAX: u64 = 4_000_000_000;
 
-/// How often a write that names several versions is tried.
+/// Maximum attempts of a write whose `If-Match` lists several versions.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Answers all methods of an object's URL.
+/// Dispatches the methods of an object's URL.
 pub async fn object(request: RestRequest) -> Response {
     request
         .respond(async |call, request| match *request.method() {
@@ -79,30 +79,29 @@ pub async fn object(request: RestRequest) -> Response {
         .await
 }
 
-// ---- reading ----
 
-/// Reads an object's bytes.
+/// Reads an object's value.
 #[utoipa::path(
     get, path = "/nomad/v1/objects/{id}", operation_id = "getObject", tag = "objects",
     params(
         IdPath, ReadModeHeader,
-        ("If-None-Match" = Option<String>, Header, description = "Answer 304 if the object still has one of these versions",
+        ("If-None-Match" = Option<String>, Header, description = "Return 304 if the object still has one of these versions",
          min_length = 1, pattern = r#"^([*]|"[0-9a-f]{16}-[0-9a-f]{16}")$"#),
-        ("If-Unmodified-Since" = Option<String>, Header, description = "Answer 412 if the object has changed since this date. Ignored beside If-Match"),
-        ("Range" = Option<String>, Header, description = "Which bytes; anything but one range of bytes is ignored",
+        ("If-Unmodified-Since" = Option<String>, Header, description = "Return 412 if the object has changed since this date. Ignored if If-Match is present"),
+        ("Range" = Option<String>, Header, description = "A single byte range; anything else is ignored",
          example = "bytes=0-99"),
     ),
     responses(
-        (status = 200, description = "The object's bytes. Their media type is the one that was put with them",
+        (status = 200, description = "The value, with its stored media type",
          body = inline(RawBytes), content_type = "application/octet-stream",
          headers(("ETag" = String, description = "The version, in quotes"), ("Last-Modified" = String),
-                 ("Nomad-Expires" = i64, description = "When it expires, in seconds since 1970"),
-                 ("Nomad-Position" = String, description = "Where it stands: x,y or x,y,z"),
-                 ("Nomad-Position-Detail" = String, description = "What was told with the position, in standard base64"),
-                 ("Nomad-Position-Version" = String, description = "The version of its last move. A move leaves the ETag"))),
+                 ("Nomad-Expires" = i64, description = "Expiry time, in Unix seconds"),
+                 ("Nomad-Position" = String, description = "The position: x,y or x,y,z"),
+                 ("Nomad-Position-Detail" = String, description = "The payload attached to the position, in standard base64"),
+                 ("Nomad-Position-Version" = String, description = "The version of its last move. A move does not change the ETag"))),
         (status = 206, description = "The bytes of the range", body = inline(RawBytes), content_type = "application/octet-stream",
          headers(("Content-Range" = String))),
-        (status = 304, description = "It still has the version"),
+        (status = 304, description = "Not modified"),
         BadInput, Missing, PreconditionFailed, RangeNotSatisfiable
     )
 )]
@@ -142,19 +141,19 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response)
 }
 
-/// Says what GET would, without the bytes.
+/// Returns the headers of GET without the value.
 #[utoipa::path(
     head, path = "/nomad/v1/objects/{id}", operation_id = "headObject", tag = "objects",
     params(IdPath, ReadModeHeader),
     responses(
-        (status = 200, description = "It is there; the headers are those of GET"),
-        (status = 304, description = "It still has the version"),
-        (status = 400, description = "The id is none"),
+        (status = 200, description = "The object exists; the headers are those of GET"),
+        (status = 304, description = "Not modified"),
+        (status = 400, description = "The id is invalid"),
         (status = 404, description = "There is no such object"),
-        (status = 412, description = "A condition of the request does not hold"),
+        (status = 412, description = "A precondition failed"),
     )
 )]
-#[expect(dead_code, reason = "for the document alone: get answers both methods")]
+#[expect(dead_code, reason = "OpenAPI only: `get` handles both methods")]
 pub fn head() {}
 
 fn tags(request: &RestRequest, name: &HeaderName) -> Result<Option<Tags>, ApiError> {
@@ -162,17 +161,17 @@ fn tags(request: &RestRequest, name: &HeaderName) -> Result<Option<Tags>, ApiErr
 }
 
 fn date(at: UnixSecs) -> SystemTime {
-    // The last day that a header can name is in the year 9999.
+    // HTTP dates end with the year 9999.
     UNIX_EPOCH + Duration::from_secs(at.0.min(253_402_300_799))
 }
 
-/// Tells whether a date can say which version of an object somebody has. Dates have whole seconds: as long as that of the
-/// last change runs, another change may come within it (RFC 9110, section 8.8.2.2).
+/// Returns whether the modification date identifies a version. Dates have one-second resolution, so
+/// until that second is over another change can get the same date (RFC 9110, section 8.8.2.2).
 fn is_date_strong_validator(request: &RestRequest, modified: UnixSecs) -> bool {
     modified < request.backend().service.system.clock.wall().secs()
 }
 
-/// Tells whether `If-Modified-Since` names the object's last change or a later time. What is no date is ignored.
+/// Returns whether `If-Modified-Since` is at or after the last change. An invalid date is ignored.
 fn is_unmodified_since(request: &RestRequest, modified: UnixSecs) -> bool {
     let since = request.headers().typed_get::<IfModifiedSince>();
     since.is_some_and(|since| {
@@ -180,7 +179,7 @@ fn is_unmodified_since(request: &RestRequest, modified: UnixSecs) -> bool {
     })
 }
 
-/// Looks whether `If-Unmodified-Since` holds. What is no date is ignored.
+/// Evaluates `If-Unmodified-Since`. An invalid date is ignored.
 fn check_unmodified(request: &RestRequest, object: &Object) -> Result<(), ApiError> {
     let modified = object.last_modified;
     let Some(since) = request.headers().typed_get::<IfUnmodifiedSince>() else { return Ok(()) };
@@ -196,7 +195,7 @@ fn check_unmodified(request: &RestRequest, object: &Object) -> Result<(), ApiErr
     Err(ApiError::new(ErrorCode::FailedPrecondition, detail))
 }
 
-/// Answers with the bytes, or with those of the range.
+/// Responds with the value, or with the requested range of it.
 fn content(
     request: &RestRequest,
     call: &Call,
@@ -243,8 +242,8 @@ fn requested_range(
     let Some(range_header) = range_header.filter(|_| request.method() == Method::GET) else {
         return ResolvedRange::Whole;
     };
-    // A part is of use only to who has the rest of the same version.
-    // The type of this header takes a later date for the same version too (RFC 9110, 13.1.5, does not).
+    // A range is only useful to a client that has the rest of the same version. The typed `IfRange`
+    // header is not used: it also accepts a later date, contrary to RFC 9110, section 13.1.5.
     let is_same = |known: &HeaderValue| {
         *known == etag::from_version(object.version)
             || LastModified::decode(&mut [known].into_iter()).is_ok_and(|known| known == modified)
@@ -256,7 +255,7 @@ fn requested_range(
     }
 }
 
-/// Answers with an object's bytes, whole whatever the request says.
+/// Responds with the whole value, ignoring ranges and preconditions.
 pub fn full_response(object: &Object) -> Response {
     let mut response = Response::new(object.value.clone().into());
     set_object_headers(
@@ -269,16 +268,16 @@ pub fn full_response(object: &Object) -> Response {
 }
 
 fn set_object_headers(headers: &mut HeaderMap, object: &Object, modified: LastModified) {
-    // All of them, with what every answer has.
+    // Capacity for these headers and the ones common to all responses.
     headers.reserve(12);
-    // A problem document has its own type.
+    // A problem document has already set its content type.
     if !headers.contains_key(header::CONTENT_TYPE) {
         let stored =
             object.content_type.as_deref().and_then(|text| HeaderValue::from_str(text).ok());
         let unknown = HeaderValue::from_static("application/octet-stream");
         headers.insert(header::CONTENT_TYPE, stored.unwrap_or(unknown));
     }
-    // Anybody may have put the bytes: a browser is to run nothing of them in this node's name.
+    // The value is untrusted: a browser must not execute it under this node's origin.
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     let sandbox = HeaderValue::from_static("sandbox; default-src 'none'");
     headers.insert(header::CONTENT_SECURITY_POLICY, sandbox);
@@ -299,7 +298,6 @@ fn set_object_headers(headers: &mut HeaderMap, object: &Object, modified: LastMo
     }
 }
 
-/// Names the version of a position.
 pub fn set_position_version(headers: &mut HeaderMap, version: Version) {
     set(headers, POSITION_VERSION, version.to_string());
 }
@@ -310,9 +308,8 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
     }
 }
 
-// ---- writing ----
 
-/// Keeps an object's bytes: creates or replaces it, or only one of both under a condition.
+/// Creates or replaces an object. Preconditions restrict it to one of the two.
 #[utoipa::path(
     put, path = "/nomad/v1/objects/{id}", operation_id = "putObject", tag = "objects",
     params(
@@ -322,14 +319,14 @@ fn set(headers: &mut HeaderMap, name: HeaderName, text: String) {
         ("Nomad-Expires" = Option<u64>, Header, description = "The Unix time in seconds at which it expires; 0 = never"),
         ("Nomad-Position" = Option<String>, Header, example = "0.5,0.25",
          pattern = r"^[0-9.]+,[0-9.]+(,-?[0-9.]+)?$",
-         description = "Where it is to stand: x,y or x,y,z. Absent = where it does, if it is there"),
+         description = "The position: x,y or x,y,z. If absent, an existing object retains its position"),
         ("Nomad-Position-Detail" = Option<String>, Header, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$",
-         description = "What is told with Nomad-Position: at most 64 bytes in standard base64"),
+         description = "A payload attached to Nomad-Position: at most 64 bytes, in standard base64"),
     ),
-    request_body(content = inline(RawBytes), description = "The value; its Content-Type is kept", content_type = "application/octet-stream"),
+    request_body(content = inline(RawBytes), description = "The value; its Content-Type is stored", content_type = "application/octet-stream"),
     responses(
-        (status = 201, description = "It is created", headers(("ETag" = String), ("Location" = String))),
-        (status = 204, description = "It is replaced", headers(("ETag" = String))),
+        (status = 201, description = "The object was created", headers(("ETag" = String), ("Location" = String))),
+        (status = 204, description = "The object was replaced", headers(("ETag" = String))),
         BadInput, PreconditionFailed, TooLarge, RequestIdReused
     )
 )]
@@ -338,7 +335,7 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     if request.headers().contains_key(header::CONTENT_RANGE) {
         let given = etag::header_text(request.headers(), &header::CONTENT_RANGE);
         let detail = format!(
-            "Content-Range is {given:?}, but an object is only put whole; send all its bytes"
+            "Content-Range is {given:?}, but partial writes are not supported; send the whole value"
         );
         return Err(ApiError::invalid("Content-Range", detail));
     }
@@ -363,7 +360,7 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     })
 }
 
-/// Reads where an object is to stand, and what is told with that.
+/// Parses `Nomad-Position` and `Nomad-Position-Detail`.
 fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
     let name = "nomad-position-detail";
     let detail = request.header(name)?.map(|text| {
@@ -371,7 +368,7 @@ fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
             let text = json::shorten(text);
             ApiError::invalid(
                 name,
-                format!("{name} is {text:?}, which is no standard base64: {error}"),
+                format!("{name} is {text:?}, which is not standard base64: {error}"),
             )
         })
     });
@@ -388,11 +385,11 @@ fn spot(request: &RestRequest) -> Result<Option<Spot>, ApiError> {
     }
 }
 
-/// Removes an object.
+/// Deletes an object.
 #[utoipa::path(
     delete, path = "/nomad/v1/objects/{id}", operation_id = "deleteObject", tag = "objects",
     params(IdPath, WriteHeaders, IfMatch),
-    responses((status = 204, description = "It is removed"), BadInput, Missing, PreconditionFailed, RequestIdReused)
+    responses((status = 204, description = "The object was deleted"), BadInput, Missing, PreconditionFailed, RequestIdReused)
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.storage_mode()?);
@@ -401,16 +398,13 @@ pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// Which state of the object a write wants to meet.
+/// The state in which a write requires the object to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Precondition {
-    /// Whatever there is.
     Any,
-    /// Nothing.
     Absent,
-    /// Something.
     Present,
-    /// One of these versions, tried from this one on.
+    /// Any of the listed versions; the first field is the one to try first.
     OneOf(Version, Vec<Version>),
 }
 
@@ -452,7 +446,7 @@ fn precondition(request: &RestRequest) -> Result<Precondition, ApiError> {
     }
 }
 
-/// Writes under a condition; one that does not hold is 412, also when the object is not there.
+/// Executes a conditional write. A failed precondition is 412, even if the object is missing.
 async fn write(
     call: &mut Call,
     id: &ObjectId,
@@ -488,7 +482,7 @@ fn precondition_failed(id: &ObjectId, refusal: WriteRefusal) -> ApiError {
     ApiError { code: ErrorCode::FailedPrecondition, ..refused(id, refusal) }
 }
 
-/// Reads when the object is to expire, given as a time or as seconds from now.
+/// Parses the expiry from `Nomad-Expires` (absolute) or `Nomad-Ttl` (relative).
 fn expiry(request: &RestRequest) -> Result<Option<Expiry>, ApiError> {
     let number = |name: &'static str| {
         let Some(text) = request.header(name)? else { return Ok(None) };
@@ -504,14 +498,14 @@ fn expiry(request: &RestRequest) -> Result<Option<Expiry>, ApiError> {
     match (number("nomad-ttl")?, number("nomad-expires")?) {
         (None, expires) => Ok(expires.filter(|at| *at > 0).map(|at| UnixSecs(at).into())),
         (Some(_), Some(_)) => {
-            let detail = "Nomad-Ttl and Nomad-Expires say the same thing twice; give one of them";
+            let detail = "Nomad-Ttl and Nomad-Expires are mutually exclusive; give one of them";
             Err(ApiError::invalid("nomad-ttl", detail))
         }
         (Some(seconds), None) => {
             if !(1..=TTL_SECS_MAX).contains(&seconds) {
                 let detail = format!(
                     "nomad-ttl is {seconds}, but must be a number of seconds from now, from 1 to {TTL_SECS_MAX}; \
-                     without it the object stays for ever"
+                     without it the object never expires"
                 );
                 return Err(ApiError::invalid("nomad-ttl", detail));
             }

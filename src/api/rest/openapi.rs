@@ -1,6 +1,7 @@
-//! The OpenAPI document, generated from the handlers, and the Swagger UI that shows it.
+//! The OpenAPI document, generated from the handlers, and the Swagger UI.
 //!
-//! A node serves `openapi.json`, which a test keeps equal to what the handlers say. The code that generates it would be a twentieth of the program.
+//! A node serves the checked-in `openapi.json`, because the generator would be 5% of the binary. A
+//! test checks that the file matches the handlers.
 
 use std::{
     io::Read as _,
@@ -42,9 +43,10 @@ pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
 #[openapi(
     info(
         title = "nomad",
-        description = "The objects of a virtual world, kept on the machines that take part in it.\n\n\
-            Every answer names its request in `Nomad-Request-Id` and says in `Nomad-Durability` how durable what it \
-            tells is. Every error is a problem document (RFC 9457)."
+        description = "The objects of a virtual world, stored on the machines that take part in it.\n\n\
+            Every response has a request id in `Nomad-Request-Id` and states its durability in `Nomad-Durability`. \
+            On a write, a client's own `Nomad-Request-Id` is an idempotency key. Every error is a problem document \
+            (RFC 9457)."
     ),
     paths(
         objects::put, objects::get, objects::head, objects::delete, listing::objects, batch::batch,
@@ -67,23 +69,23 @@ pub static ROOT: RestRoute = RestRoute::get(&["GET /"]).with_any_query();
     tags(
         (name = "objects", description = "Objects as raw bytes under their own URLs"),
         (name = "storage", description = "Objects as JSON, in the group's storage"),
-        (name = "group-storage", description = "The same, with the mode in the path"),
+        (name = "group-storage", description = "Objects as JSON, with the mode in the path"),
         (name = "overlay-storage", description = "Objects as JSON, in the overlay tier"),
         (name = "config", description = "Settings that can be changed while the node runs"),
-        (name = "node", description = "What the node tells of itself"),
-        (name = "debug", description = "Actors and the steps of requests"),
+        (name = "node", description = "Status and administration of the node"),
+        (name = "debug", description = "Actors and request traces"),
     )
 )]
 struct Api;
 
-/// Adds to every operation what any of them may answer.
+/// Adds the default error response to every operation.
 struct DefaultErrorResponse;
 
 impl Modify for DefaultErrorResponse {
     fn modify(&self, document: &mut Document) {
         let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
-        let text = "Any other problem: 408, 429 or 503 with `Retry-After`, 504 where the outcome is unknown, 500 for a \
-                    defect of the node";
+        let text = "Any other problem: 408, 429 or 503 with `Retry-After`, 504 if the outcome is unknown, 500 for an \
+            internal error";
         let response =
             ResponseBuilder::new().description(text).content("application/problem+json", content);
         let response = RefOr::T(response.build());
@@ -97,10 +99,10 @@ impl Modify for DefaultErrorResponse {
     }
 }
 
-/// The document as it was generated.
+/// The checked-in document.
 const GENERATED: &str = include_str!("openapi.json");
 
-/// Generates the OpenAPI document from the handlers. No node calls it.
+/// Generates the OpenAPI document from the handlers. A running node never calls this.
 pub fn generate() -> Value {
     serde_json::to_value(Api::openapi()).unwrap_or_default()
 }
@@ -118,7 +120,7 @@ pub fn json(page_size: usize) -> Value {
             let is_limit = parameter.get("name").is_some_and(|name| name == "limit");
             let schema = parameter.get_mut("schema").and_then(Value::as_object_mut);
             let Some(schema) = schema else { continue };
-            // A parameter that may be absent is still never null.
+            // An optional parameter is still not nullable.
             if let Some(kind) = schema.get("type").and_then(|kind| kind.get(0)).cloned() {
                 schema.insert("type".into(), kind);
             }
@@ -130,7 +132,7 @@ pub fn json(page_size: usize) -> Value {
     document
 }
 
-/// Shows the OpenAPI document.
+/// Returns the OpenAPI document.
 #[utoipa::path(
     get, path = "/nomad/openapi.json", operation_id = "openapi", tag = "node",
     responses((status = 200, description = "The document", body = Object))
@@ -140,7 +142,7 @@ pub async fn document(request: RestRequest) -> Response {
     request.respond_untraced(Ok(response::ok(&document)))
 }
 
-/// Shows a file of the Swagger UI.
+/// Serves a file of the Swagger UI.
 pub async fn swagger(request: RestRequest) -> Response {
     let result = file(&request);
     request.respond_untraced(result)
@@ -174,7 +176,7 @@ fn file(request: &RestRequest) -> RestResult {
     Ok(response)
 }
 
-/// Unpacks a file of the program for a client that does not say that it can.
+/// Decompresses an embedded file for a client that does not accept gzip.
 fn unpack(packed: &[u8]) -> Result<Vec<u8>, ApiError> {
     let mut bytes = Vec::new();
     let read = GzDecoder::new(packed).read_to_end(&mut bytes);
@@ -182,7 +184,7 @@ fn unpack(packed: &[u8]) -> Result<Vec<u8>, ApiError> {
     Ok(bytes)
 }
 
-/// Sends a browser to the Swagger UI.
+/// Redirects to the Swagger UI.
 pub async fn to_swagger(request: RestRequest) -> Response {
     let mut response = response::empty(StatusCode::TEMPORARY_REDIRECT);
     let page = HeaderValue::from_static("/swagger/index.html");
@@ -236,7 +238,7 @@ mod tests {
                 .map(|parameter| parameter["name"].as_str().unwrap())
                 .collect();
             let taken = BTreeSet::from_iter(route.query.unwrap_or_default().iter().copied());
-            // What older clients give in the query is said in words.
+            // The query parameters for older clients are documented in prose only.
             let is_older = route.path().starts_with("/nomad/config/");
             assert!(described == taken || is_older && described.is_empty(), "{}", route.path());
         }
@@ -258,7 +260,7 @@ mod tests {
                 );
             }
         }
-        // The Swagger UI fills in examples, and a name is of one write alone.
+        // The Swagger UI prefills examples, but an idempotency key must be unique per write.
         let named = document["paths"]["/nomad/v1/objects/{id}"]["put"]["parameters"].as_array();
         let named = named.unwrap().iter().find(|one| one["name"] == "Nomad-Request-Id").unwrap();
         assert!(!named.to_string().contains("example"), "{named}");

@@ -1,4 +1,4 @@
-//! Parts of the OpenAPI document that many operations share: parameters and the problems they answer with.
+//! Parameters and error responses that many OpenAPI operations share.
 
 use utoipa::{IntoParams, IntoResponses};
 
@@ -7,7 +7,7 @@ use super::response::Problem;
 /// The id in a path.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct IdPath {
     /// The object's id: 1 to 1024 bytes of UTF-8 without control characters, percent-encoded.
     #[param(
@@ -22,23 +22,25 @@ pub struct IdPath {
 /// The mode of a read.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct ReadModeHeader {
-    /// How to read, for this call alone; absent = the node's setting.
+    /// The read mode for this request; defaults to the node's setting.
     #[param(rename = "Nomad-Mode", pattern = "^(fast|safe|parallel)$")]
     mode: Option<String>,
 }
 
-/// The mode of a write, and its name.
+/// The mode and idempotency key of a write.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct WriteHeaders {
-    /// When to answer, for this call alone: once durable on this node, or on a quorum; absent = the node's setting.
+    /// The write mode for this request: respond once durable on this node (`fast`) or on a quorum
+    /// (`safe`); defaults to the node's setting.
     #[param(rename = "Nomad-Mode", pattern = "^(fast|safe)$")]
     mode: Option<String>,
-    /// Names the write, so that it is carried out once however often it is tried: 32 lower-case hex digits, not all 0,
-    /// the same for each try and another one for each write; absent = the node gives it one.
+    /// Idempotency key: the write is executed once, however often it is retried. 32 lower-case hex
+    /// digits, not all 0; use the same key for each retry and a new one for each write. If absent,
+    /// the node generates one.
     #[param(
         rename = "Nomad-Request-Id",
         min_length = 32,
@@ -48,12 +50,12 @@ pub struct WriteHeaders {
     request_id: Option<String>,
 }
 
-/// The condition of a replacement.
+/// The precondition of a write.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct IfMatch {
-    /// Only if the object has this version, in quotes as an `ETag` gives it; `*` = only if it is there.
+    /// Only if the object has this version, quoted as in an `ETag`; `*` = only if it exists.
     #[param(
         rename = "If-Match",
         min_length = 1,
@@ -62,7 +64,7 @@ pub struct IfMatch {
     if_match: Option<String>,
 }
 
-/// Makes a response of the document out of each problem that operations name.
+/// Defines an OpenAPI response type for each problem status.
 macro_rules! problems {
     ($($(#[$doc:meta])* $name:ident: $status:tt;)+) => {$(
         $(#[$doc])*
@@ -73,26 +75,26 @@ macro_rules! problems {
 }
 
 problems! {
-    /// What the request says is malformed or out of range.
+    /// The request is malformed or a value is out of range.
     BadInput: 400;
-    /// There is no such thing.
+    /// Not found.
     Missing: 404;
-    /// The id is taken.
+    /// An object with this id already exists.
     Conflict: 409;
-    /// A condition of the request does not hold; nothing was changed.
+    /// A precondition failed; nothing was changed.
     PreconditionFailed: 412;
     /// The value is larger than `node.storage.maxObjectBytes`.
     TooLarge: 413;
-    /// The request id belongs to another request; `detail` says when that came.
+    /// The idempotency key was already used for a different request; `detail` says when.
     RequestIdReused: 422;
-    /// The body is of a media type that is not taken here.
+    /// The body's media type is not supported.
     MediaType: 415;
-    /// No byte of the value is in the range.
+    /// The range lies outside the value.
     RangeNotSatisfiable: 416;
     /// The node does not allow it.
     Forbidden: 403;
-    /// The node does not offer this.
+    /// The node does not support this.
     NotImplemented: 501;
-    /// The node takes no requests at the moment; `detail` says why.
+    /// The node is temporarily unavailable; `detail` says why.
     Unready: 503;
 }

@@ -1,7 +1,9 @@
-//! Which pages of a browser may call this node: those that it served itself, and those of `rest.cors.origins`.
+//! Protection against cross-site request forgery and DNS rebinding.
 //!
-//! A browser sends requests for any page that its user opens, also to a node that listens on the loopback address alone.
-//! It names the page in `Origin` and the node in `Host`, and lets no page forge either; other clients send no `Origin`.
+//! Only pages served by this node or listed in `rest.cors.origins` may write. A browser sends
+//! requests for any page that its user opens, even to a node that listens only on loopback. It puts
+//! the page in `Origin` and the node in `Host`, and a page can forge neither. Other clients send no
+//! `Origin`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -10,12 +12,11 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, header, uri::Authority};
 use super::{cors::is_listed, json::shorten};
 use crate::error::{ApiError, ErrorCode};
 
-/// Checks where a request comes from and which name it was sent to, on a node that listens on `listen` and lets pages of these
-/// `origins` write.
+/// Checks `Origin` and `Host` for a node that listens on `listen` and allows writes from `origins`.
 ///
 /// # Errors
-/// [`ErrorCode::PermissionDenied`] for a write by another page, and for a request to a name that may have been pointed
-/// at the loopback address to get at this node.
+/// [`ErrorCode::PermissionDenied`] for a write from any other origin, and for a host name that may
+/// have been rebound to the loopback address.
 pub fn check(
     method: &Method,
     headers: &HeaderMap,
@@ -69,9 +70,9 @@ fn values<'a>(
     headers.get_all(name).into_iter()
 }
 
-/// Whether no name server can say what the host is.
+/// Returns whether the host is independent of DNS.
 fn is_ip_or_localhost(host: &HeaderValue) -> bool {
-    // Most often it is an address and a port.
+    // Fast path: an address and a port.
     if host.to_str().is_ok_and(|host| host.parse::<SocketAddr>().is_ok()) {
         return true;
     }
@@ -127,7 +128,7 @@ mod tests {
                 assert_eq!(checked.is_ok(), allowed, "{origin} {host}");
                 assert!(checked.err().is_none_or(|text| text.contains(&format!("{origin:?}"))));
             }
-            // Nobody may read the answer but a page of the node.
+            // Reads are allowed: the browser hides the response from foreign pages.
             assert_eq!(check(Method::GET, &[(header::ORIGIN, origin)], LOOPBACK), Ok(()));
         }
         assert!(check(Method::PUT, &[(header::ORIGIN, "http://a")], ANY).is_err());
@@ -145,7 +146,7 @@ mod tests {
                 let text = check(Method::GET, &headers, listen).unwrap_err();
                 assert!(text.contains(&format!("{host:?}")), "{text}");
             }
-            assert_eq!(check(Method::GET, &headers, ANY), Ok(()), "a name of its own is no danger");
+            assert_eq!(check(Method::GET, &headers, ANY), Ok(()), "any name is allowed off loopback");
         }
         assert_eq!(check(Method::GET, &[], LOOPBACK), Ok(()), "HTTP/1.0 names no host");
     }

@@ -1,4 +1,5 @@
-//! The positions of objects: to read one, and to move objects, one by one or many at once. A move leaves the value and its `ETag`.
+//! Endpoints that read and set object positions, singly or in bulk. A move changes neither the
+//! value nor its `ETag`.
 
 use std::borrow::Cow;
 
@@ -45,16 +46,16 @@ pub static POSITION: RestRoute = RestRoute::new(
 );
 pub static POSITIONS: RestRoute = RestRoute::post(&["POST /nomad/v1/positions"], BodyKind::Batch);
 
-/// The most moves of one request.
+/// Maximum moves per request.
 const MOVES_MAX: usize = 10_000;
 
-/// Where an object stands.
+/// The position of an object.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PositionDocument {
     #[serde(flatten)]
     point: PointJson,
-    /// What was told with it, in standard base64.
+    /// The payload attached to the position, in standard base64.
     #[serde(skip_serializing_if = "String::is_empty")]
     detail: String,
     /// The version of the last move.
@@ -62,68 +63,69 @@ pub struct PositionDocument {
     position_version: AsText<Version>,
 }
 
-/// Where an object is to stand.
+/// A new position for an object.
 #[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewPosition {
     /// From 0 to the world's width.
     x: f64,
     /// From 0 to the world's height.
     y: f64,
-    /// The height, if it matters. Distances leave it out.
+    /// The height; optional, and ignored in distances.
     z: Option<f64>,
-    /// What is told with it, such as heading and speed: at most 64 bytes in standard base64.
+    /// A payload attached to the position, such as heading and speed: at most 64 bytes, in standard
+    /// base64.
     #[schema(nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
     detail: Option<String>,
 }
 
 /// A move of an object.
 #[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewMove {
-    /// The object.
+    /// The object's id.
     #[schema(min_length = 1, max_length = 1024, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
     id: String,
     /// From 0 to the world's width.
     x: f64,
     /// From 0 to the world's height.
     y: f64,
-    /// The height, if it matters.
+    /// The height; optional.
     z: Option<f64>,
-    /// What is told with it, as in a single move.
+    /// A payload attached to the position, as in a single move.
     #[schema(nullable, format = Byte, max_length = 84, pattern = "^([A-Za-z0-9+/]{4})*$")]
     detail: Option<String>,
 }
 
-/// What became of the moves, in their order.
+/// The results, in the order of the moves.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct MoveResults<'a> {
-    /// One for each.
+    /// One result per move.
     results: Vec<MoveResult<'a>>,
 }
 
-/// What became of a move.
+/// The result of one move.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MoveResult<'a> {
-    /// The HTTP status that it would have had by itself.
+    /// The HTTP status that the move would have had on its own.
     #[schema(minimum = 200, maximum = 599)]
     status: u16,
     /// The version of the position.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     position_version: Option<AsText<Version>>,
-    /// How durable it is, as in `Nomad-Durability`.
+    /// Durability of the result, as in `Nomad-Durability`.
     durability: Cow<'static, str>,
-    /// The code of what went wrong.
+    /// The error code, if the move failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<&'static str>,
-    /// What went wrong, with which value, and the way out.
+    /// What failed, with which value, and how to fix it.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<&'a str>,
 }
 
-/// Answers all methods of an object's position.
+/// Dispatches the methods of an object's position.
 pub async fn position(request: RestRequest) -> Response {
     request
         .respond(async |call, request| match *request.method() {
@@ -134,11 +136,11 @@ pub async fn position(request: RestRequest) -> Response {
         .await
 }
 
-/// Says where an object stands.
+/// Returns an object's position.
 #[utoipa::path(
     get, path = "/nomad/v1/objects/{id}/position", operation_id = "getPosition", tag = "objects",
     params(IdPath, ReadModeHeader),
-    responses((status = 200, description = "Where it stands", body = PositionDocument), BadInput, Missing)
+    responses((status = 200, description = "The position", body = PositionDocument), BadInput, Missing)
 )]
 pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     let (id, mode) = (request.id()?, request.retrieval_mode()?);
@@ -156,12 +158,12 @@ pub async fn get(call: &mut Call, request: &RestRequest) -> RestResult {
     }))
 }
 
-/// Moves an object. Its value and its `ETag` stay.
+/// Moves an object. Its value and `ETag` do not change.
 #[utoipa::path(
     put, path = "/nomad/v1/objects/{id}/position", operation_id = "moveObjectTo", tag = "objects",
     params(IdPath, WriteHeaders), request_body = NewPosition,
     responses(
-        (status = 204, description = "It stands there", headers(("Nomad-Position-Version" = String))),
+        (status = 204, description = "The object was moved", headers(("Nomad-Position-Version" = String))),
         BadInput, Missing, MediaType, TooLarge, RequestIdReused
     )
 )]
@@ -171,11 +173,11 @@ pub async fn put(call: &mut Call, request: &RestRequest) -> RestResult {
     apply_move(call, request, Some(spot)).await
 }
 
-/// Takes an object's position away. The object stays.
+/// Removes an object's position. The object itself is not deleted.
 #[utoipa::path(
     delete, path = "/nomad/v1/objects/{id}/position", operation_id = "deletePosition", tag = "objects",
     params(IdPath, WriteHeaders),
-    responses((status = 204, description = "It stands nowhere"), BadInput, Missing, RequestIdReused)
+    responses((status = 204, description = "The position was removed"), BadInput, Missing, RequestIdReused)
 )]
 pub async fn delete(call: &mut Call, request: &RestRequest) -> RestResult {
     apply_move(call, request, None).await
@@ -198,13 +200,13 @@ async fn apply_move(call: &mut Call, request: &RestRequest, spot: Option<Spot>) 
 
 /// Moves up to 10,000 objects.
 ///
-/// Each is moved or refused by itself, and has its own result. As `application/x-ndjson`, the body has one move on each line, and the
-/// answer one result.
+/// Each move succeeds or fails independently and has its own result. With `application/x-ndjson`,
+/// the request has one move per line and the response one result per line.
 #[utoipa::path(
     post, path = "/nomad/v1/positions", operation_id = "moveObjects", tag = "objects",
     params(WriteHeaders), request_body = Vec<NewMove>,
     responses(
-        (status = 200, description = "What became of each of them, in their order", body = MoveResults),
+        (status = 200, description = "One result per move, in order", body = MoveResults),
         BadInput, TooLarge, MediaType, RequestIdReused
     )
 )]

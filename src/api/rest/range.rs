@@ -1,19 +1,20 @@
-//! Reads an HTTP `Range` header for one range of bytes (RFC 9110, section 14).
+//! Parser for an HTTP `Range` header with a single byte range (RFC 9110, section 14).
 
 use std::ops::Range;
 
-/// What a `Range` header asks of a body.
+/// A `Range` header resolved against the length of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResolvedRange {
-    /// The header is to be ignored: malformed, another unit, or several ranges. The whole body is the answer.
+    /// Ignore the header and send the whole body: it is malformed, uses another unit, or has
+    /// several ranges.
     Whole,
-    /// These bytes; never empty.
+    /// Never empty.
     Partial(Range<usize>),
     /// No byte of the body is in the range.
     Unsatisfiable,
 }
 
-/// Decides which bytes of a body of `len_bytes` the header asks for.
+/// Resolves the header against a body of `len_bytes`.
 pub fn resolve(header: &str, len_bytes: usize) -> ResolvedRange {
     let Some((first, last)) = header
         .trim()
@@ -27,11 +28,11 @@ pub fn resolve(header: &str, len_bytes: usize) -> ResolvedRange {
     if !digits(first) || !digits(last) || (first.is_empty() && last.is_empty()) {
         return ResolvedRange::Whole;
     }
-    // A number too large for the type lies beyond every body.
+    // A number that overflows is past the end of any body.
     let number = |text: &str| text.parse::<usize>().unwrap_or(usize::MAX);
     let range = if first.is_empty() {
         if len_bytes == 0 && number(last) > 0 {
-            // Fewer bytes than asked for are all of them, also where that is none.
+            // A suffix longer than the body selects all of it, even if it is empty.
             return ResolvedRange::Whole;
         }
         len_bytes.saturating_sub(number(last))..len_bytes

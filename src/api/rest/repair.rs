@@ -1,4 +1,4 @@
-//! The call that has the node's replicas compared with those of the others at once.
+//! Endpoint that starts anti-entropy repair on demand.
 
 use http::StatusCode;
 use serde::Serialize;
@@ -14,20 +14,21 @@ use super::{
 
 pub static REPAIR: RestRoute = RestRoute::post(&["POST /nomad/v1/repair"], BodyKind::Nothing);
 
-/// That the comparisons have begun.
+/// Confirms that repair has started.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RepairBegun {
-    /// With how many members: those that answer now.
+    /// Number of members to compare with: those currently reachable.
     members: u64,
 }
 
-/// Compares this node's replicas with those of every member that answers, and repairs what differs.
+/// Starts anti-entropy: compares this node's replicas with every reachable member and repairs the
+/// differences.
 ///
-/// The node does so of itself every `schedule.repair`. `repair` in the status shows how far it is: it is through when `ordered`
-/// and `left` are 0.
+/// The node also does this every `schedule.repair`. `repair` in the status shows the progress: it
+/// is done when `ordered` and `left` are 0.
 #[utoipa::path(
     post, path = "/nomad/v1/repair", operation_id = "repair", tag = "node",
-    responses((status = 202, description = "It has begun", body = RepairBegun), Unready)
+    responses((status = 202, description = "Repair has started", body = RepairBegun), Unready)
 )]
 pub async fn repair(request: RestRequest) -> Response {
     request

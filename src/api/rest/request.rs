@@ -1,4 +1,4 @@
-//! One request on its way through the edge: what a handler asks of it, and how its answer is finished.
+//! The request as a handler sees it: typed accessors, and completion of the response.
 
 use std::{borrow::Cow, str::FromStr, sync::Arc};
 
@@ -31,48 +31,45 @@ use nomad_service::{DurabilityGuarantee, DurabilityScope, Frontend};
 
 const MODE: HeaderName = HeaderName::from_static("nomad-mode");
 
-/// A request with its body.
+/// A routed request with its buffered body.
 pub struct RestRequest {
     shared: RestContext,
     matched_path: MatchedPath,
     head: RequestHead,
     query: String,
     body: Result<Bytes, ApiError>,
-    /// The request as it was begun before its body was read.
+    /// The call, if it was begun before the body was read.
     pending_call: Option<Call>,
 }
 
-/// What all requests share, without a way to print it.
+/// State shared by all REST requests.
 #[derive(Clone)]
 pub struct RestContext {
-    /// The node.
     pub backend: Arc<Backend>,
-    /// Permits for requests that wait for something to happen.
+    /// Permits for long polls.
     long_polls: Arc<Semaphore>,
-    /// A permit for each step of a trace that an answer still has to send.
+    /// One permit per trace step that a response still has to send.
     steps: Arc<Semaphore>,
 }
 
 impl RestContext {
-    /// The most requests that wait at once. They are exempt from `limits.requests`, so without a limit of their own they
-    /// could leave the probes of the node's health no place.
+    /// Maximum concurrent long polls. They are exempt from `limits.requests`, so without their own
+    /// limit they could starve the health probes.
     pub const LONG_POLLS_MAX: usize = 32;
 
-    /// The most steps of traces that all answers together hold: two of the largest.
+    /// Maximum trace steps held by all responses together: two maximal responses.
     pub const STEPS_MAX: usize = 20_000;
 
-    /// Shares a node.
     pub fn new(backend: Arc<Backend>) -> Self {
         let long_polls = Arc::new(Semaphore::new(Self::LONG_POLLS_MAX));
         Self { backend, long_polls, steps: Arc::new(Semaphore::new(Self::STEPS_MAX)) }
     }
 }
 
-/// What a handler comes to.
 pub type RestResult = Result<Response, ApiError>;
 
 impl RestRequest {
-    /// Puts a request together, without its body.
+    /// Creates a request whose body has not been read.
     pub fn new(
         shared: RestContext,
         matched_path: MatchedPath,
@@ -82,8 +79,8 @@ impl RestRequest {
         Self { shared, matched_path, head, query, body: Ok(Bytes::new()), pending_call: None }
     }
 
-    /// Begins the request and reads its body, so that the record of one whose client goes away in the middle is there
-    /// too, and tells how long the body took.
+    /// Begins the call, then reads the body. In this order, a client that disconnects midway is
+    /// still recorded, and the record includes the upload time.
     pub async fn read<S, B>(&mut self, kind: BodyKind, parts: S)
     where
         S: Stream<Item = Result<B, warp::Error>> + Unpin,
@@ -96,64 +93,49 @@ impl RestRequest {
         self.pending_call = Some(call);
     }
 
-    /// Returns the node.
     pub fn backend(&self) -> &Arc<Backend> {
         &self.shared.backend
     }
 
-    /// Takes a place among those who wait, held until the permit is dropped.
-    ///
-    /// # Errors
-    /// When as many wait as may.
+    /// Acquires a long-poll permit, or fails at once if there is none.
     pub fn acquire_long_poll(&self) -> Result<SemaphorePermit<'_>, ApiError> {
         self.shared.long_polls.try_acquire().map_err(|_| {
             let detail = format!(
-                "{} requests wait for steps already, as many as may; ask without wait",
+                "{} requests already wait for trace steps, which is the limit; retry without wait",
                 RestContext::LONG_POLLS_MAX
             );
             ApiError::new(ErrorCode::ResourceExhausted, detail)
         })
     }
 
-    /// Takes the room for an answer of so many steps, held until the permit is dropped.
-    ///
-    /// # Errors
-    /// When others are still being sent too many.
+    /// Acquires permits for a response of `steps` trace steps, or fails at once if too many are
+    /// being sent.
     pub fn acquire_trace_steps(&self, steps: usize) -> Result<OwnedSemaphorePermit, ApiError> {
         let steps = u32::try_from(steps).unwrap_or(u32::MAX);
         Arc::clone(&self.shared.steps).try_acquire_many_owned(steps).map_err(|_| {
             let detail = format!(
-                "{} steps are being sent to others, as many as may; ask for fewer, or later",
+                "{} trace steps are being sent to other clients; request fewer, or retry later",
                 RestContext::STEPS_MAX - self.shared.steps.available_permits()
             );
             ApiError::new(ErrorCode::ResourceExhausted, detail)
         })
     }
 
-    /// Returns the method.
     pub fn method(&self) -> &Method {
         &self.head.method
     }
 
-    /// Returns all headers.
     pub fn headers(&self) -> &HeaderMap {
         &self.head.headers
     }
 
-    /// Returns the body.
-    ///
-    /// # Errors
-    /// When it did not arrive as it should.
+    /// Returns the body, or the error with which reading it failed.
     pub fn body(&self) -> Result<Bytes, ApiError> {
         self.body.clone()
     }
 
-    // ---- what it names ----
 
-    /// Returns the path's parameter as the id of an object.
-    ///
-    /// # Errors
-    /// Says which rule of an id it breaks.
+    /// Percent-decodes the path parameter and parses it as an object id.
     pub fn id(&self) -> Result<ObjectId, ApiError> {
         let raw = self.matched_path.parameter();
         if !raw.contains('%') {
@@ -164,18 +146,12 @@ impl RestRequest {
         Ok(ObjectId::parse_bytes(&bytes)?)
     }
 
-    /// Returns the path's parameter as text.
-    ///
-    /// # Errors
-    /// When it is no UTF-8.
+    /// Percent-decodes the path parameter as UTF-8.
     pub fn name(&self) -> Result<Cow<'_, str>, ApiError> {
         decode("name", self.matched_path.parameter())
     }
 
-    /// Returns a parameter of the query; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is there twice, or is no UTF-8.
+    /// Returns a query parameter, if present. It must be unique and UTF-8.
     pub fn query(&self, name: &'static str) -> Result<Option<String>, ApiError> {
         let mut found = None;
         for pair in self.query.split('&') {
@@ -192,10 +168,7 @@ impl RestRequest {
         Ok(found)
     }
 
-    /// Returns an integer of the query within a range; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is none, or outside.
+    /// Returns an integer query parameter, if present. It must be within `range`.
     pub fn query_number(
         &self,
         name: &'static str,
@@ -211,10 +184,7 @@ impl RestRequest {
         })
     }
 
-    /// Returns a yes or no of the query; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is neither `true` nor `false`.
+    /// Returns a boolean query parameter, if present.
     pub fn query_flag(&self, name: &'static str) -> Result<Option<bool>, ApiError> {
         let Some(text) = self.query(name)? else { return Ok(None) };
         text.parse().map(Some).map_err(|_| {
@@ -223,10 +193,7 @@ impl RestRequest {
         })
     }
 
-    /// Returns a header that may stand there once; absent = `None`.
-    ///
-    /// # Errors
-    /// When it is there several times, or is no text.
+    /// Returns a header, if present. It must be unique and ASCII.
     pub fn header(&self, name: &'static str) -> Result<Option<&str>, ApiError> {
         let mut values = self.head.headers.get_all(name).iter();
         let Some(value) = values.next() else { return Ok(None) };
@@ -237,24 +204,18 @@ impl RestRequest {
         let text = value.to_str().map_err(|_| {
             ApiError::invalid(
                 name,
-                format!("the header {name} is {value:?}, which is no ASCII text"),
+                format!("the header {name} is {value:?}, which is not ASCII"),
             )
         })?;
         Ok(Some(text.trim()))
     }
 
-    /// Returns the mode that a write names in `Nomad-Mode`.
-    ///
-    /// # Errors
-    /// When it is none of a write.
+    /// Parses `Nomad-Mode` as a write mode.
     pub fn storage_mode(&self) -> Result<Option<StorageMode>, ApiError> {
         self.mode()
     }
 
-    /// Returns the mode that a read names in `Nomad-Mode`.
-    ///
-    /// # Errors
-    /// When it is none of a read.
+    /// Parses `Nomad-Mode` as a read mode.
     pub fn retrieval_mode(&self) -> Result<Option<RetrievalMode>, ApiError> {
         self.mode()
     }
@@ -266,9 +227,8 @@ impl RestRequest {
         Ok(self.header("nomad-mode")?.map(str::parse).transpose()?)
     }
 
-    // ---- how it is answered ----
 
-    /// Begins the request, unless it was begun to read its body.
+    /// Begins the call, or takes the one begun by [`read`](Self::read).
     fn begin(&mut self) -> Call {
         if let Some(pending_call) = self.pending_call.take() {
             return pending_call;
@@ -277,7 +237,7 @@ impl RestRequest {
         Call::begin(self.backend(), Frontend::Rest, self.head.call, trace, None)
     }
 
-    /// Begins the call, lets `work` answer it, and ends it with that answer.
+    /// Begins the call, runs `work`, and finishes the call with its response.
     pub async fn respond(
         mut self,
         work: impl AsyncFnOnce(&mut Call, &Self) -> RestResult,
@@ -293,7 +253,8 @@ impl RestRequest {
         response
     }
 
-    /// Notes what makes the request this one and no other. Conditions are left out: who tries again may know a newer version.
+    /// Records the fingerprint that detects reuse of an idempotency key. Preconditions are
+    /// excluded, because a retry may name a newer version.
     fn record_fingerprint(&self, call: &mut Call) {
         let header = |name| self.headers().get(name).map_or(&b""[..], HeaderValue::as_bytes);
         let headers = ["content-type", "nomad-ttl", "nomad-expires"].map(header);
@@ -302,14 +263,15 @@ impl RestRequest {
         call.set_fingerprint(&[self.matched_path.parameter().as_bytes(), kind, ttl, expires, body]);
     }
 
-    /// Answers without a record: for those who look at the node, so that looking leaves no trace.
+    /// Responds without recording the request, so that monitoring does not show up in traces.
     pub fn respond_untraced(&self, result: RestResult) -> Response {
         let trace_id = request_id(self.backend(), request_id::trace(&self.head.headers));
         finish(self.backend().service.durability(DurabilityScope::Local), trace_id, result)
     }
 }
 
-/// Completes an answer: makes the problem of an error, names the request, says how durable what it tells is.
+/// Completes a response: turns an error into a problem document, and sets the request id and
+/// durability headers.
 pub fn finish(
     durability: DurabilityGuarantee,
     request_id: TraceId,
@@ -321,18 +283,18 @@ pub fn finish(
     response
 }
 
-/// Answers a request that has no [`Call`] with an error.
+/// Builds the error response for a request that has no [`Call`].
 pub fn error_response(backend: &Backend, trace: Option<TraceContext>, error: ApiError) -> Response {
     let durability = backend.service.durability(DurabilityScope::Local);
     finish(durability, request_id(backend, trace), Err(error))
 }
 
-/// Names a request that has no [`Call`].
+/// Returns the id of a request that has no [`Call`], generating one if needed.
 pub fn request_id(backend: &Backend, trace: Option<TraceContext>) -> TraceId {
     trace.unwrap_or_else(|| backend.service.system.recorder.new_trace()).trace
 }
 
-/// Refuses a percent sign that starts no escape, which nobody can mean.
+/// Rejects a percent sign that starts no valid escape.
 fn check_escapes(name: &'static str, raw: &str) -> Result<(), ApiError> {
     let bytes = raw.as_bytes();
     let is_hex = |index: usize| bytes.get(index).is_some_and(u8::is_ascii_hexdigit);

@@ -1,4 +1,4 @@
-//! Answers: JSON, nothing, or a problem document (RFC 9457).
+//! Response builders: JSON, NDJSON, empty, and problem documents (RFC 9457).
 
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use serde::Serialize;
@@ -13,39 +13,36 @@ use crate::{
 use nomad_core::model::trace::TraceId;
 use nomad_service::DurabilityGuarantee;
 
-/// The header that says how durable what the answer tells is.
 pub const DURABILITY: HeaderName = HeaderName::from_static("nomad-durability");
 
-/// The media type of JSON.
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// What went wrong.
+/// An error, as a problem document (RFC 9457).
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Problem {
-    /// Names the kind of problem; one per code.
+    /// Identifies the problem type; one per code.
     #[serde(rename = "type")]
     #[schema(example = "urn:nomad:error:not-found")]
     kind: String,
-    /// The same text for every problem of this kind.
+    /// A summary that is the same for every problem of this type.
     title: &'static str,
     /// The HTTP status.
     #[schema(minimum = 400, maximum = 599)]
     status: u16,
-    /// What failed, with which value, and the way out.
+    /// What failed, with which value, and how to fix it.
     detail: String,
-    /// The code of the closed set that gRPC uses too.
+    /// The error code, from the closed set shared with gRPC.
     #[schema(example = "NOT_FOUND")]
     code: &'static str,
-    /// The request, as in `Nomad-Request-Id`.
+    /// The request id, as in `Nomad-Request-Id`.
     #[schema(pattern = "^[0-9a-f]{32}$")]
     request_id: String,
-    /// The part of the request that is at fault, if one is.
+    /// The offending part of the request, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<&'static str>,
 }
 
-/// Answers with a problem document.
 pub fn problem(error: &ApiError, request_id: TraceId) -> Response {
     let ApiError { code, detail, field, retry_after, allow } = error;
     let document = Problem {
@@ -62,7 +59,7 @@ pub fn problem(error: &ApiError, request_id: TraceId) -> Response {
     let problem_json = HeaderValue::from_static("application/problem+json");
     headers.insert(header::CONTENT_TYPE, problem_json);
     if let Some(delay) = retry_after {
-        // Rounded up: nobody is to come back too early.
+        // Round up, so that no client retries too early.
         let seconds = delay.as_secs() + u64::from(delay.subsec_nanos() > 0);
         headers.insert(header::RETRY_AFTER, seconds.max(1).into());
     }
@@ -70,17 +67,16 @@ pub fn problem(error: &ApiError, request_id: TraceId) -> Response {
         headers.insert(header::ALLOW, HeaderValue::from_static(allow));
     }
     if *code == ErrorCode::RequestTimeout {
-        // The rest of the request may still come: this connection is of no more use.
+        // The rest of the request may still arrive, so the connection cannot be reused.
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     set_request_id(&mut response, request_id);
     response
 }
 
-/// Answers with JSON.
 pub fn json(status: StatusCode, value: &impl Serialize) -> Response {
     let mut text = Vec::with_capacity(256);
-    // What is written here has string keys and no failing parts, and memory takes all of it.
+    // Cannot fail: all map keys are strings and the writer is a `Vec`.
     let _ = serde_json::to_writer(&mut text, value);
     let mut response = Response::new(text.into());
     *response.status_mut() = status;
@@ -88,16 +84,15 @@ pub fn json(status: StatusCode, value: &impl Serialize) -> Response {
     response
 }
 
-/// Answers 200 with JSON.
 pub fn ok(value: &impl Serialize) -> Response {
     json(StatusCode::OK, value)
 }
 
-/// Answers 200 with a line of JSON for each value.
+/// Builds a 200 response with one line of JSON per value.
 pub fn ndjson(values: impl Iterator<Item = impl Serialize>) -> Response {
     let mut text = Vec::new();
     for value in values {
-        // Writing into memory does not fail.
+        // Writing to a `Vec` cannot fail.
         let _ = serde_json::to_writer(&mut text, &value);
         text.push(b'\n');
     }
@@ -107,21 +102,18 @@ pub fn ndjson(values: impl Iterator<Item = impl Serialize>) -> Response {
     response
 }
 
-/// Answers without a body.
 pub fn empty(status: StatusCode) -> Response {
     let mut response = Response::default();
     *response.status_mut() = status;
     response
 }
 
-/// Writes the request's name into the answer.
 pub fn set_request_id(response: &mut Response, request_id: TraceId) {
     if let Ok(value) = HeaderValue::from_bytes(&request_id.digits()) {
         response.headers_mut().insert(REQUEST_ID, value);
     }
 }
 
-/// Says how durable what the answer tells is.
 pub fn set_durability(response: &mut Response, durability: DurabilityGuarantee) {
     response.headers_mut().insert(DURABILITY, durability_header(durability));
 }

@@ -1,6 +1,6 @@
-//! The table of routes: which methods a path takes, what body it reads, and the filters that match it.
+//! Route definitions (methods, body kind, query parameters) and the warp filters that match them.
 //!
-//! The paths of the OpenAPI document are held against this table by a test, and the filters are made from it.
+//! A test checks the paths of the OpenAPI document against these routes.
 
 use std::{convert::Infallible, future, ops::Range};
 
@@ -14,79 +14,75 @@ use nomad_core::model::trace::TraceContext;
 /// The body that a path reads on `PUT` and `POST`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BodyKind {
-    /// None.
     Nothing,
-    /// A JSON object with a value in it.
+    /// A JSON object that contains a value.
     Object,
-    /// Many operations, as a JSON object or one on each line.
+    /// Many operations, as JSON or NDJSON.
     Batch,
     /// A small JSON object.
     Small,
-    /// The bytes of a value.
+    /// The raw bytes of a value.
     Raw,
 }
 
 /// One path with all its methods.
 #[derive(Debug)]
 pub struct RestRoute {
-    /// The calls, each as `METHOD path`; all of one path, which has at most one `{parameter}`.
+    /// The calls, each as `METHOD path`. All have the same path, with at most one `{parameter}`.
     pub calls: &'static [&'static str],
-    /// The methods, as the `Allow` header lists them. Where there is a GET there is a HEAD.
+    /// The value of the `Allow` header. GET implies HEAD.
     pub allow: &'static str,
-    /// The body that it reads.
     pub body: BodyKind,
-    /// What the parameter may not be, because another row has that path.
+    /// Parameter values that belong to other routes.
     pub except_values: &'static [&'static str],
-    /// What the parameter may not end with as it stands in the path, because other rows have these paths.
+    /// Suffixes of the raw parameter that belong to other routes.
     pub except_suffixes: &'static [&'static str],
-    /// The parameters of its query; `None` = any, and they are ignored.
+    /// The allowed query parameters; `None` accepts and ignores any.
     pub query: Option<&'static [&'static str]>,
 }
 
-/// What is given in a header, and is looked for in the query by mistake.
+/// Headers that clients may wrongly send as query parameters, for suggestions.
 const HEADER_NAMES: [&str; 5] =
     ["Nomad-Mode", "Nomad-Ttl", "Nomad-Expires", "Nomad-Position", "Nomad-Request-Id"];
 
 impl RestRoute {
-    /// Describes a path with several methods.
+    /// Defines a route with several methods.
     pub const fn new(allow: &'static str, calls: &'static [&'static str], body: BodyKind) -> Self {
         Self { calls, allow, body, except_values: &[], except_suffixes: &[], query: Some(&[]) }
     }
 
-    /// Describes a path that only GET takes.
+    /// Defines a route for GET and HEAD.
     pub const fn get(calls: &'static [&'static str]) -> Self {
         Self::new("GET, HEAD", calls, BodyKind::Nothing)
     }
 
-    /// Describes a path that only POST takes.
+    /// Defines a route for POST.
     pub const fn post(calls: &'static [&'static str], body: BodyKind) -> Self {
         Self::new("POST", calls, body)
     }
 
-    /// Leaves some parameters to other rows.
+    /// Excludes parameter values that belong to other routes.
     pub const fn except_values(self, except_values: &'static [&'static str]) -> Self {
         Self { except_values, ..self }
     }
 
-    /// Leaves what ends so to other rows. An id may end so too, if its slash is encoded.
+    /// Excludes suffixes that belong to other routes. An id can still have one if its slash is
+    /// encoded.
     pub const fn except_suffixes(self, except_suffixes: &'static [&'static str]) -> Self {
         Self { except_suffixes, ..self }
     }
 
-    /// Takes these parameters in the query.
+    /// Allows these query parameters.
     pub const fn with_query(self, query: &'static [&'static str]) -> Self {
         Self { query: Some(query), ..self }
     }
 
-    /// Takes any query and ignores it: what probes and browsers add is their own affair.
+    /// Accepts and ignores any query, since probes and browsers add their own parameters.
     pub const fn with_any_query(self) -> Self {
         Self { query: None, ..self }
     }
 
-    /// Looks whether the path knows every parameter of a query.
-    ///
-    /// # Errors
-    /// Names the first one that it does not know, and what may have been meant.
+    /// Rejects the first unknown query parameter, with a suggestion.
     pub fn check_query(&self, query: &str) -> Result<(), ApiError> {
         let Some(known) = self.query.filter(|_| !query.is_empty()) else { return Ok(()) };
         let names =
@@ -114,13 +110,13 @@ impl RestRoute {
         path.map_or("", |(_, path)| path)
     }
 
-    /// Tells whether this is its path; one without a parameter.
+    /// Returns whether `path` is this route's. Only for routes without a parameter.
     pub fn matches_path(&self, path: &str) -> bool {
         let call = self.calls.first().and_then(|call| call.strip_suffix(path));
         call.is_some_and(|method| method.ends_with(' '))
     }
 
-    /// Returns the call of a method, `None` when the path does not take it.
+    /// Returns the call for `method`, if it is allowed.
     pub fn call(&self, method: &Method) -> Option<&'static str> {
         let find = |method: &str| {
             let is_it =
@@ -131,31 +127,29 @@ impl RestRoute {
     }
 }
 
-/// The path matches, the method does not.
+/// Rejection: the path matches but the method does not.
 #[derive(Debug)]
 pub struct MethodNotAllowed {
-    /// The method.
     pub method: Method,
-    /// The methods that the path takes.
+    /// The allowed methods.
     pub allow: &'static str,
-    /// The trace that the request brought.
+    /// The trace context from the request's headers.
     pub trace: Option<TraceContext>,
 }
 
 impl reject::Reject for MethodNotAllowed {}
 
-/// No path matches.
+/// Rejection: no route matches the path.
 #[derive(Debug)]
 pub struct UnknownPath {
-    /// The path.
     pub path: String,
-    /// The trace that the request brought.
+    /// The trace context from the request's headers.
     pub trace: Option<TraceContext>,
 }
 
 impl reject::Reject for UnknownPath {}
 
-/// A path that matched, and where in it the parameter stands, still percent-encoded.
+/// A matched path and the byte range of its parameter.
 #[derive(Debug)]
 pub struct MatchedPath {
     path: FullPath,
@@ -163,14 +157,14 @@ pub struct MatchedPath {
 }
 
 impl MatchedPath {
-    /// Returns the parameter as it stands in the path.
+    /// Returns the parameter, still percent-encoded.
     pub fn parameter(&self) -> &str {
         self.path.as_str().get(self.parameter.clone()).unwrap_or_default()
     }
 }
 
-/// Matches the path of a row. Works on the raw path, since a segment may hold an encoded slash, and an empty parameter is
-/// to be refused by name and not by a 404.
+/// Matches a route's path. Uses the raw path, because a segment may contain an encoded slash and an
+/// empty parameter must get a specific error rather than a 404.
 pub fn match_path(
     route: &'static RestRoute,
 ) -> impl Filter<Extract = (MatchedPath,), Error = Rejection> + Clone {
@@ -195,18 +189,16 @@ pub fn match_path(
     })
 }
 
-/// What is known of a request before its body.
+/// The parts of a request that precede its body.
 #[derive(Debug)]
 pub struct RequestHead {
-    /// The call, as its row has it.
+    /// The matched entry of [`RestRoute::calls`].
     pub call: &'static str,
-    /// The method.
     pub method: Method,
-    /// The headers.
     pub headers: HeaderMap,
 }
 
-/// Lets the methods of a row pass; stands behind [`at`].
+/// Matches a route's methods. Must follow [`match_path`].
 pub fn match_method(
     route: &'static RestRoute,
 ) -> impl Filter<Extract = (RequestHead,), Error = Rejection> + Clone {
@@ -224,7 +216,7 @@ pub fn match_method(
     )
 }
 
-/// Rejects whatever no row matched, by its name.
+/// Rejects any request with [`UnknownPath`].
 pub fn unknown() -> impl Filter<Extract = (warp::reply::Response,), Error = Rejection> + Clone {
     warp::path::full().and(warp::header::headers_cloned()).and_then(
         |path: FullPath, headers: HeaderMap| {
@@ -235,12 +227,12 @@ pub fn unknown() -> impl Filter<Extract = (warp::reply::Response,), Error = Reje
     )
 }
 
-/// A query as it stands in the URL. The edge puts it among the extensions of a request that has one, since warp makes an error
-/// of its own for each that has none.
+/// The raw query string. The edge passes it in the request's extensions, because warp's own filter
+/// creates an error for every request without a query.
 #[derive(Debug, Clone)]
 pub struct RawQuery(pub String);
 
-/// The query of a request; empty where there is none.
+/// Extracts the query string; empty if there is none.
 pub fn query() -> impl Filter<Extract = (String,), Error = Infallible> + Clone {
     warp::ext::optional().map(|query: Option<RawQuery>| query.map_or_else(String::new, |raw| raw.0))
 }

@@ -1,4 +1,4 @@
-//! The four calls that change a setting while the node runs. An older client gives the value in the query.
+//! The four endpoints that change a setting at runtime. Older clients pass the value in the query.
 
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -26,7 +26,7 @@ pub static REPLICATION_FACTOR: RestRoute =
     RestRoute::post(&["POST /nomad/config/groups/replication-factor"], BodyKind::Small)
         .with_query(&["rf"]);
 
-/// The mode of writes that name none.
+/// The default write mode.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageModeSet {
@@ -34,7 +34,7 @@ pub struct StorageModeSet {
     storage_mode: &'static str,
 }
 
-/// The mode of reads that name none.
+/// The default read mode.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RetrievalModeSet {
@@ -42,47 +42,47 @@ pub struct RetrievalModeSet {
     retrieval_mode: &'static str,
 }
 
-/// Whether nodes move to the group of the cell they are in.
+/// Whether nodes migrate to the group of their cell.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Migration {
-    /// Whether they do.
+    /// True if migration is enabled.
     migration: bool,
 }
 
-/// How many members keep each object.
+/// The number of replicas per object.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationFactor {
-    /// How many, where the group has so many members.
+    /// Replicas per object, provided that the group has that many members.
     #[schema(minimum = 1, maximum = 64)]
     replication_factor: u32,
 }
 
-/// A mode of writes.
+/// A write mode.
 #[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewStorageMode {
     /// `fast` or `safe`.
     #[schema(pattern = "^(fast|safe)$", example = "safe")]
     mode: String,
 }
 
-/// A mode of reads.
+/// A read mode.
 #[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewRetrievalMode {
     /// `fast`, `safe` or `parallel`.
     #[schema(pattern = "^(fast|safe|parallel)$", example = "parallel")]
     mode: String,
 }
 
-/// Sets the mode of writes that name none.
+/// Sets the default write mode.
 ///
-/// An older client gives `storageMode` in the query instead of a body.
+/// Older clients pass `storageMode` in the query instead of a body.
 #[utoipa::path(
     post, path = "/nomad/config/storage", operation_id = "setStorageMode", tag = "config",
     request_body = NewStorageMode,
-    responses((status = 200, description = "The mode as it now is", body = StorageModeSet), BadInput, MediaType)
+    responses((status = 200, description = "The new mode", body = StorageModeSet), BadInput, MediaType)
 )]
 pub async fn storage(request: RestRequest) -> Response {
     set(request, |request| {
@@ -91,13 +91,13 @@ pub async fn storage(request: RestRequest) -> Response {
     .await
 }
 
-/// Sets the mode of reads that name none.
+/// Sets the default read mode.
 ///
-/// An older client gives `retrievalMode` in the query instead of a body.
+/// Older clients pass `retrievalMode` in the query instead of a body.
 #[utoipa::path(
     post, path = "/nomad/config/retrieval", operation_id = "setRetrievalMode", tag = "config",
     request_body = NewRetrievalMode,
-    responses((status = 200, description = "The mode as it now is", body = RetrievalModeSet), BadInput, MediaType)
+    responses((status = 200, description = "The new mode", body = RetrievalModeSet), BadInput, MediaType)
 )]
 pub async fn retrieval(request: RestRequest) -> Response {
     set(request, |request| {
@@ -106,13 +106,13 @@ pub async fn retrieval(request: RestRequest) -> Response {
     .await
 }
 
-/// Sets whether nodes move to the group of the cell they are in.
+/// Sets whether nodes migrate to the group of their cell.
 ///
-/// An older client gives `enabled` in the query instead of a body.
+/// Older clients pass `enabled` in the query instead of a body.
 #[utoipa::path(
     post, path = "/nomad/config/groups/migration", operation_id = "setMigration", tag = "config",
     request_body = Migration,
-    responses((status = 200, description = "The setting as it now is", body = Migration), BadInput, MediaType)
+    responses((status = 200, description = "The new setting", body = Migration), BadInput, MediaType)
 )]
 pub async fn migration(request: RestRequest) -> Response {
     let read = |request: &RestRequest| {
@@ -128,16 +128,16 @@ pub async fn migration(request: RestRequest) -> Response {
     set(request, read).await
 }
 
-/// Sets how many members keep each object, for the whole group.
+/// Sets the replication factor of the whole group.
 ///
-/// Any member may be asked: it passes the change on to the super-peer. While the group changes its members, or has no
-/// super-peer, the answer is 503, to be tried again.
+/// Any member accepts the request and forwards it to the super-peer. During a membership change, or
+/// without a super-peer, the response is 503 and the request should be retried.
 ///
-/// An older client gives `rf` in the query instead of a body.
+/// Older clients pass `rf` in the query instead of a body.
 #[utoipa::path(
     post, path = "/nomad/config/groups/replication-factor", operation_id = "setReplicationFactor", tag = "config",
     request_body = ReplicationFactor,
-    responses((status = 200, description = "The setting as it now is", body = ReplicationFactor), BadInput, MediaType)
+    responses((status = 200, description = "The new setting", body = ReplicationFactor), BadInput, MediaType)
 )]
 pub async fn replication_factor(request: RestRequest) -> Response {
     let read = |request: &RestRequest| {
@@ -179,7 +179,6 @@ async fn set(
         .await
 }
 
-// ---- decoding ----
 
 fn mode_text(request: &RestRequest, parameter: &'static str) -> Result<String, ApiError> {
     let in_body =
@@ -187,7 +186,7 @@ fn mode_text(request: &RestRequest, parameter: &'static str) -> Result<String, A
     value(request, "mode", parameter, in_body, |text| Some(text.to_owned()))
 }
 
-/// Reads the one value of a call: a member of the body, or a parameter of the query, but not both.
+/// Reads the setting's value from either a body member or a query parameter, but not both.
 fn value<T>(
     request: &RestRequest,
     member: &'static str,
@@ -203,7 +202,7 @@ fn value<T>(
             let text = shorten(&text);
             ApiError::invalid(
                 parameter,
-                format!("{parameter} is {text:?}, which is no value of this setting"),
+                format!("{parameter} is {text:?}, which is not valid for this setting"),
             )
         }),
         (None, None) => {

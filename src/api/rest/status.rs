@@ -1,4 +1,4 @@
-//! What the node tells of itself: status, groups, health, readiness, figures.
+//! Endpoints for status, known groups, liveness, readiness and metrics.
 
 use http::{HeaderValue, header};
 use serde::Serialize;
@@ -31,7 +31,7 @@ pub static HEALTHZ: RestRoute = RestRoute::get(&["GET /healthz"]).with_any_query
 pub static READYZ: RestRoute = RestRoute::get(&["GET /readyz"]).with_any_query();
 pub static METRICS: RestRoute = RestRoute::get(&["GET /metrics"]).with_any_query();
 
-/// That the node is alive.
+/// The response to a liveness probe.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Health {
@@ -41,14 +41,14 @@ pub struct Health {
     node_id: String,
 }
 
-/// That the node takes requests.
+/// The response to a readiness probe.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Ready {
-    /// Always true; a node that is not ready answers 503.
+    /// Always true; a node that is not ready returns 503.
     ready: bool,
 }
 
-/// Groups.
+/// A list of groups.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Groups {
     /// The groups that this node knows.
@@ -59,17 +59,17 @@ pub struct Groups {
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupSummary {
-    /// Its name.
+    /// The group's name.
     name: String,
     /// The id of its super-peer; null during an election.
     super_peer: Option<String>,
-    /// How many members it has.
+    /// Number of members.
     members: u32,
-    /// How many it may have.
+    /// Maximum number of members.
     capacity: u32,
-    /// The number of its configuration.
+    /// The epoch of its configuration.
     epoch: u64,
-    /// Where its super-peer stands.
+    /// Its site: the position of its super-peer.
     site: PositionStatus,
 }
 
@@ -98,7 +98,7 @@ impl GroupSummary {
 }
 
 impl Groups {
-    /// The node's own group, as it knows it best, and then those that it has heard of, nearest first.
+    /// Lists this node's group from the local view, then the advertised groups, nearest first.
     fn known(backend: &Backend) -> Self {
         let view = backend.service.view.load();
         let own = view.group();
@@ -110,19 +110,19 @@ impl Groups {
     }
 }
 
-/// Tells that the node is alive, as older clients ask.
+/// Liveness probe for older clients.
 #[utoipa::path(
     get, path = "/nomad/storage/get/health", operation_id = "storageHealth", tag = "storage",
-    responses((status = 200, description = "It is alive", body = Health))
+    responses((status = 200, description = "The node is alive", body = Health))
 )]
 pub async fn storage_health(request: RestRequest) -> Response {
     request.respond(async |_, request| Ok(health(request))).await
 }
 
-/// Tells that the process is alive.
+/// Liveness probe: succeeds while the process is running.
 #[utoipa::path(
     get, path = "/healthz", operation_id = "healthz", tag = "node",
-    responses((status = 200, description = "It is alive", body = Health))
+    responses((status = 200, description = "The node is alive", body = Health))
 )]
 pub async fn healthz(request: RestRequest) -> Response {
     request.respond_untraced(Ok(health(&request)))
@@ -132,19 +132,20 @@ fn health(request: &RestRequest) -> Response {
     alive(request.backend().service.view.load().this.node)
 }
 
-/// Says that a node is alive.
+/// Builds the response to a liveness probe.
 pub fn alive(node: NodeId) -> Response {
     response::ok(&Health { status: "UP", node_id: node.to_string() })
 }
 
-/// Tells whether the node takes requests, and if not, why.
+/// Readiness probe: reports whether the node accepts requests, and if not, why.
 ///
-/// It does once it has started and is in a group, until it stops or leaves. A new member waits, ten seconds at most, until as
-/// many members vote as can: before that, the loss of one could stop the group. A group that elects, or that has no majority,
-/// still takes reads and writes in fast mode, so its members are ready.
+/// A node is ready once it has started and is in a group, until it stops or leaves. A new member
+/// first waits up to ten seconds for the group to have all the voters it can, because until then
+/// one failure could stop the group. A group that is electing or has no majority still serves fast
+/// reads and writes, so its members are ready.
 #[utoipa::path(
     get, path = "/readyz", operation_id = "readyz", tag = "node",
-    responses((status = 200, description = "It takes requests", body = Ready), Unready)
+    responses((status = 200, description = "The node is ready", body = Ready), Unready)
 )]
 pub async fn readyz(request: RestRequest) -> Response {
     let result = match request.backend().unready_reason() {
@@ -154,7 +155,7 @@ pub async fn readyz(request: RestRequest) -> Response {
     request.respond_untraced(result)
 }
 
-/// Describes this node.
+/// Returns the status of this node.
 #[utoipa::path(
     get, path = "/nomad/v1/status", operation_id = "status", tag = "node",
     responses((status = 200, description = "The node", body = NodeStatus))
@@ -163,7 +164,7 @@ pub async fn status(request: RestRequest) -> Response {
     request.respond(async |_, request| Ok(response::ok(&request.backend().status()))).await
 }
 
-/// Lists the groups that this node knows: its own first, then those whose super-peers it has heard of lately.
+/// Lists the groups that this node knows: its own first, then those advertised recently.
 #[utoipa::path(
     get, path = "/nomad/v1/groups", operation_id = "listGroups", tag = "node",
     responses((status = 200, description = "The groups", body = Groups))
@@ -172,7 +173,7 @@ pub async fn groups(request: RestRequest) -> Response {
     request.respond(async |_, request| Ok(response::ok(&Groups::known(request.backend())))).await
 }
 
-/// Shows one group, as a list of one.
+/// Returns one group, as a list with one element.
 #[utoipa::path(
     get, path = "/nomad/v1/groups/{name}", operation_id = "getGroup", tag = "node",
     params(("name" = String, Path, description = "The group's name", min_length = 1)),
@@ -189,17 +190,17 @@ fn find_group(request: &RestRequest) -> RestResult {
     if known.groups.is_empty() {
         let name = super::json::shorten(&name);
         let detail = format!(
-            "this node knows no group {name:?}; GET /nomad/v1/groups lists those that it does"
+            "this node knows no group {name:?}; GET /nomad/v1/groups lists the known ones"
         );
         return Err(ApiError::new(ErrorCode::NotFound, detail));
     }
     Ok(response::ok(&known))
 }
 
-/// Shows the node's figures for Prometheus.
+/// Returns the node's metrics for Prometheus.
 #[utoipa::path(
     get, path = "/metrics", operation_id = "metrics", tag = "node",
-    responses((status = 200, description = "The figures", body = String,
+    responses((status = 200, description = "The metrics", body = String,
                content_type = "application/openmetrics-text"))
 )]
 pub async fn metrics(request: RestRequest) -> Response {

@@ -1,4 +1,5 @@
-//! The recorded steps of requests: asked for once, followed as they come, or captured with their details.
+//! Debug endpoints for request traces: query, follow by long polling, and capture with message
+//! details.
 
 use std::{borrow::Borrow, convert::Infallible, iter, pin::pin, sync::Arc, time::Duration};
 
@@ -32,102 +33,104 @@ pub static TRACE: RestRoute = RestRoute::new(
 .with_query(&["object", "request", "actor", "own", "after", "limit", "wait"]);
 pub static CAPTURE: RestRoute = RestRoute::get(&["GET /nomad/debug/trace/capture"]);
 
-/// The steps of an answer that asks for no number.
+/// Default steps per response.
 const STEPS_DEFAULT: usize = 200;
 
-/// The most steps of an answer.
+/// Maximum steps per response.
 const STEPS_MAX: usize = 10_000;
 
-/// The longest that an answer waits for a step, in seconds.
+/// Maximum duration of a long poll.
 const WAIT_SECS_MAX: u64 = 30;
 
-/// How long a follower lets steps gather before it looks again, so that a busy node is not searched for each of them.
+/// Delay before a woken long poll searches again, so that a busy node is not searched once per
+/// step.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How many steps are written at a time.
+/// Steps serialized per body chunk.
 const STEPS_PER_CHUNK: usize = 64;
 
-/// Steps of requests.
+/// Recorded trace steps.
 #[derive(Debug, ToSchema)]
-#[expect(dead_code, reason = "it describes what is written by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; serialized manually")]
 pub struct Steps {
     /// Oldest first.
     steps: Vec<Step>,
-    /// The `seq` of the last one, or what `after` was: give it as `after` to go on from here.
+    /// The `seq` of the last step, or the given `after` if there is none. Pass it as `after` to
+    /// continue.
     next: u64,
 }
 
-/// One step: a message that an actor handled, or a request that an edge answered.
+/// A trace step (span record): a message that an actor handled, or a request that an edge served.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
-    /// Its place in the order of recording; steps are recorded when they end.
+    /// Sequence number. Steps are recorded when they end.
     seq: u64,
-    /// When its handling began, in milliseconds since 1970.
+    /// When handling began, in Unix milliseconds.
     at: u64,
-    /// The request it belongs to, as in `Nomad-Request-Id`.
+    /// The request id, as in `Nomad-Request-Id`.
     request: String,
-    /// Its own name.
+    /// The span id.
     span: String,
-    /// The step that caused it; null for a first one.
+    /// The span id of the step that caused this one; null for a root.
     parent: Option<String>,
-    /// Who sent it.
+    /// The sender.
     from: String,
-    /// Who handled it.
+    /// The receiver.
     to: String,
-    /// What it was.
+    /// The message kind.
     kind: &'static str,
-    /// The object it was about.
+    /// The id of the object concerned.
     object: Option<String>,
-    /// Microseconds that it waited.
+    /// Time queued, in microseconds.
     wait_micros: u64,
-    /// Microseconds that it ran.
+    /// Time in the handler, in microseconds.
     run_micros: u64,
-    /// How many jobs shared its batch; 0 where there is no batch.
+    /// Number of jobs in its batch; 0 if it was not batched.
     batch: u32,
-    /// How it ended.
+    /// The result of handling it.
     outcome: String,
-    /// What the message said; in a capture only.
+    /// The message's content; only in a capture.
     detail: Option<String>,
 }
 
-/// A capture.
+/// A capture: trace steps with the content of their messages.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Capture {
-    /// How many steps it is to keep.
+    /// Number of steps to capture.
     limit: usize,
-    /// How many it has kept.
+    /// Number of steps captured so far.
     kept: usize,
     /// The steps, oldest first.
     steps: Vec<Step>,
 }
 
-/// Which steps a capture is to keep.
+/// The limit and filter of a capture.
 #[derive(Debug, ToSchema)]
 #[schema(example = json!({ "limit": 100 }))]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct NewCapture {
-    /// How many: the capture ends with them.
+    /// Number of steps after which the capture ends.
     #[schema(minimum = 1, maximum = 10_000, example = 100)]
     limit: u32,
-    /// Only those about this object.
+    /// Only steps about this object.
     #[schema(nullable)]
     object: Option<String>,
-    /// Only those of this request.
+    /// Only steps of this request.
     #[schema(nullable, pattern = "^[0-9a-f]{32}$")]
     request: Option<String>,
-    /// Only those from or to this actor.
+    /// Only steps from or to this actor.
     #[schema(nullable)]
     actor: Option<String>,
-    /// Whether to keep what the node does of itself too; true by default.
+    /// Include the node's background activity; default true.
     #[schema(nullable)]
     own: Option<bool>,
 }
 
-/// Which recorded steps are asked for.
+/// Filter for recorded steps.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "it describes what is read by hand")]
+#[expect(dead_code, reason = "OpenAPI schema only; parsed manually")]
 pub struct TraceParams {
     /// Only requests that touched this object, with all their steps.
     object: Option<String>,
@@ -136,15 +139,15 @@ pub struct TraceParams {
     request: Option<String>,
     /// Only steps from or to this actor.
     actor: Option<String>,
-    /// Whether to show what the node does of itself too, such as its ticks; true by default.
+    /// Include the node's background activity, such as ticks; default true.
     own: Option<bool>,
-    /// Only steps recorded after this one.
+    /// Only steps with a greater `seq`.
     #[param(minimum = 0, maximum = 9_223_372_036_854_775_807_u64)]
     after: Option<u64>,
-    /// The most steps, the newest of them; 200 by default.
+    /// Maximum steps to return, keeping the newest; default 200.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<u32>,
-    /// How many seconds to wait for a step where there is none yet.
+    /// Long poll: seconds to wait for a step if there is none yet.
     #[param(minimum = 0, maximum = 30)]
     wait: Option<u32>,
 }
@@ -170,9 +173,8 @@ impl Step {
     }
 }
 
-// ---- handlers ----
 
-/// Answers all methods of the trace.
+/// Dispatches by method.
 pub async fn trace(request: RestRequest) -> Response {
     match request.method().as_str() {
         "POST" => start(request).await,
@@ -181,34 +183,35 @@ pub async fn trace(request: RestRequest) -> Response {
     }
 }
 
-/// Shows recorded steps, and can wait for the next one.
+/// Returns recorded trace steps, optionally waiting for the next one.
 #[utoipa::path(
     get, path = "/nomad/debug/trace", operation_id = "trace", tag = "debug",
     params(TraceParams),
     responses((status = 200, description = "The steps", body = Steps), BadInput)
 )]
 pub async fn find(request: RestRequest) -> Response {
-    // A look is not recorded: it would wake everybody who follows, themselves too.
+    // Not recorded: that would wake every follower, including this one.
     let result = steps(&request).await;
     request.respond_untraced(result)
 }
 
-/// Starts to keep the next steps with what their messages said, in place of an earlier capture that is complete.
+/// Starts capturing the next steps with the content of their messages, replacing any completed
+/// capture.
 ///
-/// There is one at a time. The node must allow it with `debug.allowCapture`.
+/// Only one capture runs at a time. Requires `debug.allowCapture`.
 #[utoipa::path(
     post, path = "/nomad/debug/trace", operation_id = "startCapture", tag = "debug",
     request_body = NewCapture,
-    responses((status = 202, description = "It has begun", body = Capture), BadInput, MediaType, Forbidden, PreconditionFailed)
+    responses((status = 202, description = "The capture has started", body = Capture), BadInput, MediaType, Forbidden, PreconditionFailed)
 )]
 pub async fn start(request: RestRequest) -> Response {
     request.respond(async |_, request| begin_capture(request)).await
 }
 
-/// Ends the capture and forgets what it kept.
+/// Stops the capture and discards its steps.
 #[utoipa::path(
     delete, path = "/nomad/debug/trace", operation_id = "stopCapture", tag = "debug",
-    responses((status = 204, description = "There is no capture any more"))
+    responses((status = 204, description = "The capture was discarded"))
 )]
 pub async fn stop(request: RestRequest) -> Response {
     request
@@ -219,7 +222,7 @@ pub async fn stop(request: RestRequest) -> Response {
         .await
 }
 
-/// Shows what the capture has kept.
+/// Returns the captured steps.
 #[utoipa::path(
     get, path = "/nomad/debug/trace/capture", operation_id = "capture", tag = "debug",
     responses((status = 200, description = "The capture", body = Capture), Missing)
@@ -239,7 +242,6 @@ pub async fn capture(request: RestRequest) -> Response {
     request.respond_untraced(result)
 }
 
-// ---- what they do ----
 
 async fn steps(request: &RestRequest) -> RestResult {
     let recorder = &request.backend().service.system.recorder;
@@ -253,19 +255,19 @@ async fn steps(request: &RestRequest) -> RestResult {
     let wait = request.query_number("wait", 0..=WAIT_SECS_MAX)?.unwrap_or_default();
     let _permit = if wait > 0 { Some(request.acquire_long_poll()?) } else { None };
     let mut phase = request.backend().phase.clone();
-    // A node that stops waits for its requests, so none of them may wait for the node. A phase that nobody sets any more
-    // is the end too.
+    // A draining node waits for its requests, so a long poll must end at the drain. A closed
+    // channel counts as draining.
     let stopping = async move {
         let _ = phase.wait_for(|phase| *phase == NodePhase::Draining).await;
     };
     let (mut end, mut stopping) =
         (pin!(tokio::time::sleep(Duration::from_secs(wait))), pin!(stopping));
     let records = loop {
-        // Listening starts before the look, so that nothing recorded in between is missed.
+        // Subscribe before searching, so that a record added in between is not missed.
         let mut grown = pin!(recorder.record_added());
         grown.as_mut().enable();
         let mut records = recorder.find(&filter, limit);
-        // An object brings its whole requests, also what was shown before.
+        // An object filter returns whole requests, including steps that were already sent.
         records.retain(|record| after.is_none_or(|after| record.seq > after));
         if !records.is_empty() || wait == 0 {
             break records;
@@ -281,8 +283,8 @@ async fn steps(request: &RestRequest) -> RestResult {
     send(request, r#"{"steps":["#.to_owned(), records, format!(r#"],"next":{next}}}"#))
 }
 
-/// Answers with records between two texts. Each is written when its turn to be sent has come, so that an answer takes little more
-/// memory than the records do.
+/// Streams the records between `head` and `tail`. They are serialized lazily, so a response needs
+/// little more memory than the records.
 fn send<R>(request: &RestRequest, head: String, records: Vec<R>, tail: String) -> RestResult
 where
     R: Borrow<TraceRecord> + Send + Sync + 'static,
@@ -297,7 +299,7 @@ where
             if !std::mem::take(&mut is_first) {
                 part.push(b',');
             }
-            // Memory takes all of it.
+            // Writing to a `Vec` cannot fail.
             let _ = serde_json::to_writer(&mut part, &Step::of(&recorder, record.borrow()));
         }
         (!part.is_empty()).then_some(part)
@@ -311,7 +313,7 @@ where
 
 fn begin_capture(request: &RestRequest) -> RestResult {
     if !request.backend().config.debug.allow_capture {
-        let detail = "this node lets nobody capture what messages say; start it with debug.allowCapture: true";
+        let detail = "capturing messages is disabled; start the node with debug.allowCapture: true";
         return Err(ApiError::new(ErrorCode::PermissionDenied, detail));
     }
     let body = request.body()?;

@@ -1,4 +1,4 @@
-//! The world: the groups' cells, who stands where, and the page that draws them. Also where this node stands.
+//! Endpoints for the world: cells, object density, the map page, and this node's position.
 
 use std::sync::LazyLock;
 
@@ -34,10 +34,11 @@ pub static POSITION: RestRoute = RestRoute::new(
 );
 pub static PAGE: RestRoute = RestRoute::get(&["GET /nomad/world"]).with_any_query();
 
-/// The page. It has its script and its style in it, and asks the node that it comes from.
+/// The map page. Script and style are inline, and it queries the node that served it.
 static HTML: &str = include_str!("world.html");
 
-/// What a browser lets the page do: run what stands in it, ask its own node, and nothing else.
+/// Content security policy of the page: only its inline script and style, and requests to its own
+/// node.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let hash = |tag: &str| {
         let begin = format!("<{tag}>");
@@ -53,34 +54,34 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// How many objects stand where. The numbers are good as long as nothing moves; while things do, and of very many objects, they are about
-/// right.
+/// Object counts on a grid. They are exact at rest, and approximate while objects move or if there
+/// are very many.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DensityStatus {
-    /// How many squares there are along each side of the world.
+    /// Grid squares along each side of the world.
     cells: u16,
-    /// The most objects that a page of `within` has: for those who want to see each of them.
+    /// Maximum page size of `within`, for clients that go on to fetch the objects.
     page_size: usize,
-    /// The groups that have answered.
+    /// The groups that responded.
     groups: Vec<GroupDensity>,
 }
 
-/// How many objects that live in a group stand where.
+/// Object counts of one group.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct GroupDensity {
-    /// The group.
+    /// The group's name.
     group: String,
-    /// All that stand somewhere.
+    /// Total number of its objects that have a position.
     objects: u64,
-    /// Squares in which there are any, each as its number and how many. They are numbered row by row from the bottom, from the left.
+    /// The non-empty squares, each as index and count. Indexes run row by row from the bottom left.
     squares: Vec<[u32; 2]>,
 }
 
-/// Shows the world as this node knows it: the cell of each group, and where its members stand.
+/// Returns the world as this node knows it: each group's cell and the positions of its members.
 ///
-/// Cells are made from what the groups say of themselves, once a second at most. Another node may see them differently for a
-/// moment.
+/// Cells are computed from the groups' advertisements, at most once a second. Other nodes may
+/// briefly see different cells.
 #[utoipa::path(
     get, path = "/nomad/v1/world", operation_id = "world", tag = "node",
     responses((status = 200, description = "The world", body = WorldStatus))
@@ -89,13 +90,13 @@ pub async fn world(request: RestRequest) -> Response {
     request.respond(async |call, _| Ok(response::ok(&world_status(call).await))).await
 }
 
-/// Counts the objects by where they stand, on a grid: for maps.
+/// Counts objects by position on a grid, for maps.
 #[utoipa::path(
     get, path = "/nomad/v1/world/density", operation_id = "worldDensity", tag = "node",
     params(
-        ("cells" = Option<u16>, Query, description = "How many squares there are along each side of the world: 1, 2, 4, 8, 16, 32 or 64; absent = 64", minimum = 1, maximum = 64)
+        ("cells" = Option<u16>, Query, description = "Grid squares along each side of the world: 1, 2, 4, 8, 16, 32 or 64; default 64", minimum = 1, maximum = 64)
     ),
-    responses((status = 200, description = "How many objects stand where", body = DensityStatus), BadInput, Unready)
+    responses((status = 200, description = "Object counts per square", body = DensityStatus), BadInput, Unready)
 )]
 pub async fn density(request: RestRequest) -> Response {
     request
@@ -118,7 +119,7 @@ pub async fn density(request: RestRequest) -> Response {
         .await
 }
 
-/// Answers all methods.
+/// Dispatches by method.
 pub async fn position(request: RestRequest) -> Response {
     match request.method().as_str() {
         "PUT" => set_position(request).await,
@@ -126,10 +127,10 @@ pub async fn position(request: RestRequest) -> Response {
     }
 }
 
-/// Shows where this node stands.
+/// Returns this node's position.
 #[utoipa::path(
     get, path = "/nomad/v1/position", operation_id = "nodePosition", tag = "node",
-    responses((status = 200, description = "Its position", body = PositionStatus))
+    responses((status = 200, description = "The node's position", body = PositionStatus))
 )]
 pub async fn get_position(request: RestRequest) -> Response {
     request
@@ -140,13 +141,13 @@ pub async fn get_position(request: RestRequest) -> Response {
         .await
 }
 
-/// Has this node stand elsewhere, until it is started again: then it stands where its configuration says.
+/// Sets this node's position. A restart resets it to the configured one.
 ///
-/// With `node.group.migration` on, a node that has walked into the cell of another group moves to that group.
+/// With `node.group.migration` on, a node that enters another group's cell migrates to that group.
 #[utoipa::path(
     put, path = "/nomad/v1/position", operation_id = "setNodePosition", tag = "node",
     request_body = PositionStatus,
-    responses((status = 200, description = "Its position as it now is", body = PositionStatus), BadInput, MediaType, Unready)
+    responses((status = 200, description = "The new position", body = PositionStatus), BadInput, MediaType, Unready)
 )]
 pub async fn set_position(request: RestRequest) -> Response {
     request.respond(async |call, request| update_position(call, request).await).await
@@ -168,7 +169,7 @@ async fn update_position(call: &mut Call, request: &RestRequest) -> RestResult {
     Ok(response::ok(&PositionStatus::of(position)))
 }
 
-/// Shows the map.
+/// Serves the map page.
 pub async fn page(request: RestRequest) -> Response {
     let mut response = Response::new(HTML.into());
     let headers = response.headers_mut();

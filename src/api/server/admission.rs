@@ -1,7 +1,8 @@
-//! Admission: a permit per request, bounded in number and in bytes held. Over a limit the answer is an immediate refusal.
+//! Admission control: one permit per request, limited in count and in bytes. Over a limit, requests
+//! are rejected at once.
 //!
-//! Mailboxes are unbounded, so this is where the node's memory is bounded: nothing enters without a permit, and the
-//! permit is held until the request is answered.
+//! Mailboxes are unbounded, so this is what bounds the node's memory: nothing enters without a
+//! permit, and the permit is held until the response is sent.
 
 use std::{
     collections::BTreeMap,
@@ -19,12 +20,12 @@ use tokio::sync::Notify;
 
 use crate::error::{ApiError, ErrorCode};
 
-/// What a client may have in hand however little is free.
+/// A client's share never falls below these amounts, however little is free.
 const GUARANTEED_REQUESTS: u64 = 16;
 const GUARANTEED_BYTES: u64 = 8 << 20;
 
-/// The limits of what a node has in hand. Counters rather than a semaphore: nobody waits for a permit, and a release must
-/// not take a lock.
+/// Limits on the requests in flight. Uses counters rather than a semaphore, because nothing waits
+/// for a permit and a release must not take a lock.
 #[derive(Debug)]
 pub struct Admission {
     requests: AtomicU64,
@@ -33,14 +34,16 @@ pub struct Admission {
     bytes_max: u64,
     refused: AtomicU64,
     closed: AtomicBool,
-    /// Why nothing more is admitted, once that is so.
+    /// The reason for closing, once closed.
     reason: OnceLock<Arc<str>>,
     empty: Notify,
     clients: Mutex<BTreeMap<IpAddr, Weak<ClientShare>>>, // invariant: at most one for each open connection
 }
 
-/// What all connections from one address have in hand together. It may be as much as is still free: one client alone gets half of
-/// everything, and whoever comes next finds something. (Choudhury and Hahne, "Dynamic queue length thresholds", 1998.)
+/// The requests in flight from one client address, over all its connections.
+///
+/// A client may hold as much as is still free, so a single client gets half and a newcomer always
+/// finds capacity (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
 #[derive(Debug)]
 pub struct ClientShare {
     admission: Arc<Admission>,
@@ -49,7 +52,7 @@ pub struct ClientShare {
     bytes: AtomicU64,
 }
 
-/// The right to have one request in hand. Given back when dropped.
+/// Admission of one request. Released on drop.
 #[derive(Debug)]
 pub struct Permit {
     client: Arc<ClientShare>,
@@ -72,7 +75,7 @@ impl Admission {
         }
     }
 
-    /// Returns the client at an address.
+    /// Returns the share of the client at `address`, creating it if needed.
     pub fn client(self: &Arc<Self>, address: IpAddr) -> Arc<ClientShare> {
         let address = client_address(address);
         let mut clients = self.clients();
@@ -92,7 +95,7 @@ impl Admission {
 
     fn bytes_exhausted_error(&self) -> ApiError {
         self.refuse(format!(
-            "the requests in hand hold as many bytes as limits.requestBytes ({}) allows",
+            "the requests in flight hold as many bytes as limits.requestBytes ({}) allows",
             self.bytes_max
         ))
     }
@@ -102,13 +105,13 @@ impl Admission {
         ApiError::new(ErrorCode::ResourceExhausted, detail)
     }
 
-    /// Admits nothing more, for this reason, or the first that was given.
+    /// Stops admitting requests. The first reason given is the one reported.
     pub fn close(&self, reason: &str) {
         let _ = self.reason.set(reason.into());
         self.closed.store(true, SeqCst);
     }
 
-    /// Waits until nothing is in hand. Close first.
+    /// Waits until no request is in flight. Call [`close`](Self::close) first.
     pub async fn drained(&self) {
         loop {
             let empty = self.empty.notified();
@@ -119,18 +122,17 @@ impl Admission {
         }
     }
 
-    /// Returns how many requests are in hand.
     pub fn in_flight(&self) -> u64 {
         self.requests.load(SeqCst)
     }
 
-    /// Returns how many requests were refused.
     pub fn refused(&self) -> u64 {
         self.refused.load(Relaxed)
     }
 }
 
-/// Returns what a client is known by: the network of a household or a machine, of which IPv6 gives it all addresses.
+/// Returns the key that identifies a client: its IPv4 address, or its IPv6 /64, which one household
+/// or machine owns entirely.
 pub(crate) fn client_address(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64))),
@@ -139,16 +141,16 @@ pub(crate) fn client_address(address: IpAddr) -> IpAddr {
 }
 
 impl ClientShare {
-    /// Admits a request, or refuses it at once.
+    /// Admits a request or rejects it at once.
     ///
     /// # Errors
-    /// [`ErrorCode::ResourceExhausted`] with a hint when to try again; [`ErrorCode::Unavailable`] once closed.
+    /// [`ErrorCode::ResourceExhausted`] with a retry hint; [`ErrorCode::Unavailable`] once closed.
     pub fn admit(self: &Arc<Self>) -> Result<Permit, ApiError> {
         let admission = &self.admission;
-        // Counted before the look at `closed`: a close that this request does not see yet waits for it.
+        // Count before checking `closed`, so that a close that this request misses waits for it.
         let Some(requests) = try_reserve(&admission.requests, 1, admission.requests_max) else {
             return Err(admission.refuse(format!(
-                "the node has {} requests in hand, as many as limits.requests allows",
+                "the node has {} requests in flight, as many as limits.requests allows",
                 admission.requests_max
             )));
         };
@@ -164,13 +166,14 @@ impl ClientShare {
         }
         self.check_bytes(0, bytes)?;
         if admission.closed.load(SeqCst) {
-            let reason = admission.reason.get().map_or("the node takes no requests", |why| &**why);
+            let reason = admission.reason.get().map_or("the node accepts no requests", |why| &**why);
             return Err(ApiError::new(ErrorCode::Unavailable, reason));
         }
         Ok(permit)
     }
 
-    /// Checks whether this client may hold what it does, `request_bytes` from the bytes of one request.
+    /// Checks this client's byte share, given `all` bytes in flight. A client whose bytes all
+    /// belong to one request, `request_bytes`, always passes.
     fn check_bytes(&self, request_bytes: u64, all: u64) -> Result<(), ApiError> {
         let own = self.bytes.load(Relaxed);
         let free = self.admission.bytes_max.saturating_sub(all);
@@ -182,7 +185,7 @@ impl ClientShare {
 
     fn over_share_error(&self, what: &str, limit: &str) -> ApiError {
         self.admission.refuse(format!(
-            "{} has {what} in hand: no client may have more than is left for others ({limit})",
+            "{} has {what} in flight: no client may have more than is left for others ({limit})",
             self.address
         ))
     }
@@ -191,7 +194,7 @@ impl ClientShare {
 impl Drop for ClientShare {
     fn drop(&mut self) {
         let mut clients = self.admission.clients();
-        // Another one may have taken its place already.
+        // A new share may already have replaced this one.
         if clients.get(&self.address).is_some_and(|client| client.strong_count() == 0) {
             clients.remove(&self.address);
         }
@@ -199,22 +202,23 @@ impl Drop for ClientShare {
 }
 
 impl Permit {
-    /// Takes room for more bytes of the request.
+    /// Reserves more bytes for the request.
     ///
     /// # Errors
-    /// [`ErrorCode::ResourceExhausted`] when all requests together, or those of one client, would hold too much.
+    /// [`ErrorCode::ResourceExhausted`] if the total or the client's share would be exceeded.
     pub fn grow(&self, bytes: u64) -> Result<(), ApiError> {
         let admission = &self.client.admission;
         let Some(before) = try_reserve(&admission.bytes, bytes, admission.bytes_max) else {
             return Err(admission.bytes_exhausted_error());
         };
         self.client.bytes.fetch_add(bytes, Relaxed);
-        // What is taken is given back with the permit, also when it was too much.
+        // The bytes are released with the permit, even if the check fails.
         let own = self.bytes.fetch_add(bytes, Relaxed) + bytes;
         self.client.check_bytes(own, before + bytes)
     }
 
-    /// Counts bytes that the answer holds already. New requests are refused while all together hold too much.
+    /// Accounts for bytes that the response already holds. New requests are rejected while the
+    /// total is over the limit.
     pub fn hold(&self, bytes: u64) {
         self.client.admission.bytes.fetch_add(bytes, Relaxed);
         self.client.bytes.fetch_add(bytes, Relaxed);
@@ -236,7 +240,7 @@ impl Drop for Permit {
     }
 }
 
-/// Takes `more` from a counter that may reach `max`, or nothing. Returns what it was before.
+/// Adds `more` to `counter` unless that would exceed `max`. Returns the previous value.
 fn try_reserve(counter: &AtomicU64, more: u64, max: u64) -> Option<u64> {
     let add_within_max = |now: u64| now.checked_add(more).filter(|&then| then <= max);
     counter.fetch_update(SeqCst, Relaxed, add_within_max).ok()
@@ -280,10 +284,10 @@ mod tests {
         let refused = client(&admission, 1).admit().unwrap_err();
         assert!(refused.detail.starts_with("10.0.0.1 has 150 requests"), "{refused}");
         let others = [admit_all(2), admit_all(3)].map(|permits| permits.len());
-        assert_eq!(others, [75, 38], "whoever comes finds something");
+        assert_eq!(others, [75, 38], "a newcomer always finds capacity");
         drop(first);
         assert_eq!(admit_all(1).len(), 150);
-        assert!(admission.clients().is_empty(), "who has gone is forgotten");
+        assert!(admission.clients().is_empty(), "departed clients are removed");
     }
 
     #[test]

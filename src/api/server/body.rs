@@ -1,4 +1,4 @@
-//! A request body that is limited in size, in bytes held by all requests together, and in time.
+//! A request body with limits on its size, on the bytes of all requests together, and on time.
 
 use std::{
     error::Error,
@@ -20,7 +20,7 @@ use crate::error::{ApiError, ErrorCode};
 
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
-/// A body that fails with an [`ApiError`] when it breaks a limit.
+/// A body that fails with an [`ApiError`] when it exceeds a limit.
 pub struct LimitedBody<B> {
     inner: B,
     remaining_bytes: u64,
@@ -28,35 +28,36 @@ pub struct LimitedBody<B> {
     limit: BodyLimit,
 }
 
-/// What else a body is bound to.
+/// The limits that apply in addition to size.
 enum BodyLimit {
-    /// The permit of its request, and a time from its first delay on. The timer is set once the client has made us wait.
+    /// Bytes are charged to the permit. The timer starts when the body first has to wait for the
+    /// client.
     Request { permit: Arc<Permit>, timeout: Duration, timer: Option<Pin<Box<Sleep>>> },
-    /// Nothing more once the other side has proved who it is.
+    /// No limit once the peer is authenticated.
     Link(AuthenticatedFlag),
 }
 
-/// Lifts the limit of a link's body. Stands in the extensions of its request.
+/// Lifts the size limit of a link's body. Passed in the request's extensions.
 #[derive(Debug, Clone, Default)]
 pub struct AuthenticatedFlag(Arc<AtomicBool>);
 
 impl AuthenticatedFlag {
-    /// Says that the other side has proved who it is.
+    /// Marks the peer as authenticated.
     pub fn set(&self) {
         self.0.store(true, Relaxed);
     }
 }
 
 impl<B> LimitedBody<B> {
-    /// Limits a body to `max_bytes`, and to `timeout` from its first delay on. The permit is held until the body is
-    /// dropped.
+    /// Limits a body to `max_bytes`, and to `timeout` from the first wait. The permit is held until
+    /// the body is dropped.
     pub fn new(inner: B, permit: Arc<Permit>, max_bytes: u64, timeout: Duration) -> Self {
         let limit = BodyLimit::Request { permit, timeout, timer: None };
         Self { inner, remaining_bytes: max_bytes, max_bytes, limit }
     }
 
-    /// Limits the body of a link, which lasts for as long as both nodes do, to `max_bytes` until `authenticated` is set. How
-    /// long that may take is for whoever sets it to say.
+    /// Limits the long-lived body of a link to `max_bytes` until `authenticated` is set. The code
+    /// that sets the flag enforces the handshake timeout.
     pub fn for_link(inner: B, max_bytes: u64, authenticated: AuthenticatedFlag) -> Self {
         Self { inner, remaining_bytes: max_bytes, max_bytes, limit: BodyLimit::Link(authenticated) }
     }

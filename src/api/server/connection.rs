@@ -1,7 +1,8 @@
-//! One connection: its protocol, its permits, and what the stream notes of its pace.
+//! Serves one connection: protocol detection, admission, and progress tracking for timeouts.
 //!
-//! hyper times only the head of an HTTP/1 request, with a timer per request, and neither a client that does not read nor
-//! one that says nothing on HTTP/2; its pings take a lock for every frame. So `timer` does that.
+//! `timeouts` enforces all time limits. hyper times only the head of an HTTP/1 request, with one
+//! timer per request; it detects neither a client that does not read nor a silent HTTP/2 client,
+//! and its pings take a lock per frame.
 
 use std::{
     convert::Infallible,
@@ -33,24 +34,25 @@ use super::{
 };
 use nomad_ports::{SharedTask, TaskSpawner, TaskYield};
 
-/// The most streams that one HTTP/2 connection may have open. A client with more to ask waits, or opens another connection.
+/// Maximum concurrent streams per HTTP/2 connection. A client that needs more waits or opens
+/// another connection.
 const STREAMS_MAX: usize = 1_024;
 
-/// How much of an answer is sent before it is looked whether the client takes it.
+/// Response chunk size: the granularity at which the client's reading is tracked.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// How many times more headers than `limits.headerBytes` are read on HTTP/2, so that the edge can say in its own protocol that
-/// they are too many.
+/// HTTP/2 headers are read up to this multiple of `limits.headerBytes`, so that the edge can reject
+/// them with its own error format.
 const HEADER_READ_FACTOR: u64 = 16;
 
-/// The most bytes that another node may send before it has proved who it is.
+/// Maximum bytes that a peer may send on a link before it is authenticated.
 const UNAUTHENTICATED_BYTES_MAX: u64 = 16 << 10;
 
-/// Who is at the other end, and what it has to pass.
+/// The client of a connection, with its limits and admission shares.
 pub(crate) struct RemoteClient {
     listener_limits: Arc<ListenerLimits>,
     client: Arc<ClientShare>,
-    /// The same client where requests are admitted that a busy node answers too.
+    /// Its share of the exempt requests, which an overloaded node still serves.
     exempt: Arc<ClientShare>,
 }
 
@@ -62,19 +64,22 @@ impl RemoteClient {
     }
 }
 
-/// Returns how many streams a connection may have, where so many requests may be in hand.
+/// Returns the stream limit per connection for a limit of `requests` in flight.
 fn streams_max(requests: usize) -> u32 {
     (requests / 4).clamp(requests.min(16), STREAMS_MAX) as u32
 }
 
-/// How HTTP/2 begins, and no request of HTTP/1.1 does (RFC 9113, section 3.4).
+/// The start of the HTTP/2 preface, which no HTTP/1.1 request has (RFC 9113, section 3.4).
 const HTTP2_PREFACE_PREFIX: &[u8; 3] = b"PRI";
 
-/// The most bytes of a first head that are looked at where they are. More than that is for hyper, which has a buffer for it.
+/// Maximum bytes of the first request head that are peeked in the socket. A longer head is left to
+/// hyper's buffer.
 const PEEKED_BYTES: usize = 2 << 10;
 
-/// Finds out what a client speaks that may choose, once its first head is whole, or cannot become one. Until then the connection costs
-/// no buffers: ten thousand clients may send theirs byte by byte. `None` = it has ended, or takes too long.
+/// Detects HTTP/1 or HTTP/2, waiting until the first request head is complete or invalid.
+///
+/// No buffers are allocated until then, so ten thousand clients can trickle their heads cheaply.
+/// Returns `None` if the connection ends or times out.
 async fn detect_protocol(
     stream: &TcpStream,
     watch: &mut TimeoutWatcher<'_>,
@@ -96,7 +101,7 @@ async fn detect_protocol(
                 if is_read_closed || len == PEEKED_BYTES || !is_partial(seen) {
                     return Some(HttpProtocol::Http1);
                 }
-                // Waits for more than that, unless it has come meanwhile.
+                // Clear readiness to wait for more bytes, unless some arrived meanwhile.
                 let _ = stream.try_io(Interest::READABLE, || match ioctl_fionread(stream)? {
                     available if available > len as u64 => Ok(()),
                     _ => Err(io::ErrorKind::WouldBlock.into()),
@@ -107,13 +112,13 @@ async fn detect_protocol(
     }
 }
 
-/// Tells whether this is the beginning of a request whose head goes on.
+/// Returns whether `head` is a valid but incomplete request head.
 fn is_partial(head: &[u8]) -> bool {
     let mut headers = [httparse::EMPTY_HEADER; 64];
     matches!(httparse::Request::new(&mut headers).parse(head), Ok(httparse::Status::Partial))
 }
 
-/// Serves a connection until it ends, by itself or as its pace says.
+/// Serves a connection until it ends or its timer closes it.
 pub(crate) async fn serve<E: Edge>(
     stream: TcpStream,
     remote: RemoteClient,
@@ -144,7 +149,7 @@ pub(crate) async fn serve<E: Edge>(
             async move { Ok::<_, Infallible>(handle_request(&remote, &edge, request, in_flight).await) }
         })
     };
-    // A connection that breaks is the client's affair: its requests are recorded where they are handled.
+    // Connection errors are ignored: requests are recorded where they are handled.
     match protocol {
         HttpProtocol::Http1 => {
             let connection = hyper::server::conn::http1::Builder::new()
@@ -167,7 +172,7 @@ pub(crate) async fn serve<E: Edge>(
     }
 }
 
-/// Where the requests of an HTTP/2 connection run: on the connection's own task. hyper would give each of them one.
+/// Runs HTTP/2 streams on the connection's own task instead of one task each.
 #[derive(Clone)]
 struct StreamExecutor(TaskSpawner);
 
@@ -177,7 +182,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamE
     }
 }
 
-/// Lets a connection run until it has ended, or is cut.
+/// Drives a connection until it ends or is aborted.
 async fn drive<C: Future>(
     connection: C,
     finish: impl Fn(Pin<&mut C>),
@@ -196,7 +201,8 @@ async fn drive<C: Future>(
     }
 }
 
-/// Takes a permit and lets the edge answer, or refuses at once. The permit is held until the answer has been sent.
+/// Admits a request and calls the edge, or rejects it at once. The permit is held until the
+/// response has been sent.
 async fn handle_request<E: Edge>(
     remote: &RemoteClient,
     edge: &E,
@@ -229,8 +235,10 @@ async fn handle_request<E: Edge>(
     response.map(|body| GuardedBody::new(body, permit, in_flight))
 }
 
-/// Lets the edge answer with a link to another node: no permit, no limit of time, none of size once that node is known.
-/// How many there may be is for the edge to say. Its opening needs a place among the exempt requests.
+/// Opens a link to another node.
+///
+/// Only the opening needs a permit, an exempt one. The link has no time limit, and no size limit
+/// once the peer is authenticated. The edge limits the number of links.
 async fn handle_link<E: Edge>(
     remote: &RemoteClient,
     edge: &E,
@@ -252,22 +260,24 @@ async fn handle_link<E: Edge>(
     response.map(|body| GuardedBody::for_link(body, in_flight))
 }
 
-/// In a response's extensions: the bytes that its body holds, where the body itself cannot say.
+/// Response extension: the bytes that the body holds, for bodies without a size hint.
 #[derive(Debug, Clone, Copy)]
 pub struct RetainedBytes(pub u64);
 
-/// The body of an answer, with what is given back once the client has taken it, or it was dropped.
+/// A response body that holds its permit and in-flight guard until the client has read it or it is
+/// dropped.
 pub(crate) struct GuardedBody<B> {
     inner: B,
-    /// What is left of a frame that is given out in pieces.
+    /// The rest of a frame that is being sent in chunks.
     remaining: Bytes,
     permit: Option<Arc<Permit>>,
     in_flight: InFlightGuard,
-    /// Whether it is a link, which knows by itself whether the other side hears it.
+    /// Links detect an unresponsive peer themselves.
     is_link: bool,
 }
 
-/// A piece of an answer. It lies in the connection until it was sent, which is longer than the body is there.
+/// A response chunk. It stays in the connection's buffer until it is sent, which can outlast the
+/// body.
 struct UnreadChunk {
     bytes: Bytes,
     _permit: Option<Arc<Permit>>,
@@ -332,10 +342,11 @@ impl<B: Body<Data = Bytes> + Unpin> Body for GuardedBody<B> {
     }
 }
 
-/// A stream that notes when its peer begins to say something, and when it does not read.
+/// A TCP stream that reports to the timer when the peer starts sending and when it stops reading.
 ///
-/// The answers of writes become ready one after the other, as many as were made durable together. Each would wake the connection at
-/// once, and be a write to the socket. So on HTTP/2, while more requests are in hand, a write waits for the connection's [`TaskYield`].
+/// It also coalesces writes. The responses of a group commit become ready one by one, and each
+/// would wake the connection for its own socket write. So on HTTP/2, while several requests are in
+/// flight, a write first waits for the connection's [`TaskYield`].
 struct MonitoredStream<E> {
     stream: TcpStream,
     timer: Arc<ConnectionTimer>,
@@ -345,12 +356,12 @@ struct MonitoredStream<E> {
     error_rewriter: ParseErrorRewriter,
     task: TaskSpawner,
     turn: TaskYield,
-    /// Whether the turn has come for what is being written.
+    /// Whether the current write has already yielded.
     is_in_turn: bool,
 }
 
 impl<E: Edge> MonitoredStream<E> {
-    /// The HTTP/2 client preface and the header of the settings frame behind it.
+    /// Length of the HTTP/2 client preface plus the header of the following settings frame.
     const PREFACE_BYTES: usize = 24 + 9;
 
     fn new(
@@ -374,11 +385,11 @@ impl<E: Edge> MonitoredStream<E> {
         }
     }
 
-    /// Waits for the answers that leave with those that are to be written.
+    /// Yields once, so that other ready responses go out in the same write.
     fn poll_turn(&mut self, cx: &Context<'_>) -> Poll<()> {
         let should_coalesce =
             self.protocol == HttpProtocol::Http2 && self.timer.has_multiple_in_flight();
-        // Where requests wait to be begun, the client is to work on these answers meanwhile.
+        // If new requests are waiting to start, write now so that the client can work meanwhile.
         if should_coalesce && !self.is_in_turn && !self.task.has_new() {
             ready!(self.turn.poll(cx));
             self.is_in_turn = true;
@@ -422,7 +433,7 @@ impl<E: Edge> AsyncWrite for MonitoredStream<E> {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_turn(cx));
         let Self { stream, timer, edge, protocol, error_rewriter, .. } = &mut *self;
-        // hyper speaks for itself only where there is no request.
+        // hyper generates its own responses only while no request is in flight.
         let is_own = *protocol == HttpProtocol::Http1 && !timer.is_busy();
         let wrote = if is_own
             && error_rewriter.intercepts(buf, |status| edge.parse_error_response(status))
@@ -454,7 +465,7 @@ impl<E: Edge> AsyncWrite for MonitoredStream<E> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // All is written.
+        // The write is complete; the next one yields again.
         self.is_in_turn = false;
         Pin::new(&mut self.stream).poll_flush(cx)
     }

@@ -1,9 +1,9 @@
-//! Places for connections. A connection is an open file, and the store, the links and the log need files too: no number of
-//! connections may take those.
+//! Connection limit with fair eviction. Connections must not use up the file descriptors that the
+//! store, the links and the log need.
 //!
-//! When all places are taken, whoever comes gets that of a connection without a request: of some that are looked at, the one
-//! that is idle for longest. Where there is none, a client that has far more connections than the newcomer's loses one. Nobody
-//! takes a place from a client that has far fewer. So whoever opens connections without end takes them from itself.
+//! At the limit, a new connection evicts the longest-idle one in a sample. If none is idle, it
+//! evicts one of a client that has far more connections than the newcomer. No client can evict one
+//! that has far fewer, so a client that floods the node evicts only itself.
 
 use std::{
     collections::BTreeMap,
@@ -28,20 +28,20 @@ use super::{admission::client_address, timeouts::ConnectionTimer};
 use nomad_core::model::log_limiter::LogLimiter;
 use nomad_ports::Clock;
 
-/// How many connections may be there beyond the places, because those that gave way are still being closed.
+/// Connections allowed over the limit while evicted ones are still closing.
 pub const CLOSING_MAX: usize = 16;
-/// How many connections are looked at for one that is idle.
+/// Connections sampled per eviction.
 const EVICTION_SCAN_MAX: usize = 64;
-/// As many connections of a client are no matter.
+/// Differences in connection counts up to this margin are ignored.
 const FAIRNESS_MARGIN: usize = 8;
 
-/// The places of some listeners.
+/// The connection slots shared by a set of listeners.
 pub struct ConnectionSlots {
     max: usize,
     taken: Mutex<SlotTable>,
-    /// Tells that somebody has gone.
+    /// Notified when a slot is released.
     released: Notify,
-    /// How often there was no place for somebody but by closing another connection, or none at all.
+    /// Connections evicted or refused at the limit.
     shed_count: AtomicU64,
     log: Mutex<LogLimiter>,
     clock: Arc<dyn Clock>,
@@ -49,16 +49,16 @@ pub struct ConnectionSlots {
 
 #[derive(Default)]
 struct SlotTable {
-    /// The connections in the order in which they came.
+    /// Open connections in arrival order.
     open: BTreeMap<u64, (Arc<ConnectionTimer>, IpAddr)>,
-    /// How many each client has.
+    /// Open connections per client.
     counts: BTreeMap<IpAddr, usize>, // invariant: the sum is the number of open, and none is 0
     next: u64,
-    /// The connection that was looked at last.
+    /// The connection that the last eviction scan ended at.
     scan_cursor: u64,
 }
 
-/// A connection's place. Given back when dropped.
+/// A connection's slot. Released on drop.
 pub(crate) struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
     id: u64,
@@ -66,29 +66,27 @@ pub(crate) struct ConnectionSlot {
 
 impl std::fmt::Debug for ConnectionSlots {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "ConnectionPlaces({} of {})", self.taken(), self.max)
+        write!(f, "ConnectionSlots({} of {})", self.taken(), self.max)
     }
 }
 
 impl ConnectionSlots {
-    /// Has so many places.
     pub fn new(max: usize, clock: Arc<dyn Clock>) -> Arc<Self> {
         let (taken, log) = (Mutex::default(), Mutex::default());
         let (released, shed_count) = (Notify::new(), AtomicU64::new(0));
         Arc::new(Self { max, taken, released, shed_count, log, clock })
     }
 
-    /// Returns how many there are.
     pub fn max(&self) -> usize {
         self.max
     }
 
-    /// Returns how many are taken.
     pub fn taken(&self) -> usize {
         lock(&self.taken).open.len()
     }
 
-    /// Waits while too many that gave their places away are still there. They go as soon as they run.
+    /// Waits while too many evicted connections are still open. They close as soon as they are
+    /// polled.
     pub(crate) async fn wait_for_closing(&self) {
         loop {
             let left = self.released.notified();
@@ -99,7 +97,7 @@ impl ConnectionSlots {
         }
     }
 
-    /// Takes a place for a connection from an address, if need be that of another one.
+    /// Takes a slot for a connection from `address`, evicting another connection if necessary.
     pub(crate) fn take(
         self: &Arc<Self>,
         timer: &Arc<ConnectionTimer>,
@@ -123,7 +121,7 @@ impl ConnectionSlots {
         Some(ConnectionSlot { slots: Arc::clone(self), id })
     }
 
-    /// Hears that a connection could not be accepted. If there are no more files, another one makes room.
+    /// Handles a failed `accept`. If file descriptors have run out, evicts a connection.
     pub(crate) fn on_accept_error(&self, error: &std::io::Error) {
         if [Errno::MFILE, Errno::NFILE].contains(&Errno::from_io_error(error).unwrap_or(Errno::IO))
         {
@@ -135,8 +133,8 @@ impl ConnectionSlots {
     fn on_limit_reached(&self) {
         self.shed_count.fetch_add(1, Relaxed);
         self.log_warning(
-            "no more connections can be open: whoever comes takes the place of another one, or is closed; see \
-             limits.connections, and the files that the process may open",
+            "the connection limit is reached: new connections evict others or are closed; see \
+             limits.connections and the process's open file limit",
         );
     }
 
@@ -152,7 +150,8 @@ impl SlotTable {
         self.counts.get(&client).copied().unwrap_or(0)
     }
 
-    /// Has a connection end, for a client that has so many. Returns false when none was found.
+    /// Evicts a connection for a client that has `own` connections. Returns false if none
+    /// qualifies.
     fn evict_one(&mut self, own: usize) -> bool {
         let behind = self.open.range((Excluded(self.scan_cursor), Unbounded));
         let candidates = behind.chain(self.open.range(..=self.scan_cursor)).take(EVICTION_SCAN_MAX);
@@ -197,21 +196,21 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The figures of the places that clients have.
+/// Collects the metrics of client connections.
 #[derive(Debug)]
 pub struct ConnectionCollector(pub Arc<ConnectionSlots>);
 
 impl Collector for ConnectionCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let gauges = [
-            ("connections", "Open connections of clients", self.0.taken()),
-            ("connections_max", "How many there may be", self.0.max()),
+            ("connections", "Open client connections", self.0.taken()),
+            ("connections_max", "Limit on client connections", self.0.max()),
         ];
         for (name, help, value) in gauges {
             let gauge = ConstGauge::<f64>::new(value as f64);
             gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
         }
-        let help = "Times that a connection was closed or refused because there were too many";
+        let help = "Connections shed (evicted or refused) at the limit";
         let short = ConstCounter::new(self.0.shed_count.load(Relaxed));
         let name = "connections_short";
         short.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)
@@ -238,7 +237,7 @@ mod tests {
         Arc::new(ConnectionTimer::new(&LimitsConfig::default(), &CancellationToken::new()))
     }
 
-    /// Takes a place for the client with this number.
+    /// Takes a slot for the given client.
     fn take(
         slots: &Arc<ConnectionSlots>,
         timer: &Arc<ConnectionTimer>,
@@ -259,7 +258,7 @@ mod tests {
             timers.iter().map(|connection| take(&pool, connection, 1).unwrap()).collect();
         let [first, second, third] = &timers;
         let busy = [InFlightGuard::new(first), InFlightGuard::new(second)];
-        // The second was used later than the third has come.
+        // The second was last used after the third arrived.
         second.on_tick();
         third.on_tick();
         let [of_first, of_second] = busy;
@@ -268,7 +267,7 @@ mod tests {
         assert_eq!(timers.each_ref().map(is_open), [true, true, false]);
         held.remove(2);
         assert_eq!((pool.taken(), pool.shed_count.load(Relaxed)), (3, 1));
-        // The newest has asked for nothing yet.
+        // The newest has not sent a request yet.
         assert!(take(&pool, &timer(), 1).is_some() && is_open(second));
         drop(of_first);
     }
@@ -280,7 +279,7 @@ mod tests {
         let slot = take(&pool, &connection, 1).unwrap();
         let busy = InFlightGuard::new(&connection);
         assert!(take(&pool, &self::timer(), 1).is_none());
-        assert!(take(&pool, &self::timer(), 2).is_none(), "the other has no more than it");
+        assert!(take(&pool, &self::timer(), 2).is_none(), "the counts are within the margin");
         drop(busy);
         assert!(take(&pool, &self::timer(), 1).is_some());
         drop(slot);

@@ -1,4 +1,5 @@
-//! The HTTP server below both edges: listener, connections, timeouts, and the limits on connections, requests and bodies.
+//! The HTTP server under both edges: listener, connections, timeouts, and the limits on
+//! connections, requests and bodies.
 
 pub mod admission;
 pub mod body;

@@ -1,7 +1,7 @@
-//! What a client is told whose request could not even be read.
+//! Error responses for requests that hyper cannot parse.
 //!
-//! hyper answers such a request itself, before any service sees it, with a status and nothing else. On its way out that answer
-//! gets the headers and the body that all other errors have.
+//! hyper responds to these itself with a bare status, before any service sees them. That response
+//! is intercepted on the socket and given the usual error headers and body.
 
 use std::{
     fmt::Write as _,
@@ -14,21 +14,21 @@ use bytes::{Buf as _, Bytes};
 use http::{Response, StatusCode};
 use tokio::{io::AsyncWrite, net::TcpStream};
 
-/// How the answers begin that hyper may make itself.
+/// Prefix of the responses that hyper may generate itself.
 const CLIENT_ERROR_PREFIX: &[u8] = b"HTTP/1.1 4";
 
-/// The header by which hyper says that such an answer has no body.
+/// The header that marks such a response as empty.
 const NO_BODY: &str = "content-length: 0\r\n";
 
-/// An answer that is sent in place of one of hyper's.
+/// Replaces hyper's own error response with a complete one.
 #[derive(Debug, Default)]
 pub struct ParseErrorRewriter {
     remaining: Option<Bytes>,
 }
 
 impl ParseErrorRewriter {
-    /// Tells whether what is to be written is an answer of hyper's own that has an explanation. It is asked again with the same
-    /// bytes until they are written.
+    /// Returns whether `bytes` is hyper's own response and `explain` has a replacement. Called
+    /// again with the same bytes until they are written.
     pub fn intercepts(
         &mut self,
         bytes: &[u8],
@@ -40,7 +40,7 @@ impl ParseErrorRewriter {
         self.remaining.is_some()
     }
 
-    /// Writes the answer. `len`: how long the one of hyper's was, which counts as written then.
+    /// Writes the replacement, then reports the `len` bytes of hyper's response as written.
     pub fn poll_write(
         &mut self,
         stream: &mut TcpStream,
@@ -61,14 +61,14 @@ impl ParseErrorRewriter {
     }
 }
 
-/// Adds headers and body to an answer that is no more than a head.
+/// Adds headers and a body to a response that has only a head.
 fn add_error_body(
     bytes: &[u8],
     explain: impl FnOnce(StatusCode) -> Option<Response<Bytes>>,
 ) -> Option<Bytes> {
     let head = std::str::from_utf8(bytes).ok()?.strip_suffix("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
-    // An answer of a service names its request.
+    // Responses from a service have a request id.
     if !format!("{head}\r\n").contains(NO_BODY) || head.contains("nomad-request-id") {
         return None;
     }

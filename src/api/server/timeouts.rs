@@ -1,7 +1,8 @@
-//! How a connection gets on: what its peer owes and since when, and when the connection is to end.
+//! Header, write and idle timeouts of a connection.
 //!
-//! One timer per connection ticks a few times per limit, and looks at what the stream and the requests have noted. So a limit is
-//! kept to within a quarter of itself, and a request costs no timer.
+//! One timer per connection ticks a few times per limit and checks the timestamps that the stream
+//! and the requests have set. Limits are therefore accurate to a quarter of their length, and a
+//! request needs no timer of its own.
 
 use std::{
     sync::{
@@ -16,26 +17,27 @@ use tokio_util::sync::CancellationToken;
 
 use nomad_config::LimitsConfig;
 
-/// The time for which a peer may leave an answer unread is kept in so many parts.
+/// Number of buckets into which the timeout for unread responses is divided.
 const UNREAD_BUCKETS: u32 = 4;
-/// How many parts can be told apart: those of one such time, and of a farewell after it.
+/// Size of the bucket ring: one timeout, plus a graceful shutdown after it.
 const BUCKET_COUNT: usize = 8;
 
-/// What is known of a connection's pace. Times are counts of ticks; where 0 means "no", a time is one more than its tick.
+/// Progress timestamps of a connection, in ticks. In fields where 0 means unset, a time is stored
+/// as its tick plus one.
 #[derive(Debug)]
 pub(crate) struct ConnectionTimer {
     tick: AtomicU32,
     requests: AtomicU32,
-    /// Since when a head, or on HTTP/2 the preface, is on its way.
+    /// Since when a request head, or the HTTP/2 preface, has been awaited.
     head_since: AtomicU32,
-    /// Since when a write waits for the peer to read.
+    /// Since when a write has been blocked on the peer.
     write_since: AtomicU32,
     idle_since: AtomicU32,
-    /// Pieces of answers that the peer has not taken yet, by the part of the time in which they were ready.
+    /// Response chunks that the peer has not read, by the bucket in which they became ready.
     unread: [AtomicU32; BUCKET_COUNT],
-    /// Cancelled when the connection is to end: of its own, because whoever looks at a token locks it.
+    /// Cancelled to close the connection. Each has its own token, because polling a token takes its
+    /// lock.
     end: CancellationToken,
-    /// Whether it was told to make room for another one.
     is_evicted: AtomicBool,
     period: Duration,
     head_ticks: u32,
@@ -44,7 +46,7 @@ pub(crate) struct ConnectionTimer {
 }
 
 impl ConnectionTimer {
-    /// Begins with a connection that ends once `stop` is cancelled.
+    /// Creates the timer of a connection that closes when `stop` is cancelled.
     pub(crate) fn new(limits: &LimitsConfig, stop: &CancellationToken) -> Self {
         let shortest = limits.header_timeout.min(limits.body_timeout).min(limits.idle_timeout);
         let period = (shortest / 4).max(Duration::from_millis(10));
@@ -65,27 +67,28 @@ impl ConnectionTimer {
         }
     }
 
-    /// Tells whether there is a request in hand.
+    /// Returns whether a request is in flight.
     pub(crate) fn is_busy(&self) -> bool {
         self.requests.load(Relaxed) != 0
     }
 
-    /// Tells whether several requests are in hand, so that their answers may leave together. A link between nodes is one.
+    /// Returns whether several requests are in flight, so that their responses can be coalesced. A
+    /// link counts as one request.
     pub(crate) fn has_multiple_in_flight(&self) -> bool {
         self.requests.load(Relaxed) > 1
     }
 
-    /// Notes that a head begins to come in.
+    /// Records that a request head has started to arrive.
     pub(crate) fn on_head(&self) {
         self.mark(&self.head_since);
     }
 
-    /// Notes that what was owed before the first request has come in.
+    /// Records that the HTTP/2 preface has arrived.
     pub(crate) fn on_preface(&self) {
         self.head_since.store(0, Relaxed);
     }
 
-    /// Notes whether a write has to wait for the peer to read.
+    /// Records whether a write is blocked on the peer.
     pub(crate) fn on_write(&self, waits: bool) {
         if waits {
             self.mark(&self.write_since);
@@ -94,7 +97,7 @@ impl ConnectionTimer {
         }
     }
 
-    /// Says how dispensable the connection is. `None` = it goes already.
+    /// Returns the eviction rank; `None` if the connection is already evicted.
     pub(crate) fn idleness(&self) -> Option<Idleness> {
         let is_idle = !self.is_busy();
         let stays = !self.is_evicted.load(Relaxed);
@@ -105,7 +108,7 @@ impl ConnectionTimer {
         })
     }
 
-    /// Has the connection end at once: whoever gets its place waits for that.
+    /// Aborts the connection at once, because its successor is waiting for the slot.
     pub(crate) fn evict(&self) {
         self.is_evicted.store(true, Relaxed);
         self.end.cancel();
@@ -115,25 +118,25 @@ impl ConnectionTimer {
         self.tick.load(Relaxed).saturating_sub(self.idle_since.load(Relaxed))
     }
 
-    /// Marks `since` with the present tick, unless it is marked.
+    /// Sets `since` to the current tick unless it is already set.
     fn mark(&self, since: &AtomicU32) {
         if since.load(Relaxed) == 0 {
             since.store(self.tick.load(Relaxed) + 1, Relaxed);
         }
     }
 
-    /// The pieces of answers that were ready in one part of the time.
+    /// Returns the counter of unread chunks for a bucket.
     fn unread_count(&self, bucket: u32) -> Option<&AtomicU32> {
         self.unread.get(bucket as usize % BUCKET_COUNT)
     }
 
-    /// The part of the time that it is now.
+    /// Returns the bucket of a tick.
     fn bucket(&self, tick: u32) -> u32 {
         tick / (self.write_ticks / UNREAD_BUCKETS).max(1)
     }
 
-    /// Judges a peer that leaves an answer unread although there is room for it on the way: it does not open its HTTP/2 window.
-    /// Its other requests may end first.
+    /// Detects a peer that leaves a response unread although the socket is writable, by not opening
+    /// its HTTP/2 window. Its other requests may finish first.
     fn check_unread_timeout(&self, now: u32) -> Option<CloseMode> {
         if self.write_since.load(Relaxed) != 0 {
             return None;
@@ -143,7 +146,7 @@ impl ConnectionTimer {
             let count = bucket.checked_sub(age).and_then(|bucket| self.unread_count(bucket));
             count.is_some_and(|count| count.load(Relaxed) != 0)
         };
-        // What was ready at the end of a part has waited for one part less than its age.
+        // A chunk from the end of a bucket has waited one bucket less than the bucket's age.
         let over = UNREAD_BUCKETS + 1;
         match is_unread(BUCKET_COUNT as u32 - 1) {
             true => Some(CloseMode::Abort),
@@ -151,7 +154,7 @@ impl ConnectionTimer {
         }
     }
 
-    /// Takes one tick and judges.
+    /// Advances one tick and returns how to close the connection if a timeout has expired.
     pub(crate) fn on_tick(&self) -> Option<CloseMode> {
         let now = self.tick.fetch_add(1, Relaxed) + 1;
         let is_over = |since: &AtomicU32, limit: u32| {
@@ -169,33 +172,33 @@ impl ConnectionTimer {
         let is_idle = !self.is_busy() && self.head_since.load(Relaxed) == 0;
         match self.idle_ticks_elapsed().checked_sub(self.idle_ticks) {
             Some(over) if is_idle && over >= self.head_ticks => Some(CloseMode::Abort),
-            // A peer that is gone does not answer the farewell: it has as long as for a head.
+            // A dead peer never completes the graceful shutdown; it is aborted after the header
+            // timeout.
             Some(_) if is_idle => Some(CloseMode::Graceful),
             _ => None,
         }
     }
 }
 
-/// How dispensable a connection is: the greater, the more.
+/// Eviction rank of a connection: the greatest is evicted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Idleness {
-    /// Whether there is no request in hand.
+    /// Whether no request is in flight.
     pub(crate) is_idle: bool,
     ticks: u32,
-    /// Of two that are idle for as long, the one that has never asked for anything.
+    /// Tie-breaker: a connection that has not sent a request yet is evicted first.
     awaits_head: bool,
 }
 
-/// What becomes of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CloseMode {
-    /// Finish what was begun, then close.
+    /// Finish the requests in flight, then close.
     Graceful,
     /// Close now.
     Abort,
 }
 
-/// Waits for the end that a connection is to be given.
+/// Waits until a connection must be closed.
 pub(crate) struct TimeoutWatcher<'a> {
     timer: &'a ConnectionTimer,
     ticks: Interval,
@@ -230,7 +233,7 @@ impl<'a> TimeoutWatcher<'a> {
     }
 }
 
-/// A request in hand on a connection, until its answer has been sent.
+/// Counts a request as in flight on a connection until its response has been sent.
 pub(crate) struct InFlightGuard(Arc<ConnectionTimer>);
 
 impl InFlightGuard {
@@ -240,7 +243,7 @@ impl InFlightGuard {
         Self(Arc::clone(timer))
     }
 
-    /// Begins with a piece of its answer.
+    /// Starts tracking one chunk of the response.
     pub(crate) fn unread(&self) -> UnreadGuard {
         UnreadGuard::new(&self.0)
     }
@@ -254,7 +257,7 @@ impl Drop for InFlightGuard {
     }
 }
 
-/// A piece of an answer, until the peer has taken it.
+/// Counts a response chunk as unread until it is dropped.
 pub(crate) struct UnreadGuard {
     timer: Arc<ConnectionTimer>,
     bucket: u32,
@@ -314,7 +317,7 @@ mod tests {
         assert_eq!(
             connection.on_tick(),
             Some(CloseMode::Abort),
-            "a peer that is gone says no farewell"
+            "a dead peer never completes the graceful shutdown"
         );
     }
 
@@ -344,7 +347,7 @@ mod tests {
         assert_eq!(ticks(&connection, 100), []);
         let _unread = UnreadGuard::new(&connection);
         for _ in 0..100 {
-            // What was written before is taken bit by bit.
+            // The peer slowly reads earlier data.
             connection.on_write(false);
             connection.on_write(true);
             assert_eq!(connection.on_tick(), None);
@@ -359,7 +362,7 @@ mod tests {
         let _request = InFlightGuard::new(&busy);
         assert!(idle.idleness() > busy.idleness());
         idle.evict();
-        assert!(idle.idleness().is_none(), "it is told once");
+        assert!(idle.idleness().is_none(), "it is evicted only once");
         assert_eq!(TimeoutWatcher::new(&idle).next().await, CloseMode::Abort);
         stop.cancel();
         assert_eq!(TimeoutWatcher::new(&busy).next().await, CloseMode::Graceful);

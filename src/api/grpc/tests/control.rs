@@ -1,4 +1,4 @@
-//! What is answered about groups: by a node alone, and by one whose membership decides.
+//! Tests of the control RPCs, on a standalone node and with a scripted membership.
 
 use prost::Message;
 use tonic::{Code, Status};
@@ -32,11 +32,10 @@ use nomad_proto::{
 };
 
 const PEER: &str = "/grpc.peerservice.PeerService";
-/// The id of a node that is no member.
 const NON_MEMBER: &str = "12D3KooWHHzSeKaY8xuZVzkLbKFfvNgPPeKhFBGrMbNzbm5akpqu";
 const SUPER: &str = "/grpc.superpeerservice.SuperPeerService";
 
-/// All answers but one are a single flag; they have the same form on the wire.
+/// Calls an RPC whose response is a single flag. All but one have that wire format.
 async fn call_for_bool(
     edge: &GrpcEdge,
     path: &str,
@@ -454,7 +453,7 @@ async fn position_update_returns_nearest_known_group() {
     node.stop().await;
 }
 
-/// A message as bytes.
+/// A pre-encoded message.
 #[derive(Debug)]
 struct RawMessage(Vec<u8>);
 

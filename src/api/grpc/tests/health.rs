@@ -1,4 +1,4 @@
-//! Whether the node says that it serves, and that no watch outlives it.
+//! Tests of health checks, and that no watch outlives the drain.
 
 use bytes::Bytes;
 use http::Request;
@@ -27,7 +27,7 @@ async fn open(edge: &GrpcEdge, path: &str, message: Bytes) -> (Option<tonic::Sta
     (tonic::Status::from_header_map(response.headers()), response.into_body())
 }
 
-/// The next status of a watch, or `None` once it has ended well.
+/// Returns the next status of a watch, or `None` once it has ended with `OK`.
 async fn next(watch: &mut Body) -> Option<ServingStatus> {
     let frame = watch.frame().await.unwrap().unwrap();
     match frame.into_data() {

@@ -1,4 +1,4 @@
-//! What is no proper call: a mistake of the caller never looks like one of the node.
+//! Tests of malformed calls: a client error is never reported as a server error.
 
 use bytes::Bytes;
 use http::Request;
@@ -25,7 +25,7 @@ fn is_reflection(route: &Route) -> bool {
     route.path.ends_with("/ServerReflectionInfo")
 }
 
-/// Whoever takes links reads what comes on one, and there is none here.
+/// Link frames are decoded by the link acceptor, which these tests do not have.
 fn is_link(route: &Route) -> bool {
     route.path.ends_with("Link/Open")
 }
@@ -77,7 +77,7 @@ async fn unary_calls_reject_malformed_bodies() {
         b"\x01\0\0\0\x02\x0a\0",
         b"\xff\0\0\0\0",
         b"\0\xff\xff\xff\xff",
-        // A field that promises more than there is.
+        // A field whose length exceeds the message.
         b"\0\0\0\0\x02\x0a\x09",
     ];
     for (edge, routes) in [(&storage, &STORAGE[..]), (&peer, &PEER[..])] {

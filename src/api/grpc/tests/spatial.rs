@@ -1,4 +1,4 @@
-//! The service of places: who is near, who is in an area, moves, and what is refused.
+//! Tests of `SpatialService`: nearby and area queries, moves, and invalid requests.
 
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;

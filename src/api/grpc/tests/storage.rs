@@ -1,4 +1,4 @@
-//! The four calls on objects, in both tiers.
+//! Tests of get, put, update and delete, in both tiers.
 
 use bytes::Bytes;
 use tonic::Code;
@@ -250,7 +250,7 @@ async fn responses_include_request_id_and_durability() {
     let (head, response) = send(&edge, "/no/such", &[], Bytes::new()).await;
     assert_eq!(response.unwrap_err().code(), Code::Unimplemented);
     assert_eq!(head["nomad-durability"], "local");
-    // A refusal on which a quorum agrees, and a value that it has.
+    // A refusal and a read that a quorum decided both report `quorum`.
     let mut stale = object("a", b"w");
     stale.version = "0000000000000001-0000000000000001".into();
     let update = UpdateObjectRequest { object: Some(stale) };
@@ -280,7 +280,7 @@ async fn reused_request_id_with_different_write_is_rejected() {
     let put = |value| PutObjectRequest { object: Some(object("a", value)) };
     for _ in 0..2 {
         let (_, response) = call_with::<PutObjectResponse>(&edge, &path, &name, &put(b"one")).await;
-        assert!(response.unwrap().result, "the same again");
+        assert!(response.unwrap().result, "a retry succeeds");
     }
     let (_, other) = call_with::<PutObjectResponse>(&edge, &path, &name, &put(b"two")).await;
     let delete = DeleteObjectRequest { id: "a".into(), version: String::new() };

@@ -1,5 +1,5 @@
-//! Links over the real peer listener: they need no permit of a request, no limit of one ends them, and who has proved
-//! nothing can send little.
+//! Tests of links over the real peer listener: they hold no admission permit, request limits do not
+//! end them, and an unauthenticated peer can send little.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -56,7 +56,7 @@ fn links() -> (Arc<Links>, NodeId, mpsc::Receiver<LinkEvent>) {
     (links, node, events)
 }
 
-/// A node whose peer listener is open.
+/// A node with an open peer listener.
 struct ListenerFixture {
     test: TestNode,
     root: RootSupervisor,
@@ -87,7 +87,7 @@ impl ListenerFixture {
     }
 
     async fn stop(self) {
-        // What ends the links before the drain is the node's to do.
+        // As in a real node, links are closed before the drain.
         self.links.close().await;
         let from: Arc<str> = "test".into();
         let ask = self
@@ -122,10 +122,10 @@ async fn link_is_exempt_from_request_limits_and_permits() {
     let large = Bytes::from(vec![1; 4 << 20]);
     assert_eq!(ask(large.clone()).await.unwrap(), large);
     for _ in 0..3 {
-        // A connection that says nothing is closed after its time, which a link then has outlived.
+        // Once a silent connection has timed out, the link has survived the same timeout.
         let mut silent = TcpStream::connect(fixture.address).await.unwrap();
         let mut rest = Vec::new();
-        // The server's settings, then the end.
+        // The server sends its settings, then closes.
         let closed = tokio::time::timeout(TEST_TIMEOUT, silent.read_to_end(&mut rest));
         assert!(closed.await.is_ok());
     }

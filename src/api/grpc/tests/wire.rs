@@ -1,4 +1,4 @@
-//! tonic's own client against the real listener: the one place here that opens sockets.
+//! Tests with tonic's client against the real storage listener, over sockets.
 
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
@@ -34,7 +34,7 @@ use nomad_proto::{
 };
 use nomad_runtime::{RequestContext, supervisor::RootSupervisor, worker};
 
-/// A node whose storage listener is open.
+/// A node with an open storage listener.
 struct ListenerFixture {
     node: TestNode,
     root: RootSupervisor,

@@ -1,4 +1,4 @@
-//! Batches: each operation has its own result, and what is no batch changes nothing.
+//! Tests of batches: each operation has its own result, and a malformed batch changes nothing.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ fn lines(operations: &[Value]) -> String {
 }
 
 impl Client {
-    /// The results of a batch, sent as a document.
+    /// Sends a batch as a JSON document and returns its results.
     async fn batch(&self, operations: &[Value]) -> Vec<Value> {
         let response = self.post(BATCH, &json!({ "operations": operations })).await;
         assert_eq!(response.status, 200, "{:?}", response.body);
@@ -75,12 +75,12 @@ async fn malformed_batch_is_rejected_without_changes() {
     let put = json!({ "put": { "id": "a" } });
     let many = vec![put.clone(); 1_001];
     let bodies = [
-        (false, String::new(), "no batch"),
-        (false, "[]".into(), "no batch"),
+        (false, String::new(), "not a valid batch"),
+        (false, "[]".into(), "not a valid batch"),
         (false, json!({ "operations": [] }).to_string(), "0 operations"),
         (false, json!({ "operations": many }).to_string(), "1000 operations"),
         (false, json!({ "operations": [put, { "putt": {} }] }).to_string(), "putt"),
-        (false, json!({ "operations": [put, { "put": {}, "get": {} }] }).to_string(), "no batch"),
+        (false, json!({ "operations": [put, { "put": {}, "get": {} }] }).to_string(), "not a valid batch"),
         (false, json!({ "operations": [put], "atomic": true }).to_string(), "atomic"),
         (true, String::new(), "0 operations"),
         (true, lines(&many), "1001 operations"),

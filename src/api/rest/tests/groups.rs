@@ -1,4 +1,5 @@
-//! What a client sees of groups: status, readiness, groups, leaving, and what is refused for want of a group or of replicas.
+//! Tests of the group endpoints: status, readiness, listing, leaving, and refusals without a group
+//! or enough replicas.
 
 use serde_json::json;
 
@@ -141,7 +142,7 @@ async fn groups_lists_own_and_advertised_groups() {
         world: nomad_core::world::World { width: 10.0, height: 10.0 },
         extent: None,
     };
-    // What was heard of the own group is older than what the node knows of it.
+    // The local view of the node's own group overrides its older advertisement.
     *client.node.known_groups.lock().unwrap() = vec![advert("group-b"), advert("group-TestNode")];
     let groups = client.get("/nomad/v1/groups").await.json();
     let other = json!({

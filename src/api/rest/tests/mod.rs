@@ -1,4 +1,4 @@
-//! The edge over real actors and a store in memory: what each request is decoded to, and what it is answered with.
+//! Tests of the REST edge over real actors and an in-memory store.
 
 mod batch;
 mod groups;
@@ -19,7 +19,7 @@ use super::{
 use crate::{server::listener::Edge as _, test_backend::TestNode};
 use nomad_config::Config;
 
-/// The rows that the OpenAPI document describes.
+/// The routes that the OpenAPI document describes.
 pub(in crate::rest) static DOCUMENTED: [&RestRoute; 49] = [
     &compat::GET,
     &super::objects::OBJECT,
@@ -72,7 +72,7 @@ pub(in crate::rest) static DOCUMENTED: [&RestRoute; 49] = [
     &openapi::OPENAPI,
 ];
 
-/// A whole answer.
+/// A fully buffered response.
 struct TestResponse {
     status: u16,
     headers: HeaderMap,
@@ -88,7 +88,8 @@ impl TestResponse {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
 
-    /// Status, field and detail of a problem, and that it is a whole one.
+    /// Asserts that this is a well-formed problem document, and returns its status, field and
+    /// detail.
     #[track_caller]
     fn problem(&self) -> (u16, String, String) {
         assert_eq!(self.header("content-type"), "application/problem+json", "{:?}", self.body);
@@ -231,7 +232,7 @@ async fn foreign_origin_or_host_is_forbidden() {
     client.node.stop().await;
 }
 
-/// warp cannot take such a request, so the edge answers it itself.
+/// warp would panic on such a request, so the edge responds itself.
 #[tokio::test]
 async fn connect_request_without_path_is_405() {
     let client = Client::start().await;

@@ -1,4 +1,4 @@
-//! The node: settings, what it tells of itself, steps, actors, the Swagger UI.
+//! Tests of the node endpoints: settings, status, traces, actors and the Swagger UI.
 
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ async fn trace_steps_can_be_queried_captured_and_followed() {
     let mut config = Config::default();
     config.debug.allow_capture = true;
     let client = Client::with(config).await;
-    // Once one of the same shard is done, what its worker does at its start is over.
+    // A write to the same shard ensures that its worker has finished starting up.
     client.post("/nomad/storage/put", &json!({ "id": "world/7/tree:42" })).await;
     let request = client.post("/nomad/storage/put", &json!({ "id": "a" })).await;
     let request = request.header("nomad-request-id").to_owned();
@@ -108,14 +108,14 @@ async fn trace_steps_can_be_queried_captured_and_followed() {
             assert!(kinds.iter().any(|kind| kind.starts_with(to)), "{kinds:?}");
         }
         let is_of_it = |step: &&Value| step["request"] == request.as_str();
-        // What a worker does once for all, before its first write, belongs to no request.
+        // A worker's one-time setup before its first write belongs to no request.
         let of_it = steps.iter().filter(is_of_it).count();
         let least = if query.starts_with("request") { steps.len() } else { 2 };
         assert!(of_it >= least, "{steps:?}");
         assert_eq!(found["next"], steps.last().unwrap()["seq"]);
     }
     let last = client.get("/nomad/debug/trace?limit=1").await.json()["next"].clone();
-    // Looking leaves no step, so there is nothing new at the edge until the next request.
+    // Reading the trace is not recorded, so the edge has no new step until the next request.
     let none = client.get(&format!("/nomad/debug/trace?after={last}&actor=rest")).await.json();
     assert_eq!(none, json!({ "steps": [], "next": last }));
     let follow = format!("/nomad/debug/trace?after={last}&wait=30&object=b");
@@ -169,7 +169,7 @@ async fn trace_followers_are_limited_and_end_on_drain() {
     let draining = async { client.node.phase.send(NodePhase::Draining).unwrap() };
     let followers = futures::future::join_all((0..40).map(|_| client.get(follow)));
     let both = async { tokio::join!(followers, draining).0 };
-    let followers = tokio::time::timeout(Duration::from_secs(20), both).await.expect("they go");
+    let followers = tokio::time::timeout(Duration::from_secs(20), both).await.expect("they end");
     let (accepted, refused): (Vec<_>, Vec<_>) =
         followers.iter().partition(|response| response.status == 200);
     assert_eq!((accepted.len(), refused.len()), (32, 8));

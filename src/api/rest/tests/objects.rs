@@ -1,4 +1,4 @@
-//! Objects: ids, the older paths, the resource API, listings, the limits of bodies.
+//! Tests of objects: ids, the compatibility API, the resource API, listings and body limits.
 
 use std::{convert::Infallible, sync::Arc};
 
@@ -79,7 +79,7 @@ async fn standalone_group_is_home_of_its_objects() {
         let moved = client.post("/nomad/v1/objects/a/home", &json!({ "group": to })).await;
         assert_eq!(moved.problem().0, status, "{to}");
     }
-    // An id may end like one of these paths.
+    // An id may end in a route suffix if its slash is encoded.
     client.send("PUT /nomad/v1/objects/a%2Fhome", &[], "y").await;
     assert_eq!(client.get("/nomad/storage/get/a%2Fhome").await.json()["id"], "a/home");
     client.node.stop().await;
@@ -119,7 +119,7 @@ async fn crud_works_over_compat_paths() {
     client.node.stop().await;
 }
 
-/// What a quorum has agreed on is as durable as that, also a value that was read and a refusal.
+/// Reads and refusals that a quorum decided also report `quorum`.
 #[tokio::test]
 async fn responses_report_durability() {
     let client = Client::start().await;
@@ -143,7 +143,7 @@ async fn responses_report_durability() {
     client.node.stop().await;
 }
 
-/// Seconds are counted from the moment of the request, not from the start of its second.
+/// A TTL counts from the instant of the request, not from the start of that second.
 #[tokio::test]
 async fn ttl_expires_with_millisecond_precision() {
     let client = Client::start().await;
@@ -158,7 +158,7 @@ async fn ttl_expires_with_millisecond_precision() {
     client.node.stop().await;
 }
 
-/// One name, one write: another one under it is not passed over in silence, and a read may have any name.
+/// Reusing an idempotency key for a different write is an error. A read may use any key.
 #[tokio::test]
 async fn reused_request_id_is_rejected_with_first_use_time() {
     let client = Client::start().await;
@@ -166,7 +166,7 @@ async fn reused_request_id_is_rejected_with_first_use_time() {
     let put = "PUT /nomad/v1/objects/a";
     assert_eq!(client.send(put, &[name], "one").await.status, 201);
     client.node.clock.advance_ms(5_000);
-    assert_eq!(client.send(put, &[name], "one").await.status, 201, "the same again");
+    assert_eq!(client.send(put, &[name], "one").await.status, 201, "a retry succeeds");
     let typed = [name, ("content-type", "text/plain")];
     let ttl = [name, ("nomad-ttl", "60")];
     for (call, headers, body) in [
@@ -209,7 +209,7 @@ async fn dot_ids_and_unknown_parameters_are_rejected() {
 async fn overlay_tier_shares_objects_and_uses_fast_mode() {
     let client = Client::start().await;
     client.node.add_member(8);
-    // The other member does not answer: what is safe would wait for it.
+    // The other member does not respond, so a safe write would block.
     client.node.update_view(|view| view.settings.storage_mode = StorageMode::Safe);
     let put = client.post("/nomad/overlay-storage/put", &json!({ "id": "a" })).await;
     assert_eq!((put.status, put.header("nomad-durability")), (200, "local"));
@@ -220,7 +220,7 @@ async fn overlay_tier_shares_objects_and_uses_fast_mode() {
     client.node.stop().await;
 }
 
-/// Puts an object where earlier versions kept those of the overlay tier.
+/// Stores an object in the legacy overlay tier.
 async fn put_in_legacy_tier(client: &Client, id: &str, value: &'static str) {
     let service = &client.node.backend.service;
     let content = Content {
@@ -249,7 +249,7 @@ async fn legacy_overlay_objects_are_migrated() {
     for (id, value) in [("a", "old"), ("b", "new"), ("c", "old")] {
         assert_eq!(client.get(&format!("/nomad/v1/objects/{id}")).await.body, value);
     }
-    // Nothing is overwritten, and nothing thrown away.
+    // Nothing is overwritten or discarded.
     let all = ListingQuery { prefix: String::new(), after: None, limit: 9 };
     let left = client.node.store.list(Tier::Overlay, &all, UnixMs(0)).unwrap();
     let left: Vec<_> = left.items.iter().map(|item| item.id.as_str()).collect();
@@ -277,7 +277,7 @@ async fn writes_honour_conditional_headers() {
         put(&[("if-match", &format!("W/{}", replaced.header("etag")))]).await.problem().0,
         412
     );
-    // Any well-formed tag is a tag. One that is not the object's does not match.
+    // Any well-formed tag is accepted; it just fails to match.
     let gzip = replaced.header("etag").replace("\"", "") + "-gzip";
     for tag in ["\"abc\"", "\"0\"", &format!("\"{gzip}\"")] {
         for call in ["PUT", "DELETE"] {
@@ -317,7 +317,7 @@ async fn writes_honour_conditional_headers() {
     client.node.stop().await;
 }
 
-/// Headers of a read, and the status and the body of its answer.
+/// Request headers of a read, and the expected status and body.
 type Case<'a> = (&'a [(&'a str, &'a str)], u16, &'a str);
 
 #[tokio::test]
@@ -343,7 +343,7 @@ async fn reads_honour_conditions_and_ranges() {
         assert_eq!(whole.header(name), value, "{name}");
     }
     let modified = whole.header("last-modified");
-    // Within its second the object may change again, and the date would not tell.
+    // Within the same second the object could change again, so the date is a weak validator.
     let fresh: [Case<'_>; 2] = [
         (&[("if-modified-since", modified)], 200, "0123456789"),
         (&[("range", "bytes=2-3"), ("if-range", modified)], 200, "0123456789"),
@@ -364,7 +364,7 @@ async fn reads_honour_conditions_and_ranges() {
         (&[("if-none-match", tag)], 304, ""),
         (&[("if-none-match", &weak)], 304, ""),
         (&[("if-none-match", "\"other\"")], 200, "0123456789"),
-        // A tag beats a date.
+        // An entity tag takes precedence over a date.
         (&[("if-none-match", "\"other\""), ("if-modified-since", modified)], 200, "0123456789"),
         (&[("if-modified-since", modified)], 304, ""),
         (&[("if-modified-since", "Sat, 01 Jan 2000 00:00:00 GMT")], 200, "0123456789"),
@@ -397,7 +397,7 @@ async fn reads_honour_conditions_and_ranges() {
     assert_eq!(
         (last.status, last.body.len()),
         (200, 0),
-        "all that there is, also if that is nothing"
+        "a suffix range of an empty value selects all of it"
     );
     client.node.stop().await;
 }

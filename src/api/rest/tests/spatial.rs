@@ -1,4 +1,4 @@
-//! Objects with a place: moves, and who is near.
+//! Tests of positions, moves and spatial queries.
 
 use serde_json::json;
 
@@ -24,7 +24,7 @@ async fn move_preserves_value_and_version() {
     assert_eq!(position, json!({ "x": 0.75, "y": 0.5, "z": 3.0, "positionVersion": version }));
     let got = client.get("/nomad/v1/objects/ada").await;
     assert_eq!((got.header("nomad-position"), got.header("etag")), ("0.75,0.5,3", &*etag));
-    // A write of the value leaves the position.
+    // Writing the value preserves the position.
     let only = [("if-match", &*etag)];
     assert_eq!(client.send("PUT /nomad/v1/objects/ada", &only, "y").await.status, 204);
     assert_eq!(client.get("/nomad/v1/objects/ada").await.header("nomad-position"), "0.75,0.5,3");
@@ -117,7 +117,7 @@ async fn nearby_sorts_by_distance_and_paginates() {
     );
     assert_eq!((&page["next"], &page["items"][2]["distance"]), (&json!(null), &json!(1.0)));
     assert_eq!(page["groups"][0]["state"], "answered");
-    // Page after page.
+    // Pagination.
     let (mut found, mut cursor) = (Vec::new(), String::new());
     loop {
         let page =
@@ -134,7 +134,7 @@ async fn nearby_sorts_by_distance_and_paginates() {
     let corner = r#"{"polygon":[[0,0],[3,0],[0,3]]}"#;
     let within = client.send("POST /nomad/v1/within?prefix=b", &[], corner).await;
     assert_eq!(ids(&within.json()), ["b", "bird"]);
-    // Whoever has moved an object finds it there, and one that is gone nowhere.
+    // Queries reflect the client's own moves and deletes.
     client.send("PUT /nomad/v1/objects/far/position", &[], r#"{"x":1,"y":1}"#).await;
     client.send("DELETE /nomad/v1/objects/a", &[], "").await;
     let near = client.get("/nomad/v1/nearby?x=1&y=1&radius=0").await.json();
@@ -168,7 +168,7 @@ async fn invalid_spatial_query_is_rejected_with_field() {
     }
     let many = format!("{:?}", (0..1_001).map(|n| [n, n * n]).collect::<Vec<_>>());
     for (area, named) in [
-        ("{}", "not one area"),
+        ("{}", "exactly one area"),
         (r#"{"polygon":[[0,0],[2,2],[2,0],[0,2]]}"#, "crosses"),
         (&format!("{{\"polygon\":{many}}}"), "1001"),
         (r#"{"bbox":[1,1,0,0]}"#, "no inside"),

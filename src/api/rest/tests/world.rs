@@ -1,4 +1,4 @@
-//! The world as a client sees it: cells, places, the page, and where the node stands.
+//! Tests of the world endpoints: cells, the map page and the node's position.
 
 use serde_json::json;
 
@@ -28,7 +28,7 @@ async fn world_lists_cells_and_their_nodes() {
         world: nomad_core::world::World { width: 10.0, height: 10.0 },
         extent: None,
     });
-    // It stands at the origin, which is nearer to its own group.
+    // The new member is at the origin, which is in its own group's cell.
     client.node.add_member(8);
     let world = client.get("/nomad/v1/world").await.json();
     assert_eq!(world["world"], json!({ "width": 10.0, "height": 10.0 }));
@@ -36,7 +36,7 @@ async fn world_lists_cells_and_their_nodes() {
     let of = |name: &serde_json::Value| cells.iter().find(|cell| cell["group"] == *name).unwrap();
     let (own, remote) = (of(&world["group"]), of(&json!("group-far")));
     assert_eq!((&remote["members"], &remote["capacity"]), (&json!(4), &json!(6)));
-    assert_eq!(remote["nodes"], json!(null), "nobody has been asked");
+    assert_eq!(remote["nodes"], json!(null), "the remote group was not queried");
     assert_eq!(
         (own["neighbours"].clone(), remote["corners"].as_array().unwrap().len()),
         (json!(["group-far"]), 4)
@@ -82,7 +82,7 @@ async fn map_page_is_small_and_restricted_by_csp() {
     assert!(page.body.len() <= 60_000, "{} bytes", page.body.len());
     let policy = page.header("content-security-policy");
     assert!(policy.contains("default-src 'none'; connect-src 'self'"), "{policy}");
-    // Of nothing, which would be the hash of a tag that is not found.
+    // The hash of the empty string, which would mean that a tag was not found.
     assert!(!policy.contains("47DEQpj8HBSa"), "{policy}");
     client.node.stop().await;
 }
