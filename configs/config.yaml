@@ -1,33 +1,33 @@
-# What `nomad start` reads when it is given no other file. Every key stands here with its default, so this file changes
-# nothing until a value is edited; a key that is left out keeps its default.
+# The file that `nomad start` reads unless it is given another. It lists every key with its default, so it has no effect
+# until a value is edited; an omitted key has its default.
 #
-# Any key can also be set from the environment: the path with underscores, in upper case, no prefix, such as
-# NODE_STORAGE_REPLICATIONFACTOR=5. Order: defaults < file < environment < flags. `nomad config check` prints what
-# results, and where each value came from. Keys marked (*) have no effect in this version.
+# Any key can also be set by an environment variable: its path in upper case, with underscores and no prefix, such as
+# NODE_STORAGE_REPLICATIONFACTOR=5. Precedence: defaults < file < environment < flags. `nomad config check` prints the
+# effective configuration and the origin of each value. Keys marked (*) have no effect in this version.
 
 node:
-  name: ""                      # what people call the node; shown beside its id
-  maxPeers: 5                   # most members in a group
-  dataDir: ""                   # empty = the first nomad-data/node-N that no running process holds
+  name: ""                      # display name, shown next to the node's id
+  maxPeers: 5                   # maximum members of a group
+  dataDir: ""                   # empty = the first nomad-data/node-N that no running process has locked
   listen: 127.0.0.1             # address that all listeners bind; 0.0.0.0 = all IPv4 interfaces
-  ports:                        # 0 = a free one at random
+  ports:                        # 0 = a random free port
     rest: 0
     peer: 0
     storage: 0
     overlay: 0
   group:
-    migration: false            # the node moves to the group of the cell that it stands in
+    migration: false            # migrate the node to the group whose cell contains its position
     voronoiGrouping: false      # join the group of the nearest super-peer
   storage:
     replicationFactor: 3        # replicas per object in its group
-    storageMode: fast           # fast | safe: of a write that names none
-    retrievalMode: fast         # fast | safe | parallel: of a read that names none
+    storageMode: fast           # default write mode: fast | safe
+    retrievalMode: fast         # default read mode: fast | safe | parallel
     durability: always          # always | interval:100ms (a crash can lose what was written in the interval)
     maxObjectBytes: 4MiB
     cacheBytes: 32MiB
-    minFreeBytes: 64MiB         # with less free disk than this, of all writes only deletions are taken; with less than
-                                # 2MiB and what is not yet in tables (at most 32MiB more), none, whatever stands here
-  networkHostnames:             # host or host:port that others are told; empty = what is bound
+    minFreeBytes: 64MiB         # below this much free disk space, the only writes accepted are deletions; none are
+                                # accepted below 2MiB plus unflushed data (at most 32MiB), regardless of this key
+  networkHostnames:             # advertised host or host:port; empty = the bound address
     peerServer: ""
     peerStorageServer: ""       # (*)
     overlayHostname: ""
@@ -36,7 +36,7 @@ node:
   world:
     height: 10.0
     width: 10.0
-  position:                     # inside the world; left out = its middle
+  position:                     # must be inside the world; default: its centre
     # x: 5.0
     # y: 5.0
 
@@ -46,38 +46,38 @@ network:
 schedule:
   healthCheck: 20s
   dhtBootstrap: 500s
-  dbCleanup: 60s                # expired objects go from the disk, and the room that deleted ones took
-  ledgerCleanup: 60s            # comparison of the ledger with the members
-  repair: 6000s                 # comparison of this node's replicas with the other members'
-  updatePosition: 10s           # how often a node looks whose cell it stands in
+  dbCleanup: 60s                # removes expired objects and reclaims the space of deleted ones
+  ledgerCleanup: 60s            # reconciliation of the ledger with the members
+  repair: 6000s                 # anti-entropy: comparison of this node's replicas with the other members'
+  updatePosition: 10s           # how often a node checks which cell it is in
 
 bootstrap:
   discoveryWindow: 5s
   electionTimeout: 10s
   provisionalPollInterval: 30s
   peers: []                     # /ip4/10.0.0.1/tcp/4001 or host:4001
-  dns: []                       # host or host:port; 4001 where no port is given
+  dns: []                       # host or host:port; the default port is 4001
   mdns: true
 
 group:
   voters: 5
   removeAfter: 5m
-  quorumLossGrace: 5m
-  migrationCooldown: 60s        # how long a node stays in a group before it may move to that of its cell
+  quorumLossGrace: 5m           # wait for a lost majority or unreachable members; 1s to 30d, the same on all members
+  migrationCooldown: 60s        # minimum time in a group before a node may migrate to the group of its cell
 
-spatial:                        # when nodes and objects go to the group of the cell that they stand in
-  margin: 0.1                   # how much nearer its site has to be, as a part of the way
-  settleAfter: 5s               # how long an object stands there first
-  settleRate: 200               # objects per second and node
+spatial:                        # node migration and rebalancing of objects by position
+  margin: 0.1                   # how much nearer another group's site must be, as a fraction of the distance
+  settleAfter: 5s               # rebalancing delay: how long an object must be in another group's cell
+  settleRate: 200               # rebalancing rate, in objects per second per node
 
-overlay:                        # what nodes keep of the objects of other groups, once there are any
+overlay:                        # publication of objects to nodes of other groups, once there are any
   mode: full                    # full | pointer | off
-  inlineBytes: 64KiB            # longest value that others get a copy of
-  maxBytes: 256MiB              # kept here for other groups
-  bandwidth: 1MiB               # sent to others to keep, per second
+  inlineBytes: 64KiB            # largest value that is published as a copy
+  maxBytes: 256MiB              # stored on this node for other groups
+  bandwidth: 1MiB               # sent per second for publication and handoff
 
 clock:
-  maxSkew: 2s                   # how far this node's clock may be off those of its group
+  maxSkew: 2s                   # maximum skew between this node's clock and its group's
 
 log:
   level: info                   # off | error | warn | info | debug | trace, and target=level: info,nomad=debug
@@ -85,10 +85,10 @@ log:
 
 rest:
   cors:
-    origins: []                 # pages that may call this node: https://game.example
+    origins: []                 # origins that may call this node from a browser: https://game.example
 
 limits:
-  connections: 20000            # of all clients
+  connections: 20000            # of all clients together
   groupLinks: 256               # to nodes of other groups
   requests: 4096                # in flight
   requestBytes: 256MiB          # held by the requests in flight
@@ -97,20 +97,20 @@ limits:
   bodyTimeout: 30s
   idleTimeout: 75s
   headerBytes: 16KiB
-  pageSize: 1000                # items on one page of a listing
-  # lameDuck: 2s                # how long a node that stops goes on serving, while it says that it is not ready; left out =
-                                # 0s where node.listen is a loopback address, else 2s
+  pageSize: 1000                # items per page of a listing
+  # lameDuck: 2s                # how long a stopping node continues to serve while it reports not ready; default:
+                                # 0s if node.listen is a loopback address, otherwise 2s
   drain: 10s                    # how long a stop waits for the requests in flight
-  outboxEntries: 100000         # fast writes that wait to be replicated
-  outboxBytes: 256MiB           # bytes of these
+  outboxEntries: 100000         # fast writes waiting to be replicated
+  outboxBytes: 256MiB           # total size of those writes
 
 trace:
-  records: 16384                # handled messages that are remembered
+  records: 16384                # capacity of the trace ring, in handled messages
 
 debug:
   allowKill: false              # let a client kill an actor, to see supervision work
-  allowCapture: false           # let a client capture what the next messages say
+  allowCapture: false           # let a client capture the content of the next messages
 
 otlp:
-  endpoint: ""                  # such as http://127.0.0.1:4317; empty = nowhere
+  endpoint: ""                  # such as http://127.0.0.1:4317; empty = no export
   sampleRatio: 1.0

@@ -1,4 +1,5 @@
-# A node to look into: more is logged and remembered, actors can be killed, traces go to a collector on this machine.
+# A node for debugging: verbose log, a larger trace ring, actor kills and captures allowed, and traces exported to a
+# local collector.
 
 log:
   level: info,nomad=debug

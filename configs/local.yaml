@@ -1,4 +1,4 @@
-# A node on the well-known ports, for this machine alone, so that the commands of the README work as they stand.
+# A loopback-only node on the well-known ports, so that the commands in the README work unchanged.
 
 node:
   ports:

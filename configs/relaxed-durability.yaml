@@ -1,5 +1,5 @@
-# Trades durability for speed: a write is acknowledged at once and reaches the disk within 50 ms. A crash of the machine
-# can lose what was written in that time; every answer says so in `Nomad-Durability`.
+# Trades durability for speed: a write is acknowledged at once and reaches the disk within 50 ms. A machine crash can
+# lose the writes of that interval; every response states this in `Nomad-Durability`.
 
 node:
   storage:

@@ -1,5 +1,5 @@
-# A node that others on the network reach, on the ports of the shipped deployments. It checks nobody's identity: keep it
-# inside a network that you trust.
+# A node reachable from the network, on the ports of the shipped deployments. It does not authenticate clients: run it
+# only on a trusted network.
 
 node:
   dataDir: /var/lib/nomad

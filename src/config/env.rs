@@ -1,4 +1,5 @@
-//! The environment, behind a trait so that tests need no process-wide state.
+//! Configuration from environment variables, behind a trait so that tests need no process-wide
+//! state.
 
 use std::{collections::BTreeMap, ffi::OsString};
 
@@ -12,14 +13,15 @@ use super::{
     suggest,
 };
 
-/// Sections with names so common that their variables are mostly other people's.
+/// Sections whose names are so common that most variables with that prefix belong to other
+/// programs.
 const COMMON_SECTIONS: [&str; 7] = ["node", "network", "group", "log", "trace", "debug", "otlp"];
-/// With at most so many wrong letters, a variable of a section with a common name counts as a typing mistake, and not as a variable of another program.
+/// In a common section, a variable within this edit distance of a key counts as a typo.
 const TYPO_DISTANCE_MAX: usize = 2;
 
-/// The variables that configuration may come from.
+/// A source of environment variables.
 pub trait Env {
-    /// Every variable with its value, in any order. A name that is no UTF-8 is left out.
+    /// Returns all variables, in any order. Names that are not UTF-8 are omitted.
     fn vars(&self) -> Vec<(String, OsString)>;
 }
 
@@ -41,10 +43,11 @@ impl Env for BTreeMap<String, String> {
     }
 }
 
-/// Takes every variable that names a key, in any case; the upper-case one wins. Warns of those that miss a key.
+/// Applies every variable that names a key, ignoring case; the upper-case spelling wins. Warns
+/// about near misses.
 pub(super) fn read(env: &dyn Env, layers: &mut Layers) {
     let mut vars = env.vars();
-    // What comes later wins: other spellings first, in a fixed order.
+    // Later entries win, so other spellings sort first, deterministically.
     vars.sort_by_cached_key(|(name, _)| (name.to_ascii_uppercase() == *name, name.clone()));
     for (name, value) in vars {
         match find_key(&name) {
@@ -66,7 +69,8 @@ fn find_key(name: &str) -> Option<&'static ConfigKey> {
     Config::keys().iter().find(|key| key.env_name().eq_ignore_ascii_case(name))
 }
 
-/// A warning when the name looks meant for us: it lies in a section of ours, or misses a key by a slip.
+/// Returns a warning if an unknown variable looks meant for nomad: it is in one of its sections or
+/// is a typo of a key.
 fn warning(name: &str) -> Option<String> {
     let upper = name.to_ascii_uppercase();
     let is_in = |section: &str| {

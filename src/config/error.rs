@@ -1,4 +1,5 @@
-//! Where a value came from, and what can be wrong with it. Every problem names key, value, origin and what is allowed.
+//! Configuration errors and value origins. Every problem names the key, the value, its origin and
+//! what is allowed.
 
 use std::{collections::BTreeMap, fmt, io, path::PathBuf};
 
@@ -7,27 +8,27 @@ use nomad_core::model::truncate::truncate;
 
 use super::value_type::ValueError;
 
-/// Where a value came from.
+/// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Origin {
-    /// Nobody set it.
+    /// The built-in default.
     #[default]
     Default,
     /// The configuration file.
     File {
-        /// As it was named, relative to the working directory or absolute.
+        /// The path as given: absolute, or relative to the working directory.
         path: PathBuf,
-        /// Counted from 1; absent when the key could not be located.
+        /// The 1-based line; absent if the key could not be located.
         line: Option<usize>,
     },
     /// An environment variable.
     Env {
-        /// Its name as it was spelt.
+        /// The variable's name, as spelt.
         name: String,
     },
-    /// A flag of the command line.
+    /// A command-line flag.
     Flag {
-        /// As the user writes it: `--data-dir`.
+        /// The flag as the user writes it: `--data-dir`.
         name: &'static str,
     },
 }
@@ -44,25 +45,25 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Where the value of each key came from; what is not in it has its default.
+/// The origin of each key's value. Keys without an entry have their default.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Origins(pub(super) BTreeMap<&'static str, Origin>);
 
 impl Origins {
-    /// The origin of the key with this dotted path.
+    /// Returns the origin of the key with this dotted path.
     pub fn of(&self, path: &str) -> Origin {
         self.0.get(path).cloned().unwrap_or_default()
     }
 }
 
-/// One key with its value, as a problem shows it.
+/// A key with its value and origin, for error messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
     /// Dotted path.
     pub key: String,
-    /// The value as it was written, shortened.
+    /// The value as written, truncated.
     pub value: String,
-    /// Where it came from.
+    /// The source of the value.
     pub origin: Origin,
 }
 
@@ -72,7 +73,7 @@ impl Setting {
     }
 }
 
-/// A value as a reader would write it, in at most one line's length.
+/// Formats a value as a user would write it, truncated to one line.
 fn format_value(value: &ValueKind) -> String {
     const CHARS_MAX: usize = 80;
     let text = match value {
@@ -104,44 +105,44 @@ impl fmt::Display for Setting {
     }
 }
 
-/// One thing that is wrong with the configuration.
+/// A single configuration problem.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigProblem {
-    /// The value is of the wrong type, form or range.
+    /// The value has the wrong type or syntax, or is out of range.
     #[error("{setting}: {error}; write {allowed}")]
     NotAllowed {
-        /// The value.
+        /// The rejected value.
         setting: Setting,
-        /// Why.
+        /// The reason for the rejection.
         error: ValueError,
-        /// What would do, in words.
+        /// A description of the allowed values.
         allowed: String,
     },
-    /// A variable or file that is no UTF-8.
+    /// A value that is not UTF-8.
     #[error("{setting}: not UTF-8; write {allowed}")]
     NotUtf8 {
-        /// The value, with what is no UTF-8 replaced.
+        /// The value, with invalid bytes replaced.
         setting: Setting,
-        /// What would do, in words.
+        /// A description of the allowed values.
         allowed: String,
     },
     /// There is no such key.
     #[error("{setting}: unknown key; {suggestion}")]
     UnknownKey {
-        /// What was written.
+        /// The unknown key and its value.
         setting: Setting,
-        /// What may have been meant.
+        /// The likely intent.
         suggestion: Suggestion,
     },
-    /// A value where a section is wanted.
+    /// A value was given for a section.
     #[error("{setting}: this is a section; write its keys below it, such as {example}")]
     SectionNeeded {
-        /// What was written.
+        /// The section's path and the value.
         setting: Setting,
         /// The path of one key in the section.
         example: &'static str,
     },
-    /// More bytes for a request with one object than for all requests.
+    /// A request with a maximal object would exceed the byte limit of all requests.
     #[error(
         "{requests}: less than the {needed_bytes} bytes of a request with one object of \
          {object} in base64; raise the first or lower the second"
@@ -151,10 +152,10 @@ pub enum ConfigProblem {
         requests: Setting,
         /// `node.storage.maxObjectBytes`.
         object: Setting,
-        /// The least that the first must be.
+        /// The minimum for `limits.requestBytes`.
         needed_bytes: u64,
     },
-    /// Fewer bytes for all fast writes that wait than for one.
+    /// A maximal object would not fit in the outbox.
     #[error(
         "{outbox}: less than the {needed_bytes} bytes of one object of {object}; raise the first or lower the second"
     )]
@@ -163,7 +164,7 @@ pub enum ConfigProblem {
         outbox: Setting,
         /// `node.storage.maxObjectBytes`.
         object: Setting,
-        /// The least that the first must be.
+        /// The minimum for `limits.outboxBytes`.
         needed_bytes: u64,
     },
     /// Two listeners on one port.
@@ -174,7 +175,7 @@ pub enum ConfigProblem {
         /// The later key.
         second: Setting,
     },
-    /// The node stands outside the world.
+    /// The node's position is outside the world.
     #[error("{coordinate}: outside the world, {side}; write a number from 0 to that side")]
     OutsideWorld {
         /// `node.position.x` or `.y`.
@@ -185,31 +186,31 @@ pub enum ConfigProblem {
     /// The file cannot be read.
     #[error("{}: cannot read the configuration file: {kind}{}", .path.display(), io_hint(*.kind))]
     FileUnreadable {
-        /// As it was named.
+        /// The path as given.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         kind: io::ErrorKind,
     },
-    /// The file is larger than any configuration.
+    /// The file exceeds the size limit.
     #[error("{}: too large for a configuration file, {max_bytes} bytes are allowed", .path.display())]
     FileTooLarge {
-        /// As it was named.
+        /// The path as given.
         path: PathBuf,
-        /// Most bytes allowed.
+        /// The size limit.
         max_bytes: u64,
     },
-    /// The file is no YAML mapping.
+    /// The file is not a YAML mapping.
     #[error("{}: not a YAML mapping: {cause}", .path.display())]
     FileSyntax {
-        /// As it was named.
+        /// The path as given.
         path: PathBuf,
-        /// What the parser said, with line and column.
+        /// The parser's message, with line and column.
         cause: String,
     },
-    /// The table of keys and the types disagree: a defect of ours, shown rather than hidden.
+    /// The key table and the types disagree. This is a bug in nomad.
     #[error("configuration values of the right form do not fit their types: {cause}")]
     Mismatch {
-        /// What the deserialiser said.
+        /// The deserializer's message.
         cause: String,
     },
 }
@@ -222,31 +223,31 @@ fn io_hint(kind: io::ErrorKind) -> &'static str {
     }
 }
 
-/// What may have been meant by an unknown key.
+/// A suggestion for an unknown key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Suggestion {
     /// The nearest key or section.
     #[error("the nearest is {0}")]
     Nearest(&'static str),
-    /// A key written as one dotted name.
+    /// The key was written as one dotted name instead of nested.
     #[error("write it nested, one name per level, with a colon after each")]
     Nest,
-    /// The role is no key.
+    /// The role is set by a flag, not by a key.
     #[error("the role is chosen with the flag --type, peer or super-peer")]
     Role,
 }
 
-/// Everything that is wrong with the configuration; never empty.
+/// All problems of a configuration; never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigErrors(Vec<ConfigProblem>);
 
 impl ConfigErrors {
-    /// `Ok` when there is no problem.
+    /// Returns `Ok` if there are no problems.
     pub(super) fn check(problems: Vec<ConfigProblem>) -> Result<(), Self> {
         if problems.is_empty() { Ok(()) } else { Err(Self(problems)) }
     }
 
-    /// The problems: file first, then environment, flags, and combinations.
+    /// Returns the problems in order: file, environment, flags, then cross-key rules.
     pub fn problems(&self) -> &[ConfigProblem] {
         &self.0
     }

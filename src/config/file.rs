@@ -1,4 +1,4 @@
-//! Reads the configuration file: finds it, parses it, and hands on each key with the line it stands on.
+//! Reads and parses the configuration file, and applies each key with its line number.
 
 use std::{
     fs,
@@ -15,10 +15,10 @@ use super::{
     suggest, yaml_alias_limit, yaml_lines,
 };
 
-/// Most bytes of a configuration file.
+/// Maximum size of a configuration file.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Reads the file into `layers`; whether it was there.
+/// Reads the file into `layers`. Returns false if it is optional and missing.
 pub(super) fn read(path: &Path, must_exist: bool, layers: &mut Layers) -> bool {
     let unreadable = |error: io::Error| ConfigProblem::FileUnreadable {
         path: path.to_owned(),
@@ -66,7 +66,7 @@ fn parse(text: &str) -> Result<Map<String, Value>, String> {
     File::from_str(text, FileFormat::Yaml).collect().map_err(|error| error.to_string())
 }
 
-/// Goes through the sections of a parsed file.
+/// Walks the sections of a parsed file.
 struct SectionVisitor<'a> {
     path: &'a Path,
     lines: Vec<(usize, String)>,
@@ -81,7 +81,7 @@ impl SectionVisitor<'_> {
         };
         let mut entries: Vec<_> =
             table.into_iter().map(|(name, value)| (join(&name), name, value.kind)).collect();
-        // The parser's map has no order; a reader goes from top to bottom.
+        // The parser's map is unordered; report problems in file order.
         entries.sort_by_cached_key(|(path, ..)| {
             (yaml_lines::line_number(&self.lines, path), path.clone())
         });
@@ -96,7 +96,7 @@ impl SectionVisitor<'_> {
 
     fn entry(&mut self, path: &str, value: ValueKind) {
         match (keys::find(path), keys::first_key_in_section(path), value) {
-            // Nothing after the colon, as when all below it is commented out.
+            // An empty value, as when everything below the key is commented out.
             (Some(_), _, ValueKind::Nil) | (_, Some(_), ValueKind::Nil) => {}
             (Some(key), _, value) => {
                 let origin = self.origin(path);

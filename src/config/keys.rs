@@ -1,7 +1,8 @@
-//! The table of all keys: kind, range and meaning, in the order of the file. The defaults are those of `Config`.
+//! The table of all keys in file order, with type, range and description. Defaults come from
+//! `Config`.
 //!
-//! Reading, validation, the environment's names and the documentation all go through this table; a test holds it
-//! against the fields of `Config`.
+//! Parsing, validation, environment variable names and the documentation all use this table. A test
+//! checks it against the fields of `Config`.
 
 use std::{fmt::Write as _, sync::LazyLock, time::Duration};
 
@@ -14,28 +15,28 @@ use super::{
     value_type::ValueType,
 };
 
-/// One key of the configuration.
+/// A configuration key.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ConfigKey {
     /// Dotted path, as in `node.storage.replicationFactor`.
     pub path: &'static str,
     /// Type and range.
     pub kind: ValueType,
-    /// What it sets, for the documentation.
+    /// The description in the documentation.
     pub meaning: &'static str,
-    /// Whether this version does anything with it.
+    /// Whether the key has an effect in this version.
     pub acts: bool,
-    /// What its default is, in words, where that depends on another key.
+    /// A description of the default, if it depends on another key.
     pub derived: Option<&'static str>,
 }
 
 impl ConfigKey {
-    /// The environment variable that sets this key: `NODE_STORAGE_REPLICATIONFACTOR`.
+    /// Returns the environment variable for this key, such as `NODE_STORAGE_REPLICATIONFACTOR`.
     pub fn env_name(&self) -> String {
         self.path.replace('.', "_").to_ascii_uppercase()
     }
 
-    /// The default as it would be written in the file; empty when it depends on another key.
+    /// Returns the default as written in the file; empty if it depends on another key.
     pub fn default_text(&self) -> String {
         let text = match leaf(&DEFAULTS, self.path) {
             _ if self.derived.is_some() => return String::new(),
@@ -47,7 +48,7 @@ impl ConfigKey {
         text.trim_end().to_owned()
     }
 
-    /// The meaning, and whether it waits for a later version.
+    /// Returns the description, with a note if the key has no effect.
     fn full_description(&self) -> String {
         let inactive = if self.acts { "" } else { " (no effect in this version)" };
         format!("{}{inactive}", self.meaning)
@@ -55,13 +56,13 @@ impl ConfigKey {
 }
 
 impl Config {
-    /// Every key, in the order of the file.
+    /// Returns all keys, in file order.
     pub fn keys() -> &'static [ConfigKey] {
         KEYS
     }
 }
 
-/// The table of all keys for the README, in Markdown.
+/// Renders the key table in Markdown, for the documentation.
 pub fn key_table_markdown() -> String {
     let mut table = "| key | default | allowed | meaning |\n|---|---|---|---|\n".to_owned();
     for key in KEYS {
@@ -77,17 +78,17 @@ pub fn key_table_markdown() -> String {
     table
 }
 
-/// The key with this exact path.
+/// Returns the key with this exact path.
 pub(super) fn find(path: &str) -> Option<&'static ConfigKey> {
     KEYS.iter().find(|key| key.path == path)
 }
 
-/// The first key of the section with this path, when there is such a section.
+/// Returns the first key of a section; `None` if there is no such section.
 pub(super) fn first_key_in_section(section: &str) -> Option<&'static ConfigKey> {
     KEYS.iter().find(|key| key.path.strip_prefix(section).is_some_and(|rest| rest.starts_with('.')))
 }
 
-/// Every section, `node` and `node.storage` alike, once each, in the order of the file.
+/// Returns each section once, in file order, including nested ones such as `node.storage`.
 pub(super) fn sections() -> Vec<&'static str> {
     let mut sections = Vec::new();
     for key in KEYS {
@@ -101,7 +102,7 @@ pub(super) fn sections() -> Vec<&'static str> {
     sections
 }
 
-/// The value at a dotted path.
+/// Returns the value at a dotted path.
 pub(super) fn leaf<'a>(root: &'a Value, path: &str) -> Option<&'a Value> {
     path.split('.').try_fold(root, |value, part| value.get(part))
 }
@@ -123,7 +124,7 @@ const fn derived(
     ConfigKey { derived: Some(default), ..key(path, kind, meaning) }
 }
 
-/// A key that the contract lists, and that a later version acts on.
+/// A key that the contract lists but this version ignores.
 const fn inactive(path: &'static str, kind: ValueType, meaning: &'static str) -> ConfigKey {
     ConfigKey { acts: false, ..key(path, kind, meaning) }
 }
@@ -136,7 +137,7 @@ const fn size(min: u64, max: u64) -> ValueType {
     ValueType::Size { min, max }
 }
 
-/// 10 ms to this many seconds.
+/// A duration from 10 ms to `max_secs`.
 const fn up_to(max_secs: u64) -> ValueType {
     ValueType::Duration { min: Duration::from_millis(10), max: Duration::from_secs(max_secs) }
 }
@@ -153,23 +154,23 @@ const HOST: ValueType = ValueType::Text(Syntax::OptionalHost);
 
 #[rustfmt::skip] // a table: one row per key reads better than one line per field
 const KEYS: &[ConfigKey] = &[
-    key("node.name", ValueType::Text(Syntax::OptionalName), "what people call the node; status, logs, metrics and traces show it beside the id"),
-    key("node.maxPeers", count(1, 1024), "most members in a group"),
-    key("node.dataDir", ValueType::Text(Syntax::Directory), "where the node keeps its identity and objects; empty = the first `nomad-data/node-N` that no running process holds"),
+    key("node.name", ValueType::Text(Syntax::OptionalName), "display name of the node, shown next to its id in status, logs, metrics and traces"),
+    key("node.maxPeers", count(1, 1024), "maximum members of a group"),
+    key("node.dataDir", ValueType::Text(Syntax::Directory), "directory for the node's identity and objects; empty = the first `nomad-data/node-N` that no running process has locked"),
     key("node.listen", ValueType::Text(Syntax::Ip), "address that all listeners bind"),
     key("node.ports.rest", PORT, "REST port; 0 = a free one in 8080-9999"),
     key("node.ports.peer", PORT, "gRPC port between nodes; 0 = a free one in 5001-8999"),
     key("node.ports.storage", PORT, "gRPC port of the storage services; 0 = a free one in 5001-8999"),
     key("node.ports.overlay", PORT, "libp2p port; 0 = a free one"),
-    key("node.group.migration", ValueType::Bool, "the node moves to the group of the cell that it stands in"),
-    key("node.group.voronoiGrouping", ValueType::Bool, "join the group of the nearest super-peer (else: the first with a free place)"),
+    key("node.group.migration", ValueType::Bool, "migrate the node to the group whose cell contains its position"),
+    key("node.group.voronoiGrouping", ValueType::Bool, "join the group of the nearest super-peer (otherwise the first with a free slot)"),
     key("node.storage.replicationFactor", count(1, 64), "replicas per object in its group"),
-    key("node.storage.storageMode", ValueType::Choice(&["fast", "safe"]), "mode of a write that names none"),
-    key("node.storage.retrievalMode", ValueType::Choice(&["fast", "safe", "parallel"]), "mode of a read that names none"),
-    key("node.storage.durability", ValueType::Text(Syntax::Durability), "when a write reaches the disk: before its answer, or within the interval after it, which a crash can lose"),
-    key("node.storage.maxObjectBytes", size(KIB, 64 * MIB), "largest value of an object"),
-    key("node.storage.cacheBytes", size(MIB, 64 * GIB), "memory for what the store has read lately"),
-    key("node.storage.minFreeBytes", size(0, 1024 * GIB), "with less free disk than this, of all writes only deletions are taken; with less than 2MiB and what is not yet in tables (at most 32MiB more), none, whatever stands here"),
+    key("node.storage.storageMode", ValueType::Choice(&["fast", "safe"]), "default write mode"),
+    key("node.storage.retrievalMode", ValueType::Choice(&["fast", "safe", "parallel"]), "default read mode"),
+    key("node.storage.durability", ValueType::Text(Syntax::Durability), "when a write reaches the disk: before the response, or within the interval after it; a crash can lose that interval's writes"),
+    key("node.storage.maxObjectBytes", size(KIB, 64 * MIB), "maximum size of an object's value"),
+    key("node.storage.cacheBytes", size(MIB, 64 * GIB), "size of the store's read cache"),
+    key("node.storage.minFreeBytes", size(0, 1024 * GIB), "below this much free disk space, the only writes accepted are deletions; regardless of this key, none are accepted below 2MiB plus the data not yet flushed to tables (at most 32MiB)"),
     key("node.networkHostnames.peerServer", HOST, "advertised address of the peer listener; empty = the one bound"),
     inactive("node.networkHostnames.peerStorageServer", HOST, "advertised address of the storage listener, overlay tier; empty = the one bound"),
     key("node.networkHostnames.overlayHostname", HOST, "advertised address of the overlay listener; empty = the one bound"),
@@ -177,55 +178,55 @@ const KEYS: &[ConfigKey] = &[
     key("node.networkHostnames.groupStorageServer", HOST, "advertised address of the storage listener, group tier; empty = the one bound"),
     key("node.world.height", WORLD_SIDE, "height (y) of the virtual world"),
     key("node.world.width", WORLD_SIDE, "width (x) of the virtual world"),
-    derived("node.position.x", COORDINATE, "the middle", "where the node stands, inside the world"),
-    derived("node.position.y", COORDINATE, "the middle", "where the node stands, inside the world"),
+    derived("node.position.x", COORDINATE, "the middle", "position of the node; must be inside the world"),
+    derived("node.position.y", COORDINATE, "the middle", "position of the node; must be inside the world"),
     key("network.name", ValueType::Text(Syntax::Name), "nodes talk only to nodes of the same network"),
     key("schedule.healthCheck", up_to(30 * DAY), "peer health check"),
     key("schedule.dhtBootstrap", up_to(30 * DAY), "DHT re-bootstrap"),
-    key("schedule.dbCleanup", up_to(30 * DAY), "clean-up of the local store: expired objects go, and the room that deleted ones took"),
-    key("schedule.ledgerCleanup", up_to(30 * DAY), "comparison of the ledger with the members, and removal of its expired entries"),
-    key("schedule.repair", up_to(30 * DAY), "comparison of this node's replicas with each other member's"),
-    key("schedule.updatePosition", up_to(30 * DAY), "how often a node looks whose cell it stands in (needs `node.group.migration`)"),
-    key("bootstrap.discoveryWindow", up_to(HOUR), "how long to look for a group before founding one"),
-    key("bootstrap.electionTimeout", up_to(HOUR), "longest election"),
-    key("bootstrap.provisionalPollInterval", up_to(DAY), "how often a super-peer asks all nodes for other groups"),
-    key("bootstrap.peers", ValueType::List(Syntax::PeerAddress), "overlay addresses of nodes to start from"),
-    key("bootstrap.dns", ValueType::List(Syntax::Host), "DNS names whose addresses are all tried, on overlay port 4001 where none is given"),
-    key("bootstrap.mdns", ValueType::Bool, "look for nodes on the local network"),
-    key("group.voters", count(1, 9), "most members that vote on the group table; an even number is no safer than the odd one below it"),
-    key("group.removeAfter", GRACE_PERIOD, "how long a member may be gone before it is removed"),
-    key("group.quorumLossGrace", GRACE_PERIOD, "how long a group without a majority waits before its survivors dissolve it"),
-    key("group.migrationCooldown", up_to(DAY), "how long a node stays in a group that it has come to, before it may move to that of its cell"),
-    key("spatial.margin", RATIO, "how much nearer another group's site has to be before a node or an object goes there, as a part of the way"),
-    key("spatial.settleAfter", up_to(DAY), "how long an object stands in the cell of another group before it goes to live there"),
-    key("spatial.settleRate", count(1, 10_000), "most objects that this node moves to other groups in a second"),
-    key("overlay.mode", ValueType::Choice(&["full", "pointer", "off"]), "what other nodes get to keep of this group's objects, once there are other groups: copies, only where each object is, or nothing, so that they ask this group for every object"),
-    key("overlay.inlineBytes", size(0, MIB), "longest value that other nodes get a copy of; of longer ones they know where they are"),
-    key("overlay.maxBytes", size(MIB, 1024 * GIB), "most bytes that this node keeps for other groups"),
-    key("overlay.bandwidth", size(KIB, GIB), "most bytes per second that this node sends to others to keep"),
-    key("clock.maxSkew", ValueType::Duration { min: Duration::from_millis(100), max: Duration::from_secs(HOUR) }, "how far this node's clock may be off those of its group; beyond that it is not ready, takes no writes with a ttl, and ends no objects"),
-    key("log.level", ValueType::Text(Syntax::LogFilter), "what is logged"),
+    key("schedule.dbCleanup", up_to(30 * DAY), "clean-up of the local store: removes expired objects and reclaims the space of deleted ones"),
+    key("schedule.ledgerCleanup", up_to(30 * DAY), "reconciliation of the ledger with the members, and removal of its expired entries"),
+    key("schedule.repair", up_to(30 * DAY), "anti-entropy: comparison of this node's replicas with each other member's"),
+    key("schedule.updatePosition", up_to(30 * DAY), "how often a node checks which cell it is in (needs `node.group.migration`)"),
+    key("bootstrap.discoveryWindow", up_to(HOUR), "how long to search for a group before founding one"),
+    key("bootstrap.electionTimeout", up_to(HOUR), "maximum duration of an election"),
+    key("bootstrap.provisionalPollInterval", up_to(DAY), "how often a super-peer polls all nodes for other groups"),
+    key("bootstrap.peers", ValueType::List(Syntax::PeerAddress), "overlay addresses of bootstrap nodes"),
+    key("bootstrap.dns", ValueType::List(Syntax::Host), "DNS names of bootstrap nodes; all their addresses are tried, on overlay port 4001 unless one is given"),
+    key("bootstrap.mdns", ValueType::Bool, "discover nodes on the local network"),
+    key("group.voters", count(1, 9), "maximum Raft voters on the group table; an even number is no safer than the odd one below it"),
+    key("group.removeAfter", GRACE_PERIOD, "how long a member may be unreachable before it is removed"),
+    key("group.quorumLossGrace", GRACE_PERIOD, "how long a group without a majority waits before its survivors dissolve it; also the length of a member's lease, and the wait for unreachable members before a membership change is forced or a restart counts as acknowledged. Must be the same on all members, and cannot be disabled with 0"),
+    key("group.migrationCooldown", up_to(DAY), "minimum time in a newly joined group before a node may migrate to the group of its cell"),
+    key("spatial.margin", RATIO, "hysteresis: how much nearer another group's site must be, as a fraction of the distance, before a node migrates or an object is rebalanced"),
+    key("spatial.settleAfter", up_to(DAY), "rebalancing delay: how long an object must be in another group's cell before it is transferred there"),
+    key("spatial.settleRate", count(1, 10_000), "rebalancing rate: maximum objects per second that this node transfers to other groups"),
+    key("overlay.mode", ValueType::Choice(&["full", "pointer", "off"]), "what this group publishes of its objects once there are other groups: copies, only their locations, or nothing, so that other nodes query this group for every object"),
+    key("overlay.inlineBytes", size(0, MIB), "largest value that is published as a copy; for larger ones only the location is published"),
+    key("overlay.maxBytes", size(MIB, 1024 * GIB), "maximum bytes that this node stores for other groups"),
+    key("overlay.bandwidth", size(KIB, GIB), "maximum bytes per second that this node sends for publication and handoff"),
+    key("clock.maxSkew", ValueType::Duration { min: Duration::from_millis(100), max: Duration::from_secs(HOUR) }, "maximum skew between this node's clock and its group's; above it the node is not ready, accepts no writes with a ttl, and expires no objects"),
+    key("log.level", ValueType::Text(Syntax::LogFilter), "log filter"),
     key("log.format", ValueType::Choice(&["auto", "json", "text"]), "`auto` = text on a terminal, JSON lines elsewhere"),
-    key("rest.cors.origins", ValueType::List(Syntax::Origin), "pages of a browser that may call this node, besides those that it serves itself"),
-    key("limits.connections", count(1, 1_000_000), "most open connections of clients, by REST and gRPC together; fewer where the process may not open as many files: `nomad status` shows how many"),
-    key("limits.groupLinks", count(1, 100_000), "most links to nodes of other groups; they are opened when one is asked for an object, and closed when they are idle"),
-    key("limits.requests", count(1, 1_000_000), "most requests in flight. One address may have as many as it leaves free: half of them, if nobody else asks for anything"),
-    key("limits.requestBytes", size(KIB, 64 * GIB), "most bytes held by the requests in flight, shared out in the same way; at least 4/3 of `node.storage.maxObjectBytes` and 64KiB, for a value in base64 and what is around it"),
-    key("limits.requestTimeout", up_to(HOUR), "longest time that a request may take"),
-    key("limits.headerTimeout", up_to(HOUR), "longest time to send a request's headers"),
-    key("limits.bodyTimeout", up_to(HOUR), "longest time to send a request's body, and to leave an answer unread"),
-    key("limits.idleTimeout", up_to(DAY), "how long a connection with no request on it stays open"),
-    key("limits.headerBytes", size(8 * KIB, MIB), "most bytes of a request's headers"),
-    key("limits.pageSize", count(1, 100_000), "most items on one page of a listing"),
-    derived("limits.lameDuck", ValueType::Duration { min: Duration::ZERO, max: Duration::from_secs(HOUR) }, "`0s` where `node.listen` is a loopback address, else `2s`", "how long a node that is told to stop goes on serving, while it says that it is not ready"),
+    key("rest.cors.origins", ValueType::List(Syntax::Origin), "origins that may call this node from a browser, in addition to its own"),
+    key("limits.connections", count(1, 1_000_000), "maximum client connections, REST and gRPC together; reduced if the open file limit is lower: `nomad status` shows the effective limit"),
+    key("limits.groupLinks", count(1, 100_000), "maximum links to nodes of other groups; they are opened on demand and closed when idle"),
+    key("limits.requests", count(1, 1_000_000), "maximum requests in flight. One client address may use as many as it leaves free: half of them if it is the only client"),
+    key("limits.requestBytes", size(KIB, 64 * GIB), "maximum bytes held by the requests in flight, shared in the same way; at least 4/3 of `node.storage.maxObjectBytes` plus 64KiB, for a base64 value and its other fields"),
+    key("limits.requestTimeout", up_to(HOUR), "maximum duration of a request"),
+    key("limits.headerTimeout", up_to(HOUR), "maximum time to send a request's headers"),
+    key("limits.bodyTimeout", up_to(HOUR), "maximum time to send a request's body, and to leave a response unread"),
+    key("limits.idleTimeout", up_to(DAY), "how long an idle connection stays open"),
+    key("limits.headerBytes", size(8 * KIB, MIB), "maximum size of a request's headers"),
+    key("limits.pageSize", count(1, 100_000), "maximum items per page of a listing"),
+    derived("limits.lameDuck", ValueType::Duration { min: Duration::ZERO, max: Duration::from_secs(HOUR) }, "`0s` where `node.listen` is a loopback address, else `2s`", "how long a stopping node continues to serve while it reports that it is not ready"),
     key("limits.drain", up_to(HOUR), "how long a stop waits for the requests in flight"),
-    key("limits.outboxEntries", count(1, 10_000_000), "most fast writes that wait to be replicated; when there are more, fast writes are refused"),
-    key("limits.outboxBytes", size(64 * KIB, 1024 * GIB), "most bytes of these writes, on disk; at least `node.storage.maxObjectBytes` and 4KiB, for an id and what is around it"),
-    key("trace.records", count(128, 1_000_000), "how many handled messages are remembered"),
+    key("limits.outboxEntries", count(1, 10_000_000), "maximum fast writes waiting to be replicated; further fast writes are refused"),
+    key("limits.outboxBytes", size(64 * KIB, 1024 * GIB), "maximum bytes on disk of the fast writes waiting to be replicated; at least `node.storage.maxObjectBytes` plus 4KiB, for the id and metadata"),
+    key("trace.records", count(128, 1_000_000), "capacity of the trace ring, in handled messages"),
     key("debug.allowKill", ValueType::Bool, "let a client kill an actor, to see supervision work"),
-    key("debug.allowCapture", ValueType::Bool, "let a client capture what the next messages say, without the bytes of values"),
-    key("otlp.endpoint", ValueType::Text(Syntax::OptionalHttpUrl), "where traces are sent over OTLP/gRPC; empty = nowhere"),
-    key("otlp.sampleRatio", RATIO, "share of the traces that start here which is exported"),
+    key("debug.allowCapture", ValueType::Bool, "let a client capture the content of the next messages, without object values"),
+    key("otlp.endpoint", ValueType::Text(Syntax::OptionalHttpUrl), "OTLP/gRPC endpoint for traces; empty = no export"),
+    key("otlp.sampleRatio", RATIO, "fraction of the traces started on this node that are exported"),
 ];
 
 #[cfg(test)]
@@ -292,7 +293,7 @@ mod tests {
     fn markdown_has_one_row_per_key() {
         let table = key_table_markdown();
         assert_eq!(table.lines().count(), KEYS.len() + 2);
-        let row = "| `schedule.repair` | `6000s` | a duration from 10ms to 30d | comparison of this node's replicas with each other member's |";
+        let row = "| `schedule.repair` | `6000s` | a duration from 10ms to 30d | anti-entropy: comparison of this node's replicas with each other member's |";
         assert!(table.contains(row), "{table}");
         assert!(table.contains("| `node.dataDir` | `\"\"` | "), "{table}");
         assert!(table.contains("| `node.position.x` | the middle | "), "{table}");

@@ -1,11 +1,13 @@
-//! The configuration: defaults < file < environment < flags, turned into one validated `Config`.
+//! Configuration: merges defaults < file < environment < flags into one validated `Config`.
 //!
-//! Invariants: this room imports no other room but `core`. It reads the environment only through `Env`, opens no file but the
-//! one configuration file, and never logs: problems are returned all at once, warnings beside the result.
+//! Invariants: this crate depends on no nomad crate but `core`. It reads the environment only
+//! through `Env`, opens only the configuration file, and never logs: all problems are returned at
+//! once, and warnings accompany the result.
 //!
-//! A new key is a field with its default (`model.rs`, `node.rs`) and a row in the table of `keys.rs`; reading, ranges,
-//! the environment's name, `to_yaml` and the documentation follow from these two. The table and not serde decides what
-//! is allowed, because serde stops at the first problem and `config`'s deserialiser rounds and guesses.
+//! To add a key, add a field with its default (`model.rs`, `node.rs`) and a row in `keys.rs`.
+//! Parsing, range checks, the environment variable, `to_yaml` and the documentation follow from
+//! those. The table validates rather than serde, because serde stops at the first problem and the
+//! `config` crate's deserializer rounds and coerces.
 
 mod env;
 mod error;

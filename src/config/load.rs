@@ -1,7 +1,7 @@
 //! Merges the sources: defaults < file < environment < flags.
 //!
-//! Each value is read by its key's kind as soon as it is seen, so that every source reports all its problems, also in
-//! a value that a later source overrides.
+//! Each value is validated as soon as it is seen, so that problems are reported even in values that
+//! a later source overrides.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ use super::{
 /// The file that is read when the user names none, relative to the working directory.
 pub const DEFAULT_FILE: &str = "configs/config.yaml";
 
-/// Where configuration comes from.
+/// The sources of a configuration.
 pub struct Sources<'a> {
     /// The file that the user named. It must exist.
     pub file: Option<PathBuf>,
@@ -32,25 +32,26 @@ pub struct Sources<'a> {
     pub default_file: PathBuf,
     /// The environment.
     pub env: &'a dyn Env,
-    /// Flags: dotted key, value, the flag as the user writes it. Of a key given twice the last counts; lists add up.
+    /// Flags as dotted key, value and flag name. For a repeated key the last value wins; lists
+    /// accumulate.
     pub flags: Vec<(String, String, &'static str)>,
 }
 
 impl<'a> Sources<'a> {
-    /// This environment over `DEFAULT_FILE`, no flags.
+    /// Uses `env` and [`DEFAULT_FILE`], without flags.
     pub fn new(env: &'a dyn Env) -> Self {
         Self { file: None, default_file: DEFAULT_FILE.into(), env, flags: Vec::new() }
     }
 }
 
-/// What the sources amount to.
+/// The result of loading a configuration.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Loaded {
     /// The effective configuration.
     pub config: Config,
-    /// What works, but is probably not what was meant; for the log.
+    /// Valid but suspicious settings, to be logged.
     pub warnings: Vec<String>,
-    /// Where each value came from.
+    /// The origin of each value.
     pub origins: Origins,
     /// The file that was read.
     pub file: Option<PathBuf>,
@@ -59,7 +60,7 @@ pub struct Loaded {
 /// Reads all sources and validates the result.
 ///
 /// # Errors
-/// Every problem of every source at once.
+/// Returns all problems of all sources at once.
 pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigErrors> {
     let mut layers = Layers::default();
     let is_explicit = sources.file.is_some();
@@ -84,7 +85,7 @@ pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigErrors> {
 }
 
 fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::ConfigError> {
-    // A node stands in the middle of its world, where nothing else is said.
+    // The default position is the centre of the configured world.
     let centre = WorldConfig::default().centre();
     for (coordinate, side, middle) in [
         ("node.position.x", "node.world.width", centre.x),
@@ -96,7 +97,7 @@ fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::
         };
         values.entry(coordinate).or_insert(ValueKind::Float(middle));
     }
-    // Only those who reach a node over the network need time to see that it stops.
+    // Only remote clients need time to notice that the node is stopping.
     let is_local = match values.get("node.listen") {
         Some(ValueKind::String(ip)) => ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()),
         _ => true,
@@ -111,7 +112,7 @@ fn deserialise(mut values: BTreeMap<&str, ValueKind>) -> Result<Config, config::
 }
 
 fn read_flags(flags: Vec<(String, String, &'static str)>, layers: &mut Layers) {
-    // Items of a list add up before they are read, so that a bad one is reported once.
+    // Accumulate list items before validating, so that a bad one is reported once.
     let mut lists: Vec<(&'static ConfigKey, String, Origin)> = Vec::new();
     for (path, text, name) in flags {
         let origin = Origin::Flag { name };
@@ -133,20 +134,20 @@ fn read_flags(flags: Vec<(String, String, &'static str)>, layers: &mut Layers) {
     }
 }
 
-/// What the sources said so far.
+/// The merged state of the sources read so far.
 #[derive(Debug, Default)]
 pub(super) struct Layers {
-    /// The value of each key that was set, in the shape of its kind.
+    /// The normalized value of each key that was set.
     values: BTreeMap<&'static str, ValueKind>,
     origins: Origins,
-    /// Keys with a problem, which no rule about combinations should judge.
+    /// Keys with a problem; cross-key rules skip them.
     refused: BTreeSet<&'static str>,
     pub(super) problems: Vec<ConfigProblem>,
     pub(super) warnings: Vec<String>,
 }
 
 impl Layers {
-    /// Sets a key over what earlier sources said, or notes why not.
+    /// Overrides a key, or records why the value is invalid.
     pub(super) fn set(&mut self, key: &'static ConfigKey, value: &ValueKind, origin: Origin) {
         match key.kind.read(value) {
             Ok(read) => {
@@ -161,7 +162,7 @@ impl Layers {
         }
     }
 
-    /// Notes a problem with the value of a key.
+    /// Records a problem with a key's value.
     pub(super) fn refuse(&mut self, key: &'static ConfigKey, problem: ConfigProblem) {
         self.refused.insert(key.path);
         self.problems.push(problem);

@@ -1,8 +1,8 @@
-//! The validated configuration: plain public fields with their unit and range.
+//! The validated configuration: plain public fields, documented with unit and range.
 //!
-//! A section of the file has the same shape here, so the file is read into these structs. Code that builds one by hand (tests,
-//! embedding) starts from `Config::default()` and must keep the ranges.
-//! The section `node` has its own file.
+//! The structs mirror the sections of the file; the section `node` is in its own module. Code that
+//! builds a `Config` directly (tests, embedders) should start from `Config::default()` and must
+//! respect the ranges.
 
 use std::time::Duration;
 
@@ -11,35 +11,35 @@ use serde::{Deserialize, Serialize};
 use super::{node::NodeConfig, unit};
 pub use nomad_core::home::publisher::OverlayMode;
 
-/// Everything that a node is told at its start. Each section has the name of its section in the file.
+/// The configuration of a node. Each field is a section of the file.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Config {
-    /// What this node is and keeps.
+    /// Identity, listeners and storage of this node.
     pub node: NodeConfig,
-    /// Which network it belongs to.
+    /// The network that the node belongs to.
     pub network: NetworkConfig,
-    /// How often the periodic work runs.
+    /// Intervals of periodic tasks.
     pub schedule: ScheduleConfig,
-    /// How it finds other nodes.
+    /// Discovery of other nodes.
     pub bootstrap: BootstrapConfig,
-    /// The group table.
+    /// Group membership.
     pub group: GroupConfig,
-    /// When nodes and objects go to the group of the cell that they stand in.
+    /// Node migration and rebalancing of objects by position.
     pub spatial: SpatialConfig,
-    /// What nodes keep of the objects of other groups.
+    /// Publication of objects to nodes of other groups.
     pub overlay: OverlayConfig,
-    /// What counts as the right time.
+    /// Tolerated clock skew.
     pub clock: ClockConfig,
-    /// What is logged, and how.
+    /// Log filter and format.
     pub log: LogConfig,
     /// The REST listener.
     pub rest: RestConfig,
-    /// Bounds on what clients can make this node hold.
+    /// Limits on the resources that clients can use.
     pub limits: LimitsConfig,
-    /// The ring of recorded messages.
+    /// The trace ring.
     pub trace: TraceConfig,
-    /// What only a test system allows.
+    /// Debugging features for test systems.
     pub debug: DebugConfig,
     /// Export of traces.
     pub otlp: OtlpConfig,
@@ -69,16 +69,17 @@ pub struct ScheduleConfig {
     /// Re-bootstrap of the DHT.
     #[serde(with = "unit::duration")]
     pub dht_bootstrap: Duration,
-    /// Removal of expired objects from the local store. They are absent for readers before that.
+    /// Removal of expired objects from the local store. Readers see them as absent from the moment
+    /// they expire.
     #[serde(with = "unit::duration")]
     pub db_cleanup: Duration,
-    /// Removal of expired ledger entries.
+    /// Reconciliation of the ledger, and removal of its expired entries.
     #[serde(with = "unit::duration")]
     pub ledger_cleanup: Duration,
-    /// Periodic repair.
+    /// Anti-entropy repair.
     #[serde(with = "unit::duration")]
     pub repair: Duration,
-    /// How often a node looks whose cell it stands in; needs `node.group.migration`.
+    /// How often a node checks which cell it is in; needs `node.group.migration`.
     #[serde(with = "unit::duration")]
     pub update_position: Duration,
 }
@@ -100,20 +101,22 @@ impl Default for ScheduleConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct BootstrapConfig {
-    /// How long to look for a super-peer before founding a group, 10 ms to 1 hour.
+    /// How long to search for a super-peer before founding a group, 10 ms to 1 hour.
     #[serde(with = "unit::duration")]
     pub discovery_window: Duration,
-    /// Longest election, 10 ms to 1 hour.
+    /// Maximum duration of an election, 10 ms to 1 hour.
     #[serde(with = "unit::duration")]
     pub election_timeout: Duration,
-    /// How often a provisional super-peer looks for a dedicated one, 10 ms to 1 day.
+    /// How often a super-peer polls for other groups, 10 ms to 1 day.
     #[serde(with = "unit::duration")]
     pub provisional_poll_interval: Duration,
-    /// Overlay addresses of nodes to start from: multiaddrs or `host:port`, at most 64, in the order written.
+    /// Overlay addresses of bootstrap nodes: multiaddrs or `host:port`, at most 64, in the given
+    /// order.
     pub peers: Vec<String>,
-    /// DNS names whose addresses are all tried: `host` or `host:port`, at most 64, in the order written.
+    /// DNS names of bootstrap nodes, all of whose addresses are tried: `host` or `host:port`, at
+    /// most 64, in the given order.
     pub dns: Vec<String>,
-    /// Whether to look for nodes on the local network.
+    /// Whether to discover nodes on the local network.
     pub mdns: bool,
 }
 
@@ -134,16 +137,22 @@ impl Default for BootstrapConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct GroupConfig {
-    /// Most members that vote on the group table, 1 to 9; an even number tolerates no more failures than the odd
-    /// one below it.
+    /// Maximum Raft voters on the group table, 1 to 9. An even number tolerates no more failures
+    /// than the odd one below it.
     pub voters: usize,
-    /// How long a member may be gone before it is removed, 1 s to 30 days.
+    /// How long a member may be unreachable before it is removed, 1 s to 30 days.
     #[serde(with = "unit::duration")]
     pub remove_after: Duration,
     /// How long a group without a majority waits before its survivors dissolve it, 1 s to 30 days.
+    /// It cannot be disabled: validation rejects 0.
+    ///
+    /// It is also the length of a member's lease, and the wait for unreachable members before a
+    /// membership change is forced or a restart counts as acknowledged. It must be the same on all
+    /// members.
     #[serde(with = "unit::duration")]
     pub quorum_loss_grace: Duration,
-    /// How long a node stays in a group that it has come to, before it may go to that of its cell, 10 ms to 1 day.
+    /// Minimum time in a newly joined group before a node may migrate to the group of its cell, 10
+    /// ms to 1 day.
     #[serde(with = "unit::duration")]
     pub migration_cooldown: Duration,
 }
@@ -163,12 +172,15 @@ impl Default for GroupConfig {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct SpatialConfig {
-    /// How much nearer another group's site has to be before a node or an object goes there, as a part of the way, 0 to 1.
+    /// Hysteresis: how much nearer another group's site must be, as a fraction of the distance,
+    /// before a node migrates or an object is rebalanced; 0 to 1.
     pub margin: f64,
-    /// How long an object stands in the cell of another group before it goes to live there, 10 ms to 1 day.
+    /// Rebalancing delay: how long an object must be in another group's cell before it is
+    /// transferred there, 10 ms to 1 day.
     #[serde(with = "unit::duration")]
     pub settle_after: Duration,
-    /// Most objects that this node moves to other groups in a second, 1 to 10,000.
+    /// Rebalancing rate: maximum objects per second that this node transfers to other groups, 1 to
+    /// 10,000.
     pub settle_rate: usize,
 }
 
@@ -184,13 +196,13 @@ impl Default for SpatialConfig {
 pub struct OverlayConfig {
     /// What this node publishes of its group's objects.
     pub mode: OverlayMode,
-    /// The longest value that is published, up to 1 MiB.
+    /// Largest value that is published as a copy, up to 1 MiB.
     #[serde(with = "unit::size")]
     pub inline_bytes: u64,
-    /// Most bytes that this node keeps for other groups, 1 MiB to 1 TiB.
+    /// Maximum bytes that this node stores for other groups, 1 MiB to 1 TiB.
     #[serde(with = "unit::size")]
     pub max_bytes: u64,
-    /// Most bytes per second that this node publishes and hands over, 1 KiB to 1 GiB.
+    /// Maximum bytes per second that this node sends for publication and handoff, 1 KiB to 1 GiB.
     #[serde(with = "unit::size")]
     pub bandwidth: u64,
 }
@@ -210,7 +222,7 @@ impl Default for OverlayConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ClockConfig {
-    /// How far this node's clock may be off those of its group, 100 ms to 1 hour.
+    /// Maximum skew between this node's clock and its group's, 100 ms to 1 hour.
     #[serde(with = "unit::duration")]
     pub max_skew: Duration,
 }
@@ -225,9 +237,9 @@ impl Default for ClockConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct LogConfig {
-    /// Which events are logged, in the syntax of `tracing_subscriber::EnvFilter`; it parses.
+    /// The log filter, in valid `tracing_subscriber::EnvFilter` syntax.
     pub level: String,
-    /// How an event is written.
+    /// The output format.
     pub format: LogFormat,
 }
 
@@ -237,7 +249,7 @@ impl Default for LogConfig {
     }
 }
 
-/// How an event is written.
+/// The output format of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
@@ -246,7 +258,7 @@ pub enum LogFormat {
     Auto,
     /// One JSON object per line.
     Json,
-    /// Text for people.
+    /// Human-readable text.
     Text,
 }
 
@@ -254,7 +266,7 @@ pub enum LogFormat {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct RestConfig {
-    /// Pages that are not from this node.
+    /// Cross-origin access from browsers.
     pub cors: CorsConfig,
 }
 
@@ -262,50 +274,53 @@ pub struct RestConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct CorsConfig {
-    /// The origins whose pages may call this node, as a browser names them: `https://game.example`.
+    /// The origins that may call this node, as browsers serialize them: `https://game.example`.
     pub origins: Vec<String>,
 }
 
-/// Section `limits`: bounds on what clients can make this node hold.
+/// Section `limits`: limits on the resources that clients can use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct LimitsConfig {
-    /// Most open connections of clients, 1 to 1,000,000; fewer where the process may not open as many files.
+    /// Maximum client connections, 1 to 1,000,000; reduced if the open file limit is lower.
     pub connections: usize,
-    /// Most links to nodes outside the group, 1 to 100,000.
+    /// Maximum links to nodes outside the group, 1 to 100,000.
     pub group_links: usize,
-    /// Most requests in flight on all listeners together, 1 to 1,000,000.
+    /// Maximum requests in flight on all listeners together, 1 to 1,000,000.
     pub requests: usize,
-    /// Most bytes held by the requests in flight, 1 KiB to 64 GiB, never less than `node.storage.max_object_bytes`.
+    /// Maximum bytes held by the requests in flight, 1 KiB to 64 GiB; at least 4/3 of
+    /// `node.storage.max_object_bytes` plus 64 KiB.
     #[serde(with = "unit::size")]
     pub request_bytes: u64,
-    /// Longest time that a request may take, 10 ms to 1 hour; a caller's own deadline can be shorter.
+    /// Maximum duration of a request, 10 ms to 1 hour; a caller's own deadline can be shorter.
     #[serde(with = "unit::duration")]
     pub request_timeout: Duration,
-    /// Longest time for a client to send a request's headers, 10 ms to 1 hour.
+    /// Maximum time for a client to send a request's headers, 10 ms to 1 hour.
     #[serde(with = "unit::duration")]
     pub header_timeout: Duration,
-    /// Longest time for a client to send a request's body, 10 ms to 1 hour.
+    /// Maximum time for a client to send a request's body, or to leave a response unread, 10 ms to
+    /// 1 hour.
     #[serde(with = "unit::duration")]
     pub body_timeout: Duration,
-    /// How long a connection with no request on it stays open, 10 ms to 1 day.
+    /// How long an idle connection stays open, 10 ms to 1 day.
     #[serde(with = "unit::duration")]
     pub idle_timeout: Duration,
-    /// Most bytes of a request's headers, 8 KiB to 1 MiB.
+    /// Maximum size of a request's headers, 8 KiB to 1 MiB.
     #[serde(with = "unit::size")]
     pub header_bytes: u64,
-    /// Most items on one page of a listing, 1 to 100,000.
+    /// Maximum items per page of a listing, 1 to 100,000.
     pub page_size: usize,
-    /// How long a node that is told to stop goes on serving, not ready any more, 0 to 1 hour. The file's default follows from
-    /// `node.listen`.
+    /// How long a stopping node continues to serve while it reports that it is not ready, 0 to 1
+    /// hour. When loaded, the default depends on `node.listen`.
     #[serde(with = "unit::duration")]
     pub lame_duck: Duration,
     /// How long a stop waits for the requests in flight, 10 ms to 1 hour.
     #[serde(with = "unit::duration")]
     pub drain: Duration,
-    /// Most fast writes that wait to be replicated, 1 to 10,000,000.
+    /// Maximum fast writes waiting to be replicated, 1 to 10,000,000.
     pub outbox_entries: u64,
-    /// Most bytes of these writes, 64 KiB to 1 TiB; there is room for one object of the greatest size.
+    /// Maximum bytes of the fast writes waiting to be replicated, 64 KiB to 1 TiB; at least
+    /// `node.storage.max_object_bytes` plus 4 KiB.
     #[serde(with = "unit::size")]
     pub outbox_bytes: u64,
 }
@@ -335,7 +350,8 @@ impl Default for LimitsConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TraceConfig {
-    /// How many handled messages are remembered, 128 to 1,000,000; the oldest are forgotten first.
+    /// Capacity of the trace ring in handled messages, 128 to 1,000,000; the oldest are evicted
+    /// first.
     pub records: usize,
 }
 
@@ -351,7 +367,7 @@ impl Default for TraceConfig {
 pub struct DebugConfig {
     /// Whether a client may kill an actor to see supervision work.
     pub allow_kill: bool,
-    /// Whether a client may capture what messages say, for a while.
+    /// Whether a client may capture the content of a limited number of messages.
     pub allow_capture: bool,
 }
 
@@ -359,10 +375,10 @@ pub struct DebugConfig {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct OtlpConfig {
-    /// Where traces are sent over OTLP/gRPC, an `http://` URL with a host; `None` = nowhere.
+    /// OTLP/gRPC endpoint for traces, an `http://` URL with a host; `None` disables the export.
     #[serde(with = "unit::text")]
     pub endpoint: Option<String>,
-    /// Share of the traces that start here which is exported, 0.0 to 1.0.
+    /// Fraction of the traces started on this node that are exported, 0.0 to 1.0.
     pub sample_ratio: f64,
 }
 

@@ -1,4 +1,4 @@
-//! The section `node` of the validated configuration: what this node is and keeps.
+//! The section `node` of the validated configuration: identity, listeners, storage and position.
 
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -17,33 +17,33 @@ pub use nomad_core::{
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct NodeConfig {
-    /// What people call the node: 1 to 64 of `a-z A-Z 0-9 . _ -`.
+    /// Display name of the node: 1 to 64 of `a-z A-Z 0-9 . _ -`.
     #[serde(with = "unit::text")]
     pub name: Option<String>,
-    /// Most members in a group, 1 to 1024.
+    /// Maximum members of a group, 1 to 1024.
     pub max_peers: usize,
-    /// Where the node keeps its identity and its objects; `None` = the first `nomad-data/node-N` that no running
-    /// process holds.
+    /// Directory for the node's identity and objects; `None` = the first `nomad-data/node-N` that
+    /// no running process has locked.
     #[serde(with = "unit::text")]
     pub data_dir: Option<PathBuf>,
     /// The address that every listener binds.
     pub listen: IpAddr,
     /// The ports of the listeners.
     pub ports: PortsConfig,
-    /// How nodes come together in groups.
+    /// Choice of group, and migration.
     pub group: GroupingConfig,
-    /// How objects are kept.
+    /// Replication and the local store.
     pub storage: StorageConfig,
-    /// The addresses that other nodes are told.
+    /// The addresses advertised to other nodes.
     pub network_hostnames: HostnamesConfig,
     /// The virtual world.
     pub world: WorldConfig,
-    /// Where this node stands. Inside the world.
+    /// This node's position, which must be inside the world.
     #[serde(with = "PositionFields")]
     pub position: Position,
 }
 
-/// The fields of a [`Position`], as the file has them.
+/// Serde mirror of [`Position`].
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Position", deny_unknown_fields)]
 struct PositionFields {
@@ -69,7 +69,7 @@ impl Default for NodeConfig {
     }
 }
 
-/// Section `node.ports`: 0 = a free one at random, distinct otherwise.
+/// Section `node.ports`: 0 = a random free port. Other ports must be distinct.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct PortsConfig {
@@ -87,9 +87,9 @@ pub struct PortsConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct GroupingConfig {
-    /// Whether peers move to the group of the cell they are in.
+    /// Whether nodes migrate to the group of their cell.
     pub migration: bool,
-    /// Whether to join the group of the nearest super-peer; else the first with a free place.
+    /// Whether to join the group of the nearest super-peer; otherwise the first with a free slot.
     pub voronoi_grouping: bool,
 }
 
@@ -99,20 +99,20 @@ pub struct GroupingConfig {
 pub struct StorageConfig {
     /// Replicas per object in its group, 1 to 64.
     pub replication_factor: usize,
-    /// The mode of a write that names none.
+    /// The default write mode.
     pub storage_mode: StorageMode,
-    /// The mode of a read that names none.
+    /// The default read mode.
     pub retrieval_mode: RetrievalMode,
     /// When a write reaches the disk.
     #[serde(with = "unit::durability")]
     pub durability: Durability,
-    /// Most bytes of an object's value, 1 KiB to 64 MiB.
+    /// Maximum size of an object's value, 1 KiB to 64 MiB.
     #[serde(with = "unit::size")]
     pub max_object_bytes: u64,
-    /// Bytes of memory for what the store has read lately, 1 MiB to 64 GiB.
+    /// Size of the store's read cache, 1 MiB to 64 GiB.
     #[serde(with = "unit::size")]
     pub cache_bytes: u64,
-    /// With fewer free bytes on the disk than this, of all writes only deletions are taken; 0 to 1 TiB.
+    /// Below this much free disk space, the only writes accepted are deletions; 0 to 1 TiB.
     #[serde(with = "unit::size")]
     pub min_free_bytes: u64,
 }
@@ -131,23 +131,24 @@ impl Default for StorageConfig {
     }
 }
 
-/// Section `node.networkHostnames`: `host` or `host:port`; `None` = the address that is bound.
+/// Section `node.networkHostnames`: advertised addresses, each `host` or `host:port`; `None` = the
+/// bound address.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct HostnamesConfig {
-    /// Of the peer listener.
+    /// Address of the peer listener.
     #[serde(with = "unit::text")]
     pub peer_server: Option<String>,
-    /// Of the storage listener, for the overlay tier.
+    /// Address of the storage listener, for the overlay tier.
     #[serde(with = "unit::text")]
     pub peer_storage_server: Option<String>,
-    /// Of the overlay listener.
+    /// Address of the overlay listener.
     #[serde(with = "unit::text")]
     pub overlay_hostname: Option<String>,
-    /// Of the peer listener, while this node is a super-peer.
+    /// Address of the peer listener while this node is a super-peer.
     #[serde(with = "unit::text")]
     pub super_peer_server: Option<String>,
-    /// Of the storage listener, for the group's tier.
+    /// Address of the storage listener, for the group tier.
     #[serde(with = "unit::text")]
     pub group_storage_server: Option<String>,
 }
@@ -169,7 +170,7 @@ impl Default for WorldConfig {
 }
 
 impl WorldConfig {
-    /// The middle of the world.
+    /// Returns the centre of the world.
     pub fn centre(&self) -> Position {
         Position { x: self.width / 2.0, y: self.height / 2.0 }
     }

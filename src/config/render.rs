@@ -1,4 +1,4 @@
-//! Writes a configuration as the YAML that loads back to it.
+//! Renders a configuration as YAML that loads back to the same values.
 
 use super::{
     Config,
@@ -8,14 +8,15 @@ use super::{
 };
 
 impl Config {
-    /// Every key with its value, as a file of the same configuration.
+    /// Renders every key with its value as a configuration file.
     pub fn to_yaml(&self) -> String {
         serde_yaml_ng::to_string(self).expect("a configuration always serialises")
     }
 }
 
 impl Loaded {
-    /// The effective configuration as YAML. Each value that is not the default has a comment that says where it came from.
+    /// Renders the effective configuration as YAML, with a comment on the origin of each value that
+    /// was set.
     pub fn to_yaml(&self) -> String {
         annotate(&self.config.to_yaml(), &self.origins)
     }

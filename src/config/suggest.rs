@@ -1,11 +1,12 @@
-//! Finds what a misspelt key may have meant.
+//! "Did you mean" suggestions for misspelt keys.
 
 use super::{
     keys::{self, ConfigKey},
     model::Config,
 };
 
-/// The key or section nearest to an unknown dotted path; never a section that the path lies in.
+/// Returns the key or section nearest to an unknown dotted path, excluding the sections that
+/// contain it.
 pub(super) fn key_or_section(unknown: &str) -> &'static str {
     let is_around =
         |section: &str| unknown.strip_prefix(section).is_some_and(|inside| inside.starts_with('.'));
@@ -17,8 +18,8 @@ pub(super) fn key_or_section(unknown: &str) -> &'static str {
         .expect("the table of keys is not empty")
 }
 
-/// How many letters are wrong; a right name in the wrong section, or half a name in the right one, is nearer than its
-/// letters say.
+/// Returns the edit distance, discounted for the right name in the wrong section and for a partial
+/// name in the right one.
 fn weighted_distance(unknown: &str, known: &str) -> usize {
     let (unknown_section, unknown_name) = unknown.rsplit_once('.').unwrap_or(("", unknown));
     let (section, name) = known.rsplit_once('.').unwrap_or(("", known));
@@ -33,7 +34,8 @@ fn weighted_distance(unknown: &str, known: &str) -> usize {
     in_section.min(distance(unknown, known))
 }
 
-/// The key of this section whose environment variable is nearest to a name, and how many letters are wrong.
+/// Returns the edit distance and the key in `section` whose environment variable is nearest to
+/// `name`.
 pub(super) fn variable(name: &str, section: &str) -> (usize, &'static ConfigKey) {
     let bare = |text: &str| normalize(text).replace('.', "");
     let name = bare(name);
@@ -45,14 +47,14 @@ pub(super) fn variable(name: &str, section: &str) -> (usize, &'static ConfigKey)
         .expect("a section has keys")
 }
 
-/// Case, `_` and `-` are the usual slips.
+/// Removes the usual sources of typos: case, `_` and `-`.
 fn normalize(path: &str) -> String {
     path.chars().filter(|letter| !"_-".contains(*letter)).flat_map(char::to_lowercase).collect()
 }
 
-/// How many letters to insert, delete or replace.
+/// Returns the Levenshtein distance.
 fn distance(from: &str, to: &str) -> usize {
-    // Longer texts are no slips, and the time is the product of the lengths.
+    // Longer inputs are not typos, and the cost is the product of the lengths.
     if from.len() > 128 { from.len() } else { strsim::levenshtein(from, to) }
 }
 

@@ -1,4 +1,4 @@
-//! Formats that a text must have: addresses, names, log filters. Pure syntax: nothing is resolved or opened.
+//! Syntax checks for string values: addresses, names, log filters. Nothing is resolved or opened.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -15,7 +15,7 @@ use nomad_core::model::{
 
 use super::unit::{Durability, parse_durability};
 
-/// What a text must look like.
+/// The required syntax of a string value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Syntax {
     /// A directory, or empty.
@@ -38,12 +38,12 @@ pub enum Syntax {
     LogFilter,
     /// An `http://` URL, or empty.
     OptionalHttpUrl,
-    /// Where a page comes from, as a browser names it.
+    /// A web origin, as browsers serialize it.
     Origin,
 }
 
 impl Syntax {
-    /// What is allowed, in words that follow "write".
+    /// Describes the allowed values, as a phrase that follows "write".
     pub fn allowed(self) -> &'static str {
         match self {
             Self::Directory => "a directory, or \"\"",
@@ -64,7 +64,7 @@ impl Syntax {
         }
     }
 
-    /// Whether the text has this form.
+    /// Returns whether `text` has this syntax.
     pub fn matches(self, text: &str) -> bool {
         let plain = !text.chars().any(char::is_control);
         plain
@@ -95,7 +95,8 @@ fn is_durability(text: &str) -> bool {
     })
 }
 
-/// A single name is a target to the filter's parser. So `inof` would turn the node's log off without a message.
+/// Rejects bare names that are not levels. `EnvFilter` reads them as targets, so `inof` would
+/// silently turn the log off.
 fn is_log_filter(text: &str) -> bool {
     let is_identifier_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_:-".contains(&byte);
     let is_level = |part: &str| !part.is_empty() && part.parse::<LevelFilter>().is_ok();
@@ -109,7 +110,7 @@ fn is_http_url(text: &str) -> bool {
     })
 }
 
-/// A scheme, a host, and a port where it is not the usual one; nothing else, not even a slash.
+/// Accepts a scheme, a host and a non-default port, and nothing else, not even a trailing slash.
 fn is_origin(text: &str) -> bool {
     let Some((scheme, host)) = text.split_once("://") else { return false };
     let usual = if scheme == "https" { ":443" } else { ":80" };
@@ -120,7 +121,8 @@ fn is_origin(text: &str) -> bool {
         && HostPort::parse(host).is_some()
 }
 
-/// The parts of a multiaddr after its first slash: an address, a transport with its port, then whatever follows.
+/// Checks a multiaddr after its leading slash: an address, a transport with its port, then any
+/// further parts.
 fn is_multiaddr(parts: &str) -> bool {
     let mut parts = parts.split('/');
     let (Some(protocol), Some(address)) = (parts.next(), parts.next()) else { return false };

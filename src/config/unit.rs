@@ -1,5 +1,5 @@
-//! How values with a unit are written: durations (`20s`), sizes (`4MiB`), durability, and text where empty means
-//! unset. Reading and writing are inverse to each other.
+//! Parsing and formatting of durations (`20s`), sizes (`4MiB`), durability, and strings where empty
+//! means unset. Each pair round-trips.
 
 use std::{ffi::OsStr, time::Duration};
 
@@ -8,10 +8,10 @@ use serde::{Deserialize, Deserializer, Serializer, de};
 pub use bytesize::{GIB, KIB, MIB};
 pub use nomad_core::model::durability::Durability;
 
-/// Why a text is no value of its kind.
+/// An error in a value with a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum UnitError {
-    /// A number alone where a duration is wanted.
+    /// A duration without a unit.
     #[error("a bare number has no unit: write it as in `20s` or `150ms`")]
     BareNumber,
     /// Not a duration.
@@ -25,10 +25,10 @@ pub enum UnitError {
     Durability,
 }
 
-/// Reads a duration such as `20s`, `150ms` or `1h 30m`.
+/// Parses a duration such as `20s`, `150ms` or `1h 30m`.
 ///
 /// # Errors
-/// When the text is no duration; a bare number is told apart.
+/// [`UnitError::BareNumber`] if the unit is missing, otherwise [`UnitError::Duration`].
 pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     let text = text.trim();
     if text.parse::<f64>().is_ok() {
@@ -37,7 +37,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     humantime::parse_duration(text).map_err(|_| UnitError::Duration)
 }
 
-/// Writes a duration so that `parse_duration` reads the same: whole seconds as `6000s`, else whole milliseconds.
+/// Formats a duration for [`parse_duration`]: as whole seconds (`6000s`), milliseconds or
+/// nanoseconds.
 pub fn format_duration(duration: Duration) -> String {
     if duration.subsec_nanos() == 0 {
         format!("{}s", duration.as_secs())
@@ -48,11 +49,11 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
-/// Reads a size: `4MiB`, `512KiB`, `1GiB`, `100B` or plain bytes. Nothing else: `4M` means 4000000 bytes to some programs
-/// and 4194304 to others.
+/// Parses a size: `4MiB`, `512KiB`, `1GiB`, `100B` or plain bytes. Other units are rejected,
+/// because `4M` means 4000000 bytes to some programs and 4194304 to others.
 ///
 /// # Errors
-/// When the text is no size, or one beyond 2^64 - 1 bytes.
+/// The text is not a size, or exceeds 2^64 - 1 bytes.
 pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     let text = text.trim();
     let digits = text.trim_end_matches(|letter: char| !letter.is_ascii_digit());
@@ -71,7 +72,7 @@ pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     count.checked_mul(factor).ok_or(UnitError::Size)
 }
 
-/// Writes a size so that `parse_size` reads the same, in the largest unit that leaves no rest.
+/// Formats a size for [`parse_size`], in the largest unit that divides it.
 pub fn format_size(bytes: u64) -> String {
     for (factor, unit) in [(GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")] {
         if bytes != 0 && bytes.is_multiple_of(factor) {
@@ -81,10 +82,7 @@ pub fn format_size(bytes: u64) -> String {
     bytes.to_string()
 }
 
-/// Reads when a write is made durable: `always`, or `interval:100ms`.
-///
-/// # Errors
-/// When the text is neither.
+/// Parses a durability: `always` or, for example, `interval:100ms`.
 pub fn parse_durability(text: &str) -> Result<Durability, UnitError> {
     match text.trim().split_once(':') {
         None if text.trim() == "always" => Ok(Durability::Always),
@@ -93,7 +91,7 @@ pub fn parse_durability(text: &str) -> Result<Durability, UnitError> {
     }
 }
 
-/// Writes it so that `parse_durability` reads the same.
+/// Formats a durability for [`parse_durability`].
 pub fn format_durability(durability: Durability) -> String {
     match durability {
         Durability::Always => "always".to_owned(),
@@ -101,7 +99,7 @@ pub fn format_durability(durability: Durability) -> String {
     }
 }
 
-/// Makes the serde modules of values that are written as a text.
+/// Defines `#[serde(with)]` modules for values that are written as strings.
 macro_rules! string_serde_modules {
     ($($module:ident: $value:ty, $format:ident, $parse:ident;)+) => {$(
         pub(super) mod $module {
@@ -124,7 +122,7 @@ string_serde_modules! {
     size: u64, format_size, parse_size;
 }
 
-/// `#[serde(with)]` for text where empty means unset.
+/// `#[serde(with)]` module for strings where empty means unset.
 pub(super) mod text {
     use super::*;
 

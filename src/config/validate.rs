@@ -1,4 +1,4 @@
-//! Checks a `Config`: every value in its range, and the rules between keys.
+//! Validation of a `Config`: value ranges and cross-key rules.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +12,11 @@ use super::{
     unit::KIB,
 };
 
-/// What a request may have beside the value of its object.
+/// Allowance for the parts of a request other than the object's value.
 const REQUEST_OVERHEAD_BYTES: u64 = 64 * KIB;
-/// What an entry of the outbox may have beside the value of its object.
+/// Allowance for the parts of an outbox entry other than the object's value.
 const OUTBOX_ENTRY_OVERHEAD_BYTES: u64 = 4 * KIB;
 
-/// What a check found.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub problems: Vec<ConfigProblem>,
@@ -25,18 +24,18 @@ pub(super) struct Findings {
 }
 
 impl Config {
-    /// Checks every value and every rule; `origins` says where each value came from. Returns warnings for
-    /// the log.
+    /// Checks all values and cross-key rules, using `origins` in the messages. Returns warnings to
+    /// be logged.
     ///
     /// # Errors
-    /// Every problem at once.
+    /// Returns all problems at once.
     pub fn validate(&self, origins: &Origins) -> Result<Vec<String>, ConfigErrors> {
         let Findings { problems, warnings } = self.check(origins, &BTreeSet::new());
         ConfigErrors::check(problems)?;
         Ok(warnings)
     }
 
-    /// Checks all but the keys in `refused`, which have been reported already.
+    /// Checks all keys except those in `refused`, which are already reported.
     pub(super) fn check(&self, origins: &Origins, refused: &BTreeSet<&'static str>) -> Findings {
         let tree = serde_yaml_ng::to_value(self).expect("a configuration always serialises");
         let refused = refused.clone();
@@ -55,7 +54,7 @@ impl Config {
 
 struct Validator<'a> {
     config: &'a Config,
-    /// `config` as it would be written.
+    /// `config`, serialized.
     tree: Value,
     origins: &'a Origins,
     refused: BTreeSet<&'static str>,
@@ -79,7 +78,7 @@ impl Validator<'_> {
         if !self.are_valid(&paths) {
             return;
         }
-        // The greatest request has the value in base64, and room for its other fields.
+        // The largest request has the value in base64, plus its other fields.
         let needed_bytes =
             self.config.node.storage.max_object_bytes.div_ceil(3) * 4 + REQUEST_OVERHEAD_BYTES;
         if self.config.limits.request_bytes < needed_bytes {
@@ -155,7 +154,7 @@ impl Validator<'_> {
         }
     }
 
-    /// Whether none of these keys has a problem of its own.
+    /// Returns whether none of these keys has a problem of its own.
     fn are_valid(&self, paths: &[&str]) -> bool {
         !paths.iter().any(|path| self.refused.contains(path))
     }

@@ -1,7 +1,8 @@
-//! What one value may be: its type and range. Reads a value from a file, an environment variable or a flag strictly
-//! (no rounding, no guessing), into the one shape that `Config` is made of.
+//! Types and ranges of configuration values. Values from the file, the environment and flags are
+//! parsed strictly, without rounding or coercion, into one normalized form.
 //!
-//! A text is read as the type of its key, so `"5"` is a number wherever a number is wanted: a variable holds only text.
+//! A string is parsed as the type of its key, so `"5"` is valid for a number: environment variables
+//! hold only strings.
 
 use std::{ops::RangeInclusive, time::Duration};
 
@@ -17,80 +18,77 @@ use super::{
 pub enum ValueType {
     /// `true` or `false`.
     Bool,
-    /// A whole number.
+    /// A non-negative integer.
     Count {
-        /// Least value allowed.
+        /// The minimum.
         min: u64,
-        /// Greatest value allowed.
+        /// The maximum.
         max: u64,
     },
     /// A finite number.
     Real {
-        /// Least value allowed.
+        /// The lower bound.
         min: f64,
         /// Whether `min` itself is excluded.
         min_exclusive: bool,
-        /// Greatest value allowed.
+        /// The maximum.
         max: f64,
     },
     /// A duration.
     Duration {
-        /// Least value allowed.
+        /// The minimum.
         min: Duration,
-        /// Greatest value allowed.
+        /// The maximum.
         max: Duration,
     },
     /// A number of bytes.
     Size {
-        /// Least value allowed.
+        /// The minimum.
         min: u64,
-        /// Greatest value allowed.
+        /// The maximum.
         max: u64,
     },
-    /// One of a few words.
+    /// One of a fixed set of strings.
     Choice(&'static [&'static str]),
-    /// A text of one form.
+    /// A string with the given syntax.
     Text(Syntax),
-    /// Up to `LIST_ITEMS_MAX` texts of one form.
+    /// Up to [`LIST_ITEMS_MAX`] strings with the given syntax.
     List(Syntax),
 }
 
-/// Most items of a list.
+/// Maximum items of a list.
 pub const LIST_ITEMS_MAX: usize = 64;
 
-/// Why a value is refused, beyond what is allowed.
+/// The reason why a value is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
     /// The value is outside the range, or of another type.
     #[error("not allowed")]
     NotAllowed,
-    /// The text is no duration, size or durability.
+    /// The string is not a valid duration, size or durability.
     #[error(transparent)]
     Unit(#[from] UnitError),
-    /// A number or `true`/`false` where a text is wanted.
+    /// A number or boolean where a string is required.
     #[error("put a text that looks like a number or like true/false in quotes")]
     Unquoted,
-    /// One item of a list is refused.
+    /// An item of a list is invalid.
     #[error("item {position}, {item:?}, is not one")]
     Item {
-        /// Counted from 1.
+        /// The item's 1-based position.
         position: usize,
-        /// As written.
+        /// The item as written.
         item: String,
     },
     /// The list is too long.
     #[error("{count} items are too many")]
     TooMany {
-        /// How many there are.
+        /// The number of items.
         count: usize,
     },
 }
 
 impl ValueType {
-    /// Reads a value and checks its range.
-    ///
-    /// # Errors
-    /// When the value is not allowed for this kind.
+    /// Parses a value, checks its range and normalizes it.
     pub(super) fn read(self, value: &ValueKind) -> Result<ValueKind, ValueError> {
         match self {
             Self::Bool => read_bool(value).map(ValueKind::Boolean),
@@ -114,7 +112,7 @@ impl ValueType {
         }
     }
 
-    /// What is allowed, in words that follow "write".
+    /// Describes the allowed values, as a phrase that follows "write".
     pub fn allowed(self) -> String {
         match self {
             Self::Bool => "true or false".to_owned(),
@@ -140,7 +138,7 @@ impl ValueType {
     }
 }
 
-/// A bound in the largest unit that fits: 2592000 seconds are hard to read.
+/// Formats a bound in days or hours where possible: 2592000 seconds is hard to read.
 fn format_bound(duration: Duration) -> String {
     const HOUR: u64 = 3600;
     match duration.as_secs() {
@@ -164,7 +162,7 @@ fn read_bool(value: &ValueKind) -> Result<bool, ValueError> {
     }
 }
 
-/// Takes a float without a fraction too: templating tools turn 1000000 into 1e+06.
+/// Also accepts integral floats, because templating tools turn 1000000 into 1e+06.
 fn read_count(value: &ValueKind) -> Option<u64> {
     const EXACT: f64 = 9_007_199_254_740_992.0; // 2^53
     match value {
@@ -231,7 +229,7 @@ fn read_text(value: &ValueKind, form: Syntax) -> Result<ValueKind, ValueError> {
     }
 }
 
-/// A list, or a text with commas between the items; an empty text is an empty list.
+/// Parses a sequence or a comma-separated string. An empty string is an empty list.
 fn read_list(value: &ValueKind, form: Syntax) -> Result<ValueKind, ValueError> {
     let items: Vec<String> = match value {
         ValueKind::Array(items) => items.iter().map(|item| item.kind.to_string()).collect(),

@@ -1,17 +1,16 @@
-//! Keeps a small file from meaning a huge one: an alias stands for all that its anchor has, so that a few nested ones would
-//! fill the memory.
+//! Limit on YAML alias expansion: a few nested aliases could exhaust memory ("billion laughs").
 
 use std::{cell::Cell, fmt};
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// The most values that a file may mean. All keys together are fewer than a hundred.
+/// Maximum values after alias expansion. There are fewer than a hundred keys.
 const VALUES_MAX: usize = 10_000;
 
-/// Looks how many values a file means with its aliases written out. Reads no further than it may.
+/// Counts the values with aliases expanded, stopping at the limit.
 ///
 /// # Errors
-/// When there are too many, or it is no YAML.
+/// There are too many values, or the YAML is invalid.
 pub(super) fn check(yaml: &str) -> Result<(), String> {
     if !yaml.contains('*') {
         return Ok(());
@@ -21,14 +20,14 @@ pub(super) fn check(yaml: &str) -> Result<(), String> {
     counted.map_err(|error| error.to_string())
 }
 
-/// Counts values down and keeps none.
+/// Counts values against a budget without storing them.
 struct ValueCounter<'a>(&'a Cell<usize>);
 
 impl ValueCounter<'_> {
     fn count<E: Error>(&self) -> Result<(), E> {
         let left = self.0.get().checked_sub(1).ok_or_else(|| {
             E::custom(format!(
-                "with its aliases written out it has more than {VALUES_MAX} values; write them out, or fewer"
+                "its aliases expand to more than {VALUES_MAX} values; use fewer aliases"
             ))
         })?;
         self.0.set(left);

@@ -1,9 +1,9 @@
-//! Finds the line numbers of keys in a YAML text, because the parser does not report them.
+//! Finds the line numbers of YAML keys, which the parser does not report.
 //!
-//! It knows block style (one key per line, deeper means inside), which is how configurations are written. A key that it
-//! cannot find has no line number. Only messages use the numbers.
+//! Only block style (one key per line, nested by indentation) is recognized; other keys get no line
+//! number. The numbers are used only in messages.
 
-/// The dotted path of the key on each line, with the line's number counted from 1.
+/// Returns the 1-based line number and dotted path of each key.
 pub(super) fn keys_by_line(yaml: &str) -> Vec<(usize, String)> {
     let mut open: Vec<(usize, &str)> = Vec::new();
     let mut found = Vec::new();
@@ -17,7 +17,7 @@ pub(super) fn keys_by_line(yaml: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// The line of a key, or of the innermost section around it that has one.
+/// Returns the line of a key, or of the innermost enclosing section that has one.
 pub(super) fn line_number(lines: &[(usize, String)], path: &str) -> Option<usize> {
     let mut path = path;
     loop {
@@ -28,7 +28,7 @@ pub(super) fn line_number(lines: &[(usize, String)], path: &str) -> Option<usize
     }
 }
 
-/// The indentation and the name when the line opens with a key.
+/// Returns the indentation and the name if the line starts with a key.
 fn parse_key(line: &str) -> Option<(usize, &str)> {
     let text = line.trim_start_matches(' ');
     let (name, rest) = text.split_once(':')?;
