@@ -1,5 +1,7 @@
-//! prost's codec with smaller buffers. tonic takes 8 KiB for each direction of each call, and a value that was read from such a buffer
-//! keeps all of it. Most messages are far shorter, and a buffer grows where one is not.
+//! prost's codec with smaller buffers.
+//!
+//! tonic allocates 8 KiB per direction and call, and a value decoded from such a buffer pins all of
+//! it. Most messages are far smaller, and the buffer grows for those that are not.
 
 use std::marker::PhantomData;
 
@@ -7,9 +9,9 @@ use prost::Message;
 use tonic::codec::{BufferSettings, Codec};
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
-/// The room that a buffer begins with.
+/// Initial buffer capacity.
 const BUFFER_BYTES: usize = 512;
-/// From how many bytes on the messages of a stream are sent without a look for more; as in tonic.
+/// Buffered bytes at which a stream's messages are sent without polling for more; tonic's default.
 const SEND_BYTES: usize = 32 << 10;
 
 pub struct SmallCodec<T, U>(PhantomData<(T, U)>);

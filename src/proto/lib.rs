@@ -1,10 +1,10 @@
-//! The wire contract's messages and services, generated from `proto/`. Only `api/`, `network/` and the command line
-//! use them; everything else speaks in the types of `core/`.
+//! Messages and services generated from `proto/`. Only `api`, `network` and the CLI use them; all
+//! other code uses the types of `core`.
 #![expect(
     missing_docs,
     non_camel_case_types,
     clippy::all,
-    reason = "generated; the contract's words stand in proto/"
+    reason = "generated; documented in proto/"
 )]
 
 mod codec;
@@ -34,7 +34,8 @@ pub mod superpeerservice {
     tonic::include_proto!("grpc.superpeerservice");
 }
 
-/// Package `nomad.spatial.v1`, under the name by which its generated code finds the others.
+/// Package `nomad.spatial.v1`, at the module path that its generated code needs to find other
+/// packages.
 pub mod nomad {
     pub mod spatial {
         pub mod v1 {
@@ -44,7 +45,7 @@ pub mod nomad {
 }
 pub use nomad::spatial::v1 as spatial;
 
-/// The packages under the names that generated code of other packages looks for.
+/// Re-exports at the module paths that the generated code of other packages expects.
 pub mod grpc {
     pub use super::models;
 }
