@@ -1,6 +1,7 @@
-//! One event as one line of JSON: `timestamp`, `level`, `msg`, `target`, then the event's own fields beside them.
+//! JSON log format: one line per event, with `timestamp`, `level`, `msg`, `target` and then the
+//! event's fields at the top level.
 //!
-//! An event's field with one of these names gets a `_` behind it, so that no line has a key twice.
+//! An event field with a reserved name gets a `_` suffix, so that no key appears twice.
 
 use std::{
     fmt,
@@ -20,13 +21,13 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-/// The keys that every line has, and `span`, the fields of the span that the event happened in.
+/// Keys written by the formatter itself. `span` holds the fields of the enclosing span.
 const RESERVED: [&str; 6] = ["timestamp", "level", "msg", "target", "span", "nodeName"];
 
 /// Writes events as JSON lines. The layer's spans must be formatted by `JsonFields`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct JsonLines {
-    /// What people call the node; empty = nothing, and no line has it.
+    /// The node's display name; omitted from the lines if empty.
     pub name: String,
 }
 
@@ -68,25 +69,25 @@ where
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "a log line has the machine's own time")]
+#[expect(clippy::disallowed_methods, reason = "log lines use the system clock")]
 fn now() -> SystemTime {
-    // A clock before 1970 has no RFC 3339 form here.
+    // The formatter cannot represent times before 1970.
     SystemTime::now().max(UNIX_EPOCH)
 }
 
 fn json(value: &(impl Serialize + ?Sized)) -> String {
-    // Numbers, booleans and texts always serialise; JSON has no infinite numbers and writes null.
+    // Numbers, booleans and strings always serialize; non-finite numbers become null.
     serde_json::to_string(value).unwrap_or_else(|_| "null".to_owned())
 }
 
-/// What comes from a library that logs through the crate `log` names its place in fields with this prefix.
+/// Prefix of the source location fields on events from the `log` crate.
 const FROM_LOG: &str = "log.";
 
-/// The fields of an event: its message, and `,"name":value` for each other.
+/// The fields of an event: its message, and `,"name":value` for each other field.
 #[derive(Debug, Default)]
 struct Fields {
     message: String,
-    /// The true target of an event from the crate `log`.
+    /// The original target of an event from the `log` crate.
     target: Option<String>,
     rest: String,
 }

@@ -1,6 +1,7 @@
-//! What is logged, changed while the process runs.
+//! Runtime changes of the log filter.
 //!
-//! There is one log in a process, and so one level. A program that embeds a node and keeps a log of its own has none here.
+//! The filter is process-wide. It is unavailable if an embedding program has installed its own
+//! subscriber.
 
 use std::sync::OnceLock;
 
@@ -11,29 +12,29 @@ use tracing_subscriber::{layer::Filter, registry::LookupSpan, reload};
 use super::{TelemetryError, log_filter};
 use nomad_config::Syntax;
 
-/// Set once the log of this process is.
+/// Set when nomad installs its subscriber.
 static SWITCH: OnceLock<LevelSwitch> = OnceLock::new();
 
-/// Why the level of the log is not changed.
+/// The reason why the log level cannot be read or changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogLevelError {
-    /// The text is no level.
-    #[error("the level {0:?} is none; write {allowed}", allowed = Syntax::LogFilter.allowed())]
+    /// The text is not a valid log filter.
+    #[error("the level {0:?} is invalid; write {allowed}", allowed = Syntax::LogFilter.allowed())]
     Unknown(String),
-    /// The log is not nomad's.
-    #[error("the program that this node is a part of keeps the log; set the level there")]
+    /// The process's subscriber is not nomad's.
+    #[error("the program that embeds this node manages the log; set the level there")]
     Foreign,
 }
 
-/// Changes a filter that is in force.
+/// Reloads the active log filter.
 pub(super) struct LevelSwitch {
-    /// What is logged, as `log.level` says it.
+    /// The current filter, in the syntax of `log.level`.
     level: Mutex<String>,
     change: Box<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
 impl LevelSwitch {
-    /// Makes the filter of a level, and what changes it.
+    /// Returns the filter for `level` and its switch.
     pub(super) fn new<S>(level: &str) -> Result<(impl Filter<S> + use<S>, Self), TelemetryError>
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
@@ -45,7 +46,7 @@ impl LevelSwitch {
         Ok((filter, Self { level: Mutex::new(level.to_owned()), change: Box::new(change) }))
     }
 
-    /// From here on it is this process's.
+    /// Makes this the process-wide switch.
     pub(super) fn install(self) {
         let _ = SWITCH.set(self);
     }
@@ -63,19 +64,19 @@ impl LevelSwitch {
     }
 }
 
-/// Returns what is logged, as `log.level` says it.
+/// Returns the current log filter, in the syntax of `log.level`.
 ///
 /// # Errors
-/// When the log of this process is not nomad's.
+/// The process's subscriber is not nomad's.
 pub fn log_level() -> Result<String, LogLevelError> {
     let switch = SWITCH.get().ok_or(LogLevelError::Foreign)?;
     Ok(switch.level.lock().clone())
 }
 
-/// Changes what is logged, until it is changed again or the process ends.
+/// Sets the log filter until it is set again or the process exits.
 ///
 /// # Errors
-/// When the level is none, or the log of this process is not nomad's. Nothing changes then.
+/// The filter is invalid, or the process's subscriber is not nomad's. Nothing changes in that case.
 pub fn set_log_level(level: &str) -> Result<(), LogLevelError> {
     SWITCH.get().ok_or(LogLevelError::Foreign)?.set(level)
 }

@@ -1,9 +1,10 @@
-//! Logs and exported spans: the subscriber that the command line installs, and how a message's span joins its request's
-//! trace.
+//! Logging and span export: the subscriber that the CLI installs, and the attachment of message
+//! spans to request traces.
 //!
-//! It imports no other room but `config` and `core`, so that every room may log through it. Two filters decide apart:
-//! what is logged follows `log.level`; what is exported is every span of ours, when `otlp.endpoint` is set. The span of
-//! a message is wanted by neither in a plain node, and then costs next to nothing.
+//! This crate depends only on `config` and `core`, so that every other crate can use it. There are
+//! two independent filters: `log.level` selects what is logged, and all of nomad's spans are
+//! exported if `otlp.endpoint` is set. By default neither enables message spans, which then cost
+//! almost nothing.
 
 mod json;
 mod level;
@@ -38,51 +39,53 @@ pub use self::{
 use nomad_config::{LogConfig, LogFormat, OtlpConfig};
 use nomad_core::model::trace::{SpanId, TraceContext};
 
-/// The target of the spans that messages are handled in.
+/// Target of the spans in which messages are handled.
 const MESSAGE_TARGET: &str = "nomad::message";
-/// The target of the line that a panic becomes.
+/// Target of the log line for a panic.
 const PANIC_TARGET: &str = "nomad::panic";
-/// Libraries that tell more at INFO than the users of a node want to know.
+/// Libraries that are too verbose at INFO.
 const NOISY_TARGETS: [&str; 4] = ["ractor", "fjall", "lsm_tree", "libp2p"];
-/// One that warns of an empty network, which is usual.
+/// Warns about an empty network, which is normal.
 const KADEMLIA_TARGET: &str = "libp2p_kad";
-/// One that calls a member that does not answer an error, twice a second. What matters of it this program says itself.
+/// Logs an error twice a second for an unresponsive member. nomad logs the relevant events itself.
 const RAFT_TARGET: &str = "openraft";
 
-/// Whether spans leave the process; adopting a trace costs something only then.
+/// Whether spans are exported. Only then is attaching a span to a trace worth its cost.
 static EXPORTING: AtomicBool = AtomicBool::new(false);
 
-/// Why logs and traces could not be set up.
+/// An error in setting up logging or span export.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The directive is no filter.
+    /// `log.level` is not a valid filter.
     #[error(
-        "log.level {level:?} is no log filter: {source}; write a level such as info, or info,nomad=debug"
+        "log.level {level:?} is not a log filter: {source}; write a level such as info, or info,nomad=debug"
     )]
     Filter {
-        /// The directive.
+        /// The configured value.
         level: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: ParseError,
     },
-    /// The exporter refuses its settings.
+    /// The exporter rejected its settings.
     #[error("traces cannot be exported to otlp.endpoint {endpoint}: {source}")]
     Export {
-        /// The address.
+        /// The configured endpoint.
         endpoint: String,
-        /// What is wrong with it.
+        /// The exporter's error.
         source: opentelemetry_otlp::ExporterBuildError,
     },
-    /// Something else in the process takes the log.
-    #[error("the log is taken by another subscriber of this process: {0}")]
+    /// The process already has a global subscriber.
+    #[error("this process already has a log subscriber: {0}")]
     Taken(#[from] TryInitError),
 }
 
-/// Sets up the log of this process on standard output, and the export of its spans when an endpoint is set. Both say what people
-/// call the node, if it has a name. From then on a panic is one line of the log. With an endpoint it must be called within a tokio runtime.
+/// Installs logging to standard output and, if an endpoint is set, span export. Both include the
+/// node's name, if any. Panics are then logged as one line.
+///
+/// With an endpoint, this must be called inside a tokio runtime.
 ///
 /// # Errors
-/// When a setting is refused, or it was called before.
+/// A setting is invalid, or a subscriber is already installed.
 pub fn install(
     log: &LogConfig,
     otlp: &OtlpConfig,
@@ -127,11 +130,12 @@ where
         .fmt_fields(JsonFields::new())
         .event_format(json::JsonLines { name: name.to_owned() })
         .with_writer(writer)
-        // A log that nobody reads any more stops no node.
+        // A closed log pipe must not stop the node.
         .log_internal_errors(false)
 }
 
-/// What `log.level` wants, less the spans of messages and the chatter of libraries, unless it names them.
+/// Builds the filter for `log.level`, suppressing message spans and noisy libraries unless it names
+/// them.
 fn log_filter<S>(level: &str) -> Result<impl Filter<S> + use<S> + 'static, TelemetryError>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
@@ -156,12 +160,12 @@ where
             }
         }
     };
-    // The hint says that this half wants all levels, so that the other half's decides.
+    // Hint all levels, so that the hint of the `EnvFilter` decides.
     let quiet = filter_fn(quiet).with_max_level_hint(LevelFilter::TRACE);
     Ok(wanted.and(quiet))
 }
 
-/// What is exported: the spans and events of this program.
+/// Selects nomad's own spans and events for export.
 fn export_filter() -> FilterFn {
     let ours = |metadata: &Metadata<'_>| {
         let target = metadata.target();
@@ -172,21 +176,23 @@ fn export_filter() -> FilterFn {
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
-    let text = panic.payload_as_str().unwrap_or("a value that is no text");
+    let text = panic.payload_as_str().unwrap_or("a non-string payload");
     let location = panic.location().map(ToString::to_string).unwrap_or_default();
     let thread = std::thread::current();
     let thread = thread.name().unwrap_or("unnamed");
     if tracing::enabled!(target: PANIC_TARGET, tracing::Level::ERROR) {
         tracing::error!(target: PANIC_TARGET, place = location, thread, "panicked: {text}");
     } else {
-        // A log that is turned off does not swallow a defect.
+        // A panic is reported even if logging is off.
         let _ = writeln!(stderr(), "thread {thread} panicked at {location}: {text}");
     }
 }
 
-/// Makes `span`, which no one has entered yet, a part of the request in `cx` when spans are exported: its trace id is the
-/// request's id, its parent is the step that `cx` names, and its own id is that of the step `own`, which the steps that
-/// it causes name as their parent.
+/// Attaches `span`, which must not have been entered yet, to the request in `cx` if spans are
+/// exported.
+///
+/// Its trace id is the request id, its parent is the span in `cx`, and its span id is `own`, which
+/// the steps that it causes use as their parent.
 #[must_use]
 pub fn attach_to_trace(span: Span, cx: TraceContext, own: SpanId) -> Span {
     if EXPORTING.load(Relaxed) && !span.is_disabled() {
@@ -209,9 +215,9 @@ fn set_trace_parent(span: &Span, cx: TraceContext, own: SpanId) {
         context = context.with_remote_span_context(parent);
     }
     otlp::with_span_ids(cx.trace, own, || {
-        // A span that the exporting layer does not know has no place for a parent, and needs none.
+        // This fails for a span that the export layer does not track, which needs no parent.
         if span.set_parent(context).is_ok() {
-            // Starts it, which is when its ids are given.
+            // Starts the span, which assigns its ids.
             let _ = span.context();
         }
     });

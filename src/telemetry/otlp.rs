@@ -1,4 +1,4 @@
-//! The export of spans over OTLP/gRPC: exporter, sampling, and the ids that spans get.
+//! Span export over OTLP/gRPC: exporter, sampling and span ids.
 
 use std::{
     cell::Cell,
@@ -26,7 +26,7 @@ use super::{TelemetryError, export_filter};
 use nomad_config::OtlpConfig;
 use nomad_core::model::trace::{SpanId, TraceId};
 
-/// How long the end of the process waits for the collector.
+/// How long shutdown waits for the collector.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Holds the exporter, if there is one. Flush it before the process ends.
@@ -35,7 +35,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct TelemetryGuard(Option<SdkTracerProvider>);
 
 impl TelemetryGuard {
-    /// Opens the exporter that the settings describe, or none.
+    /// Opens the configured exporter, if any.
     pub(super) fn open(otlp: &OtlpConfig, name: &str) -> Result<Self, TelemetryError> {
         let Some(endpoint) = &otlp.endpoint else { return Ok(Self(None)) };
         let exporter = opentelemetry_otlp::SpanExporter::builder()
@@ -53,8 +53,9 @@ impl TelemetryGuard {
         name: &str,
     ) -> Self {
         let by_id = || Sampler::TraceIdRatioBased(ratio);
-        // A request that started here has a parent too, the step that sent the message, and it is judged by its id,
-        // so that all its steps are judged alike. Only a caller's own decision comes first.
+        // A request that started on this node also has a remote parent: the step that sent the
+        // message. Sampling by trace id treats all its steps alike; only a caller's decision to
+        // sample takes precedence.
         let sampler = ParentBasedSampler::new(by_id()).with_remote_parent_not_sampled(by_id());
         let mut resource = Resource::builder().with_service_name("nomad");
         if !name.is_empty() {
@@ -73,13 +74,13 @@ impl TelemetryGuard {
         Self(Some(provider))
     }
 
-    /// Tells whether spans leave the process.
+    /// Returns whether spans are exported.
     pub(super) fn exports(&self) -> bool {
         self.0.is_some()
     }
 
-    /// The layer of the log, and one that hands spans to the exporter if there is one. An absent layer would not do: it
-    /// has no filter, so that it seems to want every span.
+    /// Returns the log layer and, with an exporter, the export layer. An `Option` layer would not
+    /// do: `None` has no filter, and so would enable every span.
     pub(super) fn layers<S>(
         &self,
         log: Box<dyn Layer<S> + Send + Sync>,
@@ -98,10 +99,11 @@ impl TelemetryGuard {
         layers
     }
 
-    /// Sends what has not been sent, for some seconds at most, and ends the export.
+    /// Exports the pending spans, waiting a few seconds at most, and shuts the exporter down.
     pub async fn flush(self) {
         let Some(provider) = self.0 else { return };
-        // It waits for a thread which needs the runtime: not on a runtime thread.
+        // Shutdown blocks on a thread that needs the runtime, so it must not run on a runtime
+        // thread.
         let flushed =
             tokio::task::spawn_blocking(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT))
                 .await;
@@ -113,7 +115,8 @@ impl TelemetryGuard {
     }
 }
 
-/// An exporter that says when spans begin to be lost, and when they are no longer: the library says neither.
+/// An exporter that logs when exports start to fail and when they recover; the library logs
+/// neither.
 #[derive(Debug)]
 struct FailureLoggingExporter<E> {
     exporter: E,
@@ -146,18 +149,18 @@ impl<E: SpanExporter> SpanExporter for FailureLoggingExporter<E> {
 }
 
 thread_local! {
-    /// The ids that the next span gets which starts on this thread.
+    /// The ids for the next span started on this thread.
     static NEXT: Cell<Option<(TraceId, SpanId)>> = const { Cell::new(None) };
 }
 
-/// Gives the span that `start` starts these ids.
+/// Assigns these ids to the span started by `start`.
 pub(super) fn with_span_ids(trace: TraceId, own: SpanId, start: impl FnOnce()) {
     NEXT.set(Some((trace, own)));
     start();
     NEXT.set(None);
 }
 
-/// Ids as they were named, and random ones for spans that belong to no request.
+/// Uses the ids preset by [`with_span_ids`], and random ones for spans outside any request.
 #[derive(Debug, Default)]
 struct PresetIdGenerator(RandomIdGenerator);
 

@@ -1,4 +1,4 @@
-//! The log's lines, what is wanted at all, and whose trace an exported span belongs to.
+//! Tests of the log format, the filters, and the ids of exported spans.
 
 use std::{
     io,
@@ -25,7 +25,7 @@ impl io::Write for Written {
     }
 }
 
-/// The subscriber that `install` installs with JSON lines, around another writer and exporter.
+/// Builds the JSON subscriber of `install` with another writer and exporter.
 fn subscriber<W>(
     log: &LogConfig,
     guard: &TelemetryGuard,
@@ -38,8 +38,8 @@ where
     tracing_subscriber::registry().with(guard.layers(logged))
 }
 
-/// Runs `work` under `subscriber`, one test at a time: a span that one thread enters for the first time while another
-/// installs a subscriber can be remembered as that other one wants it.
+/// Runs `work` under `subscriber`, one test at a time: a callsite first hit while another thread
+/// installs a subscriber can cache that subscriber's interest.
 fn with_exclusive_subscriber(
     subscriber: impl Subscriber + Send + Sync + 'static,
     work: impl FnOnce(),
@@ -49,7 +49,7 @@ fn with_exclusive_subscriber(
     with_default(subscriber, work);
 }
 
-/// What is logged at this level while `events` runs, with nothing exported.
+/// Returns the lines that `events` logs at `level`, without export.
 fn logged_while(level: &str, events: impl FnOnce()) -> Vec<Value> {
     let written = Written::default();
     let writer = written.clone();
@@ -157,7 +157,7 @@ impl SpanExporter for Exported {
     }
 }
 
-/// The spans that are exported while `work` runs, sorted by their ids.
+/// Returns the spans exported during `work`, sorted by id.
 async fn exported_while(ratio: f64, work: impl FnOnce()) -> Vec<SpanData> {
     let exported = Exported::default();
     let guard = TelemetryGuard::with_exporter(exported.clone(), ratio, "");
