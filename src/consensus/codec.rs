@@ -1,41 +1,36 @@
-//! Bytes with a version byte in front: of records on disk, and of messages between nodes.
+//! Versioned postcard encoding of disk records and peer messages: one version byte, then the value.
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The format on disk that this program writes and reads.
+/// On-disk format version.
 pub const DISK: u8 = 1;
-/// The version of the messages between nodes.
+/// Wire format version.
 pub const WIRE: u8 = 4;
 
-/// Writes a value behind a version byte.
-///
-/// # Errors
-/// When the value cannot be written, which is a defect of its type.
+/// Encodes `value` after a version byte. Fails only if the type cannot be serialized, which is a
+/// bug.
 pub fn encode(version: u8, value: &impl Serialize) -> Result<Vec<u8>, String> {
     postcard::to_extend(value, vec![version]).map_err(|error| error.to_string())
 }
 
-/// Reads a value that takes up all of `bytes` behind the version byte.
-///
-/// # Errors
-/// Says what does not fit.
+/// Decodes a value. Rejects another version and trailing bytes.
 pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, String> {
     match bytes.split_first() {
         Some((&found, rest)) if found == version => match postcard::take_from_bytes(rest) {
             Ok((value, [])) => Ok(value),
-            Ok((_, left)) => Err(format!("{} bytes too many", left.len())),
+            Ok((_, left)) => Err(format!("{} trailing bytes", left.len())),
             Err(error) => Err(error.to_string()),
         },
-        Some((found, _)) => Err(format!("version {found}, where {version} is read")),
-        None => Err("no bytes at all".into()),
+        Some((found, _)) => Err(format!("unsupported version {found}, expected {version}")),
+        None => Err("empty input".into()),
     }
 }
 
-/// Reads a value from disk. In one that an earlier version has written, a table that stands last lacks its last fields: that it ends, its
-/// world, that it is published, which it was not, and the silent members, of whom there were none.
+/// Decodes a value from disk, accepting older table layouts.
 ///
-/// # Errors
-/// Says what does not fit.
+/// A table at the end of a record may lack up to four trailing fields (`unreachable`,
+/// `is_published`, `world`, `draining_into`). They are padded with zero bytes, which decode as
+/// empty, `false` and `None`.
 pub fn decode_persisted<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let lacking = |count| decode(DISK, &[bytes, &vec![0; count]].concat());
     decode(DISK, bytes).or_else(|why| {
@@ -63,17 +58,17 @@ mod tests {
         assert_eq!(
             decode_persisted(&persisted_bytes[..2]),
             Ok(persisted),
-            "without its last field"
+            "one field missing"
         );
         let bytes = encode(DISK, &(7u64, 0u8, false)).unwrap();
-        assert_eq!(decode_persisted(&bytes[..2]), Ok((7u64, 0u8, false)), "without two");
+        assert_eq!(decode_persisted(&bytes[..2]), Ok((7u64, 0u8, false)), "two missing");
         let bytes = encode(DISK, &(7u64, 0u8, false, None::<u8>)).unwrap();
         assert_eq!(
             decode_persisted(&bytes[..2]),
             Ok((7u64, 0u8, false, None::<u8>)),
-            "without three"
+            "three missing"
         );
         let error = decode::<(u64, String)>(2, &bytes).unwrap_err();
-        assert_eq!(error, "version 1, where 2 is read");
+        assert_eq!(error, "unsupported version 1, expected 2");
     }
 }

@@ -1,5 +1,7 @@
-//! Calls elections: when the leader has been silent for its lease, the voters take turns by their numbers, and each asks
-//! the others first whether they would vote for it. Also ends a pause of the heartbeats.
+//! Election timer and pre-vote.
+//!
+//! Once the leader's lease expires, voters campaign one after another in Raft id order, each after
+//! a successful pre-vote. Also resumes paused heartbeats.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,19 +15,20 @@ use super::{
     types::{Participant, RaftLogId, RaftMembership},
 };
 
-/// How long after the lease the first turn is, so that the lease is over at the others too.
+/// Delay after the lease before the first campaign, so that the lease has expired on the other
+/// voters too.
 const MARGIN: Duration = Duration::from_millis(50);
 
-/// When a voter stands for election.
+/// Time until this node's next campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ElectionDue {
-    /// Not while things are as they are.
+    /// Not in the current state: this node leads, or is not a voter.
     Never,
     In(Duration),
     Now,
 }
 
-/// Calls elections until the log stops.
+/// Runs the election timer until Raft stops.
 pub async fn run(context: Arc<RaftContext>) {
     let mut first = false;
     let mut retry = None;
@@ -39,10 +42,10 @@ pub async fn run(context: Arc<RaftContext>) {
             ElectionDue::In(wait) => wait,
             ElectionDue::Now => {
                 if context.wins_pre_vote(&reading).await {
-                    info!(group = context.group(), "stands for election");
+                    info!(group = context.group(), "starting an election");
                     let _ = context.raft.trigger().elect().await;
                 }
-                // Others may be asking for votes now: one turn for them.
+                // Other voters may be campaigning now; wait one turn for them.
                 retry =
                     Some(context.times.heartbeat / 2 + election_delay(&reading, &context, first));
                 continue;
@@ -66,7 +69,7 @@ fn due(reading: &RaftReading, context: &RaftContext, first: bool) -> ElectionDue
         return ElectionDue::Now;
     }
     let delay = election_delay(reading, context, first);
-    // A vote that was not won is waited for no longer than a question takes.
+    // An uncommitted vote has no lease: wait only for about one round trip.
     let lease = if reading.vote.committed { context.times.election_min } else { Duration::ZERO };
     match (lease + MARGIN + delay).checked_sub(reading.vote_age()) {
         Some(wait) if !wait.is_zero() => ElectionDue::In(wait),
@@ -74,7 +77,8 @@ fn due(reading: &RaftReading, context: &RaftContext, first: bool) -> ElectionDue
     }
 }
 
-/// Returns when this node's turn comes, after the first one's: by its place among the voters, the last leader left out.
+/// Returns this node's delay after the first campaign slot, by its rank among the voters, excluding
+/// the last leader.
 fn election_delay(reading: &RaftReading, context: &RaftContext, first: bool) -> Duration {
     let RaftTimes { election_min, election_max, .. } = context.times;
     let turns = election_max.saturating_sub(election_min);
@@ -94,8 +98,8 @@ fn election_delay(reading: &RaftReading, context: &RaftContext, first: bool) -> 
 }
 
 impl RaftContext {
-    /// Tells whether this node would vote for `candidate`, whose log ends with `last_log_id`: no leader is heard, none has
-    /// named another heir, and that log is no shorter.
+    /// Grants a pre-vote if there is no live leader, no other node is the transfer target, and the
+    /// candidate's log is at least as up to date as this one.
     pub async fn grants_pre_vote(
         &self,
         candidate: Participant,
@@ -112,7 +116,7 @@ impl RaftContext {
             && self.store.read(|persisted| persisted.last_log_id()) <= last_log_id
     }
 
-    /// Tells whether there is a leader, which this node may be itself: one that was heard within its lease.
+    /// Returns whether some leader, possibly this node, is within its lease.
     pub fn has_live_leader(&self, reading: &RaftReading) -> bool {
         if reading.leads {
             let silent = self.raft.metrics().borrow().millis_since_quorum_ack;
@@ -123,7 +127,7 @@ impl RaftContext {
         }
     }
 
-    /// Asks all voters at once whether they would vote for this node. Nothing changes by being asked.
+    /// Runs a pre-vote against all voters in parallel. A pre-vote changes no state.
     async fn wins_pre_vote(&self, reading: &RaftReading) -> bool {
         let last_log_id = self.store.read(|persisted| persisted.last_log_id());
         let me = self.caller.me.raft_id();
@@ -143,7 +147,7 @@ impl RaftContext {
                 Some(Some(voter)) => granted.push(voter),
                 Some(None) => {}
                 None => {
-                    debug!(group = self.group(), agreed = granted.len(), "no majority would vote");
+                    debug!(group = self.group(), agreed = granted.len(), "pre-vote found no majority");
                     return false;
                 }
             }
@@ -152,7 +156,7 @@ impl RaftContext {
     }
 }
 
-/// Tells whether these voters are a majority: in a joint membership, of both halves.
+/// Returns whether `voters` form a majority; in a joint configuration, of both voter sets.
 fn is_majority(membership: &RaftMembership, voters: &[u64]) -> bool {
     let has_majority = |config: &std::collections::BTreeSet<u64>| {
         2 * config.iter().filter(|voter| voters.contains(voter)).count() > config.len()
@@ -160,7 +164,7 @@ fn is_majority(membership: &RaftMembership, voters: &[u64]) -> bool {
     membership.get_joint_config().iter().all(has_majority)
 }
 
-/// Ends pauses of the heartbeats: with the leadership, or when it has led to nothing.
+/// Resumes paused heartbeats when leadership is lost or the transfer times out.
 pub async fn end_pauses(context: Arc<RaftContext>) {
     let mut paused = context.paused.subscribe();
     let mut metrics = context.raft.metrics();

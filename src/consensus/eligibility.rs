@@ -1,6 +1,8 @@
-//! Holds a log back whose node may have forgotten something: until enough of the other voters have taken note of the node's
-//! start (rule 18), it does not vote, append or lead, and openraft does not even see it. Its group is shown as it was kept,
-//! without a leader, so that there are links to the members.
+//! Holds back the Raft log of a node that may have lost state (rule 18).
+//!
+//! Until enough other voters acknowledge the node's boot, openraft is not started, so the node does
+//! not vote, append or lead. The persisted group is still published, without a leader, so that
+//! links to the members are opened.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,10 +16,10 @@ use super::{
 };
 use nomad_core::{boot::acks_needed, group::log_state::LogState, model::node_id::NodeId};
 
-/// Who has taken note of this node's start; `None` = nobody has to.
+/// Nodes that have acknowledged this node's boot; `None` if no acknowledgement is required.
 pub type BootAcks = watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>;
 
-/// Tells whether a node may take part in the log that it has kept.
+/// Returns whether the node has enough acknowledgements to take part in its persisted log.
 pub fn is_eligible(persisted: &PersistedLog, node: NodeId, acknowledgers: &BootAcks) -> bool {
     let acknowledgers = acknowledgers.borrow();
     let (Some(acknowledgers), Some(membership)) =
@@ -32,7 +34,7 @@ pub fn is_eligible(persisted: &PersistedLog, node: NodeId, acknowledgers: &BootA
     })
 }
 
-/// Returns who votes by the last entry about it, committed or not.
+/// Returns the latest Raft membership in the log or snapshot, committed or not.
 fn effective_membership(persisted: &PersistedLog) -> Option<RaftMembership> {
     let of_entry = persisted.log.values().rev().find_map(|(entry, _)| match &entry.payload {
         EntryPayload::Membership(membership) => Some(membership.clone()),
@@ -51,19 +53,16 @@ fn nodes<'a>(
     participants.map(|participant| participant.node)
 }
 
-/// Returns the state of a log that is held back.
-///
-/// # Errors
-/// When it does not read back.
+/// Builds the state to publish for a held-back log. Fails if the snapshot is corrupt.
 pub fn held_back_state(handle: StoreHandle) -> Result<LogState, String> {
     let term = handle.read(|persisted| persisted.vote.map_or(0, |vote| vote.leader_id.term));
-    let held_back_state =
+    let state =
         TableStateMachine::new(handle, watch::Sender::default())?.replay_committed();
-    let membership = held_back_state.membership.membership();
+    let membership = state.membership.membership();
     let voters = membership.get_joint_config();
     Ok(LogState {
-        table: held_back_state.table.clone(),
-        applied: held_back_state.applied.map_or(0, |applied| applied.index),
+        table: state.table.clone(),
+        applied: state.applied.map_or(0, |applied| applied.index),
         term,
         voters: nodes(membership, voters.iter().flatten()).collect(),
         stable_voters: nodes(membership, voters.first().into_iter().flatten()).collect(),

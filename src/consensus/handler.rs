@@ -1,4 +1,4 @@
-//! Answers other members' questions about the log.
+//! RPC handler for Raft requests from other members.
 
 use std::{future::Future, pin::pin, sync::Weak, task::Poll};
 
@@ -18,7 +18,8 @@ use super::{
 use nomad_core::model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext};
 use nomad_ports::PeerHandler;
 
-/// The handler of [`Service::Log`](nomad_ports::peer_transport::Service::Log). It does not keep the log alive.
+/// Handler for [`Service::Log`](nomad_ports::peer_transport::Service::Log). Holds only a weak
+/// reference to the log.
 #[derive(Debug)]
 pub struct Handler {
     inner: Weak<RaftInner>,
@@ -42,13 +43,13 @@ impl PeerHandler for Handler {
             let request = rpc::decode_request(from, &body)?;
             let group = &request.group;
             let Some(running) = running.filter(|running| running.context.group() == group) else {
-                return Err(format!("this node keeps no log of the group {group:?}"));
+                return Err(format!("this node has no log for the group {group:?}"));
             };
             let me = running.context.caller.me;
             if request.to != me.raft_id() {
                 let (to, incarnation) = (request.to, me.incarnation);
                 return Err(format!(
-                    "this node has the claim {incarnation}, which is not number {to}"
+                    "this node has incarnation {incarnation}, which does not match Raft id {to}"
                 ));
             }
             let from = Participant { node: from, incarnation: request.from_incarnation };
@@ -57,7 +58,7 @@ impl PeerHandler for Handler {
         })
     }
 
-    /// Nothing about the log is said without an answer.
+    /// Ignored: every Raft message is a request.
     fn handle_notification(&self, _: NodeId, _: TraceContext, _: Bytes) {}
 }
 
@@ -69,16 +70,16 @@ impl RaftContext {
         mut rpc: Rpc,
     ) -> Result<RaftResponse, String> {
         if from.node == self.caller.me.node {
-            return Err("this node does not follow itself".into());
+            return Err("the sender has this node's own id".into());
         }
         if token != self.caller.token && self.caller.token != 0 {
             return Err(self.refuse(from.node, "it is no member of this group"));
         }
-        // One at a time, so that openraft takes a message in the state that it was checked in.
+        // Serialize requests, so that openraft receives each in the state it was validated against.
         let guard = self.inbound_lock.lock().await;
         let reading = self.read_state().await.ok_or("the log has stopped")?;
         if !self.accepts_sender(&reading, from) {
-            return Err(format!("{} is no member that this node knows", from.node));
+            return Err(format!("{} is not a known member", from.node));
         }
         self.check(&reading, &mut rpc).map_err(|reason| self.refuse(from.node, &reason))?;
         match rpc {
@@ -105,13 +106,13 @@ impl RaftContext {
         }
     }
 
-    /// Counts what no member says in good faith, and names its sender in the log, once a minute at most.
+    /// Counts a request that no correct member sends, and logs its sender at most once a minute.
     fn refuse(&self, from: NodeId, reason: &str) -> String {
         let now = MonotonicUs(self.opened.elapsed().as_micros() as u64);
         let mut rejected_peers = self.rejected_peers.lock();
         if rejected_peers.refuse(now, from) {
             let count = rejected_peers.take_count(from);
-            warn!(%from, reason, count, "a message about the group's log was refused");
+            warn!(%from, reason, count, "Raft message refused");
         }
         format!("{from} was refused: {reason}")
     }
@@ -146,7 +147,8 @@ impl RaftContext {
     }
 }
 
-/// Hands a message to openraft, and then gives the turn on: the order in which openraft takes them is settled.
+/// Enqueues a message in openraft, then releases the lock: from then on its processing order is
+/// fixed.
 async fn submit_in_order<T>(guard: MutexGuard<'_, ()>, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     if let Poll::Ready(done) = futures::poll!(work.as_mut()) {

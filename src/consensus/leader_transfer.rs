@@ -1,8 +1,8 @@
-//! Hands the lead over to a chosen voter, the heir: the leader stops its heartbeats and tells the voters who the heir is, and
-//! the others do not stand for election.
+//! Leadership transfer: the leader pauses its heartbeats and announces the target to all voters,
+//! and the others refrain from campaigning.
 //!
-//! Without that, the next voter in turn would win when the leader's lease ends. It might hand over again at once, to
-//! another voter that does the same, and so on for ever.
+//! Without the announcement, the next voter in election order would win when the lease expires. It
+//! might transfer again at once, to a voter that does the same, indefinitely.
 
 use std::sync::Arc;
 
@@ -17,21 +17,21 @@ use super::{
 };
 use nomad_core::model::node_id::NodeId;
 
-/// How often a voter that does not answer is told.
+/// Attempts to notify an unresponsive voter.
 const NOTIFY_ATTEMPTS_MAX: u32 = 3;
 
-/// The member that the leader has named to lead next.
+/// The voter that the leader has chosen as its successor.
 #[derive(Debug, Clone, Copy)]
 pub struct TransferTarget {
-    /// The vote of the leader that named it. Under any other vote the naming does not count.
+    /// Vote of the leader that chose the target. The choice is void under any other vote.
     vote: RaftVote,
     target: u64,
-    /// Until when the others make way.
+    /// Other voters defer to the target until this instant.
     until: Instant,
 }
 
 impl RaftContext {
-    /// Stops the heartbeats in favour of a voter, or starts them again.
+    /// Pauses heartbeats in favor of `target`, or resumes them if it is `None`.
     pub fn set_transfer_target(self: &Arc<Self>, target: Option<NodeId>) {
         self.pause(target.is_some());
         if let Some(target) = target {
@@ -65,14 +65,14 @@ impl RaftContext {
             match self.caller.ask(voter, &vote, rpc, limit).await {
                 Ok(RaftResponse::TransferLeader) => return,
                 response => {
-                    debug!(voter = %voter.node, answer = ?response, "was not told who leads next");
+                    debug!(voter = %voter.node, ?response, "failed to announce the transfer target");
                     tokio::time::sleep(limit / 4).await;
                 }
             }
         }
     }
 
-    /// Records the member that is to lead next, if the present leader says so. It is valid for a limited time.
+    /// Records the transfer target for a limited time, provided `vote` is the current leader's.
     pub async fn record_transfer_target(&self, vote: RaftVote, target: u64) {
         if self.read_state().await.is_none_or(|reading| reading.vote != vote) {
             return;
@@ -84,7 +84,7 @@ impl RaftContext {
         }
     }
 
-    /// Returns who is to lead next, when the leader of this vote has named one lately.
+    /// Returns the unexpired transfer target chosen under the current vote.
     pub fn transfer_target(&self, reading: &RaftReading) -> Option<u64> {
         let target = *self.transfer_target.lock();
         target

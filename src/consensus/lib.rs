@@ -1,20 +1,29 @@
-//! The group's log: [`Consensus`](nomad_ports::Consensus) on openraft 0.9, its log in a database of its own, its messages
-//! over the links between nodes.
+//! The group's Raft log: [`Consensus`](nomad_ports::Consensus) on openraft 0.9, stored in its own
+//! database and replicated over peer links.
 //!
-//! Invariants: nothing of openraft shows outside; what openraft wants durable is fsynced before openraft is told so; a
-//! message from another node is checked before openraft sees it, so that no peer can make this node panic or grow
-//! without bounds; the sender of a message is proved, and only the participant that the message is for
-//! gets it. `consensus` knows `core`, `ports`, and of `storage` only how an engine is opened safely.
+//! # Invariants
 //!
-//! Decision: a participant of the log is a node under one claim. A node deletes its vote with its log and its claim. So under
-//! the next claim it is another participant: else a voter that has not heard of its removal would count its vote.
+//! - No openraft type appears in the public API.
+//! - Writes are fsynced before they are reported to openraft as durable.
+//! - Peer messages are validated before openraft sees them, so no peer can cause a panic or
+//!   unbounded growth.
+//! - Senders are authenticated, and a message is accepted only by the participant it addresses.
+//! - The crate depends on `core` and `ports`, and on `storage` only to open an engine safely.
 //!
-//! Decision: elections are called here and not by openraft. Openraft's timer asks for votes at once: a node that was cut off
-//! would come back with a higher term and replace a leader that all others still hear. `elector` asks the voters first (the
-//! pre-vote of Ongaro's thesis, section 9.6), in a fixed order without random delays.
+//! # Design decisions
 //!
-//! Decision: members know each other by the group's word, and not by their tables alone. A member that was away may know nobody of
-//! those who are left: if it refused them, a group that has a majority would stand still.
+//! A Raft participant is a node in one incarnation. A node deletes its vote and log when its
+//! incarnation ends, so the next incarnation must be a different participant. Otherwise a voter
+//! that missed the removal would count its vote.
+//!
+//! Elections are triggered here, not by openraft. Openraft's timer requests votes immediately, so a
+//! partitioned node would return with a higher term and depose a healthy leader. The `election`
+//! module runs a pre-vote first (Ongaro's thesis, section 9.6), in a fixed order without random
+//! delays.
+//!
+//! Members recognize each other by the group token, not only by their tables. A returning member
+//! may know none of the remaining ones; if it refused them, a group that has a majority would
+//! stall.
 
 mod codec;
 mod election;

@@ -1,4 +1,4 @@
-//! Openraft's log and vote, on the store.
+//! Openraft's log and vote storage, backed by the Raft store.
 
 use std::{fmt::Debug, ops::RangeBounds};
 
@@ -12,10 +12,9 @@ use super::{
     types::{RaftEntry, RaftLogId, RaftVote, StorageError, Types},
 };
 
-/// The most bytes of entries in one message; one entry always goes.
+/// Size limit for the entries of one message. The first entry is sent regardless.
 pub const ENTRIES_BYTES_MAX: usize = 512 << 10;
 
-/// The log of one group.
 #[derive(Debug, Clone)]
 pub struct LogStore {
     handle: StoreHandle,
@@ -89,7 +88,7 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(self.handle.read(|persisted| persisted.vote))
     }
 
-    /// Durable too: what is applied after this is what this node has shown, and shows again when it comes back.
+    /// Durable, so that a restarted node publishes at least the state it had already published.
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), StorageError> {
         let saved = self.handle.write(|persisted, changes| {
             persisted.committed = committed;
@@ -123,8 +122,8 @@ impl RaftLogStorage<Types> for LogStore {
     async fn truncate(&mut self, since: RaftLogId) -> Result<(), StorageError> {
         let truncated = self.handle.write(|persisted, changes| {
             if let Some(committed) = persisted.committed.filter(|upto| since.index <= upto.index) {
-                // Whatever has led here, this is never given up.
-                return Err(format!("{since} is to be deleted, and {committed} is committed"));
+                // Never truncate committed entries, whatever the cause.
+                return Err(format!("cannot truncate from {since}: {committed} is committed"));
             }
             let cut = persisted.log.split_off(&since.index);
             cut.into_keys().for_each(|index| changes.remove_entry(index));

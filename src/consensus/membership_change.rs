@@ -1,5 +1,5 @@
-//! Changes the voters and the learners in steps. After each step the log can go on: first newcomers follow, then the voters
-//! change, then those who are gone are removed.
+//! Stepwise Raft membership change: add new nodes as learners, replace the voters, remove departed
+//! nodes. The log stays available after each step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,13 +15,15 @@ use super::{
 use nomad_core::{group::table::GroupTable, model::node_id::NodeId};
 use nomad_ports::consensus::ConsensusError;
 
-/// Add, joint, uniform, remove; and once more for what an earlier call has left half done.
+/// Four steps (add, joint, uniform, remove), doubled to finish a change that an earlier call left
+/// incomplete.
 const STEPS_MAX: usize = 8;
 
 type VoterChange = ChangeMembers<u64, Participant>;
 
 impl RaftContext {
-    /// Brings the membership to these voters and learners. Without voters those of before stay.
+    /// Changes the Raft membership to these voters and learners. Empty `voters` leaves the voters
+    /// unchanged.
     pub async fn change_membership(
         &self,
         voters: &BTreeSet<NodeId>,
@@ -49,7 +51,7 @@ impl RaftContext {
     }
 }
 
-/// The participants that there are to be, by their numbers.
+/// The desired participants, by Raft id.
 #[derive(Debug)]
 struct TargetMembership {
     voters: BTreeMap<u64, Participant>,
@@ -57,8 +59,8 @@ struct TargetMembership {
 }
 
 impl TargetMembership {
-    /// Takes nodes under the claims of their seats. Without a seat, a voter of now stays what it is, and a learner is left
-    /// out.
+    /// Resolves each node's incarnation from the group table. For a node not in the table, a
+    /// current voter retains its incarnation and a learner is dropped.
     fn new(
         table: Option<&GroupTable>,
         membership: &RaftMembership,
@@ -85,7 +87,7 @@ impl TargetMembership {
         })
     }
 
-    /// Returns what comes next on the way there.
+    /// Returns the next change toward the target, or `None` once it is reached.
     fn next_step(&self, membership: &RaftMembership) -> Option<VoterChange> {
         let Self { voters, learners } = self;
         let missing: BTreeMap<_, _> = voters

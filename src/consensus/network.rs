@@ -1,4 +1,4 @@
-//! Openraft's network: sends its messages over the links between nodes.
+//! Openraft's network layer, over peer links.
 
 use std::{fmt, future::Future, io, iter, sync::Arc, time::Duration};
 
@@ -27,45 +27,40 @@ use nomad_ports::{
     peer_transport::{LinkError, Service},
 };
 
-/// How long after a failed message the next one to the same member waits.
+/// Delay after a failed request before the next one to the same member.
 const BACKOFF: Duration = Duration::from_millis(250);
-/// How often a snapshot starts again when pieces got lost.
+/// Maximum restarts of a snapshot transfer after lost chunks.
 const RESTARTS_MAX: u32 = 3;
 
 type RpcFailure<E = openraft::error::Infallible> = RPCError<u64, Participant, RaftError<u64, E>>;
 
-/// Asks other members about the log of one group.
+/// Client for the Raft RPCs of one group.
 #[derive(Clone)]
 pub struct RaftClient {
     pub me: Participant,
     pub group: Arc<str>,
-    /// The group's word; 0 = it has none.
+    /// The group token; 0 if the group has none.
     pub token: u128,
     pub transport: Arc<dyn PeerTransport>,
 }
 
-/// Why there is no answer.
+/// Failure of a Raft RPC.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    /// The links say so.
     #[error(transparent)]
     Link(#[from] LinkError),
-    /// The answer is none.
-    #[error("{from} gave no proper answer: {reason}")]
+    #[error("invalid response from {from}: {reason}")]
     InvalidResponse { from: NodeId, reason: String },
 }
 
 impl fmt::Debug for RaftClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Caller({})", self.group)
+        write!(f, "RaftClient({})", self.group)
     }
 }
 
 impl RaftClient {
-    /// Asks a member, under a vote of this node's.
-    ///
-    /// # Errors
-    /// When there is no proper answer.
+    /// Sends a request under this node's `vote` and returns the validated response.
     pub async fn ask(
         &self,
         to: Participant,
@@ -85,11 +80,11 @@ impl RaftClient {
 }
 
 fn unexpected(from: Participant) -> CallError {
-    CallError::InvalidResponse { from: from.node, reason: "the answer to another question".into() }
+    CallError::InvalidResponse { from: from.node, reason: "unexpected response type".into() }
 }
 
 impl<E: std::error::Error> From<CallError> for RpcFailure<E> {
-    /// Openraft waits a little before it asks again.
+    /// `Unreachable` makes openraft back off before it retries.
     fn from(error: CallError) -> Self {
         Self::Unreachable(Unreachable::new(&error))
     }
@@ -103,7 +98,7 @@ impl RaftNetworkFactory<Types> for RaftClient {
     }
 }
 
-/// The way to one member.
+/// Raft client for one member.
 #[derive(Debug)]
 pub struct PeerClient {
     caller: RaftClient,
@@ -148,7 +143,7 @@ impl RaftNetwork<Types> for PeerClient {
         let (vote, is_first) = (request.vote, request.prev_log_id.is_none());
         let rpc = Rpc::Append(request);
         match self.caller.ask(self.to, &vote, rpc, option.hard_ttl()).await? {
-            // What follows nothing conflicts with nothing.
+            // An append without a previous entry cannot conflict.
             RaftResponse::Append(AppendEntriesResponse::Conflict) if is_first => {
                 Err(unexpected(self.to).into())
             }
@@ -157,8 +152,8 @@ impl RaftNetwork<Types> for PeerClient {
         }
     }
 
-    /// Snapshots go by [`full_snapshot`](Self::full_snapshot), so that they are looked over as a whole before they are
-    /// installed; openraft then never calls this.
+    /// Never called: snapshots use [`full_snapshot`](Self::full_snapshot), so that they are
+    /// validated as a whole before they are installed.
     async fn install_snapshot(
         &mut self,
         _: InstallSnapshotRequest<Types>,

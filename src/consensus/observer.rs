@@ -1,4 +1,4 @@
-//! Publishes the state of the log at this node whenever it changes.
+//! Publishes this node's `LogState` whenever it changes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,10 +12,10 @@ use super::{
 };
 use nomad_core::group::log_state::LogState;
 
-/// A member that lacks at most so many entries counts as caught up.
+/// Maximum lag, in entries, of a member that counts as caught up.
 const BEHIND_MAX: u64 = 16;
 
-/// Publishes until the log stops or fails.
+/// Publishes state changes until Raft stops or fails.
 pub async fn run(context: Arc<RaftContext>, log_state: watch::Sender<LogState>) {
     let (mut metrics, mut applied) = (context.raft.metrics(), context.applied.clone());
     let mut elected = None;
@@ -23,7 +23,7 @@ pub async fn run(context: Arc<RaftContext>, log_state: watch::Sender<LogState>) 
         let (seen, state) =
             (metrics.borrow_and_update().clone(), applied.borrow_and_update().clone());
         if elected.is_none_or(|(term, _)| term != seen.current_term) {
-            // Not each time: openraft reports anew whenever it is looked at.
+            // Only once per term: every read makes openraft report its metrics again.
             elected = context.read_state().await.map(|reading| (seen.current_term, reading.since));
         }
         let next = context.log_state(&seen, &state, elected.and_then(|(_, since)| since));
@@ -45,7 +45,7 @@ pub async fn run(context: Arc<RaftContext>, log_state: watch::Sender<LogState>) 
     }
 }
 
-/// Publishes a state unless it is the same.
+/// Publishes `next` if it differs from the current state.
 pub fn publish(log_state: &watch::Sender<LogState>, next: LogState) {
     log_state.send_if_modified(|state| {
         let is_same = is_same(state, &next);
@@ -56,7 +56,7 @@ pub fn publish(log_state: &watch::Sender<LogState>, next: LogState) {
     });
 }
 
-/// Compares without a look into a table that is the same one.
+/// Compares two states, skipping the deep comparison of a shared table.
 fn is_same(a: &LogState, b: &LogState) -> bool {
     let same_table = match (&a.table, &b.table) {
         (Some(a), Some(b)) => Arc::ptr_eq(a, b) || a == b,
@@ -74,21 +74,24 @@ fn is_same(a: &LogState, b: &LogState) -> bool {
 }
 
 impl RaftContext {
-    /// Makes the state of what openraft reports. `since` is when the vote of this term was last heard of, early in it.
+    /// Builds the log state from openraft's metrics. `since` is the vote's last update, sampled
+    /// early in the current term.
     pub fn log_state(
         &self,
         metrics: &RaftMetrics,
         state: &AppliedState,
         since: Option<Instant>,
     ) -> LogState {
-        // What is committed: a change that a leader has only begun may never come to be.
+        // Use the committed membership: an uncommitted change may never take effect.
         let membership = state.membership.membership();
         let leads = metrics.state == ServerState::Leader;
-        // A leader that was restarted takes itself for one still, until a majority says so or names another.
+        // A restarted leader still considers itself leader until a majority confirms or replaces
+        // it.
         let is_confirmed =
             metrics.millis_since_quorum_ack.is_some() || membership.voter_ids().count() == 1;
         let quorum_silent_ms = leads.then(|| self.quorum_silent_ms(metrics, since));
-        // A node under an older claim than its seat's is another participant: as the member that it is now it is missing.
+        // A participant whose incarnation differs from the table's is stale: the current member
+        // counts as absent.
         let is_present = |participant: &&Participant| {
             let member_entry =
                 state.table.as_ref().and_then(|table| table.entries.get(&participant.node));
@@ -123,8 +126,8 @@ impl RaftContext {
         }
     }
 
-    /// Until the first member has answered, it counts from the election on. Up to two heartbeats it is 0, so that a healthy group
-    /// does not publish a change all the time.
+    /// Returns the time since the last quorum acknowledgement, or since the election if there was
+    /// none. Below two heartbeats it is 0, so that a healthy group publishes no changes.
     fn quorum_silent_ms(&self, metrics: &RaftMetrics, since: Option<Instant>) -> u64 {
         let silent = metrics.millis_since_quorum_ack.unwrap_or_else(|| {
             let silent = since.map_or(Duration::ZERO, |since| since.elapsed());

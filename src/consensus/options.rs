@@ -1,4 +1,4 @@
-//! The options of the log, and the errors of opening it.
+//! Options of the Raft log, and errors from opening it.
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
@@ -8,28 +8,29 @@ use thiserror::Error;
 use nomad_core::{group::credentials::GroupCredentials, model::node_id::NodeId};
 use nomad_storage::{self as storage, FaultInjector, Sequence};
 
-/// How many entries are applied before the table is written down as a whole.
+/// Entries applied between snapshots.
 const SNAPSHOT_EVERY: u64 = 1_000;
-/// How many entries are kept behind a snapshot, for members that are only a little behind.
+/// Entries retained behind a snapshot, for members that lag only slightly.
 const RETAINED_ENTRIES: u64 = 200;
-/// The most entries of one message; `log_store` limits their bytes.
+/// Maximum entries per message; `log_store` limits their size.
 const ENTRIES_MAX: u64 = 256;
 
-/// The times of the log: heartbeats, elections, proposals.
+/// Raft timing parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftTimes {
-    /// How often the leader says that it is there.
+    /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// How long a silent leader stays the leader: before that, no voter helps to replace it. It should be at least three heartbeats.
+    /// Leader lease: no voter helps to replace a leader that has been silent for less. Should be at
+    /// least three heartbeats.
     pub election_min: Duration,
-    /// When the last voter has taken its turn to stand for election: the turns are spread from the minimum to here.
+    /// End of the campaign window: the voters' turns are spread between `election_min` and this.
     pub election_max: Duration,
-    /// How long a proposal and a change of the voters may take.
+    /// Timeout for a proposal or a membership change.
     pub propose_limit: Duration,
 }
 
 impl Default for RaftTimes {
-    /// 500 ms; 1.5 to 2.5 s; 5 s.
+    /// Heartbeat 500 ms, election 1.5 to 2.5 s, proposal 5 s.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(500),
@@ -41,12 +42,12 @@ impl Default for RaftTimes {
 }
 
 impl RaftTimes {
-    /// Returns what openraft is configured with.
+    /// Builds the openraft configuration.
     pub(super) fn config(&self, group: &str) -> Config {
         let ms = |duration: Duration| duration.as_millis().try_into().unwrap_or(u64::MAX / 4);
-        // Openraft looks at its clock every one and a half of its heartbeats, and speaks then.
+        // Openraft ticks, and sends heartbeats, every 1.5 heartbeat intervals.
         let heartbeat = (ms(self.heartbeat) * 2 / 3).max(1);
-        // Its lease is the greater of these two; it starts no elections by itself.
+        // Openraft uses `election_timeout_max` as the lease; its own elections are disabled.
         let lease = ms(self.election_min).max(heartbeat + 2);
         Config {
             cluster_name: group.to_owned(),
@@ -65,28 +66,27 @@ impl RaftTimes {
     }
 }
 
-/// How the log is opened.
+/// Options for opening the Raft log.
 #[derive(Clone)]
 pub struct RaftOptions {
-    /// The directory of its database; made when it is not there.
+    /// Database directory; created if missing.
     pub dir: PathBuf,
-    /// This node.
     pub node: NodeId,
-    /// Its times.
     pub times: RaftTimes,
-    /// Makes the deeds of groups that this node founds. Without it they have none, and whoever names them is heard.
+    /// Creates credentials for groups that this node founds. Without it they have none, and any
+    /// sender that names the group is accepted.
     pub credentials_factory: Option<CredentialsFactory>,
-    /// Counts its batches.
+    /// Durable sequence number of the log's write batches.
     pub sequence: Arc<Sequence>,
-    /// Faults of the disk to inject, for tests.
+    /// Disk fault injection, for tests.
     pub faults: Option<FaultInjector>,
 }
 
-/// Makes the deed of the group that this node founds under a claim, or says why it cannot.
+/// Creates the credentials of the group that this node founds in the given incarnation.
 pub type CredentialsFactory = Arc<dyn Fn(u64) -> Result<GroupCredentials, String> + Send + Sync>;
 
 impl RaftOptions {
-    /// Opens `dir` for `node`, with the default times.
+    /// Creates options with the default timing.
     pub fn new(dir: impl Into<PathBuf>, node: NodeId) -> Self {
         Self {
             dir: dir.into(),
@@ -109,58 +109,48 @@ impl fmt::Debug for RaftOptions {
     }
 }
 
-/// Why the log does not open.
+/// Failure to open the Raft log.
 #[derive(Debug, Error)]
 pub enum LogOpenError {
-    /// The engine does not open its directory.
-    #[error("the group's log does not open: {0}")]
+    /// The storage engine cannot open the directory.
+    #[error("cannot open the group's log: {0}")]
     Engine(storage::StoreOpenError),
-    /// A newer or older program wrote it.
+    /// The log has a newer or older format version.
     #[error(
         "the group's log in {} has format {found}; this program reads format {expected}. Use the version of nomad that wrote \
          it",
         dir.display()
     )]
     Format {
-        /// The directory.
         dir: PathBuf,
-        /// The format found.
         found: u8,
-        /// The format that this program reads.
         expected: u8,
     },
-    /// It is the log of another node.
+    /// The log belongs to another node.
     #[error(
-        "the group's log in {} belongs to {owner}, and this node is {node}; put the key of that node back, or move the log \
-         away to look for a group anew",
+        "the group's log in {} belongs to {owner}, but this node is {node}; restore that node's \
+         key, or move the log away to discover a group again",
         dir.display()
     )]
     WrongOwner {
-        /// The directory.
         dir: PathBuf,
-        /// Whose it is.
         owner: NodeId,
-        /// This node.
         node: NodeId,
     },
-    /// Something in it does not read back.
+    /// The stored data is corrupt.
     #[error(
-        "the group's log in {} is damaged: {what}. Move it away, and the node looks for a group anew; do not put an older copy \
-         in its place, which would undo votes that others count on",
+        "the group's log in {} is damaged: {what}. Move it away and the node discovers a group \
+         again; do not restore an older copy, which would undo votes that other members rely on",
         dir.display()
     )]
     Damaged {
-        /// The directory.
         dir: PathBuf,
-        /// What does not read back.
         what: String,
     },
-    /// It reads back, but openraft cannot go on from it.
-    #[error("the group's log in {} cannot be taken up again: {reason}", dir.display())]
+    /// The data is readable, but openraft cannot resume from it.
+    #[error("the group's log in {} cannot be resumed: {reason}", dir.display())]
     Unusable {
-        /// The directory.
         dir: PathBuf,
-        /// What openraft says.
         reason: String,
     },
 }

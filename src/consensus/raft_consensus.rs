@@ -1,4 +1,4 @@
-//! The log of this node's group: starts it, stops it, and passes requests of the node to it.
+//! Lifecycle of the group's Raft log, and the `Consensus` implementation.
 
 use std::{
     collections::BTreeSet,
@@ -45,12 +45,12 @@ use nomad_core::{
 };
 use nomad_ports::{Consensus, PeerHandler, PeerTransport, consensus::ConsensusError};
 
-/// How long openraft may take to stop; its tasks then end by themselves.
+/// Time to wait for openraft to shut down; after that its tasks are left to end on their own.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
 type WriteError = RaftError<u64, ClientWriteError<u64, Participant>>;
 
-/// The log on openraft. Cheap to clone; it stops when the last clone is dropped.
+/// Handle to the Raft log. Cheap to clone; the log stops when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct RaftConsensus(pub(super) Arc<RaftInner>);
 
@@ -60,19 +60,19 @@ pub struct RaftInner {
     log_state: watch::Sender<LogState>,
     rejected_peers: Arc<Mutex<RejectedPeers>>,
     running: RwLock<Option<Arc<RunningLog>>>,
-    /// Held while the log starts, stops or changes its group. `None` once it is closed or could not be opened.
+    /// Locked while the log starts, stops or switches group. `None` after close or a failed reopen.
     store: tokio::sync::Mutex<Option<Arc<RaftStore>>>,
-    /// Set once the log may be taken up.
+    /// Set once the log may be started.
     acknowledgers: OnceLock<BootAcks>,
 }
 
 impl std::fmt::Debug for RaftInner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Inner").field("options", &self.options).finish_non_exhaustive()
+        f.debug_struct("RaftInner").field("options", &self.options).finish_non_exhaustive()
     }
 }
 
-/// A log that runs, with its tasks, which end with it.
+/// A running Raft instance. Dropping it aborts its background tasks.
 #[derive(Debug)]
 pub struct RunningLog {
     pub context: Arc<RaftContext>,
@@ -85,7 +85,7 @@ impl Drop for RunningLog {
     }
 }
 
-/// What the tasks of a running log share.
+/// State shared by the tasks of a running log.
 pub struct RaftContext {
     pub caller: RaftClient,
     pub raft: Raft,
@@ -94,21 +94,20 @@ pub struct RaftContext {
     pub applied: watch::Receiver<AppliedState>,
     pub campaign: Notify,
     pub paused: watch::Sender<bool>,
-    /// Held while a message of another member is checked and handed to openraft.
+    /// Held while a peer's message is validated and submitted to openraft.
     pub inbound_lock: tokio::sync::Mutex<()>,
-    /// Who said what no member says.
+    /// Senders of messages that no correct member sends.
     pub rejected_peers: Arc<Mutex<RejectedPeers>>,
     pub opened: Instant,
     pub incoming: tokio::sync::Mutex<SnapshotReceiver>,
     pub membership_lock: tokio::sync::Mutex<()>,
-    /// Who spoke as the leader last: a newcomer hears it before it knows the members.
+    /// Last sender to act as leader: a joining node hears from it before it knows the membership.
     last_leader: Mutex<Option<Participant>>,
-    /// The member that the leader has named to lead next.
     pub transfer_target: Mutex<Option<TransferTarget>>,
 }
 
 impl RaftReading {
-    /// Returns how long ago the vote was given, or its leader last heard.
+    /// Returns the time since the vote was cast or its leader was last heard from.
     pub fn vote_age(&self) -> Duration {
         self.since.map_or(Duration::MAX, |since| since.elapsed())
     }
@@ -116,15 +115,15 @@ impl RaftReading {
 
 impl std::fmt::Debug for RaftContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Parts({})", self.group())
+        write!(f, "RaftContext({})", self.group())
     }
 }
 
-/// A look at openraft's state.
+/// A point-in-time copy of openraft's state.
 #[derive(Debug)]
 pub struct RaftReading {
     pub vote: RaftVote,
-    /// When that vote was given, or its leader last heard.
+    /// Time the vote was cast or its leader was last heard from.
     pub since: Option<Instant>,
     pub leads: bool,
     pub committed: Option<RaftLogId>,
@@ -136,7 +135,7 @@ impl RaftContext {
         &self.caller.group
     }
 
-    /// Looks at openraft's state; `None` once it has stopped.
+    /// Reads openraft's state; `None` once it has stopped.
     pub async fn read_state(&self) -> Option<RaftReading> {
         let reading = self.raft.with_raft_state(|state| RaftReading {
             vote: *state.vote_ref(),
@@ -148,7 +147,6 @@ impl RaftContext {
         reading.await.ok()
     }
 
-    /// Remembers which node sends as the leader.
     pub fn record_leader(&self, leader: Participant) {
         *self.last_leader.lock() = Some(leader);
     }
@@ -169,10 +167,10 @@ impl RaftContext {
         self.paused.send_replace(paused);
     }
 
-    /// Says why the log has stopped.
+    /// Returns the reason the log has stopped.
     pub fn failure(&self) -> String {
         let fatal = self.raft.metrics().borrow().running_state.clone().err();
-        let fatal = fatal.map_or_else(|| "a task of it has panicked".into(), |why| why.to_string());
+        let fatal = fatal.map_or_else(|| "a Raft task panicked".into(), |why| why.to_string());
         self.store.failure().unwrap_or(fatal)
     }
 
@@ -187,7 +185,7 @@ impl RaftContext {
                 ConsensusError::NotLeader { leader: leader.or_else(|| self.leader()) }
             }
             RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
-                warn!(%error, "the voters cannot be changed like that");
+                warn!(%error, "Raft membership change rejected");
                 ConsensusError::Unknown
             }
             RaftError::Fatal(Fatal::Stopped) if self.store.failure().is_none() => {
@@ -199,10 +197,7 @@ impl RaftContext {
 }
 
 impl RaftConsensus {
-    /// Opens the log of a directory. Nothing of it runs before [`start`](Self::take_up).
-    ///
-    /// # Errors
-    /// Says why it does not open, with the way out.
+    /// Opens the log's directory. Nothing runs until [`start`](Self::start).
     pub async fn open(
         options: RaftOptions,
         transport: Arc<dyn PeerTransport>,
@@ -220,16 +215,13 @@ impl RaftConsensus {
         Ok(Self(inner))
     }
 
-    /// Takes the group up again that is kept here, if there is one: at once, or when enough of the other voters have taken
-    /// note of this node's start (rule 18). `acknowledgers`: who has.
-    ///
-    /// # Errors
-    /// Says why that does not work, with the way out.
+    /// Resumes the persisted group, if any: immediately, or once enough other voters have
+    /// acknowledged this node's boot (rule 18).
     pub fn start(&self, acknowledgers: BootAcks) -> BoxFuture<'_, Result<(), LogOpenError>> {
-        // Boxed: else all of openraft is compiled once more, in the room that awaits this.
+        // Boxed, or the calling crate would compile all of openraft again.
         Box::pin(async move {
             let held = self.0.store.lock().await;
-            // Set once: a process has one start.
+            // Set once: a process has exactly one boot.
             if self.0.acknowledgers.set(acknowledgers.clone()).is_ok() {
                 tokio::spawn(wait_for_boot_acks(Arc::downgrade(&self.0), acknowledgers));
             }
@@ -242,23 +234,23 @@ impl RaftConsensus {
         })
     }
 
-    /// Tells whether a group is kept here.
+    /// Returns whether a group is persisted.
     pub async fn has_group(&self) -> bool {
         let store = self.0.store.lock().await;
         store.as_ref().is_some_and(|store| store.read(|persisted| persisted.binding.is_some()))
     }
 
-    /// Returns what answers the other members, for [`Service::Log`](nomad_ports::peer_transport::Service::Log).
+    /// Returns the RPC handler for [`Service::Log`](nomad_ports::peer_transport::Service::Log).
     pub fn handler(&self) -> Arc<dyn PeerHandler> {
         Arc::new(Handler::new(Arc::downgrade(&self.0)))
     }
 
-    /// Returns how many messages were refused because no member sends such.
+    /// Returns the number of messages refused because no correct member sends them.
     pub fn refused(&self) -> u64 {
         self.0.rejected_peers.lock().refused()
     }
 
-    /// Stops, and closes the database. The log stays as it is on disk.
+    /// Stops Raft and closes the database, leaving the log on disk.
     pub async fn close(&self) {
         let mut store = self.0.store.lock().await;
         self.0.stop().await;
@@ -288,7 +280,7 @@ impl RaftInner {
         *slot = running.map(Arc::new);
     }
 
-    /// Starts what is kept, if anything is.
+    /// Starts Raft for the persisted group, if any.
     async fn start(&self, store: &Arc<RaftStore>) -> Result<(), String> {
         let Some(GroupIncarnation { group, incarnation }) =
             store.read(|persisted| persisted.binding.clone())
@@ -301,7 +293,7 @@ impl RaftInner {
             !store.read(|persisted| eligibility::is_eligible(persisted, me, acknowledgers))
         };
         if self.acknowledgers.get().is_some_and(is_held_back) {
-            info!(%group, claim = incarnation, "the group's log waits for other voters to take note of this node's start");
+            info!(%group, claim = incarnation, "the group's log waits for other voters to acknowledge this node's boot");
             observer::publish(&self.log_state, eligibility::held_back_state(handle)?);
             return Ok(());
         }
@@ -316,7 +308,7 @@ impl RaftInner {
         let caller = RaftClient { me, group: group.as_str().into(), token, transport };
         let config = Arc::new(times.config(&group).validate().map_err(|error| error.to_string())?);
         let (network, log) = (caller.clone(), LogStore::new(handle));
-        // A task of its own, so that openraft's spans do not hang below whoever has called.
+        // Spawned so that openraft's tracing spans do not nest under the caller's.
         let made = async move { Raft::new(me.raft_id(), config, network, log, machine).await };
         let made = tokio::spawn(made).await.map_err(|error| error.to_string())?;
         let raft = made.map_err(|error| error.to_string())?;
@@ -337,7 +329,7 @@ impl RaftInner {
             transfer_target: Mutex::default(),
         });
         info!(%group, claim = incarnation, "the group's log is open");
-        // What was shown before is shown again from the first moment on.
+        // Publish the recovered state before returning, so that it never appears to regress.
         let (metrics, state) = (context.raft.metrics(), context.applied.borrow().clone());
         let first = context.log_state(&metrics.borrow(), &state, None);
         observer::publish(&self.log_state, first);
@@ -351,7 +343,7 @@ impl RaftInner {
         Ok(())
     }
 
-    /// Stops what runs, if anything does.
+    /// Stops Raft if it is running.
     pub async fn stop(&self) {
         let Some(running) = self.running() else { return };
         self.set_running(None);
@@ -361,7 +353,8 @@ impl RaftInner {
         }
     }
 
-    /// Puts another group or claim, or none, in the place of what is kept, and starts it.
+    /// Replaces the persisted log with one for another group or incarnation, or with none, and
+    /// starts it.
     async fn rebind(
         &self,
         binding: Option<&GroupIncarnation>,
@@ -370,13 +363,13 @@ impl RaftInner {
     ) -> Result<(), ConsensusError> {
         let held = self.store.lock().await;
         let failed = |reason| ConsensusError::Failed { reason };
-        let store = held.as_ref().ok_or_else(|| failed("it is closed".into()))?;
+        let store = held.as_ref().ok_or_else(|| failed("the log is closed".into()))?;
         let is_persisted = store.read(|persisted| persisted.binding.as_ref() == binding);
         if is_persisted && (binding.is_none() || self.running().is_some()) {
             return Ok(());
         }
         self.stop().await;
-        // What the same participant has kept is never made anew: it may have voted.
+        // Never recreate the state of the same participant: it may have voted.
         let made = if is_persisted {
             store.failure().map_or(Ok(()), Err)
         } else {
@@ -443,7 +436,7 @@ fn spawn_supervised(
     tokio::spawn(supervised).abort_handle()
 }
 
-/// Takes a log up that was held back, once there are enough notes.
+/// Starts a held-back log once enough voters have acknowledged the boot.
 async fn wait_for_boot_acks(log: Weak<RaftInner>, mut acknowledgers: BootAcks) {
     while acknowledgers.changed().await.is_ok() {
         let Some(log) = log.upgrade() else { return };
@@ -478,7 +471,7 @@ impl Consensus for RaftConsensus {
                 .rebind(Some(&binding), credentials, &types::first_entries(founder, table))
                 .await?;
             let running = inner.require_running()?;
-            // Alone it elects itself, and applies what the log starts with.
+            // The sole voter elects itself and applies the initial entries.
             let mut metrics = running.context.raft.metrics();
             let mut log_state = inner.log_state.subscribe();
             let leads = async {
@@ -519,7 +512,7 @@ impl Consensus for RaftConsensus {
             match timeout(context.times.propose_limit, written).await {
                 Err(_) => Err(ConsensusError::Unknown),
                 Ok(Ok(written)) => {
-                    // Whoever has the answer finds what it says in the state that is watched.
+                    // Read-your-writes: wait until the watched state includes the entry.
                     let mut state = inner.log_state.subscribe();
                     let shown = state.wait_for(|state| {
                         state.applied >= written.log_id.index || state.failed.is_some()

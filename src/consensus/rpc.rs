@@ -1,4 +1,5 @@
-//! The messages between members about the log, and their checks: version byte, group, sender and receiver, message.
+//! Raft RPC messages and their stateless validation. Layout: version byte, group, sender, receiver,
+//! message.
 
 use std::collections::BTreeSet;
 
@@ -18,47 +19,42 @@ use super::{
 };
 use nomad_core::model::node_id::NodeId;
 
-/// The longest message.
+/// Maximum message size in bytes.
 pub const MESSAGE_MAX: usize = 4 << 20;
-/// The bytes of a snapshot in one message.
+/// Snapshot bytes per message.
 pub const CHUNK_BYTES: usize = 256 << 10;
-/// The longest snapshot.
+/// Maximum snapshot size in bytes.
 pub const SNAPSHOT_MAX: u64 = 64 << 20;
-/// The most nodes that a membership may name, and the longest name of a group.
+/// Maximum nodes in a Raft membership.
 const NODES_MAX: usize = 10_000;
 const GROUP_NAME_MAX: usize = 256;
-/// Terms and indices that no group gets to; beyond them sums could overflow.
+/// Upper bound on terms and indices. No group reaches it, and larger values could overflow.
 const NUMBER_MAX: u64 = 1 << 56;
 
-/// A question about the log of a group, from one participant to another.
+/// A Raft request from one participant to another.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RaftRequest {
     pub group: String,
-    /// The claim under which the sender takes part.
     pub from_incarnation: u64,
-    /// The group's word, by which its members recognise each other; 0 = it has none.
+    /// The group token, by which members recognize each other; 0 if the group has none.
     pub token: u128,
-    /// The number of the participant that is asked.
+    /// Raft id of the receiver.
     pub to: u64,
     pub rpc: Rpc,
 }
 
-/// What is asked.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Rpc {
-    /// The leader's entries; without any it is its heartbeat.
+    /// Log entries from the leader; a heartbeat if there are none.
     Append(AppendEntriesRequest<Types>),
-    /// A candidate wants a vote.
     Vote(VoteRequest<u64>),
-    /// A voter wants to know whether it would get a vote.
     PreVote { last_log_id: Option<RaftLogId> },
-    /// A piece of the leader's snapshot.
     Snapshot(SnapshotChunk),
-    /// The leader stops its heartbeats, so that this voter leads next.
+    /// The leader is pausing its heartbeats so that `target` is elected.
     TransferLeader { vote: RaftVote, target: u64 },
 }
 
-/// A piece of a snapshot. The pieces come in order; the last one fills it up to `total`.
+/// One chunk of a snapshot. Chunks are sent in order; the last one ends at `total`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotChunk {
     pub vote: RaftVote,
@@ -68,7 +64,7 @@ pub struct SnapshotChunk {
     pub data: Vec<u8>,
 }
 
-/// The answer to the question of the same name.
+/// Response to the [`Rpc`] variant of the same name.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RaftResponse {
     Append(AppendEntriesResponse<u64>),
@@ -78,28 +74,24 @@ pub enum RaftResponse {
     TransferLeader,
 }
 
-/// What became of a piece.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChunkResponse {
-    /// It was taken.
+    /// Accepted; send the next chunk.
     More,
-    /// It was the last one, and the snapshot is installed, unless a higher vote is given.
+    /// That was the last chunk. The snapshot is installed unless the returned vote is higher.
     Installed(RaftVote),
-    /// Pieces before it are missing: start again.
+    /// Earlier chunks are missing; restart the transfer.
     Restart,
 }
 
-/// Reads a question, and refuses what its sender may not say or what openraft would stumble over.
-///
-/// # Errors
-/// Says what is wrong.
+/// Decodes a request. Rejects anything that its sender may not send or that would break openraft.
 pub fn decode_request(from: NodeId, bytes: &[u8]) -> Result<RaftRequest, String> {
     if bytes.len() > MESSAGE_MAX {
         return Err(format!("a message of {} bytes is longer than {MESSAGE_MAX}", bytes.len()));
     }
     let request: RaftRequest = codec::decode(WIRE, bytes)?;
     if request.group.len() > GROUP_NAME_MAX {
-        return Err(format!("a group's name of {} bytes is too long", request.group.len()));
+        return Err(format!("a group name of {} bytes is too long", request.group.len()));
     }
     let from = Participant { node: from, incarnation: request.from_incarnation };
     match &request.rpc {
@@ -107,7 +99,7 @@ pub fn decode_request(from: NodeId, bytes: &[u8]) -> Result<RaftRequest, String>
         Rpc::Vote(VoteRequest { vote, last_log_id }) => {
             check_sender(&from, vote)?;
             if vote.committed {
-                return Err("a candidate cannot have been elected yet".into());
+                return Err("a vote request must not carry a committed vote".into());
             }
             check_log_id(last_log_id.as_ref())?;
         }
@@ -118,13 +110,14 @@ pub fn decode_request(from: NodeId, bytes: &[u8]) -> Result<RaftRequest, String>
     Ok(request)
 }
 
-/// The leader or candidate of a message is the node that sent it, which the link has proved, under the claim it names.
+/// Checks that the vote belongs to the sender, as authenticated by the link, in the incarnation it
+/// states.
 fn check_sender(from: &Participant, vote: &RaftVote) -> Result<(), String> {
     let (term, named) = (vote.leader_id.term, vote.leader_id.node_id);
     if named != from.raft_id() {
         let Participant { node, incarnation } = from;
         return Err(format!(
-            "{node} speaks for number {named}, not its own under claim {incarnation}"
+            "{node} uses Raft id {named}, not its own in incarnation {incarnation}"
         ));
     }
     check_number("term", term)
@@ -160,7 +153,7 @@ fn check_append(from: &Participant, append: &AppendEntriesRequest<Types>) -> Res
         prev = Some(*log_id);
     }
     if prev.is_some_and(|last| last.leader_id > vote.leader_id) {
-        return Err("an entry is of a later term than its leader".into());
+        return Err("an entry has a later term than its leader".into());
     }
     Ok(())
 }
@@ -170,7 +163,7 @@ fn check_leader(from: &Participant, vote: &RaftVote) -> Result<(), String> {
     if vote.committed { Ok(()) } else { Err(format!("{} was not elected", from.node)) }
 }
 
-/// Each voter is named, and each name's number is right.
+/// Checks that every voter has a node entry and that every Raft id matches its participant.
 fn check_membership(membership: &RaftMembership) -> Result<(), String> {
     let configs = membership.get_joint_config();
     let is_made = (1..=2).contains(&configs.len()) && !configs.iter().any(BTreeSet::is_empty);
@@ -180,7 +173,7 @@ fn check_membership(membership: &RaftMembership) -> Result<(), String> {
     if is_made && are_named && are_right && are_few {
         Ok(())
     } else {
-        Err("a membership that names no voters, or too many nodes, or not by their numbers".into())
+        Err("invalid membership: no voters, too many nodes, or mismatched Raft ids".into())
     }
 }
 
@@ -191,31 +184,29 @@ fn check_chunk(from: &Participant, chunk: &SnapshotChunk) -> Result<(), String> 
     check_log_id(meta.last_membership.log_id().as_ref())?;
     check_membership(meta.last_membership.membership())?;
     if meta.last_log_id.is_none() || meta.last_membership.log_id() > &meta.last_log_id {
-        return Err("a snapshot that covers no entry".into());
+        return Err("the snapshot covers no entry".into());
     }
     if meta.last_log_id.is_some_and(|last| last.leader_id > vote.leader_id) {
-        return Err("a snapshot of a later term than its leader".into());
+        return Err("the snapshot has a later term than its leader".into());
     }
     let end = offset.checked_add(data.len() as u64);
     let fits = end.is_some_and(|end| end <= *total) && *total <= SNAPSHOT_MAX;
     if !fits || data.is_empty() || data.len() > CHUNK_BYTES || meta.snapshot_id.len() > 256 {
-        return Err(format!("a piece of {} bytes at {offset} of {total}", data.len()));
+        return Err(format!("invalid chunk of {} bytes at {offset} of {total}", data.len()));
     }
     Ok(())
 }
 
-/// Reads an answer, and refuses what openraft would stumble over. `me` has asked under `vote`, from `prev` on.
-///
-/// # Errors
-/// Says what is wrong.
+/// Decodes the response to a request that `me` sent under `vote`. Rejects anything that would break
+/// openraft.
 pub fn decode_response(me: u64, vote: &RaftVote, bytes: &[u8]) -> Result<RaftResponse, String> {
     if bytes.len() > MESSAGE_MAX {
-        return Err(format!("an answer of {} bytes is longer than {MESSAGE_MAX}", bytes.len()));
+        return Err(format!("a response of {} bytes is longer than {MESSAGE_MAX}", bytes.len()));
     }
     let reply: RaftResponse = codec::decode(WIRE, bytes)?;
     let higher = match &reply {
         RaftResponse::Append(AppendEntriesResponse::PartialSuccess(_)) => {
-            return Err("half an append was not asked for".into());
+            return Err("unexpected partial append".into());
         }
         RaftResponse::Append(AppendEntriesResponse::HigherVote(higher)) if higher <= vote => {
             return Err(format!("the vote {higher} is not higher than {vote}"));
@@ -234,7 +225,7 @@ pub fn decode_response(me: u64, vote: &RaftVote, bytes: &[u8]) -> Result<RaftRes
     if let Some(higher) = higher {
         validation::check_term(vote, higher)?;
         if higher.leader_id.node_id == me && higher.leader_id.term > vote.leader_id.term {
-            return Err(format!("the vote {higher} was never asked for"));
+            return Err(format!("the vote {higher} was never requested"));
         }
     }
     Ok(reply)

@@ -1,4 +1,5 @@
-//! Puts a snapshot together from its pieces. One at a time. Memory grows only with the pieces that have come, up to a limit.
+//! Reassembles one snapshot at a time from its chunks. Memory grows only with the chunks received,
+//! up to a limit.
 
 use super::{
     rpc::{ChunkResponse, SnapshotChunk},
@@ -6,7 +7,6 @@ use super::{
     types::{Participant, SnapshotMeta},
 };
 
-/// A snapshot under way.
 #[derive(Debug, Default)]
 pub struct SnapshotReceiver {
     partial: Option<PartialSnapshot>,
@@ -20,20 +20,17 @@ struct PartialSnapshot {
     bytes: Vec<u8>,
 }
 
-/// What a piece has led to.
 #[derive(Debug, PartialEq)]
 pub enum ChunkOutcome {
-    /// An answer.
+    /// The snapshot is incomplete; send this response.
     Respond(ChunkResponse),
-    /// The whole snapshot, looked over.
+    /// The complete, validated snapshot.
     Complete(Vec<u8>),
 }
 
 impl SnapshotReceiver {
-    /// Takes a piece that was already checked by itself.
-    ///
-    /// # Errors
-    /// When the whole is no snapshot of a table.
+    /// Appends an already validated chunk. Fails if the complete snapshot is not a table of
+    /// `group`.
     pub fn receive(
         &mut self,
         from: Participant,
@@ -60,7 +57,7 @@ impl SnapshotReceiver {
         }
         match state_machine::decode_table(&partial.bytes)? {
             Some(table) if table.name != group => {
-                Err(format!("a snapshot of {:?} for {group:?}", table.name))
+                Err(format!("the snapshot is of group {:?}, expected {group:?}", table.name))
             }
             _ => Ok(ChunkOutcome::Complete(partial.bytes)),
         }

@@ -1,4 +1,5 @@
-//! Openraft's state machine: the group table. In memory; built again from the last snapshot and the log.
+//! Openraft's state machine: the group table, held in memory and rebuilt from the last snapshot and
+//! the log.
 
 use std::{io::Cursor, sync::Arc};
 
@@ -17,16 +18,16 @@ use super::{
 };
 use nomad_core::group::table::{Applied, GroupTable};
 
-/// The table after the last entry that is applied.
+/// State after the last applied entry.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AppliedState {
     pub table: Option<Arc<GroupTable>>,
     pub applied: Option<RaftLogId>,
-    /// Who votes and follows, as far as that is committed.
+    /// The committed Raft membership.
     pub membership: StoredMembership,
 }
 
-/// The state machine of one group; publishes its state.
+/// State machine of one group. Publishes its state on a watch channel.
 #[derive(Debug)]
 pub struct TableStateMachine {
     handle: StoreHandle,
@@ -34,15 +35,12 @@ pub struct TableStateMachine {
     published: watch::Sender<AppliedState>,
 }
 
-/// Writes a table as a snapshot holds it.
+/// Encodes a table as snapshot data.
 pub fn encode_table(table: Option<&GroupTable>) -> Result<Vec<u8>, String> {
     codec::encode(DISK, &table)
 }
 
-/// Reads what a snapshot holds.
-///
-/// # Errors
-/// Says what does not fit.
+/// Decodes snapshot data.
 pub fn decode_table(bytes: &[u8]) -> Result<Option<GroupTable>, String> {
     codec::decode_persisted(bytes)
 }
@@ -56,10 +54,7 @@ fn decode_state(meta: &SnapshotMeta, bytes: &[u8]) -> Result<AppliedState, Strin
 }
 
 impl TableStateMachine {
-    /// Starts from the snapshot that is kept, if there is one.
-    ///
-    /// # Errors
-    /// When it does not read back.
+    /// Restores the persisted snapshot, if any. Fails if it is corrupt.
     pub fn new(
         handle: StoreHandle,
         published: watch::Sender<AppliedState>,
@@ -67,14 +62,14 @@ impl TableStateMachine {
         let snapshot = handle.read(|persisted| persisted.snapshot.clone());
         let state = match snapshot {
             Some(PersistedSnapshot { meta, data }) => decode_state(&meta, &data)
-                .map_err(|why| format!("the snapshot does not read back: {why}"))?,
+                .map_err(|why| format!("the snapshot is corrupt: {why}"))?,
             None => AppliedState::default(),
         };
         published.send_replace(state.clone());
         Ok(Self { handle, state, published })
     }
 
-    /// Returns the state after the last entry that is known here to be committed, without openraft.
+    /// Applies all entries known locally to be committed, without starting openraft.
     pub fn replay_committed(mut self) -> AppliedState {
         let applied = self.state.applied.map(|applied| applied.index);
         let entries: Vec<_> = self.handle.read(|persisted| {
@@ -106,7 +101,7 @@ impl TableStateMachine {
             },
             EntryPayload::Normal(RaftRecord::Command(command)) => match &mut self.state.table {
                 Some(table) => Arc::make_mut(table).apply(&command),
-                // The founding is the first record of each log.
+                // Not expected: every log starts with the founding record.
                 None => Applied::Unchanged,
             },
         }
@@ -166,7 +161,7 @@ impl RaftStateMachine<Types> for TableStateMachine {
     }
 }
 
-/// Makes a snapshot of the state that it was made with.
+/// Builds a snapshot of the state captured at its creation.
 #[derive(Debug)]
 pub struct TableSnapshotBuilder {
     handle: StoreHandle,
@@ -176,7 +171,7 @@ pub struct TableSnapshotBuilder {
 impl RaftSnapshotBuilder<Types> for TableSnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
         let AppliedState { table, applied, membership } = self.state.clone();
-        // The same entries make the same table, so that the last one names the snapshot.
+        // The table is a function of the log, so the last log id identifies the snapshot.
         let snapshot_id = applied.map_or_else(|| "empty".to_owned(), |applied| applied.to_string());
         let meta = SnapshotMeta { last_log_id: applied, last_membership: membership, snapshot_id };
         let failed = |reason: String| {
@@ -189,7 +184,7 @@ impl RaftSnapshotBuilder<Types> for TableSnapshotBuilder {
     }
 }
 
-/// Keeps a snapshot, unless there is a later one: one that was sent can overtake one that is being built.
+/// Persists a snapshot unless a later one exists: a received snapshot can overtake one being built.
 async fn persist_snapshot(handle: &StoreHandle, snapshot: PersistedSnapshot) -> Result<(), String> {
     let log = handle.write(|log, changes| {
         let held = log.snapshot.as_ref().map(|held| held.meta.last_log_id);

@@ -1,13 +1,17 @@
-//! The durable state of the log: in memory for reads, in a database for writes. All writes that wait become one batch with one
-//! fsync.
+//! Durable Raft state: reads come from memory, writes go to a database. Pending writes are
+//! group-committed with one fsync.
 //!
-//! ```text
-//! 01 name       -> a fact: "format", "node", "bond", "deed", "vote", "committed", "purged", "snapshot", "batch"
-//! 02 index(be)  -> an entry of the log
-//! ```
-//! Another group or claim takes the place of all that in one batch, so that there is never a mix. Writes go through a handle that
-//! ends with the group it was made for. Nothing here waits on a runtime's worker for the disk: writes run on a blocking
-//! thread, which under paused time also holds the clock still.
+//! | key | value |
+//! |---|---|
+//! | `01 name` | metadata, such as `format`, `node`, `vote`, `committed`, `purged`, `snapshot` |
+//! | `02 index` (big-endian) | a log entry |
+//!
+//! The group binding, the credentials and the batch sequence number are metadata too. Switching
+//! group or incarnation replaces the group's state in one batch, so old and new never mix, and
+//! invalidates earlier write handles.
+//!
+//! Writes run on a blocking thread, so no runtime worker waits for the disk. Under paused time that
+//! also stops the clock from advancing.
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
@@ -37,32 +41,32 @@ pub const KEY_COMMITTED: &[u8] = b"\x01committed";
 pub const KEY_PURGED: &[u8] = b"\x01purged";
 pub const KEY_SNAPSHOT: &[u8] = b"\x01snapshot";
 const TAG_ENTRY: u8 = 2;
-/// Behind all keys.
+/// Sorts after every key.
 const END: &[u8] = &[0xff];
 
-/// The log is read from memory.
+/// Small, because reads are served from memory.
 const CACHE_BYTES: u64 = 1 << 20;
 const MEMTABLE_BYTES: u64 = 8 << 20;
-/// The most sealed memtables that a batch is written behind.
+/// Backpressure: a batch waits while more sealed memtables than this are unflushed.
 const SEALED_MAX: usize = 2;
 
-/// A snapshot: what it covers, and the table.
+/// A snapshot's metadata and encoded table.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct PersistedSnapshot {
     pub meta: SnapshotMeta,
     pub data: Arc<Vec<u8>>,
 }
 
-/// What is kept. In memory it is ahead of the disk by the writes under way.
+/// In-memory copy of the persisted state; ahead of the disk by the writes in flight.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PersistedLog {
     pub binding: Option<GroupIncarnation>,
-    /// The group's deed. `None` for a group that an earlier version has founded.
+    /// `None` for a group founded by an earlier version.
     pub credentials: Option<Arc<GroupCredentials>>,
     pub vote: Option<RaftVote>,
     pub committed: Option<RaftLogId>,
     pub purged: Option<RaftLogId>,
-    /// Entries with their lengths in bytes; their indices follow one another.
+    /// Entries with their encoded sizes in bytes. Indices are contiguous.
     pub log: BTreeMap<u64, (RaftEntry, usize)>,
     pub snapshot: Option<PersistedSnapshot>,
 }
@@ -73,12 +77,12 @@ impl PersistedLog {
     }
 }
 
-/// What a write changes on disk; `None` removes the key.
+/// Key-value changes of one write; `None` removes the key.
 #[derive(Debug, Default)]
 pub struct Changes(Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
 impl Changes {
-    /// Returns how many bytes the value takes.
+    /// Adds a put and returns the value's encoded size in bytes.
     pub fn put(&mut self, key: &[u8], value: &impl serde::Serialize) -> Result<usize, String> {
         let bytes = codec::encode(DISK, value)?;
         let len = bytes.len();
@@ -86,7 +90,7 @@ impl Changes {
         Ok(len)
     }
 
-    /// Returns how many bytes the entry takes.
+    /// Adds a log entry and returns its encoded size in bytes.
     pub fn entry(&mut self, entry: &RaftEntry) -> Result<usize, String> {
         self.put(&entry_key(entry.log_id.index), entry)
     }
@@ -100,7 +104,7 @@ fn entry_key(index: u64) -> Vec<u8> {
     [&[TAG_ENTRY][..], &index.to_be_bytes()].concat()
 }
 
-/// Who waits for a write.
+/// Completion callback of a write.
 pub enum LogWaiter {
     Channel(oneshot::Sender<Result<(), String>>),
     Flushed(LogFlushed<Types>),
@@ -112,17 +116,16 @@ struct Job {
 }
 
 struct Shared {
-    /// `None` once it is closed.
+    /// `None` after close.
     engine: Option<Arc<Engine>>,
     persisted: PersistedLog,
-    /// Which handles may write.
+    /// Only handles of this generation may write.
     generation: u64,
     queue: Vec<Job>,
     draining: bool,
     failed: Option<String>,
 }
 
-/// The store.
 pub struct RaftStore {
     faults: Option<FaultInjector>,
     shared: Mutex<Shared>,
@@ -130,11 +133,11 @@ pub struct RaftStore {
 
 impl std::fmt::Debug for RaftStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Store")
+        f.write_str("RaftStore")
     }
 }
 
-/// The right to write for one group.
+/// Write access for one group; invalidated when the next handle is issued.
 #[derive(Debug, Clone)]
 pub struct StoreHandle {
     store: Arc<RaftStore>,
@@ -154,10 +157,7 @@ fn engine_options(options: &RaftOptions) -> EngineOptions {
 }
 
 impl RaftStore {
-    /// Opens the store. After a failure, `after_failure` first makes everything durable again.
-    ///
-    /// # Errors
-    /// Says why it does not open, with the way out.
+    /// Opens the store. With `after_failure`, first makes all existing data durable again.
     pub async fn open(
         options: &RaftOptions,
         after_failure: bool,
@@ -203,27 +203,27 @@ impl RaftStore {
         self.shared.lock()
     }
 
-    /// Looks at what is kept.
     pub fn read<T>(&self, read: impl FnOnce(&PersistedLog) -> T) -> T {
         read(&self.lock().persisted)
     }
 
-    /// Says why nothing can be written any more, if that is so.
+    /// Returns the error that has stopped all writes, if any.
     pub fn failure(&self) -> Option<String> {
         self.lock().failed.clone()
     }
 
-    /// Gives the one handle that may write from now on; earlier ones may no more.
+    /// Issues a new write handle and invalidates all earlier ones.
     pub fn handle(self: &Arc<Self>) -> StoreHandle {
         let mut shared = self.lock();
         shared.generation += 1;
         StoreHandle { store: Arc::clone(self), generation: shared.generation }
     }
 
-    /// Replaces all that is kept, in one step: with what a group starts from, or with nothing. Earlier handles end.
+    /// Atomically replaces the persisted state with a group's initial state, or with nothing.
+    /// Invalidates earlier handles.
     ///
     /// # Errors
-    /// What the disk says; then there is the old or the new, after the store was opened again.
+    /// On a disk error, the reopened store holds either the old or the new state.
     pub async fn replace(
         self: &Arc<Self>,
         binding: Option<&GroupIncarnation>,
@@ -262,7 +262,7 @@ impl RaftStore {
             .await
     }
 
-    /// Finishes what waits and closes the database.
+    /// Flushes pending writes and closes the database.
     pub async fn close(self: &Arc<Self>) {
         let handle = self.handle();
         let _ = handle.write(|_, _| Ok(())).await;
@@ -270,7 +270,8 @@ impl RaftStore {
         let _ = tokio::task::spawn_blocking(move || drop(engine)).await;
     }
 
-    /// Writes batch after batch until nothing waits. Runs once at a time, on a blocking thread.
+    /// Commits batches until the queue is empty. At most one call runs at a time, on a blocking
+    /// thread.
     fn drain(&self) {
         loop {
             let (jobs, engine) = {
@@ -283,14 +284,14 @@ impl RaftStore {
             };
             let (mut batch, mut waiting) = (BTreeMap::new(), Vec::new());
             for Job { changes, done } in jobs {
-                // All items of a batch share one sequence number, so that a key must be in it only once.
+                // All items of a batch share one sequence number, so each key may appear only once.
                 batch.extend(changes.0);
                 waiting.push(done);
             }
             let failed = self.lock().failed.clone();
             let result = match (failed, engine) {
                 (Some(reason), _) => Err(reason),
-                (None, None) => Err("it is closed".into()),
+                (None, None) => Err("the log is closed".into()),
                 (None, Some(engine)) => self.commit(&engine, batch),
             };
             if let Err(reason) = &result {
@@ -333,7 +334,7 @@ impl RaftStore {
     fn fail(&self, reason: &str) {
         let mut shared = self.lock();
         if shared.failed.is_none() && shared.engine.is_some() {
-            error!(%reason, "the group's log cannot be written any more");
+            error!(%reason, "the group's log is no longer writable");
             shared.failed = Some(reason.to_owned());
         }
     }
@@ -351,28 +352,24 @@ impl LogWaiter {
 }
 
 impl StoreHandle {
-    /// Looks at what is kept.
     pub fn read<T>(&self, read: impl FnOnce(&PersistedLog) -> T) -> T {
         self.store.read(read)
     }
 
-    /// Changes what is kept, and returns once that is durable.
-    ///
-    /// # Errors
-    /// Says why it is not.
+    /// Applies a change and waits until it is durable.
     pub async fn write<T>(
         &self,
         change: impl FnOnce(&mut PersistedLog, &mut Changes) -> Result<T, String>,
     ) -> Result<(), String> {
         let (sender, receiver) = oneshot::channel();
         self.submit(change, LogWaiter::Channel(sender))?;
-        receiver.await.unwrap_or_else(|_| Err("its runtime has stopped".into()))
+        receiver.await.unwrap_or_else(|_| Err("the runtime has stopped".into()))
     }
 
-    /// Changes what is kept, and returns at once; `done` is told when it is durable.
+    /// Applies a change and returns immediately; `done` completes once it is durable.
     ///
     /// # Errors
-    /// When nothing is changed, and `done` not told.
+    /// On error nothing is written and `done` is not completed.
     pub fn submit<T>(
         &self,
         change: impl FnOnce(&mut PersistedLog, &mut Changes) -> Result<T, String>,
@@ -380,14 +377,14 @@ impl StoreHandle {
     ) -> Result<(), String> {
         let mut shared = self.store.lock();
         if shared.generation != self.generation {
-            return Err("another group has taken its place".into());
+            return Err("stale handle: the log was replaced".into());
         }
         if let Some(reason) = &shared.failed {
             return Err(reason.clone());
         }
         let mut changes = Changes::default();
         change(&mut shared.persisted, &mut changes)?;
-        // Openraft waits for each write before the next one, so that only a few can be here.
+        // The queue stays short: openraft awaits each write before it issues the next.
         shared.queue.push(Job { changes, done });
         if !mem::replace(&mut shared.draining, true) {
             let store = Arc::clone(&self.store);
@@ -397,7 +394,7 @@ impl StoreHandle {
     }
 }
 
-/// Reads all that is kept; makes a new database ready.
+/// Loads all persisted state, or initializes an empty database.
 fn load(engine: &Engine, options: &RaftOptions) -> Result<PersistedLog, LogOpenError> {
     let dir = &options.dir;
     let damaged = |what: String| LogOpenError::Damaged { dir: dir.clone(), what };
@@ -416,7 +413,7 @@ fn load(engine: &Engine, options: &RaftOptions) -> Result<PersistedLog, LogOpenE
         Some([found, ..]) => {
             return Err(LogOpenError::Format { dir: dir.clone(), found: *found, expected: DISK });
         }
-        _ => return Err(damaged("its format is not written down".into())),
+        _ => return Err(damaged("the format record is missing".into())),
     }
     let persisted = Loader { records }.load(options).map_err(|wrong| match wrong {
         LoadError::Damaged(what) => damaged(what),
@@ -457,7 +454,7 @@ impl Loader {
         match self.take_metadata::<NodeId>(KEY_NODE)? {
             Some(node) if node == options.node => {}
             Some(other) => return Err(LoadError::Owner(other)),
-            None => return Err(LoadError::Damaged("its owner is not written down".into())),
+            None => return Err(LoadError::Damaged("the owner record is missing".into())),
         }
         let mut persisted = PersistedLog {
             binding: self.take_metadata(KEY_BINDING)?,
@@ -474,15 +471,15 @@ impl Loader {
                 Some((&TAG_ENTRY, index)) => index.try_into().ok().map(u64::from_be_bytes),
                 _ => None,
             };
-            let index = index.ok_or_else(|| format!("there is a record {key:02x?}"))?;
+            let index = index.ok_or_else(|| format!("unexpected record {key:02x?}"))?;
             if index != next {
-                return Err(LoadError::Damaged(format!("entry {next} of the log is not there")));
+                return Err(LoadError::Damaged(format!("entry {next} of the log is missing")));
             }
             let entry: RaftEntry = codec::decode_persisted(value)
-                .map_err(|why| format!("entry {index} of the log does not read back: {why}"))?;
+                .map_err(|why| format!("entry {index} of the log is corrupt: {why}"))?;
             if entry.log_id.index != index {
                 let found = entry.log_id.index;
-                return Err(LoadError::Damaged(format!("entry {index} of the log says {found}")));
+                return Err(LoadError::Damaged(format!("entry {index} of the log has index {found}")));
             }
             persisted.log.insert(index, (entry, value.len()));
         }
@@ -496,7 +493,7 @@ impl Loader {
         let Some(value) = self.records.remove(key) else { return Ok(None) };
         let name = key.get(1..).unwrap_or_default();
         codec::decode(DISK, &value).map(Some).map_err(|why| {
-            format!("the record {} does not read back: {why}", String::from_utf8_lossy(name))
+            format!("the record {} is corrupt: {why}", String::from_utf8_lossy(name))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The types that openraft is made with.
+//! Type configuration for openraft.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,7 @@ use nomad_core::{
 };
 
 openraft::declare_raft_types!(
-    /// The log's types. A participant's number is made of its node and claim.
+    /// Openraft's type parameters. A Raft id is derived from a node id and an incarnation.
     pub Types:
         D = RaftRecord,
         R = Applied,
@@ -38,16 +38,15 @@ pub type SnapshotMeta = openraft::SnapshotMeta<u64, Participant>;
 pub type StorageError = openraft::StorageError<u64>;
 pub type StoredMembership = openraft::StoredMembership<u64, Participant>;
 
-/// What an entry of the log holds.
+/// Payload of a log entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum RaftRecord {
-    /// The table that the group starts with: once per group, written by its founder.
+    /// The initial table, written once per group by its founder.
     Found(Arc<GroupTable>),
-    /// A change of the table.
     Command(TableCommand),
 }
 
-/// Who a number in the log stands for: a node under one claim. Where it can be reached is the links' business.
+/// A Raft participant: one node in one incarnation. Addresses are left to the link layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Participant {
     pub node: NodeId,
@@ -61,19 +60,19 @@ impl Participant {
 }
 
 impl Default for Participant {
-    /// Openraft asks for one, for memberships that are made of numbers alone.
+    /// Required by openraft for memberships built from ids alone.
     fn default() -> Self {
         Self { node: NodeId::from_key([0; 32]), incarnation: 0 }
     }
 }
 
-/// Returns the number of a node under a claim: XXH3 (64 bits, seed 0) of the key and the claim in little-endian bytes. A
-/// node that comes back under a new claim has deleted its log and its vote, so that it must not pass for who it was.
+/// Returns a participant's Raft id: XXH3 (64 bits, seed 0) of the node's key and the little-endian
+/// incarnation. A new incarnation has deleted its log and vote, so it must not share the old id.
 pub fn raft_id(node: NodeId, incarnation: u64) -> u64 {
     xxh3_64(&[&node.key()[..], &incarnation.to_le_bytes()].concat())
 }
 
-/// What a group that one node founds has in its log from the start: that node as the only voter, and the table.
+/// Returns the initial entries of a new group: the founder as sole voter, then the table.
 pub fn first_entries(founder: Participant, table: GroupTable) -> [RaftEntry; 2] {
     let number = founder.raft_id();
     let nodes = BTreeMap::from([(number, founder)]);
@@ -95,7 +94,7 @@ mod tests {
     #[test]
     fn raft_id_hashes_key_and_incarnation() {
         let key = std::array::from_fn(|at| at as u8);
-        // Made with another implementation of XXH3: python-xxhash.
+        // Expected values come from an independent XXH3 implementation, python-xxhash.
         for (key, incarnation, number) in [
             ([0; 32], 0, 0x114d_dfda_264d_5aa9),
             ([1; 32], 1, 0x5a71_b5ff_6704_b817),

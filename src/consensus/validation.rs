@@ -1,8 +1,9 @@
-//! What of other nodes' messages gets through to openraft, which believes whatever it is told.
+//! Validates peer messages against local state, because openraft trusts its input.
 //!
-//! Who speaks has the group's word, and is one of its participants as far as this node knows. One that it does not know yet is heard
-//! only while no leader is: a member whose table is old, or that has none yet, has to hear a new leader. A term grows by no more
-//! than elections can make of it, and nothing contradicts what is committed here.
+//! A sender must have the group token and be a known participant. Unknown senders are accepted only
+//! while there is no live leader, since a member with a stale or missing table must be able to
+//! follow a new one. A term may grow only as far as elections could explain, and nothing may
+//! contradict locally committed entries.
 
 use openraft::raft::AppendEntriesRequest;
 
@@ -13,19 +14,19 @@ use super::{
 };
 use nomad_core::group::table::GroupTable;
 
-/// How far the term of a message may be ahead of this node's. Each election adds one, so that years of them are in it. From the
-/// greatest possible term no member gets to the end of all terms by itself: each step is a message, and an fsync.
+/// Maximum lead of a message's term over the local term; enough for years of elections. A faulty
+/// member cannot exhaust the term space either, since each jump costs a message and an fsync.
 pub const TERM_JUMP_MAX: u64 = 1 << 20;
 
 impl RaftContext {
-    /// Tells whether a node with the group's word may take part in the log now.
+    /// Returns whether to accept a sender that has the group token.
     pub fn accepts_sender(&self, reading: &RaftReading, from: Participant) -> bool {
         let number = from.raft_id();
         let is_member = |table: &GroupTable| {
             table
                 .entries
                 .get(&from.node)
-                .is_some_and(|is_member| is_member.incarnation == from.incarnation)
+                .is_some_and(|entry| entry.incarnation == from.incarnation)
         };
         let is_followed = reading.vote.committed && reading.vote.leader_id.node_id == number;
         is_followed
@@ -34,10 +35,11 @@ impl RaftContext {
             || !self.has_live_leader(reading)
     }
 
-    /// Checks a message against this node's log, and leaves of it what follows from the message itself.
+    /// Validates a message against the local log, and clamps its commit index to what the message
+    /// itself proves.
     ///
     /// # Errors
-    /// Says what no member sends in good faith.
+    /// The message is one that no correct member sends.
     pub fn check(&self, reading: &RaftReading, rpc: &mut Rpc) -> Result<(), String> {
         let vote = match rpc {
             Rpc::Append(append) => Some(append.vote),
@@ -48,7 +50,7 @@ impl RaftContext {
         let Some(vote) = vote else { return Ok(()) };
         check_term(&reading.vote, &vote)?;
         if vote < reading.vote {
-            // Openraft tells it of the later vote, and does nothing else.
+            // Openraft only responds with its higher vote.
             return Ok(());
         }
         let log = CommittedLog { committed: reading.committed, context: self };
@@ -59,10 +61,8 @@ impl RaftContext {
         }
     }
 
-    /// Checks the table of a whole snapshot against the one that this node has. It covers more than is committed here.
-    ///
-    /// # Errors
-    /// Says what contradicts it.
+    /// Validates the table of a complete snapshot against the local one. The snapshot must extend
+    /// past the local commit index.
     pub fn check_table(&self, table: Option<&GroupTable>) -> Result<(), String> {
         let applied = self.applied.borrow();
         let (Some(ours), Some(theirs)) = (&applied.table, table) else { return Ok(()) };
@@ -70,9 +70,9 @@ impl RaftContext {
             ours.chain.iter().any(|ours| ours.epoch == theirs.epoch && ours != *theirs)
         });
         match differs {
-            Some(other) => Err(format!("its configuration {} is not this group's", other.epoch)),
+            Some(other) => Err(format!("the snapshot's configuration {} differs from this group's", other.epoch)),
             None if theirs.epoch() < ours.epoch() => Err(format!(
-                "it ends with epoch {}, and {} is committed",
+                "the snapshot ends at epoch {}, but {} is committed",
                 theirs.epoch(),
                 ours.epoch()
             )),
@@ -81,7 +81,7 @@ impl RaftContext {
     }
 }
 
-/// Looks whether elections can have led from one vote to another. A node without a vote believes the first one.
+/// Checks that elections could have led from our term to theirs. A node in term 0 accepts any term.
 pub fn check_term(ours: &RaftVote, theirs: &RaftVote) -> Result<(), String> {
     let (ours, theirs) = (ours.leader_id.term, theirs.leader_id.term);
     if ours > 0 && theirs.saturating_sub(ours) > TERM_JUMP_MAX {
@@ -90,14 +90,14 @@ pub fn check_term(ours: &RaftVote, theirs: &RaftVote) -> Result<(), String> {
     Ok(())
 }
 
-/// This node's log, as far as it is committed.
+/// The committed prefix of the local log.
 struct CommittedLog<'a> {
     committed: Option<RaftLogId>,
     context: &'a RaftContext,
 }
 
 impl CommittedLog<'_> {
-    /// Returns the id of an entry that is kept here.
+    /// Returns the log id at `index`, if it is known locally.
     fn at(&self, index: u64) -> Option<RaftLogId> {
         self.context.store.read(|persisted| {
             let entry = persisted.log.get(&index).map(|(entry, _)| entry.log_id);
@@ -105,7 +105,7 @@ impl CommittedLog<'_> {
         })
     }
 
-    /// Looks whether an entry can be one of a log that has in it what is committed here.
+    /// Checks that `id` can belong to a log that contains the locally committed entries.
     fn check_id(&self, id: &RaftLogId) -> Result<(), String> {
         let Some(committed) = self.committed else { return Ok(()) };
         let fits = if id.index <= committed.index {
@@ -130,10 +130,10 @@ impl CommittedLog<'_> {
             is_committed || self.at(prev.index) == Some(*prev)
         };
         if !append.prev_log_id.as_ref().is_none_or(connects) {
-            // Openraft says so, and commits nothing.
+            // Openraft reports the conflict and commits nothing.
             return Ok(());
         }
-        // What the message itself shows to be in both logs; the next one shows more.
+        // Commit only what this message proves to be in both logs; later messages advance it.
         let last = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
         let is_after_last = last.is_none_or(|last| commit.index >= last.index);
         if is_after_last {
@@ -145,7 +145,7 @@ impl CommittedLog<'_> {
         if there.is_none_or(|there| there == commit) {
             return Ok(());
         }
-        Err(format!("{commit} is said to be committed, and is no entry of this log"))
+        Err(format!("the leader's commit id {commit} is not in this log"))
     }
 
     fn check_chunk(&self, chunk: &SnapshotChunk) -> Result<(), String> {

@@ -1,4 +1,4 @@
-//! Several logs in one process, over links in memory and under paused time.
+//! Multi-node Raft tests in one process, over in-memory links and under paused time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +29,7 @@ use nomad_ports::{
 };
 use nomad_storage::FaultPoint;
 
-/// Virtual time: no test waits that long.
+/// In virtual time; no passing test reaches it.
 const TIMEOUT: Duration = Duration::from_secs(60);
 pub const GROUP: &str = "group-test";
 
@@ -63,7 +63,7 @@ pub fn table_of(name: &str, founder: u8) -> GroupTable {
     GroupTable::found(name.to_owned(), member_entry(founder, 1), settings, 100)
 }
 
-/// The table of a group that has eight members, whoever of them runs.
+/// A table with eight members, whether or not they run.
 fn full_table() -> GroupTable {
     let mut table = table_of(GROUP, 1);
     let add = (2..=8).map(|n| member_entry(n, 1)).collect();
@@ -83,14 +83,14 @@ pub struct Cluster {
     dir: TempDir,
     pub network: MemoryNetwork,
     nodes: BTreeMap<u8, Node>,
-    /// Makes the disks of all nodes fail.
+    /// Fails disk writes on all nodes while set.
     broken: Arc<AtomicBool>,
-    /// Who has taken note of the start of the nodes that are started from now on; `None` = nobody has to.
+    /// Boot acknowledgements given to nodes started from now on; `None` if none are required.
     acknowledgers: watch::Sender<Option<Arc<BTreeSet<NodeId>>>>,
 }
 
 impl Cluster {
-    /// Starts these nodes; none has a group.
+    /// Starts these nodes without a group.
     async fn new(range: std::ops::RangeInclusive<u8>) -> Self {
         let mut cluster = Self {
             dir: tempfile::tempdir().unwrap(),
@@ -105,7 +105,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts `voters` voters, the first of which leads, and `learners` more.
+    /// Forms a group of `voters` voters and `learners` learners, led by node 1.
     pub async fn formed(voters: u8, learners: u8) -> Self {
         let cluster = Self::new(1..=voters + learners).await;
         cluster.log(1).found(full_table()).await.unwrap();
@@ -145,14 +145,14 @@ impl Cluster {
         self.nodes.insert(n, Node { log, state, _links: links });
     }
 
-    /// Ends a node; what it has on disk stays.
+    /// Stops a node, leaving its data on disk.
     pub async fn kill(&mut self, n: u8) {
         self.network.kill(id(n));
         let node = self.nodes.remove(&n).unwrap();
         node.log.close().await;
     }
 
-    /// The group's deed, which newcomers get from whoever takes them in.
+    /// Returns the group credentials that a joining node would receive on admission.
     pub fn credentials(&self) -> Option<Box<GroupCredentials>> {
         let credentials = self.nodes.keys().find_map(|n| self.state(*n).credentials);
         Some(Box::new(GroupCredentials::clone(&credentials.unwrap())))
@@ -171,11 +171,11 @@ impl Cluster {
         let seen = tokio::time::timeout(TIMEOUT, state.wait_for(condition)).await;
         match seen {
             Ok(seen) => seen.unwrap().clone(),
-            Err(_) => panic!("node {n} stays at {:?}", self.state(n)),
+            Err(_) => panic!("node {n} is stuck at {:?}", self.state(n)),
         }
     }
 
-    /// Waits until one of these nodes leads, in a later term.
+    /// Waits until one of these nodes leads in a term after `term`.
     pub async fn new_leader(&self, of: impl IntoIterator<Item = u8>, term: u64) -> u8 {
         let leads = of.into_iter().map(|n| {
             Box::pin(async move {
@@ -186,7 +186,8 @@ impl Cluster {
         futures::future::select_all(leads).await.0
     }
 
-    /// Waits until all running nodes have applied the same, and asserts that it is.
+    /// Waits until all running nodes have caught up with `leader`, and asserts that their tables
+    /// match.
     pub async fn agree(&self, leader: u8) -> Arc<GroupTable> {
         let expected = self.state(leader);
         for &n in self.nodes.keys() {
@@ -223,7 +224,7 @@ async fn founder_leads_single_member_group_across_restart() {
     assert_eq!(cluster.log(1).group(), Some(GROUP.to_owned()));
     let again = cluster.until(1, |s| s.leader == Some(id(1)) && s.table.is_some()).await;
     assert_eq!(again.table, state.table);
-    assert!(again.applied >= state.applied, "what was shown is shown again");
+    assert!(again.applied >= state.applied, "the applied index must not regress");
     cluster.log(1).leave().await.unwrap();
     assert_eq!(cluster.state(1), LogState::default());
     cluster.kill(1).await;
@@ -252,7 +253,7 @@ async fn voter_set_grows_and_shrinks() {
     let refused = cluster.log(2).change_membership(ids([2]), BTreeSet::new()).await;
     assert_eq!(refused, Err(ConsensusError::NotLeader { leader: Some(id(1)) }));
     assert_eq!(cluster.set(4, true).await, Err(ConsensusError::NotLeader { leader: Some(id(1)) }));
-    // Who is in neither set is dropped.
+    // Nodes in neither set are removed.
     cluster.log(1).change_membership(ids(1..=3), ids([4])).await.unwrap();
     cluster.until(4, |s| s.learners == ids([4])).await;
 }
@@ -296,7 +297,7 @@ async fn restarted_voter_waits_for_boot_acknowledgements() {
     assert_eq!((held.table, held.voters, held.leader), (shown.table, ids(1..=3), None));
     assert_eq!(cluster.log(3).group(), None);
     cluster.log(3).resume().await.unwrap();
-    assert_eq!(cluster.log(3).group(), None, "also when it is told to go on");
+    assert_eq!(cluster.log(3).group(), None, "still held back after resume");
     // Neither its vote nor its log counts.
     cluster.kill(2).await;
     assert_eq!(cluster.set(1, true).await, Err(ConsensusError::Unknown));
@@ -326,7 +327,7 @@ async fn partition_leaves_single_history() {
     let cluster = Cluster::formed(5, 0).await;
     let term = cluster.state(1).term;
     cluster.network.partition(&[&[id(1), id(2)], &[id(3), id(4), id(5)]]);
-    // The old leader gets nothing through, and says how long it has been alone.
+    // The old leader cannot commit, and reports how long it has had no quorum.
     assert_eq!(cluster.set(1, true).await, Err(ConsensusError::Unknown));
     cluster.until(1, |s| s.quorum_silent_ms > Some(4_000)).await;
     let leader = cluster.new_leader(3..=5, term).await;
@@ -339,7 +340,7 @@ async fn partition_leaves_single_history() {
     }
     let table = cluster.agree(leader).await;
     assert!(table.entries.contains_key(&id(9)));
-    assert!(!table.settings.migration, "what the minority wrote never was");
+    assert!(!table.settings.migration, "the minority's write must be discarded");
     assert_eq!(cluster.set(leader, true).await, Ok(Applied::Done));
     cluster.agree(leader).await;
 }
@@ -357,22 +358,22 @@ async fn pause_and_campaign_transfer_leadership() {
         cluster.until(leader, |s| s.leader == Some(id(target))).await;
         leader = target;
     }
-    println!("three hand-overs took {:?}", start.elapsed());
-    // The pauses have ended with the leadership.
+    println!("three leadership transfers took {:?}", start.elapsed());
+    // Each pause ended when its node lost leadership.
     let term = cluster.state(1).term;
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(cluster.state(2).term, term);
 }
 
-/// Issue 3: another voter's turn came before the one of the member that was to lead, every time: the lead went from one
-/// member that did not want it to the next, and never to the one that it was meant for.
+/// If a voter earlier in the election order could win, leadership would pass from one unwilling
+/// member to the next and never reach the target.
 #[tokio::test(start_paused = true)]
 async fn transfer_target_wins_regardless_of_election_order() {
     let cluster = Cluster::formed(5, 0).await;
     let mut leader = 1;
     for target in [2, 3, 4, 5, 1] {
         let term = cluster.state(leader).term;
-        // The heir has heard the leader last, so that the lease of all others is over before its own.
+        // The target hears from the leader last, so the lease expires first on all other voters.
         let late: Vec<_> = (1..=5).filter(|n| ![leader, target].contains(n)).map(id).collect();
         cluster.network.partition(&[&late, &[id(leader), id(target)]]);
         tokio::time::sleep(Duration::from_millis(700)).await;
@@ -394,7 +395,7 @@ async fn dead_transfer_target_does_not_block_election() {
     cluster.kill(3).await;
     let (term, start) = (cluster.state(1).term, now());
     cluster.log(1).pause_heartbeats(Some(id(3)));
-    // The leader is gone too before it could take its word back.
+    // The leader dies too, before it can cancel the transfer.
     tokio::time::sleep(Duration::from_millis(100)).await;
     cluster.kill(1).await;
     cluster.new_leader([2, 4, 5], term).await;
@@ -413,7 +414,7 @@ async fn unused_heartbeat_pause_expires() {
     cluster.start(3).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert_eq!(cluster.set(1, true).await, Ok(Applied::Done));
-    assert_eq!(cluster.state(2).term, term, "the heartbeats go on");
+    assert_eq!(cluster.state(2).term, term, "heartbeats must resume");
 }
 
 #[tokio::test(start_paused = true)]
@@ -423,7 +424,8 @@ async fn lagging_member_receives_snapshot() {
     for round in 0..2_400 {
         assert_eq!(cluster.set(1, round % 2 == 0).await, Ok(Applied::Done));
     }
-    // The disk holds virtual time still: now the leader finds out that the member is not there, and keeps its entries no more.
+    // Disk writes stop virtual time. Advance it so that the leader notices the missing member and
+    // purges its entries.
     tokio::time::sleep(Duration::from_secs(5)).await;
     let purged = cluster.nodes[&1].log.0.running().unwrap();
     let purged = purged.context.store.read(|persisted| (persisted.purged, persisted.log.len()));
@@ -435,13 +437,13 @@ async fn lagging_member_receives_snapshot() {
     cluster.until(4, |s| s.applied >= applied).await;
     println!("caught up with {applied} entries in {:?}", start.elapsed());
     cluster.agree(1).await;
-    // And so does one that has never been there.
+    // A new member also receives the snapshot.
     cluster.start(5).await;
     cluster.log(5).follow(GROUP.to_owned(), 1, cluster.credentials()).await.unwrap();
     cluster.log(1).change_membership(ids(1..=3), ids(4..=5)).await.unwrap();
     cluster.until(1, |s| s.caught_up.contains(&id(5))).await;
     cluster.agree(1).await;
-    // All of it is there again after a restart of the leader.
+    // The leader recovers all of it after a restart.
     cluster.kill(1).await;
     cluster.start(1).await;
     assert!(cluster.state(1).applied >= applied);
@@ -501,10 +503,10 @@ async fn idle_group_sends_only_heartbeats() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     let (there, back) =
         (cluster.network.take_sent(id(1), id(2)), cluster.network.take_sent(id(2), id(1)));
-    println!("in a minute the leader sends {there:?} to a follower, which answers {back:?}");
+    println!("in a minute the leader sends {there:?} to a follower, which responds with {back:?}");
     assert!((115..=125).contains(&there.messages), "{there:?}");
     assert!(there.bytes < 120 * 100 && back.bytes < 120 * 10, "{there:?} {back:?}");
     let between = cluster.network.take_sent(id(2), id(3));
-    assert!(between.messages < 10, "followers say nothing to each other: {between:?}");
-    assert!(states.iter().all(|state| !state.has_changed().unwrap()), "a calm group is no news");
+    assert!(between.messages < 10, "followers must not exchange messages: {between:?}");
+    assert!(states.iter().all(|state| !state.has_changed().unwrap()), "idle state must not change");
 }

@@ -1,5 +1,5 @@
-//! Nodes that are no members, and members that have gone bad: what they say about the log does no harm, and honest members that do not
-//! know each other yet are heard all the same.
+//! Raft messages from non-members and faulty members do no harm, while correct members that do not
+//! know each other yet are still accepted.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn log_id(caller: &RaftClient, term: u64, index: u64) -> RaftLogId {
     RaftLogId { leader_id: LeaderId::new(term, caller.me.raft_id()), index }
 }
 
-/// What a leader of this term would say.
+/// Builds an append request as a leader of `term` would.
 fn append(
     caller: &RaftClient,
     term: u64,
@@ -35,7 +35,7 @@ fn append(
 }
 
 impl Cluster {
-    /// Asserts that this leader leads on in its term, and that all members follow it.
+    /// Asserts that `leader` still leads in `term` and that all members follow it.
     async fn assert_leader_unchanged(&self, leader: u8, term: u64) {
         let migration = self.state(leader).table.unwrap().settings.migration;
         assert_eq!(self.set(leader, !migration).await, Ok(Applied::Done));
@@ -48,7 +48,7 @@ impl Cluster {
 async fn non_member_cannot_depose_leader() {
     let cluster = Cluster::formed(3, 0).await;
     let term = cluster.state(1).term;
-    // It knows all but the group's word: the name, and the members with their claims.
+    // The sender knows the group name, the members and their incarnations, but not the group token.
     let mut non_member = RaftClient { token: 0, ..cluster.context(3).caller.clone() };
     non_member.me = participant(9, 1);
     non_member.transport = cluster.network.join(id(9), "node-9:2").0;
@@ -95,7 +95,8 @@ async fn faulty_member_cannot_inflate_term_or_undo_commits() {
             Rpc::Vote(VoteRequest::new(Vote::new(1 << 56, bad.me.raft_id()), Some(later))),
             "too far ahead",
         ),
-        // Another beginning of the log; an entry before which everything would be different; a commit that goes back.
+        // A different first entry; a previous entry that implies another history; a regressing
+        // commit.
         (append(&bad, term + 1, None, vec![blank(first)], Some(first)), "contradicts"),
         (append(&bad, term + 1, Some(later), Vec::new(), None), "contradicts"),
         (append(&bad, term + 1, None, Vec::new(), Some(later)), "contradicts"),
@@ -111,12 +112,13 @@ async fn faulty_member_cannot_inflate_term_or_undo_commits() {
     cluster.assert_leader_unchanged(1, term).await;
 }
 
-/// Members that were taken in while another one was away lead it when it comes back, even if nobody else is left that it knows.
+/// A returning member follows members admitted in its absence, even if no member that it knows is
+/// left.
 #[tokio::test(start_paused = true)]
 async fn returning_member_accepts_unknown_leader() {
     let mut cluster = Cluster::formed(3, 0).await;
     cluster.kill(3).await;
-    // Nodes 4 and 5 come in under claims that the table of node 3 does not have.
+    // Nodes 4 and 5 join with incarnations that node 3's table does not have.
     cluster.change(1, Vec::new(), vec![(4, 1), (5, 1)]).await;
     cluster.change(1, vec![member_entry(4, 2), member_entry(5, 2)], Vec::new()).await;
     for n in [4, 5] {
@@ -151,7 +153,7 @@ async fn former_member_is_refused_while_leader_is_active() {
     let leads = append(&gone, term + 1, None, Vec::new(), None);
     for n in 1..=3 {
         let refused = cluster.ask(&gone, participant(n, 1), leads.clone()).await.unwrap_err();
-        assert!(refused.contains("no member that this node knows"), "{refused}");
+        assert!(refused.contains("not a known member"), "{refused}");
     }
     cluster.kill(4).await;
     cluster.assert_leader_unchanged(1, term).await;

@@ -1,4 +1,4 @@
-//! Nodes that leave the log and come back under another claim.
+//! Nodes that leave the Raft log and rejoin with a new incarnation.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ impl Cluster {
         Arc::clone(&self.log(n).0.running().unwrap().context)
     }
 
-    /// Asks as a node would that still knows the other under that claim.
+    /// Sends an RPC addressed to the given, possibly stale, incarnation.
     pub async fn ask(
         &self,
         caller: &RaftClient,
@@ -35,7 +35,7 @@ impl Cluster {
         response.map_err(|error| error.to_string())
     }
 
-    /// Changes the members on the leader, and has all of them finish their rescans.
+    /// Commits a member change on the leader and acknowledges every rescan.
     pub async fn change(&self, leader: u8, add: Vec<MemberEntry>, remove: Vec<(u8, u64)>) {
         let remove = remove.into_iter().map(|(n, incarnation)| (id(n), incarnation)).collect();
         let propose = |command| self.log(leader).propose(command);
@@ -51,7 +51,7 @@ impl Cluster {
 #[tokio::test(start_paused = true)]
 async fn rejoined_voter_does_not_vote_as_old_incarnation() {
     let cluster = Cluster::formed(3, 2).await;
-    // Node 2 does not hear that node 3 votes no more and goes.
+    // Node 2 misses the demotion and removal of node 3.
     cluster.network.partition(&[&[id(2)], &[id(1), id(3), id(4), id(5)]]);
     cluster.log(1).change_membership(ids([1, 4, 5]), ids([2])).await.unwrap();
     cluster.change(1, Vec::new(), vec![(3, 1)]).await;
@@ -60,23 +60,23 @@ async fn rejoined_voter_does_not_vote_as_old_incarnation() {
     let term = cluster.state(1).term;
     cluster.network.partition(&[&[id(3)], &[id(1), id(4), id(5)]]);
     cluster.network.heal(id(2), id(3));
-    assert_eq!(cluster.state(2).voters, ids(1..=3), "it counts on the old voters");
+    assert_eq!(cluster.state(2).voters, ids(1..=3), "node 2 still has the old voters");
     let pre_vote = Rpc::PreVote { last_log_id: None };
     let response = cluster.ask(&cluster.context(2).caller, participant(3, 2), pre_vote).await;
     assert!(
         matches!(response, Ok(RaftResponse::PreVote(true))),
-        "they hear each other: {response:?}"
+        "the nodes can communicate: {response:?}"
     );
     cluster.log(2).campaign();
     tokio::time::sleep(Duration::from_secs(30)).await;
-    // With two votes of three it would lead.
+    // Node 2 would lead if it got two of the three old votes.
     assert_eq!(cluster.context(3).store.read(|persisted| persisted.vote), None);
     assert_ne!(cluster.state(2).leader, Some(id(2)));
     assert_eq!((cluster.state(3).term, cluster.state(3).leader), (0, None));
     assert_eq!(cluster.set(1, true).await, Ok(Applied::Done));
     assert_eq!((cluster.state(1).term, cluster.state(1).leader), (term, Some(id(1))));
     cluster.network.heal_all();
-    // As a newcomer it follows, and votes again.
+    // Node 3 rejoins as a learner, then becomes a voter again.
     cluster.change(1, vec![member_entry(3, 2)], Vec::new()).await;
     cluster.log(1).change_membership(ids([1, 4, 5]), ids([2, 3])).await.unwrap();
     cluster.until(1, |s| s.caught_up == ids(1..=5)).await;
@@ -85,7 +85,7 @@ async fn rejoined_voter_does_not_vote_as_old_incarnation() {
         cluster.until(n, |s| s.voters == ids(1..=3) && s.learners == ids(4..=5)).await;
     }
     cluster.agree(1).await;
-    // Without node 1, two voters are left: whoever leads has the vote of node 3.
+    // Without node 1 two voters remain, so any leader has node 3's vote.
     cluster.network.partition(&[&[id(1)], &[id(2), id(3), id(4), id(5)]]);
     let leader = cluster.new_leader([2, 3], term).await;
     assert_eq!(cluster.set(leader, false).await, Ok(Applied::Done));
@@ -100,21 +100,21 @@ async fn messages_with_wrong_incarnation_are_refused() {
     let context = cluster.context(1);
     let pre_vote = || Rpc::PreVote { last_log_id: None };
     let refused = cluster.ask(&context.caller, participant(4, 1), pre_vote()).await.unwrap_err();
-    assert!(refused.contains("this node has the claim 2"), "{refused}");
+    assert!(refused.contains("this node has incarnation 2"), "{refused}");
     let response = cluster.ask(&context.caller, participant(4, 2), pre_vote()).await.unwrap();
     assert!(
         matches!(response, RaftResponse::PreVote(true)),
-        "the node itself has nothing against it"
+        "the current incarnation grants the pre-vote"
     );
     let vote = Rpc::Vote(VoteRequest::new(Vote::new(50, context.caller.me.raft_id()), None));
     let refused = cluster.ask(&context.caller, participant(4, 1), vote.clone()).await.unwrap_err();
-    assert!(refused.contains("this node has the claim 2"), "{refused}");
+    assert!(refused.contains("this node has incarnation 2"), "{refused}");
     let mut other = context.caller.clone();
     other.me.incarnation = 7;
     let refused = cluster.ask(&other, participant(4, 2), vote).await.unwrap_err();
-    assert!(refused.contains("not its own under claim 7"), "{refused}");
+    assert!(refused.contains("not its own in incarnation 7"), "{refused}");
     assert_eq!(cluster.context(4).store.read(|persisted| persisted.vote), None);
-    // Nor does the leader reach it, until it is arranged anew.
+    // The leader cannot reach the node either until the Raft membership is updated.
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(cluster.state(4).table, None);
 }
@@ -136,7 +136,7 @@ async fn new_incarnation_is_absent_until_membership_changes() {
         .map(|(n, incarnation)| participant(n, incarnation).raft_id());
     assert_eq!(numbers, named.into());
     cluster.until(4, |s| s.table == cluster.state(1).table).await;
-    // Who has no seat does not get to vote.
+    // A node that is not in the table cannot become a voter.
     let refused = cluster.log(1).change_membership(ids([1, 2, 9]), ids([3])).await;
     assert_eq!(refused, Err(ConsensusError::NotAMember { node: id(9) }));
     cluster.until(1, |s| s.voters == ids(1..=3) && s.learners == ids([4])).await;

@@ -1,4 +1,4 @@
-//! What members say to each other: who may say what, and that nothing that comes in can do harm.
+//! Validation of Raft RPCs: sender checks and robustness against malformed input.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -22,12 +22,12 @@ use nomad_core::model::trace::TraceContext;
 use nomad_doubles::MemoryNetwork;
 use nomad_ports::{Consensus as _, PeerHandler};
 
-/// The number of a node under its first claim.
+/// Raft id of node `n` in its first incarnation.
 fn number(n: u8) -> u64 {
     raft_id(id(n), 1)
 }
 
-/// A question of a node under its first claim to another one.
+/// Encodes a request between two nodes in their first incarnations.
 fn request(group: &str, to: u8, rpc: Rpc) -> Vec<u8> {
     let request =
         RaftRequest { group: group.to_owned(), from_incarnation: 1, token: 0, to: number(to), rpc };
@@ -45,7 +45,7 @@ fn elected(term: u64, n: u8) -> RaftVote {
 fn members(configs: &[&[u8]], named: &[(u64, u8)]) -> RaftMembership {
     let nodes = named.iter().map(|&(tag, n)| (tag, Participant { node: id(n), incarnation: 1 }));
     let configs = configs.iter().map(|config| config.iter().map(|n| number(*n)).collect());
-    // Made from bytes, as a message is: openraft's own way fills in what is missing.
+    // Deserialized like a real message: openraft's constructor would fill in missing nodes.
     let context: (Vec<std::collections::BTreeSet<u64>>, BTreeMap<u64, Participant>) =
         (configs.collect(), nodes.collect());
     postcard::from_bytes(&postcard::to_allocvec(&context).unwrap()).unwrap()
@@ -108,23 +108,23 @@ fn invalid_requests_are_rejected() {
         (append(elected(1, 1), None, vec![blank(1, 1)]), "does not follow"),
         (append(elected(2, 1), Some(log_id(2, 4)), vec![blank(1, 5)]), "does not follow"),
         (append(elected(1, 1), Some(log_id(1, 4)), vec![blank(2, 5)]), "later term"),
-        (append_membership(members(&[], &[])), "names no voters"),
-        (append_membership(members(&[&[]], &[])), "names no voters"),
-        (append_membership(members(&[&[1]], &[])), "names no voters"),
-        (append_membership(members(&[&[1]], &[(number(1), 2)])), "names no voters"),
-        (append_membership(Membership::default()), "names no voters"),
+        (append_membership(members(&[], &[])), "invalid membership"),
+        (append_membership(members(&[&[]], &[])), "invalid membership"),
+        (append_membership(members(&[&[1]], &[])), "invalid membership"),
+        (append_membership(members(&[&[1]], &[(number(1), 2)])), "invalid membership"),
+        (append_membership(Membership::default()), "invalid membership"),
         (Rpc::Vote(VoteRequest::new(Vote::new(3, number(2)), None)), "not its own"),
-        (Rpc::Vote(VoteRequest::new(elected(3, 1), None)), "cannot have been elected"),
+        (Rpc::Vote(VoteRequest::new(elected(3, 1), None)), "committed vote"),
         (Rpc::PreVote { last_log_id: Some(out_of_range) }, "out of range"),
         (Rpc::TransferLeader { vote: elected(1, 2), target: number(2) }, "not its own"),
         (
             Rpc::TransferLeader { vote: Vote::new(1, number(1)), target: number(2) },
             "was not elected",
         ),
-        (Rpc::Snapshot(chunk(4, 5, vec![1, 2])), "a piece of 2 bytes"),
-        (Rpc::Snapshot(chunk(u64::MAX, 5, vec![1])), "a piece of 1 bytes"),
-        (Rpc::Snapshot(chunk(0, SNAPSHOT_MAX + 1, vec![1])), "a piece of 1 bytes"),
-        (Rpc::Snapshot(chunk(0, 5, Vec::new())), "a piece of 0 bytes"),
+        (Rpc::Snapshot(chunk(4, 5, vec![1, 2])), "chunk of 2 bytes"),
+        (Rpc::Snapshot(chunk(u64::MAX, 5, vec![1])), "chunk of 1 bytes"),
+        (Rpc::Snapshot(chunk(0, SNAPSHOT_MAX + 1, vec![1])), "chunk of 1 bytes"),
+        (Rpc::Snapshot(chunk(0, 5, Vec::new())), "chunk of 0 bytes"),
         (Rpc::Snapshot(SnapshotChunk { meta: late, ..chunk(0, 1, vec![1]) }), "later term"),
         (Rpc::Snapshot(SnapshotChunk { meta: empty, ..chunk(0, 1, vec![1]) }), "covers no entry"),
     ] {
@@ -168,10 +168,10 @@ fn snapshot_is_reassembled_in_order_and_validated() {
         )
     };
     let again = Ok(ChunkOutcome::Respond(ChunkResponse::Restart));
-    assert_eq!(take(1, "group-a", 10, second), again, "the start is missing");
+    assert_eq!(take(1, "group-a", 10, second), again, "the first chunk is missing");
     assert_eq!(take(1, "group-a", 0, first), Ok(ChunkOutcome::Respond(ChunkResponse::More)));
     assert_eq!(take(2, "group-a", 10, second), again, "another sender");
-    assert_eq!(take(1, "group-a", 10, second), again, "and so it starts anew");
+    assert_eq!(take(1, "group-a", 10, second), again, "the transfer must restart");
     assert_eq!(take(1, "group-a", 0, first), Ok(ChunkOutcome::Respond(ChunkResponse::More)));
     assert_eq!(take(1, "group-a", 10, second), Ok(ChunkOutcome::Complete(whole.clone())));
     take(1, "group-b", 0, first).unwrap();
@@ -223,7 +223,7 @@ async fn handler_serves_only_own_group() {
     let handler = log.handler();
     let heartbeat = || append(elected(1, 1), None, Vec::new());
     let refused = send_request(&handler, 1, "group-a", heartbeat()).await.unwrap_err();
-    assert!(refused.contains("keeps no log of the group \"group-a\""), "{refused}");
+    assert!(refused.contains("has no log for the group \"group-a\""), "{refused}");
     log.follow("group-a".into(), 1, None).await.unwrap();
     send_request(&handler, 1, "group-b", heartbeat()).await.unwrap_err();
     send_request(&handler, 3, "group-a", heartbeat()).await.unwrap_err();
@@ -234,13 +234,13 @@ async fn handler_serves_only_own_group() {
         matches!(response, RaftResponse::Append(AppendEntriesResponse::Success)),
         "{response:?}"
     );
-    // The leader is known before any member is.
+    // The leader is known before the membership is.
     let mut state = log.watch();
     state.wait_for(|state| state.leader == Some(id(1))).await.unwrap();
-    // It has just been heard: nobody else gets a vote, nor the promise of one.
+    // Within the leader's lease, no other node gets a vote or a pre-vote.
     let pre_vote = Rpc::PreVote { last_log_id: Some(log_id(9, 9)) };
     let refused = send_request(&handler, 3, "group-a", pre_vote.clone()).await.unwrap_err();
-    assert!(refused.contains("no member that this node knows"), "{refused}");
+    assert!(refused.contains("not a known member"), "{refused}");
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert!(matches!(
         send_request(&handler, 3, "group-a", pre_vote).await,
@@ -248,5 +248,5 @@ async fn handler_serves_only_own_group() {
     ));
     drop(log);
     let gone = send_request(&handler, 1, "group-a", heartbeat()).await.unwrap_err();
-    assert!(gone.contains("keeps no log"), "{gone}");
+    assert!(gone.contains("has no log"), "{gone}");
 }

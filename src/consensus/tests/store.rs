@@ -1,4 +1,4 @@
-//! The store under openraft's own suite, crashes, failures and damage.
+//! Raft store tests: openraft's storage suite, crashes, disk failures and corruption.
 
 use std::{
     collections::BTreeMap,
@@ -62,7 +62,7 @@ fn binding(group: &str) -> GroupIncarnation {
     GroupIncarnation { group: group.to_owned(), incarnation: 1 }
 }
 
-/// Everything that the store is ever asked to do, in an order that makes sense.
+/// Runs one step of a valid sequence that covers every store operation.
 async fn step(store: &Arc<RaftStore>, number: usize) -> Result<(), String> {
     let text = |error: StorageError| error.to_string();
     if number == 0 {
@@ -117,7 +117,7 @@ async fn load_persisted(dir: &Path) -> Result<PersistedLog, LogOpenError> {
     Ok(persisted)
 }
 
-/// Returns the length without the zeros at the end, to which the engine extends a journal beforehand.
+/// Returns a journal's length without its preallocated trailing zeros.
 fn used(bytes: &[u8]) -> usize {
     const STEP: usize = 64 << 10;
     let zeros = vec![0; STEP];
@@ -128,7 +128,7 @@ fn used(bytes: &[u8]) -> usize {
     bytes[..len].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// Copies a database as it is; the zeros at the end of journals stay holes.
+/// Copies a live database; trailing zeros of journals stay sparse.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for file in fs::read_dir(from).unwrap() {
@@ -140,7 +140,7 @@ fn copy(from: &Path, to: &Path) {
             copy(&path, &to);
             continue;
         }
-        // A file that the engine has just removed is one that it does not need.
+        // A file that the engine has just removed is not needed.
         let Ok(bytes) = fs::read(&path) else { continue };
         fs::write(&to, &bytes[..used(&bytes)]).unwrap();
         fs::OpenOptions::new().write(true).open(&to).unwrap().set_len(bytes.len() as u64).unwrap();
@@ -236,7 +236,7 @@ async fn stale_handle_cannot_write() {
     store.close().await;
 }
 
-/// Writes a record behind the store's back.
+/// Writes a record directly, bypassing the store.
 fn plant(dir: &Path, key: &[u8], value: &[u8]) {
     let db = fjall::Database::builder(dir).open().unwrap();
     let keyspace = db.keyspace("group", fjall::KeyspaceCreateOptions::default).unwrap();
@@ -257,11 +257,11 @@ async fn open_distinguishes_format_owner_and_gap_errors() {
     assert!(matches!(error, LogOpenError::WrongOwner { owner, .. } if owner == id(1)), "{error}");
     plant(dir.path(), b"\x01vote", &[1, 0xff]);
     let error = load_persisted(dir.path()).await.unwrap_err().to_string();
-    assert!(error.contains("the record vote does not read back"), "{error}");
+    assert!(error.contains("the record vote is corrupt"), "{error}");
     plant(dir.path(), b"\x02\0\0\0\0\0\0\0\xff", &[]);
     plant(dir.path(), b"\x01vote", &[1, 1, 1, 1]);
     let error = load_persisted(dir.path()).await.unwrap_err().to_string();
-    assert!(error.contains("entry 40 of the log is not there"), "{error}");
+    assert!(error.contains("entry 40 of the log is missing"), "{error}");
     plant(dir.path(), b"\x01format", &[7]);
     let error = load_persisted(dir.path()).await.unwrap_err();
     assert!(matches!(error, LogOpenError::Format { found: 7, expected: 1, .. }), "{error}");
