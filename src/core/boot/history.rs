@@ -1,5 +1,5 @@
-//! A node's own starts: the record that it keeps on disk, and whether the state that it finds there is the newest one that it
-//! ever had. The record belongs to a claim (rule 13).
+//! This node's boot history, and the startup check that its on-disk state is the newest it ever
+//! had. A history belongs to one incarnation (rule 13).
 
 use std::collections::BTreeSet;
 
@@ -8,67 +8,70 @@ use serde::{Deserialize, Serialize};
 use super::{BootIntroduction, DurableSeq};
 use crate::model::node_id::NodeId;
 
-/// How many earlier starts are kept. Whoever remembers an older one refuses, and the node comes back under a new claim.
+/// Number of earlier boots retained. A peer that remembers an older one refuses the node, which
+/// then rejoins with a new incarnation.
 pub const HISTORY_MAX: usize = 1_000;
 
-/// An earlier start, and how far it got.
+/// An earlier boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndedBoot {
-    /// Its name.
+    /// The boot id.
     #[serde(rename = "start")]
     pub boot: u64,
-    /// Its last marks.
+    /// Its final durable sequence numbers.
     #[serde(rename = "marks")]
     pub durable_seq: DurableSeq,
 }
 
-/// What a node keeps of its own starts: the content of `starts.json`. Each change of it is durable before anything depends on
-/// it.
+/// Contents of `starts.json`. Every change is made durable before anything depends on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootHistory {
-    /// The claim that all this belongs to.
     #[serde(rename = "claim")]
     pub incarnation: u64,
-    /// The name of the present start: a random number, never 0.
+    /// Id of the current boot: random, never 0.
     #[serde(rename = "start")]
     pub boot: u64,
-    /// The marks that the present start began with.
+    /// Durable sequence numbers at the beginning of the current boot.
     pub began: DurableSeq,
-    /// How many starts there were before it under this claim, with those that are not in `history` any more.
+    /// Number of earlier boots in this incarnation, including those dropped from `history`.
     pub count: u64,
-    /// The last of them, oldest first.
+    /// The most recent earlier boots, oldest first.
     #[serde(rename = "past")]
     pub history: Vec<EndedBoot>,
-    /// Who has taken note of the present start.
+    /// Nodes that have acknowledged the current boot.
     #[serde(with = "as_text")]
     #[serde(rename = "noted")]
     pub acknowledgers: BTreeSet<NodeId>,
 }
 
-/// What the last process left outside of the data directory, where no copy carries it along and no reboot leaves it: the
-/// start that it ran under, and its marks after its last write.
+/// The last process's boot id and its sequence numbers after its last write.
+///
+/// Stored outside the data directory, so that it is neither copied with it nor survives a reboot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BootMarker {
-    /// The name of its start.
     pub boot: u64,
-    /// How far it was at least.
+    /// Lower bound on the state that was durable.
     pub durable_seq: DurableSeq,
 }
 
-/// What a process that begins is.
+/// Classification of a starting process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BootKind {
-    /// Its start goes on: nothing was lost, and who has taken note of it still has.
+    /// Nothing was lost: the boot continues and its acknowledgements remain valid.
     Same,
-    /// Nothing proves that nothing was lost: [`BootHistory::next_boot`].
+    /// There is no proof that nothing was lost; call [`BootHistory::next_boot`].
     New,
-    /// The directory was put back from an older copy, as the witness knows more. The node must not run on it.
+    /// The boot marker is ahead of the data directory, so an older copy was restored. The node must
+    /// not run on it.
     RolledBack,
 }
 
 impl BootHistory {
-    /// The first start under a claim that nothing is kept under so far. If something is, and this record is missing, it is followed
-    /// by [`next_boot`](Self::anew) at once. `began`: what the store and the log carry already.
+    /// Creates the first boot of an incarnation. `began` holds the current sequence numbers of the
+    /// store and the log.
+    ///
+    /// If the incarnation already has data but no history, call [`next_boot`](Self::next_boot)
+    /// right after.
     pub fn first(incarnation: u64, boot: u64, began: DurableSeq) -> Self {
         Self {
             incarnation,
@@ -80,7 +83,7 @@ impl BootHistory {
         }
     }
 
-    /// The next start under the same claim. `ended`: the marks that are on disk.
+    /// Begins the next boot of this incarnation. `ended` holds the sequence numbers on disk.
     #[must_use]
     pub fn next_boot(mut self, boot: u64, ended: DurableSeq) -> Self {
         self.history.push(EndedBoot { boot: self.boot, durable_seq: ended });
@@ -89,13 +92,15 @@ impl BootHistory {
         Self { count, history, ..Self::first(self.incarnation, boot, ended) }
     }
 
-    /// The same start under a new claim: what others have noted was of another member.
+    /// Continues the boot under a new incarnation, dropping the history and acknowledgements of the
+    /// old one.
     #[must_use]
     pub fn with_incarnation(&self, incarnation: u64) -> Self {
         Self::first(incarnation, self.boot, self.began)
     }
 
-    /// Decides what a process is that begins on this record. `on_disk`: the marks that store and log carry.
+    /// Classifies a starting process from the boot marker and the sequence numbers of the store and
+    /// the log.
     pub fn classify(&self, on_disk: DurableSeq, marker: Option<BootMarker>) -> BootKind {
         match marker {
             Some(BootMarker { boot, durable_seq }) if boot == self.boot => {
@@ -114,27 +119,29 @@ impl BootHistory {
         }
     }
 
-    /// Tells whether a part of the data directory, the store or the log, is of the same moment as this record. It carries the
-    /// start under which it was last written, and its own mark; `of` takes that part's mark. A part that this start has not
-    /// written yet is just as the last one left it.
+    /// Returns whether the store or the log dates from the same time as this history.
+    ///
+    /// `boot` is the boot that last wrote the component, `seq` its sequence number, and `of`
+    /// selects its field. A component that the current boot has not written must be exactly as the
+    /// previous boot left it.
     pub fn is_consistent_with(&self, boot: u64, seq: u64, of: impl Fn(DurableSeq) -> u64) -> bool {
         let began = of(self.began);
         if boot == self.boot { seq >= began } else { seq == began }
     }
 
-    /// What the node says of itself in a handshake.
+    /// Builds this node's introduction for a link handshake.
     pub fn introduce(&self, durable_seq: DurableSeq) -> BootIntroduction {
         let Self { incarnation, boot, count, ref history, .. } = *self;
         BootIntroduction { incarnation, boot, count, history: history.clone(), durable_seq }
     }
 
-    /// Where an earlier start ended.
+    /// Returns the final sequence numbers of an earlier boot.
     pub(super) fn final_seq(&self, boot: u64) -> Option<DurableSeq> {
         self.history.iter().rev().find(|ended| ended.boot == boot).map(|ended| ended.durable_seq)
     }
 }
 
-/// Nodes as people know them, since the record is a file that may be looked at.
+/// Serializes node ids as text, so that operators can read the file.
 mod as_text {
     use serde::{Deserializer, Serializer, de::Error};
 
@@ -173,7 +180,7 @@ mod tests {
         assert_eq!(classify(at(71, 6), 12, at(70, 5)), BootKind::Same);
         assert_eq!(classify(at(69, 9), 12, at(70, 5)), BootKind::RolledBack);
         assert_eq!(classify(at(99, 4), 12, at(70, 5)), BootKind::RolledBack);
-        // The process ended between the record and its first write, or ran elsewhere since.
+        // The process died between recording the boot and its first write, or ran elsewhere since.
         assert_eq!(classify(at(50, 5), 11, at(50, 5)), BootKind::New);
         assert_eq!(classify(at(50, 5), 11, at(51, 5)), BootKind::RolledBack);
         assert_eq!(classify(at(50, 5), 13, at(50, 5)), BootKind::RolledBack);

@@ -1,28 +1,42 @@
-//! What a node knows of the starts of its own and of the other members, so that state which is used again after others have
-//! gone on from it is found out: rules 16 to 20 of the replication protocol, which has the reasons.
+//! Rollback and clone detection: finds state that is reused after the group has moved past it.
+//! Rules 16 to 20 of the replication protocol give the reasoning.
 //!
-//! A *start* has a random name that is durable before anything leaves under it. A node that begins makes a new one, unless a
-//! witness proves that nothing was lost ([`BootHistory::classify`]). Its *marks* count its durable batches. Everybody remembers the
-//! start and the marks of the others. Pure; the node has one [`Starts`], which links, store and actors share.
+//! A *boot* has a random id that is durable before any message is sent under it. A starting process
+//! begins a new boot unless the boot marker proves that nothing was lost
+//! ([`BootHistory::classify`]). *Durable sequence numbers* count its durable write batches. Every
+//! node records the boot and sequence numbers of the others. The module is pure; links, store and
+//! actors share the node's one [`BootRegistry`].
 //!
-//! **A link** says [`Starts::introduce`] in its handshake, and asks [`Starts::verify`] about what the other side says:
+//! # Links
 //!
-//! - `Same`: the link may stand.
-//! - `Later`, with nothing or a start on record: if there is one, first ask whether that one still runs ([`Starts::is_own`]
-//!   answers it there); if it does, refuse with [`BootRejection::OriginalRunning`]. Else [`Starts::acknowledge`].
-//! - `Refused`: tell the other side, which gives it to [`Starts::refused_by`]. From then on it takes no part.
-//! - `Overtaken`: no link now.
+//! A link sends [`BootRegistry::introduce`] in its handshake and passes the peer's introduction to
+//! [`BootRegistry::verify`]:
 //!
-//! It says that it has taken note once [`Starts::is_persisted`]; the other side hands that to [`Starts::acknowledged_by`]. Each batch of
-//! frames carries its sender's marks, for [`Starts::observe`], and the [`Starts::changes`] of starts since the last batch, for
-//! [`Starts::observe_reports`]; both come before the frames. A beat carries the changed marks of others too.
+//! - `Same`: accept the link.
+//! - `Later`: if a boot is on record, first ask whether it still runs (the peer checks
+//!   [`BootRegistry::is_own`]); if so, refuse with [`BootRejection::OriginalRunning`]. Otherwise
+//!   call [`BootRegistry::acknowledge`].
+//! - `Refused`: notify the peer, which calls [`BootRegistry::refused_by`] and is fenced from then
+//!   on.
+//! - `Overtaken`: no link for now.
 //!
-//! **The store** adds all [`Starts::changes`] since [`Starts::written`] to a batch that it writes anyway, or at once if a link
-//! waits for it, and then says [`Starts::on_written`].
+//! The acknowledgement is sent once [`BootRegistry::is_persisted`] holds; the peer passes it to
+//! [`BootRegistry::acknowledged_by`]. Each batch of frames is preceded by the sender's sequence
+//! numbers, for [`BootRegistry::observe`], and by the boot [`BootRegistry::changes`] since the last
+//! batch, for [`BootRegistry::observe_reports`]. Heartbeats also include changed sequence numbers
+//! of other nodes.
 //!
-//! **The registers** are told which nodes have another start now (what `acknowledge` and `observe_reports` return), before anything else that
-//! comes over that link, and who has taken note of this one ([`Starts::acknowledgers`]). [`acks_needed`] says how many that must be.
-//! The same holds for the log, with the voters in place of the replicas.
+//! # Store
+//!
+//! The store piggybacks all [`BootRegistry::changes`] since [`BootRegistry::written`] on its next
+//! batch, or writes them at once if a link is waiting, then calls [`BootRegistry::on_written`].
+//!
+//! # Registers and Raft log
+//!
+//! The registers learn which nodes have a new boot (the results of `acknowledge` and
+//! `observe_reports`) before any later message on that link. They also learn the
+//! [`BootRegistry::acknowledgers`] of this node's boot; [`acks_needed`] gives the required number.
+//! The same applies to the Raft log, with voters instead of replicas.
 
 use std::{
     cmp::Ordering,
@@ -37,22 +51,20 @@ mod history;
 
 pub use history::{BootHistory, BootKind, BootMarker, EndedBoot, HISTORY_MAX};
 
-/// The most nodes without a seat that are remembered: they are on their way in, or have left.
+/// Maximum number of non-members (joining or departed nodes) on record.
 const NON_MEMBERS_MAX: usize = 2_000;
 
-/// How far a node's state has got: the number of the last durable batch of its store, and of its log.
+/// Sequence numbers of the last durable batches of a node's store and Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DurableSeq {
-    /// Of the store.
     #[serde(rename = "kept")]
     pub store: u64,
-    /// Of the log.
     #[serde(rename = "logged")]
     pub log: u64,
 }
 
 impl DurableSeq {
-    /// Tells whether a state of these marks has all that one of the other marks has.
+    /// Returns whether both sequence numbers are at least those of `other`.
     pub fn covers(self, other: Self) -> bool {
         self.store >= other.store && self.log >= other.log
     }
@@ -62,24 +74,25 @@ impl DurableSeq {
     }
 }
 
-/// What a node says of itself when a link is made.
+/// A node's description of its boot, sent in the link handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BootIntroduction {
-    /// Its claim.
     pub incarnation: u64,
-    /// The name of its start.
+    /// The boot id.
     pub boot: u64,
-    /// How many starts it had before under this claim.
+    /// Number of earlier boots in this incarnation.
     pub count: u64,
-    /// The last of them, oldest first, at most [`HISTORY_MAX`].
+    /// The most recent earlier boots, oldest first; at most [`HISTORY_MAX`].
     pub history: Vec<EndedBoot>,
-    /// How far it is. Read after the other side's hello has come: see [`Starts::verify`].
+    /// Must be read after the peer's hello has arrived; see [`BootRegistry::verify`].
     pub durable_seq: DurableSeq,
 }
 
 impl BootIntroduction {
-    /// Of two nodes that hold one key, one is a copy of the other, and only one may go on. Tells whether this one does: the one that
-    /// the other has begun from, as it still runs; where both have begun from a third one, the one that has got further.
+    /// Returns whether this node wins against a clone with the same key; only one may continue.
+    ///
+    /// A running boot wins over its descendant. If both descend from a third, the one that
+    /// has progressed further wins.
     pub fn supersedes(&self, other: &Self) -> bool {
         let begun_from = |it: &Self, boot| it.history.iter().any(|ended| ended.boot == boot);
         let rank = |it: &Self| (it.incarnation, it.durable_seq.store, it.durable_seq.log, it.boot);
@@ -90,105 +103,101 @@ impl BootIntroduction {
         }
     }
 
-    /// What is remembered of the node that says this.
+    /// Converts the introduction into a record of `node`.
     pub fn to_record(&self, node: NodeId) -> BootRecord {
         let &Self { incarnation, boot, count, durable_seq, .. } = self;
         BootRecord { node, incarnation, boot, count, durable_seq }
     }
 }
 
-/// What is remembered of a node. So it lies on disk, and so it is passed on to others.
+/// The known boot of a node, as persisted and as reported to peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootRecord {
-    /// The node.
     pub node: NodeId,
-    /// Its claim. What is known of an earlier claim does not count for a later one: the node began empty (rule 13).
+    /// Records of earlier incarnations do not apply to a later one, which begins empty (rule 13).
     pub incarnation: u64,
-    /// Its start.
     pub boot: u64,
-    /// How many it had before under this claim.
+    /// Number of earlier boots in this incarnation.
     pub count: u64,
-    /// How far it has got, as far as anybody has said.
+    /// Highest sequence numbers reported by any node.
     pub durable_seq: DurableSeq,
 }
 
 impl BootRecord {
-    /// Orders what is said of one node. More starts are no proof that it is the right one.
+    /// Orders records of one node. A higher rank does not prove that a boot is legitimate.
     fn rank(&self) -> (u64, u64) {
         (self.incarnation, self.count)
     }
 }
 
-/// What is wrong with a start that is refused.
+/// Reason for refusing a boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BootRejection {
-    /// The start on record is not in its past.
-    #[error("its state is from before another start of this node, or a copy")]
+    /// The recorded boot is not in the node's history.
+    #[error("its state predates another boot of this node, or is a copy")]
     Unknown,
-    /// Its state ends before what it has said itself.
+    /// The node's state is behind the sequence numbers that it reported earlier.
     #[error("its state is older than what it has acknowledged")]
     RolledBack,
-    /// The start on record still runs.
-    #[error("the node that it is a copy of still runs")]
+    /// The recorded boot is still running.
+    #[error("it is a copy of a node that is still running")]
     OriginalRunning,
 }
 
-/// A start that takes no part any more, and how that is known.
+/// Evidence that this node's boot is superseded and must be fenced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Superseded {
-    /// The node that has refused it.
     pub by: NodeId,
-    /// What that node has on record of this one.
+    /// The refusing node's record of this node.
     pub known: BootRecord,
-    /// Why it was refused.
     pub why: BootRejection,
 }
 
-/// What a node is to do with another one that introduces itself.
+/// Result of verifying a peer's introduction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BootVerdict {
-    /// It is the start on record.
+    /// The boot matches the record.
     Same,
-    /// It follows the one on record, or there is none. It may be noted once the one on record does not answer any more.
+    /// The boot succeeds the recorded one, or there is no record. It may be acknowledged once the
+    /// recorded boot no longer responds.
     Later(Option<BootRecord>),
-    /// It is not the node that others have gone on with.
+    /// The boot does not continue the state that other nodes rely on.
     Refused(BootRecord, BootRejection),
-    /// It is the start on record, and somebody else knows a later one. Nothing of it counts until it is known which is right.
+    /// The boot matches the record, but another node reports a later one. Its messages are ignored
+    /// until that is resolved.
     Overtaken,
 }
 
-/// What has changed since a revision.
+/// Registry changes since a revision.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BootChanges {
-    /// What is known now of nodes that are new or have changed.
+    /// Added or changed records.
     pub known: Vec<BootRecord>,
-    /// Nodes that are not remembered any more.
+    /// Nodes whose records were removed.
     pub forgotten: Vec<NodeId>,
-    /// The revision that this leads to.
     pub revision: u64,
 }
 
-/// Which changes are meant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeFilter {
-    /// Another start alone: what goes before the frames of a batch.
+    /// Boot changes only; sent ahead of each batch of frames.
     Boots,
-    /// Marks too: what is written, and what a beat carries.
+    /// Sequence number changes too; persisted, and sent with heartbeats.
     All,
 }
 
 #[derive(Debug, Clone)]
 struct PeerBootState {
     known: BootRecord,
-    /// What each of the others has said that is above the order of `known` at that time. It is a reason to wait, and never takes
-    /// the place of what is remembered: they may know less.
+    /// Ranks above that of `known`, by reporter. A report is a reason to wait but never replaces
+    /// the record, since the reporter may know less.
     reports: BTreeMap<NodeId, (u64, u64)>,
-    /// When the start last changed, and when anything did.
+    /// Revision of the last boot change; `changed` is that of any change.
     boot_changed: u64,
     changed: u64,
-    /// The claim under which it has a seat in the group.
+    /// The node's incarnation in the group table, if it is a member.
     member_incarnation: Option<u64>,
-    /// Whether it has said, over the link that stands, which starts it has on record.
+    /// Whether the node has reported its boot records over the current link.
     has_reported: bool,
 }
 
@@ -197,29 +206,29 @@ impl PeerBootState {
         self.reports.values().copied().max().unwrap_or_default().max(self.known.rank())
     }
 
-    /// Tells whether somebody else knows a later start.
+    /// Returns whether another node reports a later boot.
     fn is_overtaken(&self) -> bool {
         self.highest() > self.known.rank()
     }
 }
 
-/// The starts of a node and of those that it knows.
+/// This node's boot history and its records of other nodes' boots.
 #[derive(Debug, Clone)]
 pub struct BootRegistry {
     node: NodeId,
     own: BootHistory,
     superseded: Option<Superseded>,
     known: BTreeMap<NodeId, PeerBootState>,
-    /// Not yet deleted on disk, with the revision in which they were forgotten.
+    /// Removed records not yet deleted on disk, with the revision of their removal.
     forgotten: BTreeMap<NodeId, u64>,
     revision: u64,
-    /// That of the last change of a start.
+    /// Revision of the last boot change.
     boots_revision: u64,
     written: u64,
 }
 
 impl BootRegistry {
-    /// Takes what is on disk: the node's own record, and what it remembers of others.
+    /// Restores the registry from the persisted history and peer records.
     pub fn new(
         node: NodeId,
         own: BootHistory,
@@ -246,36 +255,39 @@ impl BootRegistry {
         }
     }
 
-    /// The node's own record.
     pub fn own(&self) -> &BootHistory {
         &self.own
     }
 
-    /// Goes on under another claim. The new record is durable before this is called. Links that were made under the old claim
-    /// are closed: the others have to take note anew. The members of the last group stay on record: one of them that is put back may
-    /// ask this node, and must not find that it has forgotten.
+    /// Switches to a new incarnation, which must already be durable.
+    ///
+    /// Links of the old incarnation are closed, and peers must acknowledge the boot again. Records
+    /// of the previous group's members are retained, so that one that is rolled back and contacts
+    /// this node is still detected.
     pub fn set_incarnation(&mut self, incarnation: u64) {
         self.own = self.own.with_incarnation(incarnation);
         self.known.values_mut().for_each(|peer| peer.member_incarnation = None);
     }
 
-    /// What this node says of itself, with the marks that are durable now.
+    /// Builds this node's introduction with the current durable sequence numbers.
     pub fn introduce(&self, durable_seq: DurableSeq) -> BootIntroduction {
         self.own.introduce(durable_seq)
     }
 
-    /// Tells whether this is the start that runs here: the answer to whoever has it on record and meets another one.
+    /// Returns whether this boot is running here. Peers ask when they have it on record and meet a
+    /// different one.
     pub fn is_own(&self, incarnation: u64, boot: u64) -> bool {
         self.superseded.is_none() && (incarnation, boot) == (self.own.incarnation, self.own.boot)
     }
 
-    /// What is remembered of a node.
     pub fn record(&self, node: NodeId) -> Option<BootRecord> {
         self.known.get(&node).map(|peer| peer.known)
     }
 
-    /// Looks at what another node says of itself. `record_at_hello`: what was on record of it when this side's hello left. The other
-    /// side has read its marks after that, so they cannot be lower, unless it was put back while it ran.
+    /// Verifies a peer's introduction.
+    ///
+    /// `record_at_hello` is the peer's record at the time this side sent its hello. The peer read
+    /// its sequence numbers after that, so they are lower only if it was rolled back while running.
     pub fn verify(
         &self,
         node: NodeId,
@@ -313,8 +325,8 @@ impl BootRegistry {
         }
     }
 
-    /// Takes note of a start that [`verify`](Self::judge) has called later. Returns true if it takes the place of another one:
-    /// then answers of the node may have been counted that do not count any more.
+    /// Records a boot that [`verify`](Self::verify) classified as `Later`. Returns `true` if it
+    /// replaces another boot, whose responses must then be discarded.
     pub fn acknowledge(&mut self, node: NodeId, reported: &BootIntroduction) -> bool {
         self.remember(reported.to_record(node))
     }
@@ -324,7 +336,7 @@ impl BootRegistry {
         self.boots_revision = self.revision;
         let (node, revision) = (known.node, self.revision);
         self.forgotten.remove(&node);
-        // What it said before, it says again if it still holds.
+        // The node repeats any of its reports that still hold.
         self.forget_reports_by(node);
         let before = self.known.remove(&node);
         let peer = PeerBootState {
@@ -342,8 +354,8 @@ impl BootRegistry {
         before.is_some()
     }
 
-    /// Hears how far a node has got, over a link that was made under this start. False: it is not the one that counts (any
-    /// more), and nothing else that comes over that link does.
+    /// Records a peer's sequence numbers, received over a link opened under `boot`. Returns `false`
+    /// if that boot is not current; everything else on the link must then be ignored.
     pub fn observe(
         &mut self,
         node: NodeId,
@@ -364,14 +376,16 @@ impl BootRegistry {
         true
     }
 
-    /// Hears what another member knows of others. Returns those that have a later start than was known here: answers of theirs
-    /// that were counted may be of an older one, and what comes over their links does not count any more. The word of a member
-    /// ends with its start, or with [`expire_reports`](Self::end_words).
+    /// Records a member's reports about other nodes' boots.
+    ///
+    /// Returns the nodes newly known to have a later boot: their counted responses may be stale,
+    /// and their links must be ignored. A report lasts until the reporter's boot ends or
+    /// [`expire_reports`](Self::expire_reports) drops it.
     pub fn observe_reports(&mut self, by: NodeId, others: &[BootRecord]) -> BTreeSet<NodeId> {
         let mut overtaken = BTreeSet::new();
         let this = self.node;
         if let Some(reporter) = self.known.get_mut(&by) {
-            // Over a new link it says all that it knows, and that is this node at least.
+            // On a new link a node reports all its records, which include at least this node.
             reporter.has_reported |= !others.is_empty();
         }
         for reported in others.iter().filter(|reported| reported.node != this) {
@@ -396,9 +410,12 @@ impl BootRegistry {
         overtaken
     }
 
-    /// Ends the words of members that are out of reach, about each node of which a majority of the voters, the node itself with them, is
-    /// known to have no later start on record: so none has come in. Returns these members: what they have answered before that does
-    /// not count any more. Over the next link they say it all again.
+    /// Drops reports by unreachable members about any node for which a majority of the voters,
+    /// counting that node, is known to have no later boot on record: no later boot can have been
+    /// admitted.
+    ///
+    /// Returns those reporters, whose earlier responses must be discarded. They repeat their
+    /// reports on the next link.
     pub fn expire_reports(
         &mut self,
         voters: &BTreeSet<NodeId>,
@@ -427,8 +444,10 @@ impl BootRegistry {
         ended
     }
 
-    /// Says who has a seat in the group now, and under which claim. What a member has said of others ends with its seat. How far it had
-    /// got is remembered, as of any stranger: an older copy of it may still take itself for a voter.
+    /// Sets the current members and their incarnations.
+    ///
+    /// A removed member's reports are dropped. Its record is retained like that of any non-member,
+    /// because an older copy of it may still consider itself a voter.
     pub fn set_members(&mut self, members: &BTreeMap<NodeId, u64>) {
         let is_gone = |(node, peer): (&NodeId, &PeerBootState)| {
             let is_removed = peer
@@ -455,13 +474,13 @@ impl BootRegistry {
         self.revision += 1;
         self.known.remove(&node);
         self.forgotten.insert(node, self.revision);
-        // If the disk takes nothing for long, some records stay there. They are read again at the next start.
+        // If writes fail for long, some removed records stay on disk and are reloaded on restart.
         if self.forgotten.len() > NON_MEMBERS_MAX {
             self.forgotten.pop_first();
         }
     }
 
-    /// Makes room for a newcomer: of those without a seat, the one that has been silent for the longest time goes.
+    /// Evicts the least recently changed non-member once there are too many.
     fn evict_non_member(&mut self, newcomer: NodeId) {
         let non_members = self.known.iter().filter(|(_, peer)| peer.member_incarnation.is_none());
         if non_members.clone().count() > NON_MEMBERS_MAX {
@@ -472,7 +491,7 @@ impl BootRegistry {
         }
     }
 
-    /// The number of the last change of what is known of others. Cheap: a link asks it for every batch.
+    /// Returns the revision of the last matching change. Cheap: links call it for every batch.
     pub fn revision(&self, of: ChangeFilter) -> u64 {
         match of {
             ChangeFilter::Boots => self.boots_revision,
@@ -480,17 +499,17 @@ impl BootRegistry {
         }
     }
 
-    /// Tells whether the start on record of a node is on disk here.
+    /// Returns whether the recorded boot of `node` is durable on this node.
     pub fn is_persisted(&self, node: NodeId) -> bool {
         self.known.get(&node).is_some_and(|peer| peer.boot_changed <= self.written)
     }
 
-    /// The revision that is on disk.
+    /// Returns the last durable revision.
     pub fn written(&self) -> u64 {
         self.written
     }
 
-    /// What has changed after a revision. 0 = all.
+    /// Returns the changes after revision `since`; 0 returns everything.
     pub fn changes(&self, since: u64, of: ChangeFilter) -> BootChanges {
         let is_new = |peer: &&PeerBootState| match of {
             ChangeFilter::Boots => peer.boot_changed > since,
@@ -504,28 +523,33 @@ impl BootRegistry {
         }
     }
 
-    /// All changes up to this revision are on disk.
+    /// Marks all changes up to `revision` as durable.
     pub fn on_written(&mut self, revision: u64) {
         self.written = self.written.max(revision);
         self.forgotten.retain(|_, forgotten| *forgotten > revision);
     }
 
-    /// Another node says that it has durably taken note of this start, or nobody has reached it for `group.quorumLossGrace`,
-    /// which counts as if it had. True: the own record has changed. It is written some time, so that the next process that goes on
-    /// under this start need not ask again.
+    /// Records that `node` has durably acknowledged this boot. A node that has been unreachable for
+    /// `group.quorumLossGrace` counts as acknowledging.
+    ///
+    /// Returns `true` if the history changed. It is persisted lazily, so that a process that
+    /// continues this boot need not ask again.
     pub fn acknowledged_by(&mut self, node: NodeId, incarnation: u64, boot: u64) -> bool {
         (incarnation, boot) == (self.own.incarnation, self.own.boot)
             && self.own.acknowledgers.insert(node)
     }
 
-    /// Who has taken note of this start. `None` = nobody has to: it is the first one under its claim.
+    /// Returns the nodes that have acknowledged this boot, or `None` for an incarnation's first
+    /// boot, which needs no acknowledgements.
     pub fn acknowledgers(&self) -> Option<&BTreeSet<NodeId>> {
         (self.own.count > 0).then_some(&self.own.acknowledgers)
     }
 
-    /// A member of the group has refused this node. Returns false if its reason does not hold for the state that is here, as
-    /// after a start that was noted meanwhile; else this node takes no part any more: no promise, acceptance, vote, lead or note
-    /// of others. `durable_seq`: those that are durable here.
+    /// Handles a member's refusal of this node. `durable_seq` is the local durable state.
+    ///
+    /// Returns `false` if the reason does not apply to the local state, for example because a later
+    /// boot was acknowledged meanwhile. Otherwise the node is fenced: it must not promise, accept,
+    /// vote, lead or acknowledge boots.
     pub fn refused_by(
         &mut self,
         by: NodeId,
@@ -550,15 +574,15 @@ impl BootRegistry {
         true
     }
 
-    /// Set once this node has been told that it is not the one that the others have gone on with.
+    /// Returns the refusal that fenced this node, if any.
     pub fn superseded(&self) -> Option<Superseded> {
         self.superseded
     }
 }
 
-/// Returns how many others must have taken note of a node's start before it takes part in what `replicas` nodes decide by
-/// majority, `others` of whom are not the node itself: as many as are sure to have one of every majority that it can have
-/// been in.
+/// Returns how many other nodes must acknowledge a boot before the node joins majority decisions
+/// among `replicas` nodes, `others` of which are not the node itself. That many intersect every
+/// majority that the node may have been part of.
 pub fn acks_needed(replicas: usize, others: usize) -> usize {
     let quorum = replicas / 2 + 1;
     (replicas + 1 - quorum).min(others)

@@ -12,7 +12,7 @@ fn registry(n: u8) -> BootRegistry {
     BootRegistry::new(node(n), BootHistory::first(1, u64::from(n), DurableSeq::default()), [])
 }
 
-/// Node 1 was on record with start 1 and these marks.
+/// Returns node 2's registry, with boot 1 of node 1 on record at `durable_seq`.
 fn registry_knowing(durable_seq: DurableSeq) -> BootRegistry {
     let mut other = registry(2);
     assert!(!other.acknowledge(node(1), &registry(1).introduce(durable_seq)));
@@ -33,7 +33,7 @@ fn restart_succeeds_recorded_boot() {
     let mut other = other;
     assert!(
         other.acknowledge(node(1), &own.introduce(at(61))),
-        "it takes the place of another one"
+        "it replaces the recorded boot"
     );
     assert_eq!(verify(&other, &own.introduce(at(61))), BootVerdict::Same);
     assert!(other.observe(node(1), 1, 8, at(70)) && !other.observe(node(1), 1, 1, at(99)));
@@ -52,12 +52,12 @@ fn copy_behind_observed_seq_is_rejected() {
     assert_eq!(refused(first.clone().next_boot(7, at(49)), at(999)), BootRejection::RolledBack);
     let log_is_old = DurableSeq { store: 50, log: 4 };
     assert_eq!(refused(first.clone().next_boot(7, log_is_old), at(999)), BootRejection::RolledBack);
-    // However often it was started since, it is not the one on record.
+    // No number of later boots makes up for a history that lacks the recorded one.
     let many = (10..40).fold(BootHistory::first(1, 9, DurableSeq::default()), |own, boot| {
         own.next_boot(boot, at(boot * 100))
     });
     assert_eq!(refused(many, at(9_999)), BootRejection::Unknown);
-    // Put back with its memory, or from before another claim.
+    // Rolled back together with its memory, or from an earlier incarnation.
     assert_eq!(refused(first, at(49)), BootRejection::RolledBack);
     assert_eq!(
         refused(BootHistory::first(0, 1, DurableSeq::default()), at(999)),
@@ -91,17 +91,17 @@ fn peer_report_blocks_boot_but_preserves_record() {
     let reported =
         BootRecord { node: node(1), incarnation: 1, boot: 9, count: 1, durable_seq: at(10) };
     assert_eq!(other.observe_reports(node(4), &[reported]), BTreeSet::from([node(1)]));
-    assert!(other.observe_reports(node(4), &[reported]).is_empty(), "it is said once");
+    assert!(other.observe_reports(node(4), &[reported]).is_empty(), "returned only once");
     assert_eq!(other.record(node(1)).unwrap().boot, 1);
     assert!(!other.observe(node(1), 1, 1, at(51)));
     assert_eq!(verify(&other, &registry(1).introduce(at(51))), BootVerdict::Overtaken);
-    // The one that was spoken of was put back. Who told of it did not know.
+    // The reported boot was a rollback, which the reporter did not know.
     let copy = BootHistory::first(1, 1, DurableSeq::default()).next_boot(9, at(10));
     assert!(matches!(
         verify(&other, &copy.introduce(at(12))),
         BootVerdict::Refused(_, BootRejection::RolledBack)
     ));
-    // A restart ends the doubt.
+    // A restart resolves the conflict.
     let next = BootHistory::first(1, 1, DurableSeq::default()).next_boot(8, at(50));
     assert!(matches!(verify(&other, &next.introduce(at(51))), BootVerdict::Later(Some(_))));
     other.acknowledge(node(1), &next.introduce(at(51)));
@@ -117,7 +117,7 @@ fn reports_end_with_reporters_boot() {
         BootRecord { node: node(1), incarnation: 1, boot: 9, count: 1, durable_seq: at(10) };
     assert_eq!(other.observe_reports(node(3), &[reported]), BTreeSet::from([node(1)]));
     assert!(!other.observe(node(1), 1, 1, at(51)));
-    // It was told to go, and has come back with nothing.
+    // The reporter was fenced and has rejoined empty.
     assert!(other.acknowledge(node(3), &first.with_incarnation(2).introduce(at(1))));
     assert!(other.observe(node(1), 1, 1, at(51)));
 }
@@ -137,13 +137,13 @@ fn unreachable_reporters_expire_without_later_boot() {
         other.expire_reports(&voters, |node| reached.contains(&node))
     };
     assert!(other.observe_reports(node(4), &[of_this]).is_empty());
-    assert!(end(&mut other, &[node(3), node(4)]).is_empty(), "node 3 is there");
-    assert!(end(&mut other, &[]).is_empty(), "three may have taken note of the later one");
-    assert!(end(&mut other, &[node(4)]).is_empty(), "what node 4 knows now it has not said yet");
+    assert!(end(&mut other, &[node(3), node(4)]).is_empty(), "node 3 is reachable");
+    assert!(end(&mut other, &[]).is_empty(), "three voters may know the later boot");
+    assert!(end(&mut other, &[node(4)]).is_empty(), "node 4 has not reported again yet");
     assert!(other.observe_reports(node(4), &[of_this]).is_empty());
     assert_eq!(end(&mut other, &[node(4)]), BTreeSet::from([node(3)]));
     assert!(other.observe(node(1), 1, 1, at(51)));
-    // It is back, and says it again.
+    // The reporter returns and repeats its report.
     assert_eq!(other.observe_reports(node(3), &[reported]), BTreeSet::from([node(1)]));
     assert!(!other.observe(node(1), 1, 1, at(52)));
 }
@@ -163,7 +163,7 @@ fn reported_seq_applies_only_to_recorded_boot() {
     let unknown = BootRecord { node: node(3), ..reported(5, at(20)) };
     assert!(
         other.observe_reports(node(4), &[unknown]).is_empty(),
-        "nothing of it was counted so far"
+        "no responses from it were counted yet"
     );
     assert_eq!(other.record(node(3)), Some(unknown));
 }
@@ -183,7 +183,7 @@ fn acknowledgement_counts_once_persisted() {
     assert_eq!(durable_seq.known.len(), 1);
     other.on_written(durable_seq.revision);
     assert_eq!(other.revision(ChangeFilter::All), other.written());
-    // After a restart all of it is there.
+    // The records survive a restart.
     let again = BootRegistry::new(node(2), other.own().clone(), durable_seq.known);
     assert_eq!(again.record(node(1)).unwrap().durable_seq, at(51));
     assert!(again.is_persisted(node(1)));
@@ -209,7 +209,7 @@ fn former_members_are_remembered_and_non_members_bounded() {
     assert!(registry.changes(0, ChangeFilter::All).forgotten.is_empty());
 }
 
-/// It was met under its next claim before this node's log has shown the end of the last one.
+/// The next incarnation connects before the local log shows the removal of the previous one.
 #[test]
 fn removal_does_not_affect_later_incarnation() {
     let mut registry = registry_knowing(at(50));
@@ -268,7 +268,7 @@ fn rejection_applies_only_if_reason_holds() {
             && refused(known(1, at(50)), BootRejection::OriginalRunning)
     );
     assert!(refused(BootRecord { incarnation: 2, ..known(2, at(1)) }, BootRejection::Unknown));
-    // It was sent before a later start was noted, or is no truth at all.
+    // The refusal predates a later acknowledged boot, or is simply false.
     assert!(
         !refused(known(1, at(50)), BootRejection::RolledBack)
             && !refused(known(2, at(60)), BootRejection::Unknown)
@@ -278,7 +278,7 @@ fn rejection_applies_only_if_reason_holds() {
     assert!(!refused(BootRecord { incarnation: 0, ..known(3, at(99)) }, BootRejection::Unknown));
 }
 
-/// Goal: whoever has taken note of a start is in every majority that the node was in before.
+/// Any sufficient set of acknowledgers intersects every majority that the node was part of.
 #[test]
 fn required_acks_intersect_every_earlier_majority() {
     for replicas in 1..=7_usize {
@@ -309,7 +309,7 @@ fn exactly_one_of_two_clones_wins() {
         assert_ne!(one.supersedes(other), other.supersedes(one));
         one.supersedes(other)
     };
-    assert!(wins(&original, &copy), "it still runs, whatever the copy has written since");
+    assert!(wins(&original, &copy), "the running original wins, whatever the copy wrote");
     let rebooted = first.clone().next_boot(9, at(50)).introduce(at(50));
     assert!(
         !wins(&rebooted, &copy) && wins(&rebooted, &first.next_boot(8, at(20)).introduce(at(49)))
