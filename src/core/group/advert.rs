@@ -1,4 +1,5 @@
-//! What super-peers announce about their groups, and what a node that looks for a group says about itself.
+//! Group discovery messages: super-peers' adverts, and the state of nodes that are searching for a
+//! group.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -9,68 +10,66 @@ use crate::{
     world::{Extent, Position, World},
 };
 
-/// The most offers in one answer.
+/// Maximum adverts per response.
 pub const ADVERTS_MAX: usize = 64;
-/// The most members that a group may have, as `node.maxPeers` allows.
+/// Maximum group size; the upper bound of `node.maxPeers`.
 pub const CAPACITY_MAX: u32 = 1024;
-/// The longest name of a group.
+/// Maximum length of a group name.
 pub const GROUP_NAME_MAX: usize = 64;
 
 /// A DNS name of 253 characters, brackets, a colon and a port.
 const ADDRESS_MAX: usize = 262;
-/// The greatest side that a world may have.
+/// Maximum width or height of a world.
 const SIDE_MAX: f64 = 1e9;
 
-/// One group, as its super-peer announces it.
+/// A group, as advertised by its super-peer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GroupAdvert {
-    /// The group's name.
     pub group: String,
-    /// Its super-peer.
     pub super_peer: NodeId,
-    /// Where the super-peer's peer listener is, as `host:port`.
+    /// The super-peer's peer listener, as `host:port`.
     pub peer: String,
-    /// Where the super-peer stands.
+    /// The super-peer's position, which defines the group's cell.
     pub site: Position,
-    /// How many members it has.
     pub members: u32,
-    /// The most that it may have; 0 = it ends.
+    /// Maximum number of members; 0 if the group is draining.
     pub capacity: u32,
-    /// Whether the super-peer was started as one.
+    /// Whether the super-peer is permanent, that is, started as a super-peer.
     pub permanent: bool,
-    /// Since when the super-peer has been in it, by its wall clock: for a group of one, when it was founded. Of two groups as
-    /// large, the later one goes to the other.
+    /// Wall-clock time at which the super-peer joined or founded the group. Of two groups of equal
+    /// size, the younger merges into the older.
     pub since: UnixSecs,
-    /// Whether the holders of its objects know of all that it has. Until then it may be the home of any object.
+    /// Whether all its objects are published to their holders. Until then it may be the home of any
+    /// object.
     pub is_published: bool,
-    /// The group's epoch; of two offers of a group the greater one is the newer.
+    /// The group's epoch. Of two adverts for one group, the higher epoch is newer.
     pub epoch: u64,
-    /// Grows with the announcements of this super-peer, also over its restarts; of two offers of one super-peer, and of
-    /// two offers of an epoch, the greater one is the newer. The overlay sets it.
+    /// Per-super-peer sequence number, increasing across restarts; set by the overlay. Orders
+    /// adverts of one super-peer, and adverts of one epoch.
     pub seq: u64,
-    /// The world that its members stand in.
+    /// The world of the group's members.
     pub world: World,
-    /// Where its objects stand or did lately; `None` = perhaps anywhere. What has come to the group's own cell need not be in it yet.
+    /// The area that its objects occupy or recently occupied; `None` means anywhere. May not yet
+    /// include objects that arrived in the group's own cell.
     pub extent: Option<Extent>,
 }
 
-/// What a super-peer says to the whole network.
+/// A super-peer's broadcast to the whole network.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Announcement {
-    /// It leads this group.
+    /// The sender leads this group.
     #[serde(rename = "Offer")]
     Advert(GroupAdvert),
-    /// It leads no group any more.
+    /// The sender no longer leads a group.
     Withdrawn {
-        /// The super-peer that was.
         super_peer: NodeId,
-        /// The number of this announcement among those of its super-peer.
+        /// Sequence number, as in [`GroupAdvert::seq`].
         seq: u64,
     },
 }
 
 impl Announcement {
-    /// Returns the super-peer that it describes. Only that node may send it.
+    /// Returns the super-peer described, which is the only valid sender.
     pub fn super_peer(&self) -> NodeId {
         match self {
             Self::Advert(advert) => advert.super_peer,
@@ -79,40 +78,29 @@ impl Announcement {
     }
 }
 
-/// An offer that no correct node makes.
+/// An invalid advert. Offending strings are truncated.
 #[derive(Debug, Clone, PartialEq, Error)]
 pub enum AdvertError {
-    /// The name.
     #[error("the group name {given:?} is not 1 to {GROUP_NAME_MAX} of a-z A-Z 0-9 . _ -")]
     Name {
-        /// Its first characters.
         given: String,
     },
-    /// The address.
     #[error("the address {given:?} is not host:port")]
     Address {
-        /// Its first characters.
         given: String,
     },
-    /// The position.
-    #[error("the position ({x}, {y}) is in no world")]
+    #[error("the position ({x}, {y}) is outside every valid world")]
     Site {
-        /// The refused x.
         x: f64,
-        /// The refused y.
         y: f64,
     },
-    /// The world.
-    #[error("a world of {0} is none")]
+    #[error("the world size {0} is invalid")]
     World(World),
-    /// The numbers.
     #[error(
-        "{members} members of at most {capacity} are not what a group can have: 1 to {CAPACITY_MAX}"
+        "invalid group size {members} or capacity {capacity}: the range is 1 to {CAPACITY_MAX}"
     )]
     Size {
-        /// The members.
         members: u32,
-        /// The capacity.
         capacity: u32,
     },
 }
@@ -124,20 +112,18 @@ impl AsRef<GroupAdvert> for GroupAdvert {
 }
 
 impl GroupAdvert {
-    /// Returns how many more members the group takes.
+    /// Returns how many more members the group can admit.
     pub fn free_slots(&self) -> u32 {
         self.capacity.saturating_sub(self.members)
     }
 
-    /// Tells whether the group ends: then it takes nobody, and no objects.
+    /// Returns whether the group is draining, and so accepts neither members nor objects.
     pub fn is_draining(&self) -> bool {
         self.capacity == 0
     }
 
-    /// Checks what another node wrote. Worlds may differ in size between nodes, so a site need only be possible.
-    ///
-    /// # Errors
-    /// Names the first value that cannot be.
+    /// Validates a received advert and returns the first violation. Nodes may have different world
+    /// sizes, so the site need only fit the largest possible world.
     pub fn check(&self) -> Result<(), AdvertError> {
         let truncated = |text| truncate(text, 80).into_owned();
         if !is_group_name(&self.group) {
@@ -162,7 +148,7 @@ impl GroupAdvert {
     }
 }
 
-/// Tells whether a group can have this name.
+/// Returns whether `text` is a valid group name.
 pub fn is_group_name(text: &str) -> bool {
     (1..=GROUP_NAME_MAX).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
@@ -172,68 +158,68 @@ fn is_address(text: &str) -> bool {
     text.len() <= ADDRESS_MAX && address::is_host_and_port(text)
 }
 
-/// A node that looks for a group.
+/// A node that is searching for a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Seeker {
-    /// The node.
     pub node: NodeId,
     /// Whether it was started as a super-peer.
     pub permanent: bool,
 }
 
-/// What one node answers to the question for groups near a position.
+/// A node's response to a request for groups near a position.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct OverlayResponse {
-    /// The groups it knows, at most [`ADVERTS_MAX`]: first those whose super-peer it has a link to, of either kind the nearest first.
+    /// Known groups, at most [`ADVERTS_MAX`]. Those whose super-peer is linked to the responder
+    /// come first; each part is sorted by distance.
     #[serde(rename = "offers")]
     pub adverts: Vec<GroupAdvert>,
-    /// What shows that these offers are true, in their order.
+    /// Signatures of `adverts`, in the same order.
     #[serde(default)]
     #[serde(rename = "seals")]
     pub signatures: Vec<Option<AdvertSignature>>,
-    /// Set when the node itself looks for a group.
+    /// Set if the responder is itself searching for a group.
     pub seeker: Option<Seeker>,
-    /// Where the node can be reached now, and to which group it belongs.
+    /// The responder's current address and group.
     #[serde(default)]
     pub whereabouts: Option<Whereabouts>,
 }
 
-/// Where a node can be reached now. Lets a group find itself again when all its members came back with other addresses.
+/// A node's current address and group. Lets a group reconnect after all its members restart with
+/// new addresses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Whereabouts {
-    /// The node.
     pub node: NodeId,
-    /// Where its peer listener is, as `host:port`.
+    /// Its peer listener, as `host:port`.
     pub peer: String,
-    /// The group that it belongs to, or that has said yes to it.
+    /// The group that it belongs to or has been admitted to.
     pub group: String,
 }
 
 impl Whereabouts {
-    /// Tells whether an honest node could have written it.
+    /// Returns whether the fields are well formed.
     pub fn check(&self) -> bool {
         is_group_name(&self.group) && is_address(&self.peer)
     }
 }
 
-/// What a search has found.
+/// Result of a search for groups.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct FoundGroups {
-    /// The groups.
     pub adverts: Vec<GroupAdvert>,
-    /// The nodes that look for a group too.
+    /// Other nodes that are searching for a group.
     pub seekers: Vec<Seeker>,
-    /// Where nodes that have answered are now.
+    /// Current addresses and groups of the responders.
     pub whereabouts: Vec<Whereabouts>,
-    /// How many nodes have answered.
+    /// Number of nodes that responded.
     pub responders: usize,
-    /// Whether there is a configured place that has not answered, and was not tried for the whole discovery window yet.
+    /// Whether an unresponsive bootstrap address has not yet been tried for the whole discovery
+    /// window.
     pub is_trying: bool,
 }
 
 impl FoundGroups {
-    /// Tells whether a member of this group has answered. Each node belongs to one group, so that this cannot be said of many
-    /// groups that are not there.
+    /// Returns whether a member of `group` responded. A node belongs to one group, so it cannot
+    /// vouch for many forged ones.
     pub fn has_live_member(&self, group: &str) -> bool {
         self.whereabouts.iter().any(|member| member.group == group)
     }
@@ -243,7 +229,7 @@ impl FoundGroups {
 mod tests {
     use super::*;
 
-    /// Changes one thing about an offer.
+    /// Invalidates one field of an advert.
     type Mutation = fn(&mut GroupAdvert);
 
     #[test]
@@ -254,7 +240,7 @@ mod tests {
             peer: "[::1]:5001".into(),
             site: Position { x: 1.0, y: 2.0 },
             members: 7,
-            // A capacity that was lowered below what is there.
+            // The capacity may have been lowered below the current size.
             capacity: 5,
             permanent: false,
             since: UnixSecs(1),

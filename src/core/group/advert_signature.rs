@@ -1,7 +1,9 @@
-//! What shows that an offer is true, also when others hand it on: the super-peer's own signature, and that of the group's key, which
-//! its founder has certified. A group's name is made from its founder's key, so nobody else can offer a group of that name.
+//! Advert signatures, which authenticate an advert even when it is forwarded.
 //!
-//! The number of the announcement is not signed: an offer that is said again is the same one, and is not checked again.
+//! An advert is signed by the super-peer and by the group key, which the founder has certified. A
+//! group's name is derived from its founder's key, so no outsider can advertise that name.
+//!
+//! The sequence number is not signed, so a repeated advert need not be verified again.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -13,27 +15,26 @@ use super::{
 };
 use crate::{model::node_id::NodeId, world::Extent};
 
-/// What the signatures are for.
+/// Domain separation prefix.
 const DOMAIN: &[u8] = b"nomad offer, version 3\0";
 
-/// The signatures of an offer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdvertSignature {
-    /// The name of the super-peer's start (rule 16).
+    /// The super-peer's boot id (rule 16).
     #[serde(rename = "start")]
     pub boot: u64,
-    /// Whose key the group's is, and what that key has signed. `None` for a group that an earlier version has founded.
+    /// The group certificate and the group key's signature. `None` for a group founded by an
+    /// earlier version.
     pub by_group: Option<(GroupCertificate, Vec<u8>)>,
-    /// What the super-peer has signed.
+    /// The super-peer's signature.
     pub by_super_peer: Vec<u8>,
 }
 
-/// An offer with what shows that it is true.
+/// An advert with its signatures.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SignedAdvert {
-    /// The offer.
     pub advert: GroupAdvert,
-    /// Its signatures. `None` from a node of an earlier version.
+    /// `None` if the sender runs an earlier version.
     pub signature: Option<AdvertSignature>,
 }
 
@@ -43,19 +44,19 @@ impl AsRef<GroupAdvert> for SignedAdvert {
     }
 }
 
-/// Why an offer does not count.
+/// Failure to authenticate an advert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum SignatureError {
-    /// Somebody else may have made it.
-    #[error("the super-peer that it names has not signed it")]
+    /// The super-peer's signature is missing or invalid.
+    #[error("the advert is not signed by the super-peer that it names")]
     SuperPeer,
-    /// The group knows nothing of it.
-    #[error("the group that it names has not signed it")]
+    /// The group's signature is missing or invalid.
+    #[error("the advert is not signed by the group that it names")]
     Group,
 }
 
 impl SignedAdvert {
-    /// Signs an offer. `boot` is the name of the super-peer's start, `sign` signs with its key.
+    /// Signs an advert. `boot` is the super-peer's boot id, and `sign` signs with its node key.
     pub fn new(
         advert: GroupAdvert,
         boot: u64,
@@ -70,16 +71,14 @@ impl SignedAdvert {
         Self { advert, signature }
     }
 
-    /// Tells whether two offers differ in nothing but their numbers.
+    /// Returns whether two adverts differ at most in their sequence numbers.
     pub fn has_same_content(&self, other: &Self) -> bool {
         let advert = GroupAdvert { seq: other.advert.seq, ..self.advert.clone() };
         advert == other.advert && self.signature == other.signature
     }
 
-    /// Looks whether the super-peer and the group have made this offer. `sender` has proved who it is.
-    ///
-    /// # Errors
-    /// Says who has not.
+    /// Verifies that the super-peer and the group issued this advert. `sender` must be
+    /// authenticated.
     pub fn check(&self, sender: NodeId) -> Result<(), SignatureError> {
         let Self { advert, signature } = self;
         let Some(AdvertSignature { boot, by_group, by_super_peer }) = signature else {
@@ -103,7 +102,8 @@ impl SignedAdvert {
     }
 }
 
-/// Tells whether the group has its name from the super-peer that offers it: then that one speaks for it without a deed.
+/// Returns whether the group is named after the advertising super-peer, which then needs no group
+/// credentials.
 fn is_from_founder(advert: &GroupAdvert) -> bool {
     let suffix = advert.group.strip_prefix(&founded_name(&advert.super_peer));
     suffix.is_some_and(|incarnation| {
@@ -114,7 +114,7 @@ fn is_from_founder(advert: &GroupAdvert) -> bool {
     })
 }
 
-/// What is signed: all that an offer says but for its number, and who says it. Texts stand with their lengths.
+/// Builds the signed bytes: the boot id and every field except `seq`. Strings are length-prefixed.
 fn statement(advert: &GroupAdvert, boot: u64) -> Vec<u8> {
     let GroupAdvert {
         group,
@@ -250,14 +250,14 @@ mod tests {
             assert_eq!(advert.check(unknown_peer.id()), Err(SignatureError::Group))
         };
         refused(unknown_peer.signed_advert(&group, None));
-        // With a deed of its own, and with one that it has made for the other's name.
+        // With its own credentials, and with credentials forged for the group's name.
         refused(unknown_peer.signed_advert(&group, Some(&unknown_peer.credentials_for(1, 8))));
         let signature = unknown_peer.credentials_for(1, 8).signature;
         refused(unknown_peer.signed_advert(
             &group,
             Some(&GroupCredentials { secret: [8; 32], signature, ..credentials.clone() }),
         ));
-        // With the true title, which everybody has seen.
+        // With the genuine certificate, which is public.
         let mut copied = unknown_peer.signed_advert(&group, None);
         copied.signature.as_mut().unwrap().by_group =
             founder.signed_advert(&group, Some(&credentials)).signature.unwrap().by_group;

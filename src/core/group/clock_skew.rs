@@ -1,7 +1,7 @@
-//! Wall clocks of a group's members, and how this node's compares with them (rule 22).
+//! Clock skew detection: compares this node's wall clock with those of the other members (rule 22).
 //!
-//! The others' clocks are remembered against this node's monotonic clock. So a leap of its wall clock shows at the next look,
-//! without a word from anybody.
+//! Peer clocks are stored relative to the local monotonic clock, so a local wall-clock jump is
+//! detected on the next check without any message.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,33 +13,34 @@ use crate::model::{
     time::{MonotonicUs, UnixMs},
 };
 
-/// How long it counts what a clock showed that is not heard of any more.
+/// Validity period of a clock sample.
 const SAMPLE_TTL_US: u64 = 60_000_000;
-/// How long after its start a node waits for the first comparison, if others are to be there.
+/// Time after startup to wait for the first sample, if there are peers.
 const FIRST_SAMPLE_WAIT_US: u64 = 3_000_000;
 
-/// What another node's wall clock was seen to show. It is tied to this node's monotonic clock, so that it stays true when this
-/// node's wall clock is set.
+/// A reading of a peer's wall clock. Anchored to the local monotonic clock, so it stays valid when
+/// the local wall clock is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockSample {
-    /// What it showed.
+    /// The peer's wall-clock time.
     pub wall: UnixMs,
-    /// When, by the monotonic clock of this node: half of the round trip is taken off.
+    /// Local monotonic time of the reading, corrected by half the round trip.
     pub at: MonotonicUs,
-    /// How long the round trip took. The time is exact to half of it.
+    /// Round-trip time; the error of the sample is at most half of it.
     pub round_trip_us: u64,
 }
 
 impl ClockSample {
-    /// After so long a better sighting makes way for a worse one.
+    /// Age after which a sample is replaced even by a less accurate one.
     const FRESH_US: u64 = 10_000_000;
 
-    /// Returns what the other clock shows now, if it has not been set since.
+    /// Extrapolates the peer's clock to `now`, assuming that it has not been set.
     pub fn wall_at(self, now: MonotonicUs) -> UnixMs {
         UnixMs(self.wall.0.saturating_add(now.since(self.at) / 1_000))
     }
 
-    /// Chooses between this sighting and a later one: the more exact one, unless it is old, or the other clock was set meanwhile.
+    /// Returns the more accurate sample, or `later` if this one is stale or the peer's clock was
+    /// set in between.
     #[must_use]
     pub fn prefer_accurate(self, later: Self) -> Self {
         let was_set = {
@@ -51,47 +52,47 @@ impl ClockSample {
     }
 }
 
-/// How this node's wall clock compares with those of the other members.
+/// State of this node's wall clock relative to the other members' clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockStatus {
-    /// There is nobody to compare it with: it counts as it is.
+    /// There are no peers to compare with; the clock is trusted.
     Standalone,
-    /// There are others, and it was not compared yet.
+    /// There are peers, but no sample yet.
     Unchecked,
-    /// It shows what most of them show.
+    /// The clock agrees with the majority.
     InSync,
-    /// The clocks differ, and no majority says which one is right. The slowest one counts, so that nothing ends too early.
+    /// The clocks disagree and there is no majority. The slower time is used, so that nothing
+    /// expires early.
     Disputed,
-    /// It does not show what most of them show. Their time counts.
+    /// The clock disagrees with the majority, whose time is used instead.
     Skewed,
 }
 
 impl ClockStatus {
-    /// Tells whether deadlines may be set by this clock, and objects ended (rule 22).
+    /// Returns whether this clock may set deadlines and expire objects (rule 22).
     pub fn is_confirmed(self) -> bool {
         matches!(self, Self::Standalone | Self::InSync)
     }
 
-    /// Tells whether the time that counts is that of most clocks, be this one among them or not. Then what a wrong clock has left
-    /// behind can be set right (rule 23).
+    /// Returns whether the effective time is backed by a majority, with or without this clock. Only
+    /// then can the effects of a wrong clock be repaired (rule 23).
     pub fn knows_time(self) -> bool {
         matches!(self, Self::InSync | Self::Skewed)
     }
 }
 
-/// Why this node's clock is not confirmed, for people.
+/// Human-readable reason why this node's clock is not confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockFault {
-    /// How it stands.
     pub status: ClockStatus,
-    /// What it shows.
+    /// This node's wall-clock time.
     pub own: UnixMs,
-    /// What the others show at the same moment.
+    /// The peers' time at the same instant.
     pub others: UnixMs,
 }
 
 impl ClockFault {
-    /// Returns how far this node's clock is ahead of the others.
+    /// Returns how far this node's clock is ahead; negative if it is behind.
     pub fn ahead_ms(&self) -> i64 {
         let ahead = i128::from(self.own.0) - i128::from(self.others.0);
         ahead.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64
@@ -104,41 +105,39 @@ impl fmt::Display for ClockFault {
         match self.status {
             ClockStatus::Disputed => write!(
                 f,
-                "this node's clock shows {own}, another member's shows {others}, and no majority says which one \
-                 is right; set the wrong one right"
+                "this node's clock shows {own}, another member's shows {others}, and there is no \
+                 majority to decide between them; correct the wrong clock"
             ),
             ClockStatus::Skewed => write!(
                 f,
-                "this node's clock shows {own}, those of its group show {others}; set it right"
+                "this node's clock shows {own}, but its group's clocks show {others}; correct it"
             ),
             _ => f.write_str("this node's clock has not been compared with those of its group yet"),
         }
     }
 }
 
-/// The clocks of the other members.
+/// Clock samples of the other members.
 #[derive(Debug, Clone)]
 pub struct PeerClocks {
     max_skew_ms: u64,
     started: MonotonicUs,
-    /// Those that a link is to be kept to.
+    /// The peers that links are maintained to.
     others: BTreeSet<NodeId>,
     samples: BTreeMap<NodeId, ClockSample>,
 }
 
 impl PeerClocks {
-    /// Starts without others.
     pub fn new(now: MonotonicUs, max_skew_ms: u64) -> Self {
         Self { max_skew_ms, started: now, others: BTreeSet::new(), samples: BTreeMap::new() }
     }
 
-    /// Sets who the others are.
     pub fn set_peers(&mut self, others: BTreeSet<NodeId>) {
         self.others = others;
     }
 
-    /// Takes note of what a node's clock showed, if the comparison is exact enough. It counts while the node is one of the others: a
-    /// link may stand before its node has a place.
+    /// Records a sample if it is accurate enough. It is used only while the node is a peer, but is
+    /// stored regardless, since a link may come up before the node is a member.
     pub fn observe(&mut self, node: NodeId, seen: ClockSample) {
         self.samples.retain(|_, old| old.at.plus_us(SAMPLE_TTL_US) > seen.at);
         if seen.round_trip_us <= self.max_skew_ms * 1_000 {
@@ -146,7 +145,7 @@ impl PeerClocks {
         }
     }
 
-    /// Returns what follows for this node's clock, from now on until something else is seen.
+    /// Builds a comparison that stays valid until the next sample or its expiry.
     pub fn compare(&self, now: MonotonicUs) -> ClockComparison {
         let until = |seen: &ClockSample| seen.at.plus_us(SAMPLE_TTL_US);
         let others = self.samples.iter().filter(|(node, _)| self.others.contains(*node));
@@ -161,30 +160,30 @@ impl PeerClocks {
     }
 }
 
-/// What is known of the others' clocks: enough to judge this node's at any moment.
+/// Snapshot of the peers' clocks, sufficient to classify the local clock at any instant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClockComparison {
     max_skew_ms: u64,
-    /// How far the others' wall clocks are ahead of this node's monotonic clock, in milliseconds, sorted.
+    /// Sorted offsets of the peers' wall clocks from the local monotonic clock.
     offsets_ms: Vec<i64>,
-    /// Until when that counts, or how long to wait for it.
+    /// Expiry of the offsets or, if there are none, the end of the wait for a first sample.
     until: MonotonicUs,
 }
 
 impl ClockComparison {
-    /// Says how this node's clock stands when it shows `wall`.
+    /// Classifies the local clock reading `wall`.
     pub fn status_at(&self, now: MonotonicUs, wall: UnixMs) -> ClockStatus {
         self.evaluate(now, wall).0
     }
 
-    /// Says what is wrong with this node's clock when it shows `wall`.
+    /// Returns the fault if the local clock reading `wall` is not confirmed.
     pub fn fault(&self, now: MonotonicUs, wall: UnixMs) -> Option<ClockFault> {
         let (status, others) = self.evaluate(now, wall);
         let fault = ClockFault { status, own: wall, others: wall_at(now, others) };
         (!status.is_confirmed()).then_some(fault)
     }
 
-    /// Returns how the clock stands, and what it is compared with.
+    /// Returns the clock's status and the offset it was compared with.
     fn evaluate(&self, now: MonotonicUs, wall: UnixMs) -> (ClockStatus, i64) {
         let own = offset_ms(now, wall);
         let Some(median) = self.median(now, own) else {
@@ -203,7 +202,7 @@ impl ClockComparison {
         (ClockStatus::Disputed, furthest.copied().unwrap_or(median))
     }
 
-    /// Returns the time that counts when this node's clock shows `wall`: that, or what the others show if it is wrong.
+    /// Returns the effective time: `wall`, or the median time if `wall` is too far from it.
     pub fn corrected(&self, now: MonotonicUs, wall: UnixMs) -> UnixMs {
         let own = offset_ms(now, wall);
         match self.median(now, own) {
@@ -212,7 +211,8 @@ impl ClockComparison {
         }
     }
 
-    /// Returns the middle one of all clocks, this node's included; of two in the middle the slower one.
+    /// Returns the median offset of all clocks including this node's; the lower one for an even
+    /// count.
     fn median(&self, now: MonotonicUs, own: i64) -> Option<i64> {
         let middle = self.offsets_ms.len() / 2;
         let upper = self.offsets_ms.get(middle).filter(|_| now < self.until)?;
@@ -225,13 +225,13 @@ impl ClockComparison {
     }
 }
 
-/// How far a wall clock that shows `wall` is ahead of the monotonic one.
+/// Returns the offset of a wall-clock reading from the monotonic clock.
 fn offset_ms(now: MonotonicUs, wall: UnixMs) -> i64 {
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     ms(wall.0).saturating_sub(ms(now.0 / 1_000))
 }
 
-/// What a wall clock shows that is so far ahead of the monotonic one.
+/// Returns the wall-clock time at `now` for the given offset.
 fn wall_at(now: MonotonicUs, offset_ms: i64) -> UnixMs {
     UnixMs((now.0 / 1_000).saturating_add_signed(offset_ms))
 }
@@ -262,7 +262,7 @@ mod tests {
     const WALL: u64 = 1_700_000_000_000;
     const HOUR: i64 = 3_600_000;
 
-    /// The others' clocks, by how far they are ahead of the right time.
+    /// Builds peer clocks with the given offsets from true time.
     fn clocks(ahead_ms: &[i64]) -> PeerClocks {
         let nodes: Vec<_> =
             (1..).zip(ahead_ms).map(|(key, of)| (NodeId::from_key([key; 32]), of)).collect();
@@ -275,7 +275,8 @@ mod tests {
         clocks
     }
 
-    /// What becomes of a clock that is so far ahead, a second later, and what time counts for it.
+    /// Evaluates a local clock with the given offset one second later. Returns its status, the
+    /// reported skew and the error of the effective time.
     fn evaluate_offset(own_ms: i64, others: &[i64]) -> (ClockStatus, i64, i64) {
         let (now, right) = (NOW.plus_us(1_000_000), WALL + 1_000);
         let wall = UnixMs(right.saturating_add_signed(own_ms));
@@ -292,7 +293,7 @@ mod tests {
         assert_eq!(evaluate_offset(0, &[10, HOUR]), (InSync, 0, 0));
         assert_eq!(evaluate_offset(HOUR, &[0, 10]), (Skewed, HOUR - 10, 10));
         assert_eq!(evaluate_offset(-HOUR, &[0, 10, 20, 30]), (Skewed, -HOUR - 10, 10));
-        // Of two, and of two and two, nobody knows. The slower time counts.
+        // An even split has no majority, and the slower time is used.
         assert_eq!(evaluate_offset(HOUR, &[0]), (Disputed, HOUR, 0));
         assert_eq!(evaluate_offset(0, &[HOUR]), (Disputed, -HOUR, 0));
         assert_eq!(evaluate_offset(HOUR, &[0, 0, HOUR]), (Disputed, HOUR, 0));
@@ -321,7 +322,7 @@ mod tests {
         silent.set_peers(BTreeSet::from([NodeId::from_key([1; 32])]));
         assert_eq!(silent.compare(NOW).status_at(NOW, UnixMs(1)), ClockStatus::Unchecked);
         assert_eq!(silent.compare(NOW).status_at(later, UnixMs(1)), ClockStatus::Standalone);
-        // Those that were not heard of for long do not count any more.
+        // Expired samples are ignored.
         let (away, known) = (NOW.plus_us(SAMPLE_TTL_US), clocks(&[0, 0]));
         for comparison in [known.compare(NOW), known.compare(away)] {
             assert_eq!(comparison.status_at(away, UnixMs(1)), ClockStatus::Standalone);
@@ -329,7 +330,7 @@ mod tests {
         }
     }
 
-    /// Else a group that has just formed would take no writes with a ttl for a moment.
+    /// Otherwise a newly formed group would briefly reject writes with a TTL.
     #[test]
     fn early_sample_counts_once_node_is_member() {
         let (mut clocks, node) = (PeerClocks::new(NOW, 2_000), NodeId::from_key([1; 32]));

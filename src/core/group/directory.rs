@@ -1,8 +1,8 @@
-//! The groups that a node has heard of from their super-peers. The newest announcement wins, old ones are forgotten, and the
-//! number of groups is limited.
+//! Bounded directory of the groups announced by their super-peers. The newest announcement wins and
+//! old ones expire.
 //!
-//! The key is the super-peer, since a node leads one group at a time: so each node takes at most one place. What other nodes
-//! say about a super-peer never gets in here.
+//! Entries are keyed by super-peer: a node leads one group at a time, so it occupies at most one
+//! slot. Second-hand adverts are never stored.
 
 use std::collections::BTreeMap;
 
@@ -15,41 +15,41 @@ use crate::{
     world::Position,
 };
 
-/// How long an offer counts after it was last announced, in microseconds.
+/// Validity period of an advert after its last announcement.
 pub const ADVERT_TTL_US: u64 = 60_000_000;
-/// The most super-peers that are remembered.
+/// Maximum number of entries.
 pub const SUPER_PEERS_MAX: usize = 1024;
-/// The most announcements of one super-peer that are taken in [`RATE_WINDOW_US`].
+/// Rate limit: announcements accepted per super-peer in [`RATE_WINDOW_US`].
 pub const ANNOUNCEMENTS_MAX: u32 = 30;
-/// What [`ANNOUNCEMENTS_MAX`] counts over.
+/// Window of the [`ANNOUNCEMENTS_MAX`] rate limit.
 pub const RATE_WINDOW_US: u64 = 10_000_000;
 
-/// What became of an announcement.
+/// Result of receiving an announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnnounceOutcome {
-    /// It says something new.
+    /// The content is new.
     New,
-    /// It says what was known, which now counts for longer.
+    /// The content was known; its expiry is extended.
     Repeated,
-    /// This, or something newer of the same super-peer, is known.
+    /// The same or a newer announcement from this super-peer is known.
     Stale,
-    /// The super-peer announces too often.
+    /// The super-peer exceeded the rate limit.
     RateLimited,
-    /// As many super-peers are known as may be.
+    /// The directory is full.
     Full,
 }
 
 impl AnnounceOutcome {
-    /// Tells whether others should hear of it too.
+    /// Returns whether the announcement should be gossiped further.
     pub fn should_forward(self) -> bool {
         matches!(self, Self::New | Self::Repeated)
     }
 }
 
-/// What was last heard of a super-peer.
+/// The latest announcement from a super-peer.
 #[derive(Debug, Clone)]
 struct ReceivedAnnouncement {
-    /// `None` once it was withdrawn.
+    /// `None` for a withdrawal.
     advert: Option<SignedAdvert>,
     seq: u64,
     at: MonotonicUs,
@@ -58,7 +58,8 @@ struct ReceivedAnnouncement {
 #[derive(Debug, Clone)]
 struct DirectoryEntry {
     last: ReceivedAnnouncement,
-    /// Of another start of the same node. If both go on, one is a copy of the other, and this is how they hear of it.
+    /// Announcement from another boot of the same node. If both boots continue, one is a clone, and
+    /// this is how they find out.
     other: Option<ReceivedAnnouncement>,
     window_start: MonotonicUs,
     in_window: u32,
@@ -69,7 +70,7 @@ impl ReceivedAnnouncement {
         now.since(self.at) < ADVERT_TTL_US
     }
 
-    /// Tells whether this is of another start than an offer.
+    /// Returns whether this announcement and `advert` come from different boots.
     fn is_from_other_boot(&self, advert: Option<&SignedAdvert>) -> bool {
         let boot =
             |advert: &SignedAdvert| advert.signature.as_ref().map(|signature| signature.boot);
@@ -85,12 +86,10 @@ impl ReceivedAnnouncement {
     }
 }
 
-/// An offer, and when it was heard last.
+/// An advert and the time it was last received.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReceivedAdvert {
-    /// The offer.
     pub advert: GroupAdvert,
-    /// When.
     pub received_at: MonotonicUs,
 }
 
@@ -100,14 +99,14 @@ impl AsRef<GroupAdvert> for ReceivedAdvert {
     }
 }
 
-/// The known offers.
+/// The known adverts, by super-peer.
 #[derive(Debug, Clone, Default)]
 pub struct Directory {
     entries: BTreeMap<NodeId, DirectoryEntry>, // invariant: at most SUPER_PEERS_MAX
 }
 
 impl Directory {
-    /// Takes an announcement. It comes from the super-peer that it describes.
+    /// Stores an announcement, which must come from the super-peer that it describes.
     pub fn receive(&mut self, now: MonotonicUs, announcement: Announcement) -> AnnounceOutcome {
         match announcement {
             Announcement::Advert(advert) => {
@@ -119,13 +118,14 @@ impl Directory {
         }
     }
 
-    /// Takes an offer. It was checked, and it comes from the super-peer that it describes.
+    /// Stores a validated advert, which must come from the super-peer that it describes.
     pub fn receive_advert(&mut self, now: MonotonicUs, advert: SignedAdvert) -> AnnounceOutcome {
         let (super_peer, seq) = (advert.advert.super_peer, advert.advert.seq);
         self.insert(super_peer, ReceivedAnnouncement { advert: Some(advert), seq, at: now })
     }
 
-    /// Makes room for a super-peer that is `is_verified` to be one, if there is none: strangers can fill all places.
+    /// Evicts an unverified entry if the directory is full and `super_peer` is verified, so that
+    /// unknown peers cannot occupy every slot.
     pub fn evict_unverified(&mut self, super_peer: NodeId, is_verified: impl Fn(NodeId) -> bool) {
         let is_full = self.entries.len() >= SUPER_PEERS_MAX;
         if is_full && !self.entries.contains_key(&super_peer) && is_verified(super_peer) {
@@ -159,7 +159,8 @@ impl Directory {
         let is_other = entry.last.is_from_other_boot(advert);
         let other = entry.other.as_ref().filter(|other| !other.is_from_other_boot(advert));
         let known = if is_other { other } else { Some(&entry.last) };
-        // An old number keeps nobody alive. After a long silence a lower one may follow.
+        // A replayed sequence number must not extend an entry. After expiry a lower one is
+        // accepted.
         if known.is_some_and(|known| received.seq <= known.seq && known.is_fresh(now)) {
             return AnnounceOutcome::Stale;
         }
@@ -175,18 +176,18 @@ impl Directory {
         if is_same { AnnounceOutcome::Repeated } else { AnnounceOutcome::New }
     }
 
-    /// Forgets what was not announced for [`ADVERT_TTL_US`].
+    /// Removes entries older than [`ADVERT_TTL_US`].
     pub fn expire(&mut self, now: MonotonicUs) {
         self.entries.retain(|_, entry| entry.last.is_fresh(now));
     }
 
-    /// Returns the offers that count now, in no order.
+    /// Returns the unexpired adverts, in no particular order.
     pub fn all(&self, now: MonotonicUs) -> impl Iterator<Item = &SignedAdvert> {
         let last = self.entries.values().map(|entry| &entry.last);
         last.filter(move |last| last.is_fresh(now)).filter_map(|last| last.advert.as_ref())
     }
 
-    /// Returns what was heard lately of one super-peer, of each of its starts.
+    /// Returns the unexpired adverts of one super-peer, one per boot.
     pub fn by_super_peer(
         &self,
         now: MonotonicUs,
@@ -199,7 +200,7 @@ impl Directory {
             .filter_map(|received| received.advert.as_ref())
     }
 
-    /// Returns the offers that count now, one of each group.
+    /// Returns the unexpired adverts with their receive times, one per group.
     pub fn received(
         &self,
         now: MonotonicUs,
@@ -214,7 +215,7 @@ impl Directory {
         merged(Position::default(), received, is_verified, SUPER_PEERS_MAX)
     }
 
-    /// Returns the offers that count now, as [`merged`] has them.
+    /// Returns the unexpired adverts, filtered and ordered by [`merged`].
     pub fn known(
         &self,
         now: MonotonicUs,
@@ -227,8 +228,8 @@ impl Directory {
     }
 }
 
-/// Keeps the newest offer of each group and puts the nearest first, at most `limit`. Those that are `is_verified` go before all others, so
-/// that others cannot crowd them out.
+/// Returns the newest advert of each group, nearest first, at most `limit`. Verified adverts
+/// precede all others, so that they cannot be crowded out.
 pub fn merged<T: AsRef<GroupAdvert>>(
     near: Position,
     adverts: impl IntoIterator<Item = T>,
@@ -248,7 +249,7 @@ pub fn merged<T: AsRef<GroupAdvert>>(
     }
     let mut adverts: Vec<_> = newest.into_values().collect();
     let distance = |advert: &GroupAdvert| (advert.site.x - near.x).hypot(advert.site.y - near.y);
-    // Stable: at equal distance the order of the names stays.
+    // Stable sort: ties stay in name order.
     adverts.sort_by(|(a_verified, a), (b_verified, b)| {
         b_verified.cmp(a_verified).then(distance(a.as_ref()).total_cmp(&distance(b.as_ref())))
     });
@@ -295,7 +296,7 @@ mod tests {
         let mut receive = |item| directory.receive(at(0), Announcement::Advert(item));
         assert_eq!(receive(advert(1, "far", 9.0, 1, 10)), AnnounceOutcome::New);
         assert_eq!(receive(advert(2, "near", 1.0, 1, 10)), AnnounceOutcome::New);
-        // Another member leads "far" now.
+        // Another member now leads the second group.
         assert_eq!(receive(advert(3, "far", 8.0, 2, 1)), AnnounceOutcome::New);
         assert_eq!(receive(advert(2, "near", 1.0, 1, 10)), AnnounceOutcome::Stale);
         assert_eq!(receive(advert(2, "near", 1.0, 1, 11)), AnnounceOutcome::Repeated);
@@ -350,7 +351,7 @@ mod tests {
             of.map(|received| received.signature.as_ref().unwrap().boot).collect::<Vec<_>>()
         };
         assert_eq!(directory.receive_advert(at(0), received(7, 10)), AnnounceOutcome::New);
-        // The clock of the other one is behind.
+        // The other boot's clock is behind.
         for (seq, outcome) in
             [(5, AnnounceOutcome::New), (5, AnnounceOutcome::Stale), (6, AnnounceOutcome::Repeated)]
         {
@@ -367,7 +368,7 @@ mod tests {
             AnnounceOutcome::Repeated
         );
         assert_eq!(boots(&directory, at(30_000)), [8, 7]);
-        assert_eq!(boots(&directory, at(60_000)), [8], "the other one has ended");
+        assert_eq!(boots(&directory, at(60_000)), [8], "the other boot has expired");
     }
 
     #[test]
@@ -383,7 +384,7 @@ mod tests {
         assert_eq!(directory.receive(at(60_001), withdrawn(5)), AnnounceOutcome::Stale);
         assert_eq!(directory.receive(at(60_001), withdrawn(7)), AnnounceOutcome::New);
         assert!(groups(&directory, at(60_001)).is_empty());
-        // What was sent before the withdrawal and comes after it changes nothing.
+        // An advert sent before the withdrawal but delivered after it is ignored.
         let late = Announcement::Advert(advert(2, "b", 2.0, 1, 6));
         assert_eq!(directory.receive(at(60_002), late), AnnounceOutcome::Stale);
         directory.expire(at(200_000));
@@ -418,7 +419,7 @@ mod tests {
         }
         assert_eq!(directory.entries.len(), SUPER_PEERS_MAX);
         assert_eq!(verdicts.last(), Some(&AnnounceOutcome::Full));
-        // There is room again once the silent ones have been forgotten.
+        // Expired entries free their slots.
         let late = Announcement::Advert(advert(200, "late", 1.0, 1, 1));
         assert_eq!(directory.receive(at(70_000), late), AnnounceOutcome::New);
     }

@@ -1,5 +1,5 @@
-//! The state of the group's log at one node: what it has applied, who leads, who votes. A value; the log itself is behind
-//! `ports::Consensus`.
+//! One node's view of the group's Raft log: applied table, leader and voters. A plain value; the
+//! log itself is behind `ports::Consensus`.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -8,31 +8,29 @@ use crate::{
     model::node_id::NodeId,
 };
 
-/// The log as this node has it.
+/// Local state of the Raft log.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct LogState {
-    /// The table after the last entry that this node has applied; `None` without a group.
+    /// The table after the last applied entry; `None` without a group.
     pub table: Option<Arc<GroupTable>>,
-    /// The index of that entry.
+    /// Index of the last applied entry.
     pub applied: u64,
-    /// The term that this node is in.
     pub term: u64,
-    /// Who leads that term, as far as this node knows.
+    /// Leader of the current term, if known.
     pub leader: Option<NodeId>,
-    /// Who votes. While the voters change, those of before and those of after.
+    /// The voters; during a Raft membership change, both old and new.
     pub voters: BTreeSet<NodeId>,
-    /// The sets of voters of which a majority is needed. While the voters change, these are the voters before the change.
+    /// The voters; during a Raft membership change, only the old ones.
     pub stable_voters: BTreeSet<NodeId>,
-    /// Who follows without a vote.
     pub learners: BTreeSet<NodeId>,
-    /// On a leader: milliseconds since a majority last confirmed it. `None` elsewhere.
+    /// Leader only: time since a majority last confirmed its leadership.
     pub quorum_silent_ms: Option<u64>,
-    /// On a leader: entries that an earlier one has written may not be applied yet.
+    /// Leader only: entries of earlier terms may not be applied yet.
     pub lags: bool,
-    /// On a leader: the members that have all entries but the last few.
+    /// Leader only: members that lag by at most a few entries.
     pub caught_up: BTreeSet<NodeId>,
-    /// The group's deed; `None` for a group that an earlier version has founded.
+    /// `None` for a group founded by an earlier version.
     pub credentials: Option<Arc<GroupCredentials>>,
-    /// Set when the log's store has failed.
+    /// The error, once the log's store has failed.
     pub failed: Option<String>,
 }

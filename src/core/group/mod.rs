@@ -1,5 +1,4 @@
-//! A group and who belongs to it: the table that its members agree on, what a node sees of it, what clients may ask of it, and
-//! the membership protocol.
+//! Group state: the replicated group table, a node's view of it, adverts and control requests.
 
 pub mod advert;
 pub mod advert_signature;

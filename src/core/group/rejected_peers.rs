@@ -1,27 +1,29 @@
-//! Nodes that say what is not theirs to say. What is refused is counted, and a node that goes on being a stranger is named in the
-//! log, once a minute. Not at once: a newcomer may speak before this node has heard that it is a member.
+//! Counts messages refused from non-members and rate-limits their logging.
+//!
+//! A persistent sender is logged once a minute, and only after a delay: a new member may send
+//! before this node has learned that it joined.
 
 use std::collections::BTreeMap;
 
 use crate::model::{node_id::NodeId, time::MonotonicUs};
 
-/// After what time a refused node is looked at again: by then a newcomer is known. In microseconds.
+/// Delay before a refused sender's membership is rechecked; by then a new member is known.
 pub const RECHECK_US: u64 = 2_000_000;
-/// How long a node that is looked at is not looked at anew, in microseconds.
+/// Minimum interval between rechecks of one sender.
 const QUIET_US: u64 = 60_000_000;
-/// The most nodes that are remembered. Those beyond are counted alone.
+/// Maximum tracked senders. Further senders only add to the total.
 const NODES_MAX: usize = 64;
 
-/// What was refused.
+/// Counters of refused messages.
 #[derive(Debug, Default)]
 pub struct RejectedPeers {
     refused: u64,
-    /// Since when each is looked at, and how much of it was refused that was not told of.
+    /// Per sender: start of the quiet period, and refusals not yet logged.
     seen: BTreeMap<NodeId, (MonotonicUs, u64)>, // invariant: at most NODES_MAX
 }
 
 impl RejectedPeers {
-    /// Counts a refused message. Tells whether its sender is to be looked at again after [`RECHECK_US`].
+    /// Counts a refused message. Returns whether to recheck its sender after [`RECHECK_US`].
     pub fn refuse(&mut self, now: MonotonicUs, node: NodeId) -> bool {
         self.refused += 1;
         if let Some((since, count)) = self.seen.get_mut(&node) {
@@ -42,12 +44,12 @@ impl RejectedPeers {
         has_capacity
     }
 
-    /// Returns how many messages of a node were refused since it was last asked.
+    /// Returns and resets the refusal count of `node`.
     pub fn take_count(&mut self, node: NodeId) -> u64 {
         self.seen.get_mut(&node).map_or(0, |(_, count)| std::mem::take(count))
     }
 
-    /// Returns how many messages were refused since the start.
+    /// Returns the total number of refused messages.
     pub fn refused(&self) -> u64 {
         self.refused
     }
@@ -72,7 +74,7 @@ mod tests {
         assert_eq!(rejected_peers.take_count(node(1)), 2);
         let rechecked = (3..=255).filter(|key| rejected_peers.refuse(at(60), node(*key))).count();
         assert_eq!(rechecked, NODES_MAX - 2);
-        assert!(rejected_peers.refuse(at(130), node(255)), "there is room again");
+        assert!(rejected_peers.refuse(at(130), node(255)), "expired senders free their slots");
         assert_eq!(rejected_peers.refused(), 5 + 253 + 1);
     }
 }

@@ -1,11 +1,11 @@
-//! The values of a group: members, the modes and settings that clients choose, and the group's name.
+//! Group value types: members, storage and retrieval modes, settings and group names.
 
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr};
 
 use crate::{model::node_id::NodeId, world::Position};
 
-/// How a write is acknowledged.
+/// The point at which a write is acknowledged.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, EnumString, IntoStaticStr,
 )]
@@ -19,29 +19,29 @@ pub enum StorageMode {
     Safe,
 }
 
-/// How a read is answered.
+/// The way a read is served.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, EnumString, IntoStaticStr,
 )]
 #[strum(serialize_all = "lowercase", parse_err_ty = ModeError, parse_err_fn = no_retrieval_mode)]
 #[serde(rename_all = "lowercase")]
 pub enum RetrievalMode {
-    /// By the nearest live replica.
+    /// From the nearest live replica.
     #[default]
     Fast,
-    /// By a quorum that agrees.
+    /// From a quorum of replicas that agree.
     Safe,
-    /// By the first replica that has it.
+    /// From the first replica that has the object.
     Parallel,
 }
 
-/// A word that is no mode.
+/// An unknown mode name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the mode {given:?} is not one of {allowed}")]
 pub struct ModeError {
-    /// The refused word.
+    /// The rejected name.
     pub given: String,
-    /// The words that are allowed.
+    /// The allowed names.
     pub allowed: &'static str,
 }
 
@@ -54,40 +54,40 @@ fn no_retrieval_mode(given: &str) -> ModeError {
 }
 
 impl StorageMode {
-    /// Returns the mode's word in the contract.
+    /// Returns the mode's name in the API.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 }
 
 impl RetrievalMode {
-    /// Returns the mode's word in the contract.
+    /// Returns the mode's name in the API.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 }
 
-/// The settings that a client may change while the node runs.
+/// Settings that a client may change at runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// The mode of a write that names none.
+    /// Default mode for writes.
     pub storage_mode: StorageMode,
-    /// The mode of a read that names none.
+    /// Default mode for reads.
     pub retrieval_mode: RetrievalMode,
-    /// Whether nodes move to the group of the cell they are in.
+    /// Whether nodes migrate to the group of the cell they are in.
     pub migration: bool,
-    /// How many members keep each object, 1 to [`Settings::REPLICATION_FACTOR_MAX`].
+    /// Number of replicas of each object, 1 to [`Settings::REPLICATION_FACTOR_MAX`].
     pub replication_factor: u32,
 }
 
 impl Settings {
-    /// The greatest replication factor.
+    /// Maximum replication factor.
     pub const REPLICATION_FACTOR_MAX: u32 = 64;
 
-    /// Applies a change. Nothing changes on an error.
+    /// Applies a change.
     ///
     /// # Errors
-    /// When the replication factor is outside its range.
+    /// The replication factor is out of range; the settings are then unchanged.
     pub fn set(&mut self, change: SettingChange) -> Result<(), ReplicationFactorError> {
         match change {
             SettingChange::StorageMode(mode) => self.storage_mode = mode,
@@ -108,7 +108,7 @@ impl Settings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the replication factor {given} is outside 1 to {}", Settings::REPLICATION_FACTOR_MAX)]
 pub struct ReplicationFactorError {
-    /// The refused number.
+    /// The rejected value.
     pub given: i64,
 }
 
@@ -125,32 +125,32 @@ pub enum SettingChange {
     ReplicationFactor(i64),
 }
 
-/// Why what a caller says about a peer is refused.
+/// Rejection of a request that refers to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// It names none of the group.
+    /// The name matches no member of the group.
     #[error("the peer {peer:?} is not a member of {group}, whose members are: {members}")]
     NotAMember {
         /// The name that was given.
         peer: String,
         /// The group's name.
         group: String,
-        /// Who is in the group.
+        /// The group's members, separated by commas.
         members: String,
     },
-    /// It says that a member holds what it does not hold.
+    /// The request states that a member stores an object that it does not have.
     #[error(
         "{node} does not hold the object {id:?}; put the object there, which enters it into the ledger"
     )]
     NotHeld {
         /// The member.
         node: NodeId,
-        /// The object.
+        /// The object's id.
         id: String,
     },
-    /// It wants a member forgotten that is there.
+    /// The request would drop a live member from the ledger.
     #[error(
-        "{node} is alive and holds its objects, so that they stay in the ledger until it leaves"
+        "{node} is alive and holds its objects, so they stay in the ledger until it leaves"
     )]
     Alive {
         /// The member.
@@ -158,23 +158,23 @@ pub enum PeerError {
     },
 }
 
-/// What a node is and where it can be reached.
+/// A member's identity, addresses and position.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name.
+    /// The node's id.
     pub node: NodeId,
-    /// Where its REST edge listens, as `host:port`.
+    /// Its REST listener, as `host:port`.
     pub rest: String,
-    /// Where its peer listener is, as `host:port`.
+    /// Its peer listener, as `host:port`.
     pub peer: String,
-    /// Where its storage listener is, as `host:port`.
+    /// Its storage listener, as `host:port`.
     pub storage: String,
     /// Its position in the world.
     pub position: Position,
 }
 
-/// Names the group that a node founds: the word `group` and the last 8 characters of the founder's id, which differ
-/// between keys where the first ones do not.
+/// Returns the name of the group that `founder` founds: `group-` and the last 8 characters of its
+/// id. The leading characters are the same for all keys.
 pub fn founded_name(founder: &NodeId) -> String {
     let id = founder.to_string();
     let tail = id.char_indices().rev().nth(7).and_then(|(at, _)| id.get(at..)).unwrap_or(&id);

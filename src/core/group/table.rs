@@ -1,8 +1,8 @@
-//! The group table: who is in a group, in which configuration, with which settings. Pure: the log decides the order of
-//! commands, every member applies the same ones to the same state.
+//! The group table: members, configurations and settings. A deterministic state machine: every
+//! member applies the same commands in Raft log order.
 //!
-//! Configurations follow rules 3, 9, 14 and 15 of the replication protocol: stable, joint, stable, one change at a time, the
-//! last thousand kept.
+//! Configurations follow rules 3, 9, 14 and 15 of the replication protocol: stable and joint
+//! configurations alternate, one change at a time, and the last thousand are retained.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,47 +15,45 @@ use crate::{
     world::{Position, World},
 };
 
-/// How many configurations are kept for members that are behind (rule 15).
+/// Configurations retained for lagging members (rule 15).
 pub const CHAIN_MAX: usize = 1_000;
 
-/// A member of the table.
+/// A member's entry in the group table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberEntry {
-    /// What it is and where it can be reached.
     pub member: Member,
-    /// The member's claim: the number under which it asked this group, and only this one, for a place.
+    /// The incarnation with which it joined; never used for another group.
     pub incarnation: u64,
     /// Whether it was started as a super-peer.
     pub permanent: bool,
 }
 
-/// A group, and the claim under which a node is its member.
+/// A group and the incarnation in which a node is its member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupIncarnation {
-    /// The group.
     pub group: String,
-    /// The claim.
     pub incarnation: u64,
 }
 
-/// Who keeps the objects: one configuration of the group, numbered by its epoch.
+/// One epoch's replica configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedConfiguration", into = "EncodedConfiguration")]
 pub struct Configuration {
-    /// Its number.
     pub epoch: u64,
-    /// The members, or in a joint configuration the new ones.
+    /// The members; in a joint configuration, the new ones.
     pub members: BTreeSet<NodeId>,
-    /// How many of them keep each object.
+    /// Number of replicas of each object.
     pub replication_factor: u32,
-    /// In a joint configuration, what it comes from.
+    /// The previous configuration, if this one is joint.
     pub old: Option<OldConfiguration>,
-    /// `None` = the group is alone: it knows of no other one, and objects are born in it without asking anybody. Else it is open, and
-    /// its registers may have forgotten what they had, promised or refused up to this number (home rule 9).
+    /// `None` for a standalone group, which knows no other group and creates objects without
+    /// coordination. For a federated group, the home floor: registers may have forgotten what they
+    /// stored, promised or refused up to this home epoch (home rule 9).
     pub federated: Option<HomeEpoch>,
 }
 
-/// A configuration as it is written: that of a group that is alone as it was before groups knew of each other.
+/// Serialized form of a configuration. A standalone one has the same bytes as in versions without
+/// federation.
 #[derive(Serialize, Deserialize)]
 struct EncodedConfiguration {
     epoch: u64,
@@ -64,7 +62,7 @@ struct EncodedConfiguration {
     rest: EncodedKind,
 }
 
-/// The order is that of the encoding: an option of what a joint configuration comes from came first.
+/// Variant order is part of the format: the first two encode like `Option<OldConfiguration>`.
 #[derive(Serialize, Deserialize)]
 enum EncodedKind {
     Stable,
@@ -96,204 +94,196 @@ impl From<EncodedConfiguration> for Configuration {
     }
 }
 
-/// The configuration that a joint one comes from.
+/// The old half of a joint configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldConfiguration {
-    /// Its members, the lost ones included.
+    /// Includes the lost members.
     pub members: BTreeSet<NodeId>,
-    /// Its replication factor.
     pub replication_factor: u32,
-    /// Which of them are lost (rule 14). A majority is still one of all: what has it left needs no force.
+    /// Members forced out as lost (rule 14). Majorities still count all members, so an object that
+    /// retains one needs no forcing.
     pub lost: BTreeSet<NodeId>,
 }
 
-/// The table of one group.
+/// The replicated state of one group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GroupTable {
-    /// The group's name, unique to its founding.
+    /// Unique per founding; never reused.
     pub name: String,
-    /// Every node that the present configuration names, old members of a joint one included.
+    /// Every participant of the current configuration, including the old members of a joint one.
     pub entries: BTreeMap<NodeId, MemberEntry>,
-    /// The last configurations, oldest first; never empty.
+    /// Recent configurations, oldest first; never empty.
     pub chain: VecDeque<Configuration>,
-    /// Who has finished the rescan of the present joint configuration; empty in a stable one.
+    /// Members that have finished the current joint configuration's rescan; empty when stable.
     pub acknowledged: BTreeSet<NodeId>,
-    /// What clients may change for the whole group.
+    /// Group-wide settings.
     pub settings: Settings,
-    /// The most members that the group may have.
+    /// Maximum number of members.
     pub capacity: u32,
-    /// Who led the group when the last entry was written.
+    /// The leader as of the last entry.
     pub super_peer: NodeId,
-    /// The group's site: where its super-peer stands, or stood. Its cell is what is nearer to it than to the others.
+    /// Position of the current or an earlier super-peer. The group's cell is the area nearer to
+    /// this site than to any other.
     pub site: Position,
-    /// How many changes were forced (rule 14).
+    /// Number of forced changes (rule 14).
     pub forced: u64,
-    /// Set once the group is no more; names the group that its members were sent to.
+    /// Set once the group is dissolved.
     pub dissolved: Option<Dissolved>,
-    /// The members that nobody reaches while a change is under way, each with the number of its mark. Nobody lets them take part (rule
-    /// 14). Stands last: what an earlier version has kept ends before it.
+    /// Members marked unreachable during a change, each with its mark's number. They get no lease
+    /// (rule 14).
+    ///
+    /// This and the following fields must stay last: tables written by earlier versions end before
+    /// them.
     pub unreachable: BTreeMap<NodeId, u64>,
-    /// Whether the holders of its objects know of all that it has. Until then it may be the home of any object. As `unreachable`, it is not in
-    /// what an earlier version has kept.
+    /// Whether all the group's objects are published to their holders. Until then it may be the
+    /// home of any object.
     pub is_published: bool,
-    /// The world that its members stand in; `None` in what an earlier version has kept.
+    /// The members' world; `None` in tables written by earlier versions.
     pub world: Option<World>,
-    /// Set while the group ends (home rule 19): the group where its objects go. It, too, is not in what an earlier version has kept.
+    /// The successor group that receives the objects while this one drains (home rule 19).
     pub draining_into: Option<String>,
 }
 
-/// The end of a group.
+/// Record of a group's dissolution.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dissolved {
-    /// The group that the members are to join, if one was named.
+    /// The group that the members should join, if any.
     pub into: Option<String>,
 }
 
-/// An entry of the group's log.
+/// A command in the group's Raft log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum TableCommand {
-    /// Adds and removes members as one change. Removals name the claim that ends, so that a late one removes no newcomer.
+    /// Adds and removes members in one change.
     Change {
-        /// Who comes.
         add: Vec<MemberEntry>,
-        /// Who goes, and under which claim it had come.
+        /// Nodes with the incarnation to remove, so that a late removal cannot hit a rejoined node.
         remove: Vec<(NodeId, u64)>,
     },
-    /// A member has finished the rescan that this joint epoch needs.
+    /// Records that a member has finished the rescan of this joint epoch.
     Acknowledge {
-        /// The member.
         node: NodeId,
         /// The joint epoch.
         epoch: u64,
     },
-    /// Goes on from a joint epoch that cannot end by itself (rule 14): these nodes are lost. Another joint epoch follows
-    /// without them. Counted if objects may have lost their majority.
+    /// Forces a stalled joint epoch (rule 14): another joint epoch follows without the lost nodes.
+    /// Counted in `forced` if objects may have lost their majority.
     Force {
         /// The joint epoch.
         epoch: u64,
-        /// Who is lost, of the old members and of the new ones.
+        /// The lost nodes, among both old and new members.
         lost: BTreeSet<NodeId>,
-        /// Who leads, and stays.
+        /// The leader, which must remain a member.
         by: NodeId,
     },
     /// Changes a setting for the whole group.
     Set(SettingChange),
-    /// A member has other addresses or another position.
+    /// Updates a member's addresses or position.
     UpdateMember {
-        /// What it is now.
         member: Member,
-        /// Under which claim it is here.
+        /// Must match the member's entry.
         incarnation: u64,
     },
-    /// A new super-peer has taken over.
+    /// Records a new super-peer.
     SetSuperPeer {
-        /// The super-peer.
         node: NodeId,
     },
-    /// Ends the group.
+    /// Dissolves the group.
     Dissolve {
-        /// The group that the members are to join, if one is named.
+        /// The group that the members should join, if any.
         into: Option<String>,
     },
-    /// While a change is under way: these members are silent, and all others are not (rule 14).
+    /// Replaces the set of unreachable members during a change (rule 14).
     MarkUnreachable {
         /// The joint epoch.
         epoch: u64,
-        /// Who is silent.
         unreachable: BTreeSet<NodeId>,
-        /// The number of the marks that are new. It is greater than any before.
+        /// Number for newly added marks; greater than any earlier one.
         number: u64,
     },
-    /// There are other groups: objects are born, and go, as the home rules say. Also raises the number up to which registers may be
-    /// forgotten (home rule 9).
+    /// Federates the group, so that objects are created and transferred under the home rules, or
+    /// raises its home floor (home rule 9).
     Federate {
-        /// That number.
         floor: HomeEpoch,
     },
-    /// The holders of the group's objects know of all of them.
+    /// Records that all the group's objects are published to their holders.
     Published,
-    /// The group stands here from now on.
+    /// Sets the group's site.
     SetSite {
-        /// Its site.
         site: Position,
     },
-    /// The group ends: it becomes no object's home any more, and gives away those that it has (home rule 19). One that is alone is
-    /// dissolved at once.
+    /// Drains a federated group: it becomes the home of no more objects and transfers those it has
+    /// (home rule 19). A standalone group is dissolved directly instead.
     Drain {
-        /// The group where they go.
+        /// The successor group.
         into: String,
     },
 }
 
-/// What an entry did.
+/// Result of applying a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Applied {
-    /// The table is as the entry wanted it.
+    /// The table changed.
     Done,
-    /// It was so already.
+    /// The table was already in the requested state.
     Unchanged,
-    /// The entry was refused and changed nothing.
+    /// The command was refused and changed nothing.
     Refused(TableRefusal),
 }
 
-/// Why an entry changed nothing.
+/// Reason for refusing a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TableRefusal {
-    /// The group is no more.
     #[error("the group was dissolved")]
     Dissolved,
-    /// A change is under way; the next one waits for its end.
+    /// Another change is in progress and must finish first.
     #[error("the group is between two configurations (joint epoch {epoch}) and waits for {}", format_nodes(.waits_for))]
     Joint {
         /// The joint epoch.
         epoch: u64,
-        /// Whose rescan it still wants.
+        /// Members whose rescan is pending.
         waits_for: BTreeSet<NodeId>,
     },
-    /// There is no room for all who come.
-    #[error("the group is full: it has {members} members and takes {capacity}")]
+    /// The additions would exceed the capacity.
+    #[error("the group is full: it has {members} members and a capacity of {capacity}")]
     Full {
-        /// How many there would be without those who come.
+        /// Member count without the refused additions.
         members: u32,
-        /// The most that there may be.
         capacity: u32,
     },
-    /// No member would be left, or the super-peer itself would be removed while it leads.
-    #[error("the super-peer stays: another one leads first, or the group is dissolved")]
+    /// The change would leave no member or remove the current super-peer.
+    #[error("cannot remove the super-peer: transfer leadership first, or dissolve the group")]
     SuperPeer,
-    /// Two members would share their tag, which tells apart who wrote a version.
-    #[error("{node} has the same number as another member; start it with a new data directory")]
+    /// Two members would share a tag, which identifies the writer of a version.
+    #[error("{node} has the same tag as another member; start it with a new data directory")]
     SameTag {
-        /// Who came later.
         node: NodeId,
     },
-    /// The entry is about a node that is no member under that claim.
-    #[error("{node} is not a member under that claim")]
+    /// The node is not a member in the given incarnation.
+    #[error("{node} is not a member in that incarnation")]
     NotAMember {
-        /// The node.
         node: NodeId,
     },
-    /// The entry is about an epoch that is over.
-    #[error("the epoch {given} is over; the group is in {epoch}")]
+    /// The command refers to an earlier epoch.
+    #[error("the epoch {given} is stale; the group is in epoch {epoch}")]
     StaleEpoch {
-        /// The entry's epoch.
+        /// The command's epoch.
         given: u64,
-        /// The present one.
+        /// The current epoch.
         epoch: u64,
     },
-    /// The replication factor is out of range.
     #[error(transparent)]
     ReplicationFactor(ReplicationFactorError),
 }
 
-/// Names nodes in a text for people.
+/// Formats nodes for an error message.
 fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
-    let format_nodes: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
-    if format_nodes.is_empty() { "nobody".to_owned() } else { format_nodes.join(", ") }
+    let names: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
+    if names.is_empty() { "nobody".to_owned() } else { names.join(", ") }
 }
 
 impl Configuration {
-    /// Returns that of a group before its first one.
+    /// Returns the empty configuration of epoch 0.
     pub fn empty() -> &'static Self {
         static EMPTY: Configuration = Configuration {
             epoch: 0,
@@ -305,30 +295,30 @@ impl Configuration {
         &EMPTY
     }
 
-    /// Tells whether a change is under way.
+    /// Returns whether a configuration change is in progress.
     pub fn is_joint(&self) -> bool {
         self.old.is_some()
     }
 
-    /// Tells whether the group knows of others.
+    /// Returns whether the group knows of other groups.
     pub fn is_federated(&self) -> bool {
         self.federated.is_some()
     }
 
-    /// Returns the number up to which registers may have been forgotten (home rule 9).
+    /// Returns the home epoch up to which registers may have been forgotten (home rule 9).
     pub fn home_floor(&self) -> HomeEpoch {
         self.federated.unwrap_or(HomeEpoch::NONE)
     }
 
-    /// Returns every node that takes part in it, old members included.
+    /// Returns the new members and the old ones that are not lost.
     pub fn participants(&self) -> BTreeSet<NodeId> {
         let old = self.old.iter().flat_map(|old| old.members.difference(&old.lost));
         self.members.iter().chain(old).copied().collect()
     }
 
-    /// Tells whether a joint configuration may end: the old members that have not finished the rescan are at most half of
-    /// an old replica set (rule 9), whichever object it is the set of. Where objects may have lost their majority, nobody
-    /// is missing (rule 14).
+    /// Returns whether the joint configuration may end: for any object, at most half of its old
+    /// replica set has not finished the rescan (rule 9). If objects may have lost their majority,
+    /// every survivor must have finished (rule 14).
     fn can_leave_joint(&self, acknowledged: &BTreeSet<NodeId>) -> bool {
         let Some(old) = &self.old else { return false };
         let missing = self.pending_rescans(acknowledged).len() + old.lost.len();
@@ -336,29 +326,30 @@ impl Configuration {
             || (self.is_forced() && self.pending_rescans(acknowledged).is_empty())
     }
 
-    /// Tells whether this is a joint configuration in which objects may have lost the majority of their old replicas.
+    /// Returns whether this is a joint configuration in which objects may have lost the majority of
+    /// their old replicas.
     pub fn is_forced(&self) -> bool {
         self.old
             .as_ref()
             .is_some_and(|old| loses_majority(&old.members, old.replication_factor, &old.lost))
     }
 
-    /// Returns those whose rescan a joint configuration still wants: the old members, and where objects may have lost
-    /// their majority the new ones too, since one of them may have the last copy.
+    /// Returns the members whose rescan is pending: the old ones and, if objects may have lost
+    /// their majority, also the new ones, which may have the last copy.
     fn pending_rescans(&self, acknowledged: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let wanted = self.participants().into_iter().filter(|node| self.needs_rescan_by(node));
         wanted.filter(|node| !acknowledged.contains(node)).collect()
     }
 
-    /// Tells whether this configuration wants the rescan of a node.
+    /// Returns whether this configuration requires a rescan by `node`.
     pub fn needs_rescan_by(&self, node: &NodeId) -> bool {
         let Some(old) = &self.old else { return false };
         let is_old = old.members.contains(node) && !old.lost.contains(node);
         is_old || (self.is_forced() && self.members.contains(node))
     }
 
-    /// Tells whether this joint configuration cannot end by itself if those nodes never come back: objects may be short of
-    /// a majority of their old replicas, or of their new ones, and so cannot be rescanned.
+    /// Returns whether this joint configuration cannot finish if the `gone` nodes never return,
+    /// because objects may lack a majority of their old or new replicas for the rescan.
     pub fn needs_force(&self, gone: &BTreeSet<NodeId>) -> bool {
         let Some(old) = &self.old else { return false };
         let is_new = self.participants().iter().any(|node| gone.contains(node));
@@ -368,7 +359,7 @@ impl Configuration {
                 || loses_majority(&self.members, self.replication_factor, &lost))
     }
 
-    /// Makes the joint configuration that follows this stable one.
+    /// Builds the joint configuration that follows this stable one.
     fn joint(&self, members: BTreeSet<NodeId>, replication_factor: u32) -> Self {
         let old = OldConfiguration {
             members: self.members.clone(),
@@ -385,12 +376,12 @@ impl Configuration {
     }
 }
 
-/// Returns how many of these members keep each object.
+/// Returns the size of each object's replica set.
 fn replica_count(members: &BTreeSet<NodeId>, replication_factor: u32) -> usize {
     members.len().min(replication_factor as usize)
 }
 
-/// Tells whether there may be an object that has too few replicas left for a majority of them.
+/// Returns whether some object may have lost the majority of its replicas.
 fn loses_majority(
     members: &BTreeSet<NodeId>,
     replication_factor: u32,
@@ -401,17 +392,17 @@ fn loses_majority(
 }
 
 impl GroupTable {
-    /// Returns those whose rescan the change under way still wants; empty without a change.
+    /// Returns the members whose rescan is pending; empty if no change is in progress.
     pub fn pending_rescans(&self) -> BTreeSet<NodeId> {
         self.configuration().pending_rescans(&self.acknowledged)
     }
 
-    /// Returns the changes that were forced after this epoch (rule 14), oldest first: the epoch that followed, who was lost, and
-    /// whether objects may have lost their majority.
+    /// Returns the forced changes after `epoch` (rule 14), oldest first: the resulting epoch, the
+    /// lost members, and whether objects may have lost their majority.
     pub fn forces_since(&self, epoch: u64) -> Vec<(u64, BTreeSet<NodeId>, bool)> {
         let newest = self.chain.iter().rev();
         let pairs = newest.clone().zip(newest.skip(1)).take_while(|(now, _)| now.epoch > epoch);
-        // Only a force leads from one joint configuration to another.
+        // Only a forced change leads from one joint configuration to another.
         let forced = pairs.filter(|(now, before)| now.is_joint() && before.is_joint());
         let summarize = |(now, before): (&Configuration, &Configuration)| {
             let lost = &before.participants() - &now.participants();
@@ -422,26 +413,26 @@ impl GroupTable {
         forces
     }
 
-    /// Returns who was lost in the change under way: it goes on without them (rule 14).
+    /// Returns the members forced out of the change in progress (rule 14).
     pub fn lost(&self) -> BTreeSet<NodeId> {
         let change = self.chain.iter().rev().take_while(|configuration| configuration.is_joint());
         let before = change.last().map(Configuration::participants).unwrap_or_default();
         &before - &self.configuration().participants()
     }
 
-    /// Returns why there can be no other change now: one is under way.
+    /// Returns the refusal for a new change if one is already in progress.
     pub fn change_in_progress(&self) -> Option<TableRefusal> {
         let epoch = self.configuration().is_joint().then(|| self.epoch())?;
         Some(TableRefusal::Joint { epoch, waits_for: self.pending_rescans() })
     }
 
-    /// Returns the claim under which a node is a member; `None` = it is none.
+    /// Returns the node's group and incarnation, or `None` if it is not a member.
     pub fn incarnation_of(&self, node: &NodeId) -> Option<GroupIncarnation> {
         let entry = self.entries.get(node)?;
         Some(GroupIncarnation { group: self.name.clone(), incarnation: entry.incarnation })
     }
 
-    /// Makes the table of a group that one node founds.
+    /// Creates the table of a new standalone group with one member.
     pub fn found(name: String, founder: MemberEntry, settings: Settings, capacity: u32) -> Self {
         let node = founder.member.node;
         let first = Configuration {
@@ -469,7 +460,8 @@ impl GroupTable {
         }
     }
 
-    /// Makes the table of a group that one node founds beside others: it is open from the first object on, and has none yet.
+    /// Creates the table of a new group among existing ones: federated from the outset and, having
+    /// no objects, already published.
     pub fn found_federated(
         name: String,
         founder: MemberEntry,
@@ -482,29 +474,28 @@ impl GroupTable {
         table
     }
 
-    /// Says which world the group is in.
     #[must_use]
     pub fn with_world(mut self, world: World) -> Self {
         self.world = Some(world);
         self
     }
 
-    /// Returns the present configuration. The chain is never empty; an empty one reads as a table of nobody.
+    /// Returns the current configuration. The chain is never empty; the fallback is the empty
+    /// configuration.
     pub fn configuration(&self) -> &Configuration {
         self.chain.back().unwrap_or(Configuration::empty())
     }
 
-    /// Returns the present epoch.
     pub fn epoch(&self) -> u64 {
         self.configuration().epoch
     }
 
-    /// Returns how many members the group has, or in a joint configuration will have.
+    /// Returns the number of members; in a joint configuration, of the new members.
     pub fn count(&self) -> u32 {
         self.configuration().members.len() as u32
     }
 
-    /// Returns the member of this name: its id, or one of its addresses.
+    /// Finds a member by id, peer address or storage address.
     pub fn find_member(&self, name: &str) -> Option<&MemberEntry> {
         let is_match = |entry: &&MemberEntry| {
             let Member { peer, storage, .. } = &entry.member;
@@ -514,7 +505,7 @@ impl GroupTable {
         by_id.or_else(|| self.entries.values().find(is_match))
     }
 
-    /// Applies an entry of the log. Nothing changes when it is refused.
+    /// Applies a committed command. A refused command changes nothing.
     pub fn apply(&mut self, command: &TableCommand) -> Applied {
         if self.dissolved.is_some() {
             return Applied::Refused(TableRefusal::Dissolved);
@@ -537,7 +528,7 @@ impl GroupTable {
             }
             TableCommand::Federate { floor } => self.federate(*floor),
             TableCommand::Drain { into } => self.drain(into),
-            // One that is alone has nothing to do with holders.
+            // A standalone group publishes nothing to holders.
             TableCommand::Published => {
                 let is_federated = self.configuration().is_federated();
                 Ok(is_federated && !std::mem::replace(&mut self.is_published, is_federated))
@@ -564,7 +555,7 @@ impl GroupTable {
         let mut members = last.members.clone();
         let mut entries = self.entries.clone();
         for (node, incarnation) in remove {
-            // A removal of another claim is late: whoever sits there now came after it.
+            // Ignore a late removal of another incarnation: the node has rejoined since.
             if entries.get(node).is_some_and(|entry| entry.incarnation == *incarnation) {
                 members.remove(node);
             }
@@ -575,7 +566,7 @@ impl GroupTable {
         for entry in add {
             let node = entry.member.node;
             if entries.get(&node).is_some_and(|held| held.incarnation != entry.incarnation) {
-                // It sits here under an older claim, which has to end first: what it promised under that one is gone.
+                // The older incarnation must be removed first: its promises are gone.
                 return Err(TableRefusal::NotAMember { node });
             }
             if entries.keys().any(|other| *other != node && other.tag() == node.tag()) {
@@ -599,7 +590,7 @@ impl GroupTable {
         Ok(true)
     }
 
-    /// A change like any other: no round that began before it ends after it (rule 3).
+    /// Goes through a joint configuration like any change, so that no round spans it (rule 3).
     fn federate(&mut self, floor: HomeEpoch) -> Result<bool, TableRefusal> {
         let last = self.stable()?;
         if last.federated >= Some(floor) {
@@ -610,7 +601,7 @@ impl GroupTable {
         Ok(true)
     }
 
-    /// Once there is no way back: registers that are vacant count as having refused every number.
+    /// Irreversible: from now on, vacant registers count as having refused every home epoch.
     fn drain(&mut self, into: &str) -> Result<bool, TableRefusal> {
         let is_new = self.draining_into.as_deref() != Some(into);
         if !self.stable()?.is_federated() || !is_new {
@@ -653,7 +644,7 @@ impl GroupTable {
         let old = OldConfiguration { lost: lost.copied().collect(), ..old.clone() };
         let mut members = &last.members - gone;
         if members.is_empty() {
-            // Nobody is left to go on to: the change is taken back.
+            // All new members are lost: revert to the surviving old ones.
             members = &old.members - &old.lost;
         }
         if !members.contains(&by) {
@@ -711,7 +702,7 @@ impl GroupTable {
             return Ok(false);
         }
         if settings.replication_factor != self.settings.replication_factor {
-            // Other replica sets: a change like any other, with a rescan.
+            // The replica sets change, which needs a joint configuration and a rescan.
             let last = self.stable()?;
             let next = last.joint(last.members.clone(), settings.replication_factor);
             self.push(next);
@@ -732,7 +723,8 @@ impl GroupTable {
     }
 
     fn set_super_peer(&mut self, node: NodeId) -> Result<bool, TableRefusal> {
-        // One that is on its way out may win an election, but its name must not stay when its seat is gone.
+        // A departing member may win an election, but must not remain the recorded super-peer after
+        // its entry is removed.
         let stays = self.configuration().members.contains(&node);
         if !stays || !self.entries.contains_key(&node) {
             return Err(TableRefusal::NotAMember { node });

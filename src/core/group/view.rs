@@ -1,4 +1,4 @@
-//! What a node knows about itself and its group. It is published as a whole: one writer, any number of readers.
+//! A node's view of itself and its group: an immutable snapshot with one writer and many readers.
 
 use std::{
     borrow::Cow,
@@ -25,136 +25,130 @@ use crate::{
     world::{Position, World},
 };
 
-/// The state of a node in its group, from its start to its end.
+/// A node's role and lifecycle state in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub enum RoleState {
-    /// It looks for a group.
+    /// Searching for a group.
     Discovering,
-    /// It has asked a group for a place.
+    /// Has asked to join a group.
     Joining,
-    /// It is a member.
+    /// A member that does not lead.
     Peer,
-    /// It leads its group, and was started as a peer.
+    /// Leads its group, and was started as a peer.
     ProvisionalSuperPeer,
-    /// It leads its group, and was started as a super-peer.
+    /// Leads its group, and was started as a super-peer.
     PermanentSuperPeer,
-    /// It is a member of a group that has no leader at the moment.
+    /// A member of a group that currently has no leader.
     Electing,
-    /// It is on its way out, or out: without a table it has left, and looks for no other group until it is asked into one
-    /// or started again.
+    /// Leaving its group or, without a table, has left. It searches for no other group until it is
+    /// invited or restarted.
     Leaving,
     /// Its group was dissolved.
     Dissolved,
 }
 
 impl RoleState {
-    /// Returns the state's word in the contract.
+    /// Returns the state's name in the API.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 
-    /// Tells whether the node leads its group.
     pub fn leads(self) -> bool {
         matches!(self, Self::ProvisionalSuperPeer | Self::PermanentSuperPeer)
     }
 }
 
-/// How another member looks from here.
+/// Another member's liveness, as seen by this node.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, IntoStaticStr,
 )]
 #[strum(serialize_all = "kebab-case")]
 pub enum Liveness {
-    /// It answers.
+    /// The member responds.
     Alive,
-    /// This node, or another member, cannot reach it.
+    /// This node or another member cannot reach it.
     Suspect,
-    /// Nobody reaches it.
+    /// No member reaches it.
     Dead,
 }
 
 impl Liveness {
-    /// Returns the word in the contract.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 }
 
-/// How and when a member was seen.
+/// A member's liveness and time of last contact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LivenessObservation {
-    /// How it looks.
     pub liveness: Liveness,
-    /// When this node last heard of it; `None` = never.
+    /// Time of the last contact; `None` if there was none.
     pub last_seen: Option<UnixMs>,
 }
 
-/// Why a node is not ready whose clock is wrong. Both times are told with it, where somebody asks.
+/// Unready reason for a skewed clock. Callers add both clock readings when they report it.
 pub const WRONG_CLOCK: &str = "its clock is wrong";
 
-/// Why a node is not ready that has heard of no group yet.
+/// Unready reason for a node that has found no group yet.
 pub const DISCOVERING: &str = "looking for a group";
 
-/// The view.
 #[derive(Debug, Clone, PartialEq)]
 pub struct View {
-    /// This node.
     pub this: Member,
-    /// Whether it was started as a super-peer.
+    /// Whether the node was started as a super-peer.
     pub permanent: bool,
-    /// Where it stands.
     pub state: RoleState,
-    /// The group that it waits for a place in.
+    /// The group that the node is waiting to join.
     pub waits_for: Option<JoinStatus>,
-    /// The last group that did not take it in, and why, while it has none.
+    /// The last failed join and its reason, while the node has no group.
     pub refused: Option<String>,
-    /// The cell that it stands in, if it is to go to the group of that.
+    /// The other group's cell that the node is in, if it should migrate there.
     pub away: Option<ForeignCell>,
-    /// Its group's table as far as this node has it; `None` while it has no group.
+    /// The locally applied group table; `None` without a group.
     pub table: Option<Arc<GroupTable>>,
-    /// Who leads the group now, as far as this node knows; `None` during an election.
+    /// The current leader, if known; `None` during an election.
     pub super_peer: Option<NodeId>,
-    /// The term of that leader.
+    /// The leader's Raft term.
     pub term: u64,
-    /// Who votes. While the voters change, those of before.
+    /// The voters; during a Raft membership change, the old ones.
     pub voters: BTreeSet<NodeId>,
-    /// The other members as they look from here.
+    /// Liveness of the other members.
     pub observations: BTreeMap<NodeId, LivenessObservation>,
-    /// Whether a majority of the voters was heard of lately. A group without one says so.
+    /// Whether a majority of the voters was recently reachable. If not, the group reports itself
+    /// degraded.
     pub has_majority: bool,
-    /// Whether this node's clock shows another time than those of the group (rule 22).
+    /// Whether this node's clock disagrees with the group's (rule 22).
     pub has_wrong_clock: bool,
-    /// Whether as many members voted as can, once or more since this node has its place. Until then the group may not bear
-    /// the loss of a member.
+    /// Whether the voter set has reached its full size at least once since this node joined. Until
+    /// then the group may not survive the loss of a member.
     pub has_voters: bool,
-    /// Until when the node takes part in what members decide about objects (rule 14); `None` = without an end.
+    /// End of this node's lease to take part in decisions about objects (rule 14); `None` if
+    /// unlimited.
     pub lease: Option<MonotonicUs>,
-    /// The world that positions lie in.
     pub world: World,
-    /// The settings of this node: its modes, and what a group that it founds starts with.
+    /// This node's settings: its default modes, and the initial settings of a group that it founds.
     pub settings: Settings,
 }
 
-/// What a node is when it is started. What it founds a group with.
+/// A node's startup parameters, also used to found a group.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Founder {
-    /// The node.
     pub this: Member,
-    /// Whether it was started as a super-peer.
+    /// Whether the node was started as a super-peer.
     pub permanent: bool,
-    /// The claim under which it sits in the group that it founds.
+    /// The node's incarnation in the group that it founds.
     pub incarnation: u64,
-    /// The most members that this group may have.
+    /// Maximum number of members of that group.
     pub capacity: u32,
-    /// The world that positions lie in.
     pub world: World,
-    /// The settings of its configuration.
+    /// The configured settings.
     pub settings: Settings,
 }
 
 impl Founder {
-    /// A peer at the origin of a world of 10 by 10, for the tests of all rooms.
+    /// A peer at the origin of a 10 by 10 world, for tests in any crate.
     #[doc(hidden)]
     pub fn example(key: u8) -> Self {
         Self {
@@ -180,7 +174,7 @@ impl Founder {
 }
 
 impl View {
-    /// Returns the view of a node that looks for a group.
+    /// Returns the view of a node that is searching for a group.
     pub fn discovering(founder: &Founder) -> Self {
         Self {
             this: founder.this.clone(),
@@ -203,7 +197,7 @@ impl View {
         }
     }
 
-    /// Returns the view of a node that leads the group of one that it has founded under this name.
+    /// Returns the view of a node that leads its newly founded single-member group.
     pub fn founded(name: String, founder: &Founder) -> Self {
         let Founder { this, permanent, incarnation, capacity, settings, .. } = founder.clone();
         let node = this.node;
@@ -224,37 +218,38 @@ impl View {
         }
     }
 
-    /// Returns the settings that hold. The group decides about the replication factor; the rest is each node's own.
+    /// Returns the effective settings: the group's replication factor, and the node's own values
+    /// otherwise.
     pub fn settings(&self) -> Settings {
         let of_group = self.group().map(|table| table.settings.replication_factor);
         let replication_factor = of_group.unwrap_or(self.settings.replication_factor);
         Settings { replication_factor, ..self.settings }
     }
 
-    /// Returns the table of the group that the node is in; `None` while it has no group, only asks for a place in one, or
-    /// belongs to one that was dissolved.
+    /// Returns the group table; `None` while the node is searching or joining, or if its group is
+    /// dissolved.
     pub fn group(&self) -> Option<&Arc<GroupTable>> {
         let outside = [RoleState::Discovering, RoleState::Joining, RoleState::Dissolved];
         let table = self.table.as_ref().filter(|_| !outside.contains(&self.state))?;
         (table.dissolved.is_none() && table.entries.contains_key(&self.this.node)).then_some(table)
     }
 
-    /// Tells whether this node alone keeps the objects of its group: then it is every quorum that there is.
+    /// Returns whether this node is the only replica of its objects, and so a quorum by itself.
     pub fn is_single_member(&self) -> bool {
         self.group().is_none_or(|table| table.entries.len() == 1)
     }
 
-    /// Tells whether its group knows of others, where objects may live.
+    /// Returns whether the group knows of other groups, where objects may have their home.
     pub fn is_federated(&self) -> bool {
         self.group().is_some_and(|table| table.configuration().is_federated())
     }
 
-    /// Returns the members of the group, this node included; without a group there are none.
+    /// Returns the members, including this node; empty without a group.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.group().into_iter().flat_map(|table| table.entries.values().map(|entry| &entry.member))
     }
 
-    /// Returns where each member stands, as other groups are told.
+    /// Returns the members' positions, as reported to other groups.
     pub fn member_positions(&self) -> Vec<MemberPosition> {
         let Some(table) = self.group() else { return Vec::new() };
         let stay = &table.configuration().members;
@@ -276,7 +271,7 @@ impl View {
         self.group().map_or(0, |table| table.epoch())
     }
 
-    /// Returns how a member looks from here. This node is alive; one that was not looked at yet is suspect.
+    /// Returns a member's liveness. This node is alive; a member not yet observed is suspect.
     pub fn observation(&self, node: &NodeId) -> LivenessObservation {
         let unseen = || match *node == self.this.node {
             true => LivenessObservation { liveness: Liveness::Alive, last_seen: None },
@@ -285,25 +280,25 @@ impl View {
         self.observations.get(node).copied().unwrap_or_else(unseen)
     }
 
-    /// Returns the word for the node's role.
+    /// Returns the role's name in the API.
     pub fn role(&self) -> &'static str {
         if self.state.leads() { "super-peer" } else { "peer" }
     }
 
-    /// Tells whether a caller names this node: by its id, or by one of its addresses.
+    /// Returns whether `name` is this node's id, peer address or storage address.
     pub fn is_own_name(&self, name: &str) -> bool {
         let Member { node, peer, storage, .. } = &self.this;
         name.parse() == Ok(*node) || name == peer || name == storage
     }
 
-    /// Returns the member that a caller names.
+    /// Finds a member by id or address.
     ///
     /// # Errors
-    /// When there is none of that name, which tells who there is, and without a group.
+    /// There is no group, or no such member; the latter error lists the members.
     pub fn member(&self, name: &str) -> Result<&Member, ControlError> {
         let table = self.group().ok_or_else(|| self.no_group())?;
         let named = table.find_member(name).map(|entry| &entry.member);
-        // The addresses of this node may be newer than the table.
+        // This node's addresses may be newer than the table's.
         let named = named.or_else(|| self.is_own_name(name).then_some(&self.this));
         named.ok_or_else(|| {
             let members: Vec<_> = table.entries.keys().map(ToString::to_string).collect();
@@ -312,13 +307,13 @@ impl View {
         })
     }
 
-    /// Says that there is no group, as an answer.
+    /// Builds the error for a request that needs a group.
     pub fn no_group(&self) -> ControlError {
         ControlError::NoGroup { reason: self.unready_reason().unwrap_or(DISCOVERING.into()) }
     }
 
-    /// Returns how many more members the group can lose now, whichever they are, and still have a majority of its voters and
-    /// of the replicas of every object.
+    /// Returns how many more arbitrary members may fail while a majority of the voters and of every
+    /// object's replicas remains.
     pub fn tolerates(&self) -> u32 {
         let Some(table) = self.group().filter(|_| self.has_majority) else { return 0 };
         let now = table.configuration();
@@ -327,7 +322,7 @@ impl View {
             is_lost || self.observation(node).liveness != Liveness::Alive
         };
         let spare = |members: &BTreeSet<NodeId>, limit: usize| {
-            // All who are gone may be replicas of the same object.
+            // Worst case: all failed members are replicas of the same object.
             let gone = members.iter().filter(is_gone).count();
             (members.len().min(limit).saturating_sub(1) / 2).saturating_sub(gone)
         };
@@ -338,18 +333,20 @@ impl View {
         old.into_iter().fold(new.min(voters), usize::min) as u32
     }
 
-    /// Says why the node is not ready, if it is not. Ready is who is in a group and stays: it takes reads and writes in
-    /// fast mode, also while its group elects, or has no majority. A newcomer is ready once as many members vote as can. Nobody is
-    /// whose clock is wrong.
+    /// Returns the reason the node is not ready, if any.
+    ///
+    /// A member that is not leaving is ready even during an election or without a majority, since
+    /// it still serves fast reads and writes. A new member is ready once the voter set is complete.
+    /// A node with a wrong clock is never ready.
     pub fn unready_reason(&self) -> Option<Cow<'static, str>> {
         let reason = match (self.state, self.group()) {
             (RoleState::Leaving, Some(_)) => "leaving its group",
             (RoleState::Leaving, None) => {
-                "it has left its group; start it again to look for another one, or ask it in with addPeer"
+                "it has left its group; restart it to search for another one, or invite it with addPeer"
             }
             (_, Some(_)) if self.has_wrong_clock => WRONG_CLOCK,
             (_, Some(_)) if !self.has_voters => {
-                "new in its group: it waits until as many members vote as can"
+                "new in its group: waiting for the voter set to be complete"
             }
             (_, Some(_)) => return None,
             (RoleState::Dissolved, None) => "its group was dissolved; looking for another one",
@@ -364,34 +361,32 @@ impl View {
         Some(reason.into())
     }
 
-    /// Says what the group of a node that is ready cannot do, if there is something.
+    /// Describes how the group of a ready node is degraded, if it is.
     pub fn degradation(&self) -> Option<String> {
         let table = self.group()?;
         if !self.has_majority {
             let is_alive = |voter: &&NodeId| self.observation(voter).liveness == Liveness::Alive;
             let alive = self.voters.iter().filter(is_alive).count();
             return Some(format!(
-                "the group has no majority: {alive} of its {} voters are there; fast reads and \
-                 writes go on, its members and settings do not change",
+                "the group has no majority: {alive} of its {} voters are alive; fast reads and \
+                 writes continue, but its members and settings cannot change",
                 self.voters.len()
             ));
         }
         let electing = self.super_peer.is_none() || self.state == RoleState::Electing;
-        electing.then(|| format!("the group {} elects a super-peer", table.name))
+        electing.then(|| format!("the group {} is electing a super-peer", table.name))
     }
 }
 
 /// The group whose site is nearest to a position.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NearestGroup {
-    /// The group.
     pub group: String,
-    /// Its super-peer.
     pub super_peer: NodeId,
 }
 
-/// Returns the nearest of this node's own group and the groups that it has heard of. Of equally near ones it is the own
-/// one, else the first by name. `None` when there is no group.
+/// Returns the nearest of this node's group and the known groups, or `None` if there are none. Ties
+/// go to this node's group, then by name.
 pub fn nearest(view: &View, known: &[GroupAdvert], to: Position) -> Option<NearestGroup> {
     let square = |site: Position| (site.x - to.x).powi(2) + (site.y - to.y).powi(2);
     let own = view.group().map(|table| {
@@ -448,7 +443,8 @@ mod tests {
         assert!(view.unready_reason().unwrap().contains("vote"), "{:?}", view.unready_reason());
     }
 
-    /// Of `members`, those below `voters` vote, and those in `gone` do not answer.
+    /// Returns the failures tolerated by `members` nodes, of which the first `voters` vote and
+    /// those in `gone` are dead.
     fn tolerated(members: u8, voters: u8, gone: &[u8]) -> u32 {
         let node = |key| Founder::example(key).this.node;
         let mut view = View::founded("group-x".into(), &founder(0, 1.0));
@@ -488,13 +484,13 @@ mod tests {
         assert_eq!((view.epoch(), view.members().count()), (0, 0));
         assert_eq!(view.unready_reason().as_deref(), Some(DISCOVERING));
         assert!(matches!(view.member("a:71"), Err(ControlError::NoGroup { .. })));
-        // A table that is still being filled is no group yet, one that has ended no longer.
+        // A table does not count as a group while the node is still joining, or after it has left.
         view.table = View::founded("group-x".into(), &founder).table;
         view.state = RoleState::Joining;
         let (group, address) = ("group-x".into(), "a:91".into());
         view.waits_for = Some(JoinStatus { group, address, wait: JoinWait::Election });
         let waits =
-            "waiting for a place in group-x, and for its next super-peer (last asked: a:91)";
+            "waiting to join group-x, pending its next super-peer (last asked: a:91)";
         assert_eq!(view.unready_reason().as_deref(), Some(waits));
         (view.state, view.waits_for) = (RoleState::Leaving, None);
         assert_eq!(
@@ -511,7 +507,7 @@ mod tests {
         let mut view = View::founded("group-x".into(), &founder(7, 1.0));
         view.voters.extend([NodeId::from_key([8; 32]), NodeId::from_key([9; 32])]);
         view.super_peer = None;
-        assert!(view.degradation().unwrap().contains("elects"));
+        assert!(view.degradation().unwrap().contains("electing"));
         view.has_majority = false;
         assert_eq!(view.unready_reason(), None);
         assert!(
@@ -546,7 +542,7 @@ mod tests {
         let groupless = View::discovering(&founder(7, 1.0));
         assert_eq!(nearest(&groupless, &known, Position::default()).unwrap().group, "group-b");
         assert_eq!(nearest(&groupless, &[], Position::default()), None);
-        // What others say of the own group is older than what it knows itself.
+        // Adverts of the node's own group are ignored: its table is newer.
         let stale = [advert("group-m", 9, 9.0)];
         let nearest = nearest(&view, &stale, Position { x: 9.0, y: 0.0 }).unwrap();
         assert_eq!(nearest.super_peer, view.this.node);

@@ -1,57 +1,48 @@
-//! The differences between two views: what is logged and counted when a view is published.
+//! Differences between two views, logged and counted when a view is published.
 
 use crate::{
     group::view::{RoleState, View},
     model::node_id::NodeId,
 };
 
-/// One difference.
+/// One difference between two views.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ViewChange {
-    /// The node is in another group, or in none.
+    /// The node switched groups, or has none.
     Group {
-        /// Where it was.
         from: Option<String>,
-        /// Where it is.
         to: Option<String>,
     },
-    /// Its role is another.
+    /// The node's role changed.
     Role {
-        /// What it was.
         from: RoleState,
-        /// What it is.
         to: RoleState,
     },
-    /// The group is led by somebody else, or by nobody.
+    /// The leader changed, or there is none.
     SuperPeer {
-        /// Who leads it.
         to: Option<NodeId>,
-        /// In which term.
         term: u64,
     },
-    /// The group has another configuration.
+    /// The group entered a new epoch.
     Epoch {
-        /// Its number.
         to: u64,
-        /// How many members it has.
         members: u32,
-        /// Whether the change to it is still under way.
+        /// Whether the configuration change is still in progress.
         joint: bool,
     },
-    /// The group ends, and gives its objects away first (home rule 19).
+    /// The group began to drain its objects before dissolving (home rule 19).
     Draining {
-        /// The group that takes them.
+        /// The successor group.
         into: String,
     },
-    /// A member has come.
     Joined(NodeId),
-    /// A member has gone.
     Removed(NodeId),
-    /// The group has lost its majority, or has it back.
+    /// The group lost (`false`) or regained (`true`) its majority.
     Majority(bool),
 }
 
-/// Returns what is different, in the order in which it is told. Members of another group do not count as come or gone.
+/// Returns the differences in logging order. A group switch reports no members as joined or
+/// removed.
 pub fn changes(old: &View, new: &View) -> Vec<ViewChange> {
     let mut changes = Vec::new();
     let (was, is) = (old.group(), new.group());
@@ -85,7 +76,7 @@ pub fn changes(old: &View, new: &View) -> Vec<ViewChange> {
         let (old_members, new_members) = (&was.configuration().members, &now.members);
         changes.extend(new_members.difference(old_members).copied().map(ViewChange::Joined));
         changes.extend(old_members.difference(new_members).copied().map(ViewChange::Removed));
-        // A node that stops or leaves knows of none any more, which says nothing of the group.
+        // A stopping or leaving node sees no majority, which says nothing about the group.
         let has_gone = old.state != new.state && new.state == RoleState::Leaving;
         if old.has_majority != new.has_majority && !has_gone {
             changes.push(ViewChange::Majority(new.has_majority));
@@ -131,7 +122,7 @@ mod tests {
             ViewChange::Epoch { to: 1, members: 1, joint: false },
         ];
         assert_eq!(changes(&old, &new), expected);
-        // Of a group that is lost only that is told.
+        // Losing the group reports only the group and the role.
         let [group, role, ..] = expected;
         assert_eq!(changes(&new, &old).len(), 2, "{group:?} {role:?}");
     }

@@ -1,4 +1,4 @@
-//! Decides what a client's request about the group means for this node: an answer, or an order to the membership.
+//! Turns a client's control request into an immediate response or an admin command.
 
 use crate::{
     group::{
@@ -12,21 +12,18 @@ use crate::{
     model::node_id::NodeId,
 };
 
-/// What becomes of a request.
+/// The action to take for a control request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ControlDecision {
-    /// It is answered at once: `true` = so it is, `false` = there is nothing to do.
+    /// Respond immediately: `true` if the request is satisfied, `false` if there is nothing to do.
     Respond(bool),
-    /// This node's own settings become these.
+    /// Replace this node's local settings.
     Settings(Settings),
-    /// Membership carries it out.
+    /// Pass the command to the membership state machine.
     Admin(AdminCommand),
 }
 
-/// Decides about a request.
-///
-/// # Errors
-/// When it cannot be granted, with the way out.
+/// Decides how to handle a control request, given the current view and the known groups.
 pub fn decide(
     request: &ControlRequest,
     view: &View,
@@ -62,7 +59,7 @@ pub fn decide(
             let given = || ControlError::UnknownSuperPeer { given: new_super_peer.clone() };
             let to = resolve_super_peer(new_super_peer, table, known).ok_or_else(given)?;
             if Some(to) == view.super_peer {
-                // It is there already.
+                // The member is already in that group.
                 return Ok(ControlDecision::Respond(true));
             }
             if table.entries.contains_key(&to) {
@@ -70,7 +67,7 @@ pub fn decide(
             }
             AdminCommand::Migrate { node, to }
         }
-        // A member need not be told: whoever leads is heard of, or an election is under way.
+        // A follower has nothing to do: it either has a leader or an election is in progress.
         ControlRequest::SuperPeerLeaves if !view.state.leads() => {
             return Ok(ControlDecision::Respond(view.super_peer.is_none()));
         }
@@ -88,7 +85,8 @@ pub fn decide(
     Ok(ControlDecision::Admin(command))
 }
 
-/// Decides about asking the node at an address in. Whether a member stays one, the super-peer knows.
+/// Decides whether to invite the node at `address`. Only the super-peer knows whether an existing
+/// member is about to be removed.
 fn invite(
     address: &str,
     is_member: bool,
@@ -101,11 +99,11 @@ fn invite(
     Ok(ControlDecision::Admin(AdminCommand::AddPeer { address: address.to_owned() }))
 }
 
-/// Decides about a change of a setting. The replication factor is the group's; the modes and the migration are the node's
-/// own, for requests that name none.
+/// Decides how to apply a setting. The replication factor is group-wide; the default modes and
+/// migration are local to the node.
 ///
 /// # Errors
-/// When the value is out of range, or there is no group.
+/// The value is out of range, or the setting is group-wide and there is no group.
 pub fn decide_setting(change: SettingChange, view: &View) -> Result<ControlDecision, ControlError> {
     let mut settings = view.settings;
     settings.set(change)?;
@@ -116,8 +114,8 @@ pub fn decide_setting(change: SettingChange, view: &View) -> Result<ControlDecis
     Ok(ControlDecision::Admin(AdminCommand::Write(TableCommand::Set(change))))
 }
 
-/// Says why membership did not carry an order out.
-/// `target` is the address or the node that the order was about.
+/// Converts an admin command's failure into a client error. `target` is the address or node that
+/// the command referred to.
 pub fn to_control_error(
     admin_error: AdminError,
     target: &str,
@@ -130,7 +128,7 @@ pub fn to_control_error(
         || ControlError::OnlyMember { node: view.this.node.to_string(), group: table.name.clone() };
     match admin_error {
         AdminError::NoGroup => view.no_group(),
-        // The order was for whoever leads, and nobody does for the moment, or another one than a moment ago.
+        // The command was meant for the leader, and there is none or it has just changed.
         AdminError::NotLeader { .. } => ControlError::Election { group },
         AdminError::NotAMember(node) => match view.member(&node.to_string()) {
             Err(error) => error,
@@ -144,7 +142,7 @@ pub fn to_control_error(
         AdminError::Table(refused @ TableRefusal::Joint { .. }) => change_in_progress(&refused),
         AdminError::Unknown => ControlError::Unknown { group },
         AdminError::Unreachable => {
-            let reason = "nobody of this network answers there".to_owned();
+            let reason = "no node of this network responds at that address".to_owned();
             ControlError::Unreachable { address: target.to_owned(), reason }
         }
         AdminError::NoResponse(node) => {
@@ -153,19 +151,19 @@ pub fn to_control_error(
             if view.super_peer == Some(node) {
                 return ControlError::SuperPeerUnreachable { group, super_peer: address };
             }
-            let reason = format!("{node} does not answer, and has to take part");
+            let reason = format!("{node} is required but does not respond");
             ControlError::Unreachable { address, reason }
         }
         AdminError::Bound => ControlError::Declined {
             address: target.to_owned(),
             reason: AdminError::Bound.to_string(),
         },
-        AdminError::Busy => ControlError::Busy { what: "another order".to_owned() },
+        AdminError::Busy => ControlError::Busy { what: "another admin command".to_owned() },
         other => ControlError::Refused { reason: other.to_string() },
     }
 }
 
-/// Says that another change has to end first, and what it waits for.
+/// Builds the error for a blocking configuration change, including what it waits for.
 fn change_in_progress(refused: &TableRefusal) -> ControlError {
     ControlError::Busy { what: format!("another change of the group ({refused})") }
 }
@@ -216,7 +214,7 @@ mod tests {
         NodeId::from_key([key; 32])
     }
 
-    /// The view of node 7 of a group of 7, 8 and 9 that 8 leads.
+    /// The view of node 7 in a group of 7, 8 and 9, led by 8.
     fn follower_view() -> View {
         let mut view = View::founded("group-x".into(), &Founder::example(7));
         let table = Arc::make_mut(view.table.as_mut().unwrap());
@@ -298,7 +296,7 @@ mod tests {
                 "{request:?}"
             );
         }
-        // Who does not lead does not accept a join, and names who does.
+        // A follower rejects a join and names the leader.
         let join = ControlRequest::Join {
             peer,
             storage: unknown_peer.clone(),

@@ -1,9 +1,12 @@
-//! Control requests: what clients and older nodes ask about a group by name and address, and the answers.
+//! Control requests: group administration by clients and older nodes, which identify members by id
+//! or address.
 //!
-//! The edges decode a [`ControlRequest`] and encode the answer. The membership core alone decides who may join, leave, move or
-//! be removed. `true` = done, `false` = there was nothing to do; everything else is a [`ControlError`].
-//! Any member may be asked: a member passes on what only the super-peer can do. [`ControlRequest::Join`] is the exception: its
-//! answer names the super-peer instead.
+//! The API layer decodes a [`ControlRequest`] and encodes the result: `true` for done, `false` for
+//! nothing to do, otherwise a [`ControlError`]. Only the membership state machine decides who may
+//! join, leave, migrate or be removed.
+//!
+//! Any member accepts requests and forwards those that need the super-peer. The exception is
+//! [`ControlRequest::Join`], whose error names the super-peer instead.
 
 pub mod decide;
 
@@ -18,188 +21,163 @@ use crate::{
     world::{Position, PositionError},
 };
 
-/// What is asked. Addresses are `host:port`; a `peer` is a member's id, its peer address or its storage address.
+/// A group administration request. Addresses are `host:port`; a member is named by its id, peer
+/// address or storage address.
 #[derive(Debug, Clone, PartialEq, IntoStaticStr)]
 pub enum ControlRequest {
-    /// Let the node at this peer address into this node's group. `true` once it is a member, also when it was one before.
+    /// Admits the node at this peer address to this node's group. `true` once it is a member, even
+    /// if it already was.
     Join {
-        /// Its peer address, where it is asked back.
+        /// Its peer address, used to confirm the join.
         peer: String,
-        /// Its storage address.
         storage: String,
-        /// Where it stands.
         position: Position,
     },
-    /// Take this node itself out of its group. `true` once it is on its way out: its state is `leaving` from then on, and
-    /// it has left when it has no group any more. It stays without one until another node asks it in ([`ControlRequest::Join`],
-    /// [`ControlRequest::AddPeer`]) or it is started again.
+    /// Takes this node out of its group. `true` once its state is `leaving`; it has left when it
+    /// has no group. It then stays idle until it is invited ([`ControlRequest::Join`],
+    /// [`ControlRequest::AddPeer`]) or restarted.
     Leave,
-    /// Have a member leave this node's group as [`ControlRequest::Leave`] does for this node itself. `true` once the table says
-    /// so. `false` when no member has that name.
+    /// Makes a member leave, like [`ControlRequest::Leave`]. `true` once the table shows it,
+    /// `false` if no member has that name.
     PeerLeaves {
-        /// The member.
         name: String,
     },
-    /// Take a member out of this node's group. `true` once the table says so, `false` when no member has that name. The
-    /// member looks for another group at once, and comes back to this one by itself after ten minutes at the earliest.
+    /// Removes a member. `true` once the table shows it, `false` if no member has that name. The
+    /// member searches for another group at once, and does not rejoin uninvited for ten minutes.
     RemovePeer {
-        /// The member.
         name: String,
     },
-    /// Ask the node at this peer address to join this node's group. `true` once it is a member, also when it was one
-    /// before.
+    /// Invites the node at this peer address. `true` once it is a member, even if it already was.
     AddPeer {
-        /// Its peer address.
         address: String,
     },
-    /// Move a member of this node's group to the group of another super-peer. `true` once a place is kept for it there,
-    /// it has agreed, and it is no member here any more. `false` when no member has that name.
+    /// Migrates a member to another super-peer's group. `true` once a slot is reserved there, the
+    /// member has agreed and it is removed here; `false` if no member has that name.
     Migrate {
-        /// The member.
         peer: String,
-        /// The other super-peer: its id or its peer address.
+        /// The target super-peer's id or peer address.
         new_super_peer: String,
     },
-    /// The caller says that the group's super-peer leaves: look whether it still leads, and elect another if not. `false`
-    /// when it leads.
+    /// Reports that the super-peer is leaving: checks whether it still leads, and elects another if
+    /// not. `false` if it leads.
     SuperPeerLeaves,
-    /// The caller says that the node at this address has come or gone: look. `true` once a member of that address is
-    /// about to be asked whether it still is one; of all others there is nothing to do, since the log tells every member
-    /// who is one.
+    /// Reports that the node at this address has joined or left. `true` once a probe of that member
+    /// is scheduled. Non-members need no action, since the log tells every member who is in the
+    /// group.
     Notify {
         /// Its peer address.
         host: String,
     },
-    /// A member has another position now. `true` once the table has it.
+    /// Sets a member's position. `true` once the table shows it.
     PositionOf {
-        /// The member.
         peer: String,
-        /// Where it stands. In the world.
+        /// Must lie within the world.
         position: Position,
     },
 }
 
 impl ControlRequest {
-    /// Names the request's kind.
     pub fn kind(&self) -> &'static str {
         self.into()
     }
 }
 
-/// Why a request was not granted.
+/// Failure of a control request.
 #[derive(Debug, Clone, PartialEq, Error)]
 pub enum ControlError {
-    /// The node belongs to no group at the moment.
+    /// The node currently has no group.
     #[error("this node has no group yet: {reason}")]
     NoGroup {
-        /// What it does instead.
+        /// The node's current activity, such as searching or joining.
         reason: Cow<'static, str>,
     },
-    /// The group has no super-peer at the moment.
+    /// The group currently has no super-peer.
     #[error("the group {group} has no super-peer at the moment: an election is under way")]
     Election {
-        /// The group.
         group: String,
     },
-    /// The group's super-peer cannot be reached from here.
+    /// The super-peer is unreachable from this node.
     #[error(
-        "the super-peer of the group {group}, at {super_peer}, does not answer: it is to carry this out"
+        "the super-peer of the group {group}, at {super_peer}, must execute this request but does not respond"
     )]
     SuperPeerUnreachable {
-        /// The group.
         group: String,
-        /// The peer address of its super-peer.
+        /// The super-peer's peer address.
         super_peer: String,
     },
     /// Another node leads the group.
     #[error("this node does not lead the group {group}; ask its super-peer at {super_peer}")]
     NotSuperPeer {
-        /// The group.
         group: String,
-        /// The peer address of its super-peer.
+        /// The super-peer's peer address.
         super_peer: String,
     },
-    /// The group has no free place.
+    /// The group has no free slot.
     #[error("the group {group} is full: it has {members} of {capacity} members{}", .next.as_ref().map(|at| format!("; ask the super-peer at {at}")).unwrap_or_default())]
     Full {
-        /// The group.
         group: String,
-        /// How many it has.
         members: u32,
-        /// How many it may have.
         capacity: u32,
-        /// The peer address of the nearest super-peer that is known to have room.
+        /// Peer address of the nearest super-peer known to have a free slot.
         next: Option<String>,
     },
-    /// The name is not one of the group, or the caller is wrong about a member.
+    /// The name matches no member, or the request contradicts the member's state.
     #[error(transparent)]
     Peer(#[from] PeerError),
-    /// A group would lose its only member.
+    /// The group would lose its only member.
     #[error(
         "{node} is the only member of {group}; stop the node or let it leave (`nomad leave`) instead"
     )]
     OnlyMember {
-        /// The member.
         node: String,
-        /// The group.
         group: String,
     },
-    /// No group is known that this super-peer leads.
+    /// No known group is led by this super-peer.
     #[error(
         "no group of the super-peer {given:?} is known here; GET /nomad/v1/groups lists those that are"
     )]
     UnknownSuperPeer {
-        /// The name.
         given: String,
     },
-    /// The other group has no room.
+    /// The target group has no free slot.
     #[error(
-        "the group of the super-peer {super_peer} has no free place; GET /nomad/v1/groups shows which groups have"
+        "the group of the super-peer {super_peer} has no free slot; GET /nomad/v1/groups shows which groups have one"
     )]
     NoFreeSlot {
-        /// The other super-peer.
         super_peer: NodeId,
     },
-    /// The other node cannot be reached, or belongs to another network.
-    #[error("the node at {address} cannot be asked: {reason}")]
+    /// The other node is unreachable or belongs to another network.
+    #[error("the node at {address} cannot be reached: {reason}")]
     Unreachable {
-        /// Its address.
         address: String,
-        /// Why.
         reason: String,
     },
-    /// The other node does not want to.
+    /// The other node declined.
     #[error("the node at {address} refuses: {reason}")]
     Declined {
-        /// Its address.
         address: String,
-        /// Its reason.
         reason: String,
     },
-    /// The group's majority did not answer: nothing is known of the outcome.
+    /// No majority responded in time, so the outcome is unknown.
     #[error(
-        "no majority of the group {group} answered in time, so that the outcome is unknown; look at the members and ask again"
+        "no majority of the group {group} responded in time, so the outcome is unknown; check the members and retry"
     )]
     Unknown {
-        /// The group.
         group: String,
     },
-    /// Something else is under way that has to end first.
-    #[error("{what} is under way; ask again in a moment")]
+    /// Another operation must finish first.
+    #[error("{what} is under way; retry in a moment")]
     Busy {
-        /// What it is.
         what: String,
     },
-    /// The group's table does not take the change.
-    #[error("the group does not take the change: {reason}")]
+    /// The group table rejected the change.
+    #[error("the group rejected the change: {reason}")]
     Refused {
-        /// Why.
         reason: String,
     },
-    /// The replication factor is out of range.
     #[error(transparent)]
     ReplicationFactor(#[from] ReplicationFactorError),
-    /// The position is not in the world.
+    /// The position is outside the world.
     #[error(transparent)]
     Position(#[from] PositionError),
 }

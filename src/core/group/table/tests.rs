@@ -60,7 +60,8 @@ fn change_leaves_joint_after_old_members_acknowledge() {
     assert_eq!((table.epoch(), table.count()), (3, 3));
     assert_eq!(table.apply(&change(&[member_entry(4, 1)], &[(node(3), 1)])), Applied::Done);
     assert_eq!((table.epoch(), table.count(), table.entries.len()), (4, 3, 4));
-    // The newcomer's word settles nothing; of three replicas one may be missing, two may not.
+    // The new member's acknowledgement does not count. One of three old replicas may be missing,
+    // two may not.
     assert_eq!(acknowledge(&mut table, 4), Applied::Done);
     assert_eq!(acknowledge(&mut table, 1), Applied::Done);
     assert_eq!(acknowledge(&mut table, 1), Applied::Unchanged);
@@ -96,7 +97,7 @@ fn second_change_is_refused_while_joint() {
     assert_eq!(table.apply(&change(&[member_entry(4, 1)], &[])), refused);
     let factor = TableCommand::Set(SettingChange::ReplicationFactor(2));
     assert_eq!(table.apply(&factor), refused);
-    // What needs no rescan need not wait.
+    // Commands that need no rescan are not blocked.
     let mode = TableCommand::Set(SettingChange::StorageMode(StorageMode::Safe));
     assert_eq!(table.apply(&mode), Applied::Done);
 }
@@ -105,7 +106,7 @@ fn second_change_is_refused_while_joint() {
 fn federation_is_a_change_and_publishes_once() {
     let mut table = group_of(3, 3);
     let federated = |time| TableCommand::Federate { floor: HomeEpoch(Version { time, node: 0 }) };
-    assert_eq!(table.apply(&TableCommand::Published), Applied::Unchanged, "it is alone");
+    assert_eq!(table.apply(&TableCommand::Published), Applied::Unchanged, "it is standalone");
     assert_eq!(table.apply(&federated(0)), Applied::Done);
     assert!(table.configuration().is_joint() && table.configuration().is_federated());
     assert!(matches!(table.apply(&federated(5)), Applied::Refused(TableRefusal::Joint { .. })));
@@ -142,7 +143,7 @@ fn late_removal_ignores_newer_incarnation() {
     acknowledge(&mut table, 1);
     assert_eq!(table.apply(&change(&[], &[(node(2), 1)])), Applied::Unchanged);
     assert_eq!(table.entries[&node(2)].incarnation, 2);
-    // Nor does one claim take the place of another without an end of the first.
+    // A new incarnation cannot replace the old one until that is removed.
     let refused = Applied::Refused(TableRefusal::NotAMember { node: node(2) });
     assert_eq!(table.apply(&change(&[member_entry(2, 3)], &[])), refused);
     assert_eq!(table.apply(&change(&[member_entry(2, 3)], &[(node(2), 2)])), refused);
@@ -186,7 +187,7 @@ fn duplicate_tag_is_refused() {
     assert_eq!(table.apply(&change(&[twin], &[])), refused);
 }
 
-/// Rule 14: the lost leave both configurations, and all others do the rescan.
+/// Rule 14: lost members leave both configurations, and all survivors rescan.
 #[test]
 fn forced_change_excludes_lost_members() {
     let mut table = group_of(5, 3);
@@ -206,7 +207,7 @@ fn forced_change_excludes_lost_members() {
     assert_eq!(
         (old.members.len(), old.lost),
         (5, [4, 5].map(node).into()),
-        "a majority is one of all"
+        "majorities count lost members too"
     );
     acknowledge(&mut table, 1);
     acknowledge(&mut table, 2);
@@ -217,8 +218,8 @@ fn forced_change_excludes_lost_members() {
     assert_eq!(table.apply(&force(epoch)), over);
 }
 
-/// Who is lost says nothing of those who have not finished yet: they live, and are waited for. A new member may have the last
-/// copy as well as an old one.
+/// Survivors that have not finished are awaited. A new member may have the last copy just like an
+/// old one.
 #[test]
 fn forced_change_waits_for_all_survivors() {
     let mut table = group_of(5, 3);
@@ -230,22 +231,22 @@ fn forced_change_waits_for_all_survivors() {
         !table.configuration().needs_force(&[node(5)].into()),
         "two of three replicas are left"
     );
-    assert!(!table.configuration().needs_force(&[node(9)].into()), "a stranger");
+    assert!(!table.configuration().needs_force(&[node(9)].into()), "a non-member");
     assert_eq!(
         table.apply(&TableCommand::Force { epoch, lost: gone.clone(), by: node(1) }),
         Applied::Done
     );
-    assert!(!table.configuration().needs_force(&gone), "that is done");
+    assert!(!table.configuration().needs_force(&gone), "already forced");
     for n in [1, 2, 3] {
         assert_eq!(acknowledge(&mut table, n), Applied::Done);
     }
     assert_eq!(table.pending_rescans(), [node(6)].into());
-    assert!(table.configuration().needs_force(&[node(6)].into()), "nobody may be missing");
+    assert!(table.configuration().needs_force(&[node(6)].into()), "every survivor is required");
     acknowledge(&mut table, 6);
     assert_eq!((table.configuration().is_joint(), table.count()), (false, 4));
 }
 
-/// A mark keeps its number until it is taken back, whoever leads, and ends with the change.
+/// A mark retains its number until it is cleared, across leaders, and ends with the change.
 #[test]
 fn unreachable_members_are_marked_during_change() {
     let mut table = group_of(5, 3);
@@ -272,7 +273,7 @@ fn unreachable_members_are_marked_during_change() {
     assert!(!table.configuration().is_joint() && table.unreachable.is_empty());
 }
 
-/// Newcomers that die before they have anything end no group: they are left out, and nothing is lost.
+/// New members that die before receiving data are dropped, and nothing is lost.
 #[test]
 fn lost_newcomers_are_rolled_back() {
     let mut table = group_of(1, 3);
@@ -300,7 +301,7 @@ fn forced_change_cannot_exclude_own_super_peer() {
     assert_eq!(table, before);
 }
 
-/// All who were to stay are lost: those who were to go are the group again.
+/// If all remaining members are lost, the members being removed form the group again.
 #[test]
 fn change_reverts_when_all_new_members_are_lost() {
     let mut table = group_of(3, 3);
@@ -364,7 +365,7 @@ fn command() -> impl Strategy<Value = TableCommand> {
     ]
 }
 
-/// Aims at the present epoch where a command names one: else nearly all would be refused.
+/// Redirects most commands to the current epoch; otherwise nearly all would be refused.
 fn with_current_epoch(command: TableCommand, table: &GroupTable) -> TableCommand {
     match command {
         TableCommand::Acknowledge { node, epoch } if epoch % 8 != 0 => {
@@ -382,10 +383,10 @@ fn check(before: &GroupTable, after: &GroupTable, applied: &Applied) {
         assert_eq!(before, after, "{applied:?} changed something");
     }
     let configuration = after.configuration();
-    assert!(configuration.members.contains(&after.super_peer), "a stranger leads");
+    assert!(configuration.members.contains(&after.super_peer), "the super-peer is not a member");
     assert!(after.count() <= after.capacity);
     let members: BTreeSet<_> = after.entries.keys().copied().collect();
-    assert_eq!(members, configuration.participants(), "a member without a seat, or the reverse");
+    assert_eq!(members, configuration.participants(), "entries and participants differ");
     assert!(configuration.is_joint() || after.acknowledged.is_empty());
     assert!(after.acknowledged.is_subset(&configuration.participants()));
     let chain: Vec<_> = after.chain.iter().collect();
@@ -403,11 +404,12 @@ fn check(before: &GroupTable, after: &GroupTable, applied: &Applied) {
     let removed = before.entries.iter().filter(|(node, member_entry)| {
         after.entries.get(node).is_some_and(|now| now.incarnation != member_entry.incarnation)
     });
-    assert_eq!(removed.count(), 0, "one claim took the place of another at once");
+    assert_eq!(removed.count(), 0, "an incarnation was replaced without a removal");
 }
 
 proptest! {
-    /// Whatever is written in whatever order: what must hold of a table holds, and all members come to the same one.
+    /// Any command sequence preserves the table's invariants and yields the same table on every
+    /// member.
     #[test]
     fn any_command_sequence_preserves_invariants(
         commands in prop::collection::vec(command(), 1..80),
@@ -427,7 +429,7 @@ proptest! {
     }
 }
 
-/// What an earlier version has written reads as a group that is alone, and one that is alone writes what an earlier version reads.
+/// Standalone configurations are byte-compatible with earlier versions in both directions.
 #[test]
 fn standalone_configuration_uses_legacy_encoding() {
     let stable = group_of(3, 3).configuration().clone();
