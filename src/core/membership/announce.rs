@@ -1,4 +1,4 @@
-//! What a membership tells others: announcements, links to keep, reports. Each is sent when it changes.
+//! Emits the advert, the links to maintain and reports, each only when it changes.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use crate::{
     model::node_id::NodeId,
 };
 
-/// How often members are looked at for a change of their liveness, at most.
+/// Minimum interval between checks for liveness changes.
 const LIVENESS_US: u64 = 500_000;
 
-/// What was shown last.
+/// The values last emitted.
 #[derive(Debug, Default)]
 pub(super) struct Announced {
     advert: Option<GroupAdvert>,
@@ -24,14 +24,14 @@ pub(super) struct Announced {
     seeker: Option<Seeker>,
     whereabouts: Option<Whereabouts>,
     links: BTreeMap<NodeId, String>,
-    /// The group, and the epoch up to which its forced changes were told of.
+    /// The group, and the epoch up to which its forced changes were reported.
     forced: Option<(String, u64)>,
     liveness: BTreeMap<NodeId, Liveness>,
     liveness_at: ActiveTime,
 }
 
 impl Membership {
-    /// Shows what has changed in this step.
+    /// Emits everything that changed in this step.
     pub(super) fn announce(&mut self) {
         self.announce_advert();
         self.announce_seeker();
@@ -64,7 +64,7 @@ impl Membership {
             self.announced.seeker = seeker;
             self.out.push(MembershipEffect::Seek(seeker));
         }
-        // One that has only asked for a place is no sign that the group lives.
+        // A node that has only asked to join is no evidence that the group is alive.
         let belongs = self.has_log && !matches!(self.stage, MembershipStage::Stopped);
         let group = self.hard_state.group.clone().filter(|_| belongs);
         let (node, peer) = (self.node(), self.this.peer.clone());
@@ -83,7 +83,7 @@ impl Membership {
         let mut links = BTreeMap::new();
         if let (MembershipStage::Member(_), Some(table)) = (&self.stage, self.table()) {
             for node in table.entries.keys().filter(|node| **node != this) {
-                // At this node's own address was one that is lost.
+                // An entry with this node's own address belongs to a lost member.
                 if let Some(address) = self.address_of(*node).filter(|at| *at != self.this.peer) {
                     links.insert(*node, address);
                 }
@@ -95,19 +95,19 @@ impl Membership {
         }
     }
 
-    /// Tells whether nothing about the links has changed; nearly always so, and cheap to see.
+    /// Fast path for the common case that the links are unchanged.
     fn links_unchanged(&self) -> bool {
-        let (MembershipStage::Member(is_member), Some(table)) = (&self.stage, self.table()) else {
+        let (MembershipStage::Member(member_state), Some(table)) = (&self.stage, self.table()) else {
             return self.announced.links.is_empty();
         };
-        is_member.has_located_nobody()
+        member_state.has_located_nobody()
             && table.entries.len() == self.announced.links.len() + 1
             && self.announced.links.iter().all(|(node, address)| {
                 table.entries.get(node).is_some_and(|entry| entry.member.peer == *address)
             })
     }
 
-    /// Shows which changes of the group were forced.
+    /// Reports new forced changes.
     fn announce_forced(&mut self) {
         let is_member = self.is_member();
         let Some(table) = self.table().filter(|_| is_member) else {
@@ -135,7 +135,7 @@ impl Membership {
             return;
         }
         self.announced.liveness_at = self.clock.now().plus(LIVENESS_US);
-        // Links to a newcomer take a moment: until the next look it counts as if it lived.
+        // Links to a new member take a moment, so it counts as alive until the next check.
         let initial =
             |(node, seen): (NodeId, MemberLiveness)| match self.announced.liveness.get(&node) {
                 Some(_) => (node, seen.liveness),

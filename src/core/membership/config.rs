@@ -1,19 +1,20 @@
-//! The input of a new membership: its configuration, and what it has kept from its last run.
+//! Inputs of the membership state machine: its configuration and its persisted state.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{group::Settings, model::time::UnixSecs, world::World};
 
-/// What a membership has kept durably. It is written before it is used: see [`MembershipEffect::Persist`](super::MembershipEffect).
+/// Durable membership state. Persisted before use; see
+/// [`MembershipEffect::Persist`](super::MembershipEffect).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipHardState {
-    /// The node's present claim. All lower ones are void for ever.
+    /// The current incarnation. All lower ones are permanently void.
     #[serde(rename = "claim")]
     pub incarnation: u64,
-    /// The group that the present claim is bound to. It is used for no other.
+    /// The only group that the current incarnation may be used for.
     #[serde(rename = "home")]
     pub group: Option<String>,
-    /// Since when, by the wall clock; 0 in what an earlier version has kept.
+    /// Wall-clock time of the last change; 0 in files written by earlier versions.
     #[serde(default)]
     pub since: UnixSecs,
 }
@@ -25,80 +26,80 @@ impl Default for MembershipHardState {
     }
 }
 
-/// The configuration. Times are microseconds.
+/// Membership configuration. Durations are in microseconds.
 #[derive(Debug, Clone)]
 pub struct MembershipConfig {
-    /// `node.maxPeers`: the most members of a group that this node founds.
+    /// `node.maxPeers`: capacity of a group that this node founds.
     pub capacity: u32,
-    /// `group.voters`: the most voters.
+    /// `group.voters`: maximum number of voters.
     pub voters: u32,
-    /// What a group that this node founds starts with.
+    /// Initial settings of a group that this node founds.
     pub settings: Settings,
     /// `node.group.voronoiGrouping`: join the nearest group instead of the first.
     pub voronoi_grouping: bool,
-    /// Whether there is any source to find others by. Without one a node founds its group at once.
+    /// Whether any discovery source is configured. Without one, the node founds a group at once.
     pub has_sources: bool,
     /// `bootstrap.discoveryWindow`.
     pub discovery_window_us: u64,
-    /// How long one that is started as a super-peer listens when nobody at all answers; at most the discovery window.
+    /// Discovery time of a permanent super-peer when no node responds at all; at most the discovery
+    /// window.
     pub silence_us: u64,
     /// `bootstrap.provisionalPollInterval`.
     pub provisional_poll_us: u64,
-    /// `bootstrap.electionTimeout`: the longest election; also how long a hand-over may take.
+    /// `bootstrap.electionTimeout`: maximum duration of an election or a leadership transfer.
     pub election_timeout_us: u64,
-    /// How long voters wait after the link to the leader broke: its lease.
+    /// Leader lease: the time voters wait after the link to the leader breaks.
     pub leader_lease_us: u64,
     /// `schedule.healthCheck`.
     pub health_check_us: u64,
     /// `group.removeAfter`.
     pub remove_after_us: u64,
-    /// `group.quorumLossGrace`; 0 = never.
+    /// `group.quorumLossGrace`; 0 means unlimited.
     pub quorum_loss_grace_us: u64,
-    /// How long the group may be without an answer from a majority before it reports that it has none.
+    /// Time without a quorum response after which the leader reports that it has no majority.
     pub quorum_silent_us: u64,
-    /// After how long without a link a voter is replaced.
+    /// Time without a link after which a voter is replaced.
     pub suspect_after_us: u64,
-    /// How long a member that was taken out by order stays away from that group, unless it is asked back or started
-    /// again.
+    /// Time for which a member removed by an admin command avoids that group, unless it is invited
+    /// or restarted.
     pub rejoin_ban_us: u64,
-    /// The world that this node stands in.
     pub world: World,
     /// `group.migrationCooldown`.
     pub migration_cooldown_us: u64,
-    /// How long joins are gathered before they become one change.
+    /// Window in which joins are batched into one change.
     pub gather_us: u64,
-    /// Mistakes put in on purpose.
+    /// Planted bugs.
     #[cfg(test)]
     pub faults: MembershipFaults,
 }
 
-/// Mistakes that the simulation must catch when they are put in. Tests alone can put them in.
+/// Planted bugs that the simulation must catch. Only tests can enable them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MembershipFaults {
-    /// A node goes to another group under the claim that the first one has.
+    /// A node joins another group without advancing its incarnation.
     pub incarnation_is_reused: bool,
-    /// A node uses a claim before it is durable.
+    /// A node uses an incarnation before it is durable.
     pub incarnation_is_not_durable: bool,
-    /// A super-peer adds a node without asking it back.
+    /// A super-peer adds a node without confirming its incarnation.
     pub no_confirm: bool,
     /// Two groups may each dissolve into the other.
     pub merge_without_ranking: bool,
     /// Members' rescans are acknowledged on their behalf.
     pub acknowledge_for_others: bool,
-    /// The leader removes members that it cannot reach itself, even if other members reach them.
+    /// The leader removes members that it cannot reach, even if other members reach them.
     pub remove_without_reports: bool,
-    /// A node says that its claim is void before that is durable.
+    /// A node reports its incarnation as void before that is durable.
     pub void_at_once: bool,
-    /// Who was silent for long is taken for lost, whether it takes part or not.
+    /// A long-silent member is forced out even if it may still hold a lease.
     pub force_out_lease_holders: bool,
-    /// A member that is marked as silent gets a lease.
+    /// A member marked unreachable gets a lease.
     pub lease_despite_mark: bool,
-    /// Any number of members votes.
+    /// The number of voters may be even.
     pub even_voters: bool,
 }
 
 impl MembershipFaults {
-    /// No mistake.
+    /// No planted bugs.
     pub const NONE: Self = Self {
         incarnation_is_reused: false,
         incarnation_is_not_durable: false,
@@ -114,7 +115,7 @@ impl MembershipFaults {
 }
 
 impl MembershipConfig {
-    /// Returns the mistakes that a test has put in; elsewhere there are none.
+    /// Returns the planted bugs; always none outside tests.
     pub(super) const fn faults(&self) -> MembershipFaults {
         #[cfg(test)]
         return self.faults;
@@ -122,7 +123,7 @@ impl MembershipConfig {
         return MembershipFaults::NONE;
     }
 
-    /// The times of the shipped configuration.
+    /// Creates a configuration with the default timing.
     pub fn new(capacity: u32, settings: Settings) -> Self {
         const S: u64 = 1_000_000;
         Self {

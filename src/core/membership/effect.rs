@@ -1,4 +1,4 @@
-//! The effects of a membership: what the shell has to do, in this order, and what it has to report.
+//! Effects of the membership state machine, which the runtime executes in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,147 +21,127 @@ use crate::{
     world::{Position, World},
 };
 
-/// Something to do. Those with a [`Ticket`] are answered by the event that carries it, once.
+/// An action for the runtime. An effect with a [`Ticket`] is completed by exactly one event with
+/// that ticket.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MembershipEffect {
-    /// Keep this durably, then send `Persisted`. What depends on it is an effect of that event, never an earlier one.
+    /// Persist the state, then send `Persisted`. Effects that depend on it are emitted only after
+    /// that event.
     Persist {
-        /// Named by `Persisted`.
         ticket: Ticket,
-        /// What is kept.
         hard_state: MembershipHardState,
     },
-    /// Look for groups, then send `Found`.
+    /// Search for groups, then send `Found`.
     Find {
-        /// Named by `Found`.
         ticket: Ticket,
-        /// Around which position.
+        /// Center of the search.
         near: Position,
-        /// For how long at most.
+        /// Maximum duration of the search.
         window_us: u64,
-        /// What ends the search early.
+        /// Condition that ends the search early.
         goal: SearchGoal,
     },
-    /// Ask the node at an address, then send `Answered`.
+    /// Send a request to an address, then send `Response`.
     AskAddress {
-        /// Named by `Answered`.
         ticket: Ticket,
         /// `host:port` of a peer listener.
         address: String,
-        /// The question.
         request: MembershipRequest,
     },
-    /// Ask a node that links are kept to, then send `Answered`.
+    /// Send a request over a maintained link, then send `Response`.
     AskNode {
-        /// Named by `Answered`.
         ticket: Ticket,
-        /// The node.
         node: NodeId,
-        /// The question.
         request: MembershipRequest,
     },
-    /// Reply to another node.
+    /// Respond to another node's request.
     Reply {
-        /// Its question.
         request_id: RequestId,
-        /// The answer.
         response: MembershipResponse,
     },
-    /// Answer a client's order.
+    /// Complete a client's admin command.
     Done {
-        /// The order.
         request_id: RequestId,
-        /// What became of it.
         result: Result<(), AdminError>,
     },
-    /// Write an entry, then send `Proposed`.
+    /// Propose a command to the Raft log, then send `Proposed`.
     Propose {
-        /// Named by `Proposed`.
         ticket: Ticket,
-        /// The entry.
         command: TableCommand,
     },
-    /// Set who votes and who follows, then send `MembershipChanged`.
+    /// Change the Raft membership, then send `MembershipChanged`.
     ChangeMembership {
-        /// Named by `MembershipChanged`.
         ticket: Ticket,
-        /// Who votes.
         voters: BTreeSet<NodeId>,
-        /// Who follows.
         learners: BTreeSet<NodeId>,
     },
-    /// Start the log of a new group, then send `LogReady`.
+    /// Create the log of a new group, then send `LogReady`.
     FoundLog {
-        /// Named by `LogReady`.
         ticket: Ticket,
-        /// The new group's table.
         table: Box<GroupTable>,
     },
-    /// Make ready to be fed by the leader of a group, then send `LogReady`.
+    /// Open a log that follows the group's leader, then send `LogReady`.
     ///
-    /// The log answers only messages that are meant for this claim: see [`membership`](super) about voters.
+    /// The log accepts only messages addressed to this incarnation; see [`membership`](super) on
+    /// voters.
     FollowLog {
-        /// Named by `LogReady`.
         ticket: Ticket,
-        /// The group.
         group: String,
-        /// The claim under which the node was taken in.
+        /// The incarnation with which the node was admitted.
         incarnation: u64,
-        /// The group's deed, by which this node knows its members.
+        /// The group credentials, by which this node recognizes members.
         credentials: Option<Box<GroupCredentials>>,
     },
-    /// Stop and delete the log, then send `LogReady`. No log at all is fine.
+    /// Stop and delete the log, then send `LogReady`. Succeeds if there is no log.
     LeaveLog {
-        /// Named by `LogReady`.
         ticket: Ticket,
     },
     /// Start an election.
     Campaign,
-    /// Stop the leader's heartbeats in favour of this member, or start them again.
+    /// Pause the leader's heartbeats in favor of this member, or resume them.
     PauseHeartbeats(Option<NodeId>),
-    /// Announce this group, or nothing. Replaces what was said before.
+    /// Replace or withdraw this node's advert.
     Announce(Option<GroupAdvert>),
-    /// Say that this node looks for a group, or that it does not. Replaces what was said before.
+    /// Set whether this node announces that it is searching for a group.
     Seek(Option<Seeker>),
-    /// Say where this node is and to which group it belongs. Replaces what was said before.
+    /// Replace or withdraw this node's announced address and group.
     AnnounceWhereabouts(Option<Whereabouts>),
-    /// Keep links to these nodes at these addresses, and to no others.
+    /// Maintain links to exactly these nodes, at these addresses.
     MaintainLinks(BTreeMap<NodeId, String>),
-    /// Do this node's part of the rescan of a joint epoch, then send `Rescanned`.
+    /// Run this node's rescan for a joint epoch, then send `Rescanned`.
     Rescan {
         /// The joint epoch.
         epoch: u64,
     },
-    /// Log this, count it.
+    /// Log and count a report.
     Report(MembershipReport),
 }
 
-/// What ends a search before its window does.
+/// Condition that ends a search before its window does.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SearchGoal {
-    /// Nothing: the whole window counts.
+    /// Search for the whole window.
     Never,
-    /// A group that has a free place.
+    /// A group with a free slot.
     FreeSlot {
-        /// The groups that do not count.
+        /// Groups to ignore.
         excluded: BTreeSet<String>,
-        /// Whether those do not count either that have a dedicated super-peer.
+        /// Also ignore groups with a permanent super-peer.
         provisional_only: bool,
-        /// Whether those do not count either of which no member has answered.
+        /// Also ignore groups of which no member has responded.
         live_only: bool,
     },
-    /// Another address at which this group can be asked: its super-peer's, or that of any member.
+    /// A new address of this group's super-peer or of any member.
     Contact {
-        /// The group.
         group: String,
-        /// The addresses that are known.
+        /// Addresses already known.
         excluded: BTreeSet<String>,
     },
-    /// A group that all members of another one should go to.
+    /// A group that another group should merge into.
     Better {
-        /// The other one.
+        /// The group that would merge.
         than: Box<GroupAdvert>,
-        /// The groups that do not count.
+        /// Groups to ignore.
         excluded: BTreeSet<String>,
     },
     /// This super-peer's group.
@@ -171,7 +151,7 @@ pub enum SearchGoal {
 }
 
 impl SearchGoal {
-    /// Tells whether the search is over.
+    /// Returns whether `found` satisfies the goal.
     pub fn is_met(&self, found: &FoundGroups) -> bool {
         let mut adverts = found.adverts.iter();
         match self {
@@ -198,105 +178,88 @@ impl SearchGoal {
     }
 }
 
-/// A fact for the log. What can be seen of the published view is not among them: see
-/// [`view_change`](crate::group::view_change).
+/// An event to log. Changes visible in the published view are reported by
+/// [`view_change`](crate::group::view_change) instead.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MembershipReport {
-    /// A member looks otherwise from here.
+    /// A member's liveness changed.
     Liveness {
-        /// The member.
         node: NodeId,
-        /// How it looks.
         liveness: Liveness,
     },
-    /// One member cannot reach another, but this super-peer can.
+    /// Member `from` cannot reach member `to`, although this super-peer can.
     PairFault {
-        /// Who says so.
         from: NodeId,
-        /// Whom it cannot reach.
         to: NodeId,
-        /// `false` once it can again.
+        /// `true` when the fault begins, `false` when it ends.
         live_only: bool,
     },
-    /// The group is no more.
+    /// The group was dissolved.
     Dissolved {
-        /// The group.
         group: String,
-        /// Where its members go.
+        /// The group that its members should join.
         into: Option<String>,
     },
-    /// This node's place is gone: the group says that it is no member.
+    /// The group has removed this node.
     Removed {
-        /// The group.
         group: String,
-        /// The claim that was void from then on.
+        /// The incarnation that is now void.
         incarnation: u64,
     },
-    /// This node gave up its place, since no majority came back within the grace.
+    /// This node left because no majority returned within the grace period.
     GaveUp {
-        /// The group.
         group: String,
     },
-    /// This node gave up its place, since an operator has said that the group is lost: others take its objects over.
+    /// This node left because an operator declared the group lost; other groups adopt its objects.
     DeclaredLost {
-        /// The group.
         group: String,
     },
-    /// A change of the members waits. Told soon, when it takes long, and then now and again.
+    /// A configuration change is waiting. Reported early, again once it stalls, and then
+    /// periodically.
     ChangeBlocked {
         /// Its joint epoch.
         epoch: u64,
-        /// Whose rescan it still wants.
+        /// Members whose rescan is pending.
         waits_for: BTreeSet<NodeId>,
-        /// Whether it takes long.
+        /// Whether the change counts as stalled.
         is_long: bool,
     },
-    /// A change was forced (rule 14): it went on without members that are lost.
+    /// A change was forced to continue without lost members (rule 14).
     Forced {
-        /// The epoch that followed: joint, of those who are left.
+        /// The resulting joint epoch of the survivors.
         epoch: u64,
-        /// Who is lost.
         lost: BTreeSet<NodeId>,
-        /// Whether there may be objects that have lost the majority of their replicas.
+        /// Whether objects may have lost the majority of their replicas.
         loses_majorities: bool,
     },
-    /// This group has heard of a better one that has places for all its members, and asks it for them.
+    /// This group found a better one with slots for all its members, and is reserving them.
     MergeCandidate {
-        /// This group.
         group: String,
-        /// The other one.
         other: String,
     },
-    /// The group that this node is in stands in a world of another size than this node was started with. The group's counts.
+    /// The group's world size differs from this node's configuration. The group's applies.
     WorldMismatch {
-        /// The group's.
         group: World,
-        /// This node's.
         node: World,
     },
-    /// Another group of this network stands in a world of another size.
+    /// Another group in the network has a different world size.
     NeighborWorldMismatch {
-        /// The group.
         group: String,
-        /// Its world.
         theirs: World,
-        /// The one of this node's group.
+        /// The world of this node's group.
         own: World,
     },
-    /// This node has moved to the group of the cell that it stands in.
+    /// This node has migrated to the group of its cell.
     Migrated {
-        /// The group.
         group: String,
     },
-    /// This node still looks for a group.
+    /// This node is still searching for a group.
     Discovering,
-    /// This node still waits for a place in a group.
+    /// This node is still waiting to join a group.
     WaitingToJoin(JoinStatus),
     /// A group refused this node.
     JoinRefused {
-        /// The group.
         group: String,
-        /// Its reason.
         reason: String,
     },
 }

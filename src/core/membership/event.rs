@@ -1,4 +1,4 @@
-//! The events of a membership.
+//! Events and admin commands of the membership state machine.
 
 use std::sync::Arc;
 
@@ -20,111 +20,93 @@ use crate::{
     world::{Extent, Position},
 };
 
-/// Numbers a question from outside: another node's, or a client's. The shell draws them; one space for both.
+/// Id of an inbound request from a peer or a client. The runtime allocates both from one id space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// Something that happened.
+/// An input to the membership state machine.
 #[derive(Debug, Clone, PartialEq, IntoStaticStr)]
 pub enum MembershipEvent {
-    /// The first event: the node runs, its log was opened (if it had one) and looks like this.
+    /// The first event: the node is running, and its log, if any, is open.
     Started {
-        /// The log.
         log: LogState,
     },
     /// Time has passed.
     Tick,
-    /// The log has changed, if only by the silence of its quorum.
+    /// The log state changed, if only in the time since the last quorum response.
     LogChanged(LogState),
-    /// A search is over.
+    /// A search finished.
     Found {
-        /// The search.
         ticket: Ticket,
-        /// What was found.
         found: FoundGroups,
     },
-    /// A link stands.
+    /// A link came up.
     LinkUp(NodeId),
-    /// An open link is down, or a link that is to be kept could not be opened.
+    /// An open link went down, or a maintained link could not be opened.
     LinkDown(NodeId),
-    /// Another node asks. Each is replied to exactly once.
+    /// A request from another node. Each gets exactly one response.
     Request {
-        /// Who; it has proved that.
+        /// The authenticated sender.
         from: NodeId,
-        /// What the reply names.
         request_id: RequestId,
-        /// The question.
         request: MembershipRequest,
     },
-    /// Another node has answered, or has not.
+    /// The response to an outbound request, or its failure.
     Response {
-        /// The ask.
         ticket: Ticket,
-        /// Who answered; it has proved that.
+        /// The authenticated responder.
         by: Option<NodeId>,
-        /// The answer.
         response: AskResult,
     },
-    /// What was to be kept is durable. A failure to keep it is fatal to the node and is no event.
+    /// The hard state is durable. A persistence failure is fatal to the node and has no event.
     Persisted(Ticket),
-    /// An entry was written, or was not.
+    /// A proposal was applied or failed.
     Proposed {
-        /// The proposal.
         ticket: Ticket,
-        /// What its application did.
         outcome: Result<Applied, ProposeFailure>,
     },
-    /// Voters and learners were set (`true`), or perhaps not.
+    /// A Raft membership change finished. If `done` is false, its outcome is unknown.
     MembershipChanged {
-        /// The arrangement.
         ticket: Ticket,
-        /// Whether it is done.
         done: bool,
     },
-    /// A log was founded, made ready to follow, or left (`true`); or that failed.
+    /// Founding, following or leaving a log succeeded (`done`) or failed.
     LogReady {
-        /// The task.
         ticket: Ticket,
-        /// Whether it is done.
         done: bool,
     },
-    /// This node has done its part of the rescan of a joint epoch.
+    /// This node has finished its rescan for a joint epoch.
     Rescanned {
         /// The joint epoch.
         epoch: u64,
     },
-    /// These groups are known now, perhaps this node's own among them.
+    /// The currently known groups, possibly including this node's.
     AdvertsReceived(Vec<GroupAdvert>),
-    /// An operator has declared these groups lost, perhaps this node's own among them.
+    /// The groups that an operator has declared lost, possibly including this node's.
     Lost(Arc<LostGroups>),
-    /// The holders of objects know of all that this node has to tell them of a group, since this epoch began.
+    /// This node has published all its objects of `group` to their holders since `epoch` began.
     PublishedSince {
-        /// The group.
         group: String,
-        /// The epoch.
         epoch: u64,
     },
-    /// Objects that this node keeps of a group stand in these parts of the world, or did lately.
+    /// The area that this node's replicas for `group` occupy or recently occupied.
     ExtentReported {
-        /// The group.
         group: String,
-        /// The parts.
         extent: Extent,
     },
-    /// A client wants something. Answered by [`MembershipEffect::Done`](super::MembershipEffect::Done).
+    /// A client's admin command, completed by
+    /// [`MembershipEffect::Done`](super::MembershipEffect::Done).
     Admin {
-        /// What the answer names.
         request_id: RequestId,
-        /// What is wanted.
         command: AdminCommand,
     },
-    /// Nodes go to the group of the cell that they stand in (`true`), or stay where they are.
+    /// Enables or disables migration to the group of the node's cell.
     MigrationSet(bool),
     /// A decision of the position updater.
     Position(crate::position::PositionUpdate),
-    /// The process stops, which is not a leave.
+    /// The process is shutting down. It does not leave its group.
     Stopping,
-    /// What this node keeps of its group's objects is too old to go on from: it comes back as a new member (rule 3).
+    /// This node's replicas are too far behind to catch up, so it rejoins as a new member (rule 3).
     LeftBehind,
 }
 
@@ -138,49 +120,47 @@ impl Traceable for MembershipEvent {
     }
 }
 
-/// What a client can want of a membership. What only the super-peer can do is passed on to it by the other members.
+/// A client's command to the membership. Followers forward those that need the super-peer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum AdminCommand {
-    /// Leave the group, and do not look for another one.
+    /// Leave the group and do not search for another.
     Leave,
-    /// Move a member (or this node) to the group of another super-peer.
+    /// Migrate a member, possibly this node, to another super-peer's group.
     Migrate {
-        /// The member.
         node: NodeId,
-        /// The super-peer of the other group.
+        /// The target group's super-peer.
         to: NodeId,
     },
-    /// Ask the node at an address into this group.
+    /// Invite the node at an address to this group.
     AddPeer {
-        /// Where its peer listener is, as `host:port`.
+        /// Its peer listener, as `host:port`.
         address: String,
     },
-    /// Take a member out of this group. It looks for another one, and does not come back by itself for a long time.
+    /// Remove a member. It searches for another group and avoids this one for the rejoin ban
+    /// period.
     RemovePeer(NodeId),
-    /// Have a member leave this group and stay without one, as [`AdminCommand::Leave`] does for this node.
+    /// Make a member leave and stay idle, as [`AdminCommand::Leave`] does for this node.
     PeerLeaves(NodeId),
-    /// Ask a member whether it still holds its place.
+    /// Ask a member to confirm its incarnation.
     Probe(NodeId),
     /// Write a member's position into the table.
     SetPosition {
-        /// The member.
         node: NodeId,
-        /// Its position.
         position: Position,
     },
-    /// Let another member lead.
+    /// Transfer leadership to another member.
     SuperPeerLeave,
-    /// Write an entry that is not about the membership, such as a setting.
+    /// Propose a command that changes no members, such as a setting.
     Write(TableCommand),
 }
 
 impl AdminCommand {
-    /// Tells whether only the super-peer can carry it out.
+    /// Returns whether followers must forward the command to the super-peer.
     pub(super) fn needs_leader(&self) -> bool {
         !matches!(self, Self::Leave | Self::SuperPeerLeave)
     }
 
-    /// Tells whether it wants members to come or go.
+    /// Returns whether the command adds or removes members.
     pub(super) fn changes_members(&self) -> bool {
         match self {
             Self::Leave
@@ -194,7 +174,7 @@ impl AdminCommand {
         }
     }
 
-    /// Returns the member that is out of the group once it is carried out.
+    /// Returns the member that the command removes from the group.
     pub(super) fn removed_member(&self) -> Option<NodeId> {
         match self {
             Self::Migrate { node, .. } | Self::RemovePeer(node) | Self::PeerLeaves(node) => {
@@ -204,7 +184,8 @@ impl AdminCommand {
         }
     }
 
-    /// Tells whether another member may pass it on to this node. Of the log entries, only a change of the group's one setting may be.
+    /// Returns whether this node accepts the command from another member. Of the table commands,
+    /// only a replication factor change may be forwarded.
     pub(super) fn is_forwardable(&self) -> bool {
         match self {
             Self::Leave | Self::SuperPeerLeave => false,
@@ -222,68 +203,65 @@ impl AdminCommand {
     }
 }
 
-/// Why an entry was not written.
+/// Failure of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProposeFailure {
-    /// This node does not lead: nothing was written.
+    /// This node is not the leader; nothing was written.
     NotLeader,
-    /// It is not known whether it was written.
+    /// The entry may or may not have been committed.
     Unknown,
     /// There is no log, or it has failed.
     NoLog,
 }
 
-/// How an order has ended; `None` = it has only begun.
+/// Result of starting an admin command; `Ok(None)` means that it completes later.
 pub(super) type AdminResult = Result<Option<()>, AdminError>;
 
-/// Why an order was not carried out.
+/// Failure of an admin command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AdminError {
-    /// This node has no group.
     #[error("this node has no group now")]
     NoGroup,
     /// Another node leads the group.
     #[error("this node does not lead the group; ask its super-peer")]
     NotLeader {
-        /// Who does.
         leader: Option<NodeId>,
     },
-    /// There is no such member.
     #[error("{0} is not a member of the group")]
     NotAMember(NodeId),
-    /// There is no super-peer of that name to be found.
+    /// No group with this super-peer was found.
     #[error("no group of the super-peer {0} was found")]
     NoSuchGroup(NodeId),
-    /// The other group has no room.
-    #[error("the group of the super-peer {0} has no free place")]
+    /// The target group has no free slot.
+    #[error("the group of the super-peer {0} has no free slot")]
     NoFreeSlot(NodeId),
-    /// Nobody else can lead.
+    /// No other member is fit to lead.
     #[error("no other member can lead the group now")]
     NoSuccessor,
-    /// The super-peer itself cannot be taken out while it leads.
+    /// The super-peer cannot be removed while it leads.
     #[error(
-        "the super-peer leaves by handing over: `handleSuperPeerLeave`, or `nomad leave` there"
+        "the super-peer must transfer leadership to leave: use `handleSuperPeerLeave`, or run \
+         `nomad leave` on it"
     )]
     SuperPeer,
-    /// The other node said no.
     #[error("the other node refused")]
     Refused,
-    /// The other node belongs to a group that it does not leave for an invitation.
+    /// The invited node belongs to a group that it does not leave on invitation.
     #[error("the other node belongs to another group; `migrate` moves it from there")]
     Bound,
-    /// There is nobody to ask at that address.
+    /// No node responds at that address.
     #[error("the other node cannot be reached")]
     Unreachable,
-    /// This node has to take part and cannot be reached.
+    /// A node that the command requires is unreachable.
     #[error("{0} cannot be reached")]
     NoResponse(NodeId),
-    /// The table refused the entry.
+    /// The table refused the command.
     #[error(transparent)]
     Table(#[from] crate::group::table::TableRefusal),
     /// The outcome is unknown.
-    #[error("no answer in time; look at the group before you try again")]
+    #[error("no response in time; check the group before you retry")]
     Unknown,
-    /// Another order is being carried out.
-    #[error("another order is being carried out; try again when it is done")]
+    /// Another admin command is in progress.
+    #[error("another admin command is in progress; retry when it is done")]
     Busy,
 }

@@ -1,5 +1,7 @@
-//! Where the objects of the group stand: each member says it of those that it keeps, and the super-peer tells other groups, so that
-//! these ask only about places where this group may have something.
+//! Aggregates the group's extent, and reports world size mismatches.
+//!
+//! Each member reports the area that its replicas occupy, and the super-peer advertises the union,
+//! so that other groups send only spatial queries that may match.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ use crate::{
 };
 
 impl Membership {
-    /// Hears where the objects stand that this node keeps of a group. What is new in it is told at once.
+    /// Updates the local extent and, if it changed, sends a health report at once.
     pub(super) fn on_extent_reported(&mut self, group: String, extent: Extent) {
         let reported = Some((group, extent));
         if self.local_extent == reported {
@@ -25,20 +27,21 @@ impl Membership {
         }
     }
 
-    /// Returns where the objects stand that this node keeps of its group, if that is known.
+    /// Returns the local extent for the current group, if known.
     pub(super) fn own_extent(&self) -> Option<Extent> {
         let (group, extent) = self.local_extent.as_ref()?;
         (self.hard_state.group.as_ref() == Some(group)).then_some(*extent)
     }
 
-    /// A member says it. One that has just started does not know it yet: what it has said before still counts.
+    /// Records a member's extent. A restarted member reports `None` at first; its previous extent
+    /// stays valid.
     pub(super) fn record_extent(&mut self, node: NodeId, extent: Option<Extent>) {
         if let (Some(lead), Some(extent)) = (&mut self.lead, extent) {
             lead.extents.insert(node, extent);
         }
     }
 
-    /// Returns where the objects of the group stand; `None` = not enough members have said it.
+    /// Returns the group's extent, or `None` until the reports cover every replica set.
     pub(super) fn extent(&self, table: &GroupTable) -> Option<Extent> {
         let of_others = self.lead.iter().flat_map(|lead| &lead.extents);
         let of_others = of_others.map(|(node, extent)| (*node, *extent));
@@ -49,12 +52,12 @@ impl Membership {
         is_all.then(|| reported.values().fold(Extent::default(), Extent::union))
     }
 
-    /// Returns the world of this node's group, or else its own.
+    /// Returns the group's world, or the configured one if there is none.
     pub(super) fn world(&self) -> World {
         self.table().and_then(|table| table.world).unwrap_or(self.config.world)
     }
 
-    /// Reports groups that stand in another world, when they are new.
+    /// Reports newly seen groups with a different world size.
     pub(super) fn watch_worlds(&mut self, adverts: &[GroupAdvert]) {
         let own = self.world();
         let others = adverts.iter().filter(|advert| advert.world != own);
@@ -109,18 +112,18 @@ mod tests {
         assert_eq!(
             report_health(&mut harness, 2, Some(at(2.1))),
             None,
-            "three of five have said nothing"
+            "three of five have not reported"
         );
         let all = at(1.1).union(&at(2.1)).union(&at(3.1));
         assert_eq!(report_health(&mut harness, 3, Some(at(3.1))), Some(Some(all)));
-        assert_eq!(report_health(&mut harness, 3, None), None, "it has been started again");
+        assert_eq!(report_health(&mut harness, 3, None), None, "the member restarted");
         let more = all.union(&at(9.1));
         assert_eq!(
             announced_extent(&harness.step(extent_event(at(1.1).union(&at(9.1))))),
             Some(Some(more))
         );
         let other = MembershipEvent::ExtentReported { group: OTHER.into(), extent: at(5.0) };
-        assert_eq!(announced_extent(&harness.step(other)), Some(None), "it was in another group");
+        assert_eq!(announced_extent(&harness.step(other)), Some(None), "extent of another group");
     }
 
     #[test]
@@ -137,7 +140,7 @@ mod tests {
         let epoch = harness.log.table.as_ref().unwrap().epoch();
         let (majority, grants_lease, suspects) = (true, false, [].into());
         let response = Ok(MembershipResponse::Member { epoch, majority, grants_lease, suspects });
-        let ticket = ticket.expect("it reports");
+        let ticket = ticket.expect("no health report was sent");
         harness.step(MembershipEvent::Response { ticket, by: Some(node(1)), response });
         let effects =
             harness.step(MembershipEvent::ExtentReported { group: GROUP.into(), extent: at(1.1) });

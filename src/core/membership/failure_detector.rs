@@ -1,4 +1,5 @@
-//! Which other members are reachable: from this node, and on a super-peer also by the reports of the others.
+//! Failure detector: tracks which members this node reaches and, on a super-peer, which ones the
+//! other members report reaching.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +9,24 @@ use crate::{
     model::{node_id::NodeId, time::MonotonicUs},
 };
 
-/// How many reports in a row have to miss a member before the pair's fault is reported: links of a newcomer take a moment.
+/// Consecutive reports that must miss a member before a pair fault is reported; a new member's
+/// links take a moment.
 const MISSED_MAX: u32 = 2;
-/// How far apart they have to be: a newcomer reports twice at once, when it has its place and when it knows its super-peer.
+/// Minimum gap between counted reports. A new member reports twice in quick succession: on joining
+/// and on learning its super-peer.
 const REPORT_GAP_US: u64 = 1_000_000;
 
-/// The failure detector.
 #[derive(Debug, Default)]
 pub(super) struct FailureDetector {
     links: BTreeSet<NodeId>,
     last_contact: BTreeMap<NodeId, (ActiveTime, MonotonicUs)>,
     reports: BTreeMap<NodeId, (ActiveTime, BTreeSet<NodeId>)>,
-    /// Who misses whom: in how many reports, and since the last one that counted.
+    /// Per (reporter, missed member): the number of misses and the time of the last counted one.
     missed: BTreeMap<(NodeId, NodeId), (u32, ActiveTime)>,
 }
 
 impl FailureDetector {
-    /// Keeps only which links stand, for another group.
+    /// Resets everything but the link states, for a group switch.
     pub(super) fn links_only(self) -> Self {
         Self { links: self.links, ..Self::default() }
     }
@@ -45,12 +47,13 @@ impl FailureDetector {
         &self.links
     }
 
-    /// Takes note that a node said something.
+    /// Records a message from `node`.
     pub(super) fn record_contact(&mut self, node: NodeId, now: ActiveTime, clock: MonotonicUs) {
         self.last_contact.insert(node, (now, clock));
     }
 
-    /// Takes a member's report: whom it reaches. Returns the pairs whose fault is new (`true`) or over.
+    /// Records the set of nodes that `from` reaches. Returns the nodes whose pair fault began
+    /// (`true`) or ended (`false`).
     pub(super) fn report(
         &mut self,
         from: NodeId,
@@ -60,7 +63,7 @@ impl FailureDetector {
     ) -> Vec<(NodeId, bool)> {
         let mut changed = Vec::new();
         for &to in others {
-            // One that is out of reach from here too is not the pair's fault.
+            // A node that this one cannot reach either is not a pair fault.
             if !reached.contains(&to) && self.links.contains(&to) {
                 let (missed, at) = self.missed.entry((from, to)).or_insert((0, now));
                 if *missed > 0 && now.since(*at) < REPORT_GAP_US {
@@ -78,7 +81,7 @@ impl FailureDetector {
         changed
     }
 
-    /// Returns when this node heard of another one last, if it has since it started.
+    /// Returns the time of the last direct contact with `node` since startup.
     pub(super) fn contact_at(&self, node: NodeId, now: ActiveTime) -> Option<ActiveTime> {
         if self.links.contains(&node) {
             return Some(now);
@@ -86,21 +89,21 @@ impl FailureDetector {
         self.last_contact.get(&node).map(|(at, _)| *at)
     }
 
-    /// Returns when this node or anybody who reports to it reached another one last.
+    /// Returns the last time that this node or any reporter reached `node`.
     pub(super) fn reached_at(&self, node: NodeId, now: ActiveTime) -> Option<ActiveTime> {
         let by_others = self.reports.iter().filter(|(from, (_, reached))| {
-            // What it says of itself is in `last_contact`.
+            // A node's own reports are covered by `last_contact`.
             **from != node && reached.contains(&node)
         });
         by_others.map(|(_, (at, _))| *at).chain(self.contact_at(node, now)).max()
     }
 
-    /// Tells whether a node was heard of within `us`.
+    /// Returns whether there was direct contact with `node` within the last `us` microseconds.
     pub(super) fn is_alive(&self, node: NodeId, now: ActiveTime, us: u64) -> bool {
         self.contact_at(node, now).is_some_and(|at| now.since(at) < us)
     }
 
-    /// Returns how the others look.
+    /// Returns the liveness of each of `others`.
     pub(super) fn observations(
         &self,
         others: impl Iterator<Item = NodeId>,
@@ -111,7 +114,7 @@ impl FailureDetector {
         let seen = |node: NodeId| {
             let is_missed =
                 self.missed.iter().any(|((_, to), (n, _))| *to == node && *n >= MISSED_MAX);
-            // Of one that nobody has reached since this node started, nothing is known before the time is over.
+            // A node not reached since startup is only suspect until the timeout has passed.
             let reached = self.reached_at(node, now).unwrap_or_default();
             let liveness = match now.since(reached) {
                 _ if self.links.contains(&node) && !is_missed => Liveness::Alive,
@@ -127,14 +130,14 @@ impl FailureDetector {
         others.map(|node| (node, seen(node))).collect()
     }
 
-    /// Forgets everybody else.
+    /// Drops all state about non-members.
     pub(super) fn retain(&mut self, is_member: impl Fn(&NodeId) -> bool) {
         self.last_contact.retain(|node, _| is_member(node));
         self.reports.retain(|node, _| is_member(node));
         self.missed.retain(|(from, to), _| is_member(from) && is_member(to));
     }
 
-    /// Forgets what others have reported, which only the super-peer of their time may act on.
+    /// Drops the members' reports, which are valid only for the leadership term that received them.
     pub(super) fn forget_reports(&mut self) {
         self.reports.clear();
         self.missed.clear();
@@ -154,12 +157,12 @@ mod tests {
             let now = ActiveTime::default().plus(ms * 1_000);
             detector.report(from, reached.iter().copied().collect(), &others, now)
         };
-        assert_eq!(report(&mut detector, &[], 0), [], "nobody reaches it");
+        assert_eq!(report(&mut detector, &[], 0), [], "no node reaches it");
         detector.link_up(to);
         assert_eq!(report(&mut detector, &[], 10), []);
-        assert_eq!(report(&mut detector, &[], 60), [], "it had no time to make the link");
+        assert_eq!(report(&mut detector, &[], 60), [], "too soon after the last report");
         assert_eq!(report(&mut detector, &[], 1_100), [(to, true)]);
-        assert_eq!(report(&mut detector, &[], 3_000), [], "that is known");
+        assert_eq!(report(&mut detector, &[], 3_000), [], "already reported");
         assert_eq!(report(&mut detector, &[to], 5_000), [(to, false)]);
         assert_eq!(report(&mut detector, &[], 7_000), []);
         assert_eq!(report(&mut detector, &[to], 9_000), []);

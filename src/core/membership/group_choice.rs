@@ -1,4 +1,4 @@
-//! Chooses a group from those that were found.
+//! Chooses a group to join or merge into.
 
 use std::cmp::Reverse;
 
@@ -8,7 +8,7 @@ use crate::{
     world::Position,
 };
 
-/// Returns the group to join: the nearest with a free place, or the first.
+/// Returns the nearest, or else the first, joinable group with a free slot.
 pub(super) fn choose(
     adverts: &[GroupAdvert],
     near: Position,
@@ -25,13 +25,13 @@ pub(super) fn choose(
     })
 }
 
-/// Orders groups: of two that could become one, the greater one stays: the one with a dedicated super-peer, the larger one, the
-/// older one. Strict, so that no two groups each go to the other.
+/// Ranks groups for merging; the higher one survives. Prefers a permanent super-peer, then more
+/// members, then greater age. The order is strict, so two groups never merge into each other.
 fn rank(advert: &GroupAdvert) -> (bool, u32, Reverse<(UnixSecs, &str)>) {
     (advert.permanent, advert.members, Reverse((advert.since, advert.group.as_str())))
 }
 
-/// Returns the best group that all members of `mine` could go to, or the nearest of those that are better.
+/// Returns the highest-ranked or the nearest better group that has slots for all members of `mine`.
 pub(super) fn merge_target<'a>(
     adverts: &'a [GroupAdvert],
     mine: &GroupAdvert,
@@ -39,7 +39,7 @@ pub(super) fn merge_target<'a>(
     nearest: bool,
 ) -> Option<&'a GroupAdvert> {
     let fits = |advert: &&GroupAdvert| {
-        // Others may still pass on what this node has offered before.
+        // Peers may still forward this node's earlier adverts.
         advert.group != mine.group
             && advert.super_peer != mine.super_peer
             && mine.members <= advert.free_slots()
@@ -55,7 +55,7 @@ pub(super) fn merge_target<'a>(
     }
 }
 
-/// Returns the provisional group that a permanent super-peer that is still alone takes over.
+/// Returns the provisional group that a lone permanent super-peer should take over.
 pub(super) fn takeover_target<'a>(
     adverts: &'a [GroupAdvert],
     mine: &GroupAdvert,
@@ -66,8 +66,8 @@ pub(super) fn takeover_target<'a>(
     adverts.iter().filter(joinable).max_by(|a, b| rank(a).cmp(&rank(b)))
 }
 
-/// Tells whether another node that looks for a group goes before this peer when none is there and one has to found it: one that
-/// was started as a super-peer does.
+/// Returns whether another searching node has priority to found a group: one started as a
+/// super-peer, or one with a lower id.
 pub(super) fn other_founds_first(seekers: &[Seeker], this: NodeId) -> bool {
     seekers.iter().any(|seeker| seeker.permanent || seeker.node < this)
 }

@@ -1,6 +1,8 @@
-//! From one group to the next: void the claim durably, delete the log, bind the new claim durably; then ask or found.
+//! Group switch: durably void the incarnation, delete the log, durably bind the next incarnation,
+//! then join or found a group.
 //!
-//! Each step begins from what is durable. So a node that stops in between goes on after its restart, or has no group.
+//! Each step starts from durable state, so a node that crashes midway either resumes after its
+//! restart or has no group.
 
 use super::{
     ActiveTime, Membership, MembershipEffect, MembershipHardState, MembershipResponse,
@@ -18,29 +20,29 @@ use crate::{
     state_machine::Ticket,
 };
 
-/// Where a node goes.
+/// Destination of a group switch.
 #[derive(Debug, Clone)]
 pub(super) enum SwitchGoal {
-    /// To look for a group; this one first, if it is to be found.
+    /// Search for a group, preferring the named one.
     Discover(Option<String>),
-    /// To this group.
+    /// Join this group.
     Join(JoinTarget),
-    /// To a group of its own.
+    /// Found a new group.
     Found,
-    /// Nowhere, by order.
+    /// Stay without a group, after an admin command.
     Idle,
 }
 
-/// A move under way.
+/// A group switch in progress.
 #[derive(Debug)]
 pub(super) struct GroupSwitch {
     goal: SwitchGoal,
-    /// What has to be done before the next step.
+    /// The step in flight.
     waiting: Option<(Ticket, SwitchStep)>,
     next_at: ActiveTime,
-    /// Whether the claim is one that a place was held under, which is not asked for again.
+    /// Whether the incarnation has been a member, in which case it cannot join again.
     is_used: bool,
-    /// Whether the last group was dissolved.
+    /// Whether the previous group was dissolved.
     dissolved: bool,
 }
 
@@ -49,7 +51,7 @@ enum SwitchStep {
     Persist(MembershipHardState),
     LeaveLog,
     FoundLog,
-    /// The log was founded; its table comes with the next state of the log.
+    /// The log is founded; its table arrives with the next log state.
     AwaitTable,
 }
 
@@ -63,18 +65,18 @@ impl GroupSwitch {
         }
     }
 
-    /// Tells whether the node may as well go where it is asked to: it only looks for a group, or rests without one.
+    /// Returns whether the node can follow an invitation because it has no specific group to join.
     pub(super) fn accepts_invitation(&self) -> bool {
         matches!(self.goal, SwitchGoal::Discover(_) | SwitchGoal::Found | SwitchGoal::Idle)
     }
 
-    /// Tells whether the claim is bound to the group that is being founded, and the log under way.
+    /// Returns whether the incarnation is bound to a new group whose log is being created.
     fn is_founding(&self) -> bool {
         matches!(self.waiting, Some((_, SwitchStep::FoundLog | SwitchStep::AwaitTable)))
     }
 }
 
-/// Names the group that a node founds under a claim, so that no name is ever used again.
+/// Returns the name of the group that `founder` founds in `incarnation`. No name is ever reused.
 pub fn group_name(founder: &NodeId, incarnation: u64) -> String {
     let name = founded_name(founder);
     if incarnation > 1 { format!("{name}-{incarnation}") } else { name }
@@ -91,14 +93,15 @@ impl Membership {
             own_group != group_name(&self.node(), self.hard_state.incarnation)
         }) && log.table.is_none()
         {
-            // It had asked for a place and perhaps has it: the claim stays as it is, until another group is better.
+            // The node had asked to join and may have been admitted: retain the incarnation until
+            // it chooses another group.
             self.start_discovery(None);
         } else {
             self.switch_group(SwitchGoal::Discover(None));
         }
     }
 
-    /// Tells whether a table has this node under its present claim.
+    /// Returns whether `table` is a live group that lists this node's current incarnation.
     pub(super) fn is_member_in(&self, table: &GroupTable) -> bool {
         let entry = table.entries.get(&self.node());
         self.hard_state.group.as_deref() == Some(table.name.as_str())
@@ -106,7 +109,7 @@ impl Membership {
             && table.dissolved.is_none()
     }
 
-    /// Tells whether a group was founded and only its table is missing.
+    /// Returns whether a newly founded group is only waiting for its table.
     pub(super) fn is_awaiting_table(&self) -> bool {
         matches!(
             &self.stage,
@@ -117,7 +120,7 @@ impl Membership {
         )
     }
 
-    /// Leaves the present group or search, and goes on to `goal`.
+    /// Abandons the current group or search and switches to `goal`.
     pub(super) fn switch_group(&mut self, goal: SwitchGoal) {
         let goal = match goal {
             SwitchGoal::Join(target) if self.is_banned_from(&target.group) => {
@@ -126,7 +129,7 @@ impl Membership {
             goal => goal,
         };
         if let MembershipStage::Switching(switch) = &mut self.stage {
-            // What is under way is finished first: what was made durable has to be known.
+            // Let the step in flight finish first: the durable state must be known.
             switch.goal = goal;
             switch.waiting.take_if(|(_, step)| matches!(step, SwitchStep::AwaitTable));
             self.stage_changed = true;
@@ -145,7 +148,7 @@ impl Membership {
         }));
     }
 
-    /// Returns the seat that this node asks for.
+    /// Returns the entry with which this node joins or founds a group.
     pub(super) fn own_entry(&self) -> MemberEntry {
         let Self { this, hard_state, permanent, .. } = self;
         MemberEntry {
@@ -155,7 +158,8 @@ impl Membership {
         }
     }
 
-    /// Tells whether this node's place in a group is the one that this claim asked for: what a super-peer asks back.
+    /// Returns whether `incarnation` is current and bound to `group`, as a super-peer's `Confirm`
+    /// asks.
     pub(super) fn is_bound_to(&self, group: &str, incarnation: u64) -> bool {
         let stays = match &self.stage {
             MembershipStage::Switching(switch) => switch.is_founding(),
@@ -236,7 +240,7 @@ impl Membership {
         ticket
     }
 
-    /// A step was done, or has failed.
+    /// Handles the completion or failure of a step.
     pub(super) fn on_switch_step(&mut self, ticket: Ticket, done: bool) {
         self.pending.remove(&ticket);
         let MembershipStage::Switching(switch) = &mut self.stage else { return };
@@ -271,14 +275,14 @@ impl Membership {
         }
     }
 
-    /// Answers the order to leave that this node is carrying out.
+    /// Completes the pending local leave command, if any.
     pub(super) fn finish_leave_request(&mut self, result: Result<(), super::AdminError>) {
         if let Some(request_id) = self.leave_request.take() {
             self.complete_command(request_id, result);
         }
     }
 
-    /// Answers a client's order, here or at the member that passed it on.
+    /// Completes an admin command, locally or by responding to the member that forwarded it.
     pub(super) fn complete_command(
         &mut self,
         request_id: RequestId,

@@ -1,7 +1,9 @@
-//! How a node gets into a group: it looks for one, asks for a place, and follows the group's log until the table shows it.
+//! Group discovery and joining: search for a group, request admission, and follow its log until the
+//! table lists this node.
 //!
-//! To found a group is the last resort. While a group that may take this node in can be reached, or elects, the node waits for
-//! it: what two groups of one network acknowledge at the same time contradicts itself.
+//! Founding a group is the last resort. While a group that could admit the node is reachable or
+//! electing, the node waits for it, because two groups of one network could acknowledge conflicting
+//! writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,59 +21,59 @@ use crate::{
     model::node_id::NodeId,
 };
 
-/// How many groups are asked one after the other, each named by the last one, before the node looks again.
+/// Maximum redirects to follow before searching again.
 const HOPS_MAX: u32 = 4;
-/// How many windows a node waits for another one, that looks for a group too, to found one.
+/// Discovery windows to wait for another searching node to found a group.
 const WINDOWS_MAX: u64 = 3;
-/// How often an address of a group may not answer before it is asked no more.
+/// Failed requests after which a group's address is abandoned.
 const FAILURES_MAX: u32 = 3;
-/// How long another address of a group is looked for when one has not answered.
+/// Time to search for another address of a group after one fails.
 const CONTACT_US: u64 = 2_000_000;
-/// How long a group that had no place is passed over.
+/// Time to avoid a full group.
 const AVOID_FULL_US: u64 = 3_000_000;
-/// How long a group that refused or did not answer is passed over.
+/// Time to avoid a group that refused or did not respond.
 const AVOID_REFUSED_US: u64 = 10_000_000;
-/// Anybody can offer groups that are not there. A group that has taken this node in vain counts once, one that has not answered
-/// twice. From the first number on, groups come first of which a member has answered; from the second on, no others count.
+/// Defense against forged adverts. A refusal adds 1 to the join penalty, a group that does not
+/// respond adds 2. From `JOIN_PENALTY_WARY` on, groups with a responding member are preferred; from
+/// `JOIN_PENALTY_MAX` on, only those are tried.
 const JOIN_PENALTY_WARY: u32 = 2;
 const JOIN_PENALTY_MAX: u32 = 8;
-/// How long members may name a super-peer that is lost already.
+/// Time for which members may still name a super-peer that has failed.
 const STALE_LEAD_US: u64 = 3_000_000;
 
-/// A search for a group.
+/// A search for a group in progress.
 #[derive(Debug)]
 pub(super) struct Discovery {
     since: ActiveTime,
-    /// How many windows are over in which another node was waited for.
+    /// Discovery windows spent waiting for another node to found a group.
     windows: u64,
     next_at: ActiveTime,
-    /// A group that was named as the one to go to.
+    /// The group that this node was directed to.
     prefer: Option<String>,
 }
 
-/// A group that is not gone to for a while.
+/// A temporarily avoided group.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AvoidedGroup {
     until: ActiveTime,
-    /// Why it has no place for this node, if it has said so.
+    /// The group's reason for not admitting this node, if it gave one.
     closed: Option<ClosedReason>,
-    /// Until when another group may be founded beside it for that reason.
+    /// Until this time, the reason justifies founding another group.
     closed_until: ActiveTime,
 }
 
-/// Why a group has no place for this node.
+/// A group's reason for not admitting this node.
 #[derive(Debug, Clone, Copy)]
 enum ClosedReason {
-    /// It is full.
     Full,
-    /// A dedicated super-peer leads it, and this node is one too.
+    /// Both its leader and this node are permanent super-peers.
     Dedicated,
-    /// It refuses this node.
     Refuses,
 }
 
 impl AvoidedGroup {
-    /// Tells whether the group has no place, unless it offers one by now.
+    /// Returns whether the group is still closed; an advert may show that the reason no longer
+    /// holds.
     fn is_closed(&self, now: ActiveTime, advert: Option<&GroupAdvert>) -> bool {
         let is_joinable = advert.is_some_and(|advert| match self.closed {
             Some(ClosedReason::Full) => advert.free_slots() > 0,
@@ -82,30 +84,30 @@ impl AvoidedGroup {
     }
 }
 
-/// A group to ask for a place.
+/// A group to join and the address to contact.
 #[derive(Debug, Clone)]
 pub(super) struct JoinTarget {
     pub group: String,
     pub address: String,
     hops: u32,
-    /// The dedicated super-peer that it had. Another one does not go there while that one leads.
+    /// The group's last known permanent super-peer. Another permanent one does not join while it
+    /// leads.
     dedicated: Option<NodeId>,
 }
 
-/// A place asked for.
+/// A join in progress.
 #[derive(Debug)]
 pub(super) struct Joining {
     pub target: JoinTarget,
     since: ActiveTime,
     next_at: ActiveTime,
-    /// Set once the group has said yes.
+    /// Set once the group has accepted the request.
     accepted: bool,
-    /// The deed that came with the yes.
+    /// The credentials received on admission.
     credentials: Option<Box<GroupCredentials>>,
     follows: bool,
-    /// How often each address has not answered, and when it may be asked again because a member names it.
+    /// Per address: the failure count, and the earliest retry if a member redirects to it.
     failures: BTreeMap<String, (u32, ActiveTime)>,
-    /// What is waited for.
     pub wait: JoinWait,
 }
 
@@ -135,7 +137,7 @@ impl Joining {
         }
     }
 
-    /// Returns where to ask next: of the group's known addresses the one that has failed least, the super-peer's first.
+    /// Returns the group's known address with the fewest failures, preferring the super-peer's.
     fn contact(&self, found: &FoundGroups) -> Option<String> {
         let group = &self.target.group;
         let adverts = found.adverts.iter().filter(|advert| advert.group == *group);
@@ -177,9 +179,9 @@ impl Membership {
         }
         let spent = self.clock.now().since(since);
         let window_us = (self.config.discovery_window_us * (windows + 1)).saturating_sub(spent);
-        // What comes after the window is for the addresses that are still tried.
+        // After the window, short searches continue for bootstrap addresses still being tried.
         let window_us = if window_us == 0 { self.search_interval_us() } else { window_us };
-        // A super-peer listens into a silent network first.
+        // A permanent super-peer begins with a shorter search, in case no node responds at all.
         let silence_us = self.config.silence_us.saturating_sub(spent);
         let is_first = self.permanent && silence_us > 0;
         let window_us = if is_first { window_us.min(silence_us) } else { window_us };
@@ -205,7 +207,7 @@ impl Membership {
         let mut preferred = found.adverts.iter().filter(|advert| self.can_join(advert));
         let preferred = preferred.find(|advert| prefer.as_ref() == Some(&advert.group));
         let nearest = self.config.voronoi_grouping;
-        // Of two dedicated super-peers each has a group of its own.
+        // Two permanent super-peers lead separate groups.
         let is_joinable =
             |advert: &GroupAdvert| self.can_join(advert) && !(self.permanent && advert.permanent);
         let is_live =
@@ -247,13 +249,13 @@ impl Membership {
         }
     }
 
-    /// How long a node without a group rests between two searches.
+    /// Returns the delay between two searches.
     fn search_interval_us(&self) -> u64 {
         self.config.discovery_window_us / 10 + 1
     }
 
-    /// Returns a group that has members, as they say themselves, but no offer for this node now: it elects a super-peer, or
-    /// has not taken this node in so far. Its members give it up themselves when no majority comes back.
+    /// Returns a group that has responding members but no usable advert, because it is electing or
+    /// has not admitted this node so far. Its members abandon it themselves if no majority returns.
     fn live_group(&self, found: &FoundGroups) -> Option<JoinTarget> {
         let now = self.clock.now();
         let advert_of = |group: &String| found.adverts.iter().find(|advert| advert.group == *group);
@@ -281,7 +283,8 @@ impl Membership {
         })
     }
 
-    /// Tells whether an offer may be taken: not one of a group that is passed over, and not an old one of this node's own.
+    /// Returns whether an advert is usable: its group is neither avoided nor ended, and it is not
+    /// this node's own stale advert.
     fn can_join(&self, advert: &GroupAdvert) -> bool {
         let avoided = self.avoid.get(&advert.group);
         advert.super_peer != self.node()
@@ -298,7 +301,7 @@ impl Membership {
         self.avoid.retain(|_, avoided| now < avoided.until.max(avoided.closed_until));
     }
 
-    /// Returns the groups that a search does not end with.
+    /// Returns the groups that must not end a search early.
     fn excluded_groups(&mut self) -> BTreeSet<String> {
         self.expire_avoided();
         let now = self.clock.now();
@@ -318,7 +321,7 @@ impl Membership {
             return;
         }
         if self.clock.is_due(give_up_at) {
-            self.give_up_join(None, "it did not take this node in within the time");
+            self.give_up_join(None, "the join timed out");
             return;
         }
         if accepted
@@ -336,7 +339,8 @@ impl Membership {
             matches!(pending_request, PendingRequest::Join | PendingRequest::Contact)
         };
         if !self.is_pending(is_asking) && self.clock.is_due(next_at) {
-            // Also after a yes, until the table shows the place: the yes may have been of one that did not lead any more.
+            // Repeat the request even after acceptance, until the table lists this node: the
+            // responder may have been a deposed leader.
             let MembershipStage::Joining(joining) = &self.stage else { return };
             let JoinTarget { group, address, .. } = joining.target.clone();
             let (entry, world) = (self.own_entry(), self.config.world);
@@ -390,12 +394,12 @@ impl Membership {
             Ok(MembershipResponse::Dissolved { into }) => {
                 self.switch_group(SwitchGoal::Discover(into))
             }
-            // The claim ends with this search, and the next one is good.
+            // The switch voids this incarnation, and the next one is valid.
             Ok(MembershipResponse::Refused(MembershipRefusal::StaleIncarnation)) => {
                 self.switch_group(SwitchGoal::Discover(None))
             }
             Ok(MembershipResponse::Refused(refusal)) => {
-                // To found a group of another world beside it would hide the mistake.
+                // Founding a second group with another world size would hide the misconfiguration.
                 let is_closed = !matches!(refusal, MembershipRefusal::OtherWorld { .. });
                 self.give_up_join(is_closed.then_some(ClosedReason::Refuses), &refusal.to_string());
             }
@@ -403,7 +407,7 @@ impl Membership {
         }
     }
 
-    /// The asked address does not answer, or its node is no member: looks for another one of the same group.
+    /// Searches for another address of the group after one failed or turned out to be a non-member.
     fn on_no_contact(&mut self) {
         let again_at = self.clock.jittered(CONTACT_US);
         let MembershipStage::Joining(joining) = &mut self.stage else { return };
@@ -423,15 +427,16 @@ impl Membership {
             joining.target.hops = 0;
             joining.next_at = now;
         } else if joining.accepted {
-            // What has said yes is waited for; anything else may be gone for good.
+            // Wait for a group that has accepted; any other may be gone permanently.
             joining.failures.clear();
             joining.next_at = later;
         } else {
-            self.give_up_join(None, "it does not answer");
+            self.give_up_join(None, "it does not respond");
         }
     }
 
-    /// The asked member does not lead. Without a super-peer the group elects one: it lives, and is waited for.
+    /// Handles a `NotLeader` response. A group without a leader is alive and electing, so the node
+    /// waits for it.
     fn on_other_leader(&mut self, leader: Option<(NodeId, String)>) {
         let (soon, later) = (self.clock.jittered(200_000), self.clock.jittered(500_000));
         let now = self.clock.now();
@@ -443,10 +448,10 @@ impl Membership {
         };
         if joining.target.dedicated == Some(node) {
             if now.since(joining.since) >= STALE_LEAD_US {
-                self.give_up_join(Some(ClosedReason::Dedicated), "it has a dedicated super-peer");
+                self.give_up_join(Some(ClosedReason::Dedicated), "it has a permanent super-peer");
             }
         } else if joining.failures.get(&address).is_some_and(|(_, at)| now < *at) {
-            // It may be lost: then the member names another one soon.
+            // The named leader may have failed; if so, the member soon names another.
         } else if joining.target.hops < HOPS_MAX {
             joining.target.hops += 1;
             joining.target.address = address;
@@ -463,7 +468,7 @@ impl Membership {
         self.avoid_group(group, AVOID_FULL_US, Some(ClosedReason::Full));
         let next = next.filter(|advert| hops < HOPS_MAX && self.can_join(advert));
         self.switch_group(match next {
-            // Who has walked here has a group to go back to.
+            // A migrating node returns to its previous group.
             _ if self.migration.previous_group.is_some() => {
                 SwitchGoal::Discover(self.migration.previous_group.clone())
             }
@@ -478,12 +483,13 @@ impl Membership {
         let MembershipStage::Joining(joining) = &self.stage else { return };
         let group = joining.target.group.clone();
         self.avoid_group(group.clone(), AVOID_REFUSED_US, closed);
-        self.refused = Some(format!("{group} did not take this node in: {reason}"));
+        self.refused = Some(format!("{group} did not admit this node: {reason}"));
         self.report(MembershipReport::JoinRefused { group, reason: reason.to_owned() });
         self.switch_group(SwitchGoal::Discover(self.migration.previous_group.clone()));
     }
 
-    /// Lets other groups come first for so long. Beside a closed one another may be founded, if the next search finds none.
+    /// Avoids `group` for `us` microseconds. If it is closed and the next search finds no other, a
+    /// new group may be founded.
     fn avoid_group(&mut self, group: String, us: u64, closed: Option<ClosedReason>) {
         self.join_penalty = self.join_penalty.saturating_add(if closed.is_some() { 1 } else { 2 });
         if self.avoid.len() < AVOID_MAX {
@@ -499,7 +505,7 @@ impl Membership {
             self.has_log && self.hard_state.group.as_deref() == Some(table.name.as_str())
         });
         if !is_own_group {
-            // Of a group that this node has left already.
+            // Stale state from a group that this node has left.
             return;
         }
         let is_member = log.table.as_ref().is_some_and(|table| self.is_member_in(table));
@@ -518,7 +524,8 @@ impl Membership {
         }
     }
 
-    /// Says whether an invitation is for this node to take: it has no group, or is alone in one that it founded itself.
+    /// Returns whether this node may accept an invitation: it has no group, or leads a
+    /// single-member one.
     pub(super) fn accepts_invitation(&self) -> bool {
         match &self.stage {
             MembershipStage::Discovering(_) | MembershipStage::Joining(_) => true,
@@ -529,7 +536,7 @@ impl Membership {
         }
     }
 
-    /// Returns where another member's peer listener is, as far as this node knows.
+    /// Returns the best known peer address of a member.
     pub(super) fn address_of(&self, node: NodeId) -> Option<String> {
         if let Some(address) = self.located(node) {
             return Some(address);

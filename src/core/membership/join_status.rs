@@ -1,4 +1,4 @@
-//! What a node without a group waits for, and when it says so.
+//! Join progress of a node without a group, and its periodic reporting.
 
 use std::fmt;
 
@@ -6,32 +6,31 @@ use strum::IntoStaticStr;
 
 use super::{Membership, MembershipReport, MembershipStage, join::Joining};
 
-/// How often a node without a group says what it waits for: at first, for how long, and then.
+/// Report interval for the first `FREQUENT_REPORTS_US` without a group; `SLOW_REPORT_INTERVAL_US`
+/// applies after that.
 const REPORT_INTERVAL_US: u64 = 2_000_000;
 const FREQUENT_REPORTS_US: u64 = 20_000_000;
 const SLOW_REPORT_INTERVAL_US: u64 = 30_000_000;
 
-/// A group that a node waits for a place in.
+/// Progress of a pending join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinStatus {
-    /// The group.
     pub group: String,
-    /// Where it was asked last.
+    /// The address last contacted.
     pub address: String,
-    /// What is waited for.
     pub wait: JoinWait,
 }
 
-/// What a node that has asked a group for a place waits for.
+/// The event that a joining node is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
 pub enum JoinWait {
-    /// Its answer.
-    #[strum(serialize = "its answer")]
+    /// The group's response.
+    #[strum(serialize = "its response")]
     Response,
-    /// The end of its election.
+    /// The end of the group's election.
     #[strum(serialize = "its next super-peer")]
     Election,
-    /// The change of its members: it has said yes, or is busy with another one.
+    /// A configuration change: the one that adds this node, or an earlier one.
     #[strum(serialize = "a change of its members")]
     Change,
 }
@@ -40,12 +39,12 @@ impl fmt::Display for JoinStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { group, address, wait } = self;
         let wait: &str = wait.into();
-        write!(f, "waiting for a place in {group}, and for {wait} (last asked: {address})")
+        write!(f, "waiting to join {group}, pending {wait} (last asked: {address})")
     }
 }
 
 impl Membership {
-    /// Returns the group that this node waits for a place in, if it does.
+    /// Returns the status of the pending join, if any.
     pub fn waits_for(&self) -> Option<JoinStatus> {
         let MembershipStage::Joining(Joining { target, wait, .. }) = &self.stage else {
             return None;
@@ -54,7 +53,7 @@ impl Membership {
         Some(JoinStatus { group, address, wait: *wait })
     }
 
-    /// Says now and then what this node waits for while it has no group.
+    /// Periodically reports progress while the node has no group.
     pub(super) fn report_wait(&mut self) {
         let is_discovering = matches!(self.stage, MembershipStage::Discovering(_));
         if !is_discovering && !matches!(self.stage, MembershipStage::Joining(_)) {

@@ -1,6 +1,9 @@
-//! Who may take part (rule 14). A member has a *lease*: it decides about objects only for `group.quorumLossGrace` after its super-peer
-//! last had a majority. While a change is under way, the super-peer writes into the table whom nobody reaches any more. Those get no
-//! lease from anybody. So whoever leads knows when their last one is over, and takes them for lost only then.
+//! Member leases (rule 14).
+//!
+//! A member takes part in decisions about objects only for `group.quorumLossGrace` after its
+//! super-peer last had a majority. During a configuration change, the super-peer marks unreachable
+//! members in the table, and no leader grants them a lease. Any leader therefore knows when their
+//! last lease expires, and treats them as lost only then.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,31 +13,32 @@ use crate::{
     model::{node_id::NodeId, time::MonotonicUs},
 };
 
-/// By which part of a lease two clocks may part while it runs.
+/// Clock drift allowance, as a fraction (1/n) of the lease.
 const DRIFT_DIVISOR: u64 = 50;
-/// By which part of a lease a super-peer extends its own one at least: others hear of each time.
+/// Minimum extension of a super-peer's own lease, as a fraction (1/n) of it, because every
+/// extension is published.
 const STEP_DIVISOR: u64 = 16;
-/// How soon another mark may follow, and how soon a lease is asked for again.
+/// Delay between unreachable marks, and before a lease is requested again.
 const RETRY_US: u64 = 500_000;
 
-/// Since when this node has seen the marks of silent members, by their numbers.
+/// Per unreachable member: its mark's number, and the time this node first saw it.
 #[derive(Debug, Default)]
 pub(super) struct UnreachableSince(BTreeMap<NodeId, (u64, ActiveTime)>);
 
 impl Membership {
-    /// Returns until when this node takes part in what members decide about objects; `None` = without an end.
+    /// Returns the end of this node's lease; `None` if leases are unlimited.
     pub fn lease(&self) -> Option<MonotonicUs> {
         let is_limited = self.config.quorum_loss_grace_us > 0;
         is_limited
             .then(|| self.member_state().map_or(MonotonicUs(0), |member_state| member_state.lease))
     }
 
-    /// Tells whether this node has a lease now.
     pub(super) fn has_lease(&self) -> bool {
         self.lease().is_none_or(|until| self.clock.monotonic() < until)
     }
 
-    /// A super-peer with a majority has answered a report of that time. If it gives no lease yet, it is asked again soon.
+    /// Handles the response of a super-peer with a majority to a report sent at `sent_at`. If it
+    /// grants no lease yet, the node retries soon.
     pub(super) fn on_lease_response(&mut self, sent_at: MonotonicUs, grants_lease: bool) {
         if grants_lease {
             return self.extend_lease(sent_at);
@@ -45,7 +49,7 @@ impl Membership {
         }
     }
 
-    /// A majority stood behind the super-peer at that time, or later.
+    /// Extends the lease, given that the super-peer had a majority at `since` or later.
     fn extend_lease(&mut self, since: MonotonicUs) {
         let until = since.plus_us(self.config.quorum_loss_grace_us);
         if let Some(member_state) = self.member_state_mut() {
@@ -53,12 +57,13 @@ impl Membership {
         }
     }
 
-    /// Watches who is marked, and extends the lease of a super-peer, which needs no word of anybody else.
+    /// Tracks unreachable marks and, on the super-peer, renews its own lease locally.
     pub(super) fn watch_lease(&mut self, table: &GroupTable) {
         let (now, clock) = (self.clock.now(), self.clock.monotonic());
         let grace_us = self.config.quorum_loss_grace_us;
         let silent_us = self.log.quorum_silent_ms.unwrap_or(0).saturating_mul(1_000);
-        // One that was marked before it was elected waits for the table, as any other member does.
+        // A leader that was marked before its election waits for the mark to be cleared, like any
+        // member.
         let leads = self.leads() && self.grants_lease_to(self.node());
         let Some(member_state) = self.member_state_mut() else { return };
         let UnreachableSince(unreachable_since) = &mut member_state.unreachable_since;
@@ -72,21 +77,22 @@ impl Membership {
         }
     }
 
-    /// Tells whether this node, which leads, may say that a majority stands behind it: it has applied whatever an earlier super-peer has
-    /// written, and its process has not just stood still, so that what it knows of the majority is new.
+    /// Returns whether this leader may grant leases: it has a majority, has applied all entries of
+    /// earlier leaders, and was not recently paused, which would make its quorum information stale.
     fn may_lease(&self) -> bool {
         self.has_quorum_now()
             && !self.log.lags
             && self.clock.has_run_for(self.config.quorum_silent_us)
     }
 
-    /// Tells whether a member that asks gets a lease. One that is marked is heard of again: it gets none before the table says so.
+    /// Returns whether `node` gets a lease. A marked member that reappears gets none until the
+    /// table clears its mark.
     pub(super) fn grants_lease_to(&self, node: NodeId) -> bool {
         let is_marked = self.table().is_some_and(|table| table.unreachable.contains_key(&node));
         self.may_lease() && (!is_marked || self.config.faults().lease_despite_mark)
     }
 
-    /// Returns how often a member reports. It does not wait for so long that its lease ends.
+    /// Returns the health report interval, shortened so that the lease is renewed in time.
     pub(super) fn report_interval_us(&self) -> u64 {
         let every_us = self.config.health_check_us;
         match self.config.quorum_loss_grace_us {
@@ -95,8 +101,9 @@ impl Membership {
         }
     }
 
-    /// While a change is under way: marks the members that nobody reaches, and takes back the marks of those that are heard of again.
-    /// A super-peer of before may give leases for a moment yet: until then it marks nobody.
+    /// Marks unreachable members during a change, and clears the marks of those that reappear. A
+    /// previous leader may still grant leases briefly, so no member is marked until that time has
+    /// passed.
     pub(super) fn mark_unreachable(&mut self, table: &GroupTable) {
         let configuration = table.configuration();
         let Some((at, is_in_doubt)) =
@@ -111,7 +118,7 @@ impl Membership {
             return;
         }
         let unreachable = self.unreachable_members(table);
-        // Marks of which it is not known whether they were written are written again.
+        // Repeat a proposal whose outcome is unknown.
         if !is_in_doubt && unreachable.iter().eq(table.unreachable.keys()) {
             return;
         }
@@ -126,21 +133,22 @@ impl Membership {
         }
     }
 
-    /// Takes note that marks were written: whatever was proposed before them is written too, or never will be.
+    /// Handles the result of a mark proposal. Once it is committed, every earlier one is either
+    /// committed or never will be.
     pub(super) fn on_marked(&mut self, is_written: bool) {
         if let Some(lead) = self.lead.as_mut().filter(|_| is_written) {
             lead.is_marking = false;
         }
     }
 
-    /// Returns the members that nobody reaches.
+    /// Returns the participants that no node reaches.
     fn unreachable_members(&self, table: &GroupTable) -> BTreeSet<NodeId> {
         let Some(since) = self.lead.as_ref().map(|lead| lead.since) else { return BTreeSet::new() };
         let (now, this) = (self.clock.now(), self.node());
         let timeout_us = 2 * self.report_interval_us().max(self.config.quorum_silent_us);
         let is_silent = |node: &NodeId| {
             let reached = self.detector.reached_at(*node, now);
-            // Who led before may have reached others. The marks that it has made hold.
+            // A previous leader may have reached other members. Its marks remain valid.
             let reached = match table.unreachable.contains_key(node) {
                 true => reached,
                 false => Some(reached.unwrap_or(since).max(since)),
@@ -150,8 +158,8 @@ impl Membership {
         table.configuration().participants().into_iter().filter(is_silent).collect()
     }
 
-    /// Returns the members whose last lease is over, whoever has given it. While a mark may be on its way into the table, or out of
-    /// it, this node does not know.
+    /// Returns the members whose last lease, from any leader, has expired. Empty while a proposal
+    /// to set or clear marks may be in flight.
     pub(super) fn expired_leases(&self, table: &GroupTable) -> BTreeSet<NodeId> {
         let is_marking = self.lead.as_ref().is_none_or(|lead| lead.is_marking);
         let Some(member_state) = self.member_state().filter(|_| !is_marking && !self.log.lags)

@@ -1,4 +1,5 @@
-//! How a node leaves a group: by an order, or because the group ends. Also the hand-over that a super-peer does before it leaves.
+//! Leaving a group, on request or because it dissolves, and the leadership transfer that precedes a
+//! super-peer's departure.
 
 use std::collections::BTreeSet;
 
@@ -15,27 +16,28 @@ use crate::{
     model::node_id::NodeId,
 };
 
-/// How soon a leave is asked for again.
+/// Delay before a leave request is repeated.
 const RETRY_US: u64 = 500_000;
 
-/// An ordered leave.
+/// A requested leave in progress.
 #[derive(Debug)]
 pub(super) struct PendingLeave {
     goal: SwitchGoal,
-    /// When the node goes without the group's consent. Its claim is void then, and nodes that ask about it are told so.
+    /// Deadline after which the node leaves unilaterally. It then reports its incarnation as void
+    /// to any node that asks.
     until: ActiveTime,
     ask_at: ActiveTime,
-    /// Who waits to hear that this node is out.
+    /// Admin commands that complete once this node has left.
     admin_requests: Vec<RequestId>,
 }
 
-/// A hand-over under way, on the super-peer.
+/// A leadership transfer in progress.
 #[derive(Debug)]
 pub(super) struct LeaderTransfer {
     until: ActiveTime,
 }
 
-/// The end of a group, on its super-peer: it stays until all members know.
+/// The super-peer's progress in announcing a dissolution. It stays until all members know.
 #[derive(Debug, Default)]
 pub(super) struct Dissolution {
     notified: BTreeSet<NodeId>,
@@ -44,7 +46,7 @@ pub(super) struct Dissolution {
 }
 
 impl Membership {
-    /// Starts an ordered leave.
+    /// Begins to leave the group for `goal`.
     pub(super) fn leave(&mut self, goal: SwitchGoal) {
         let now = self.clock.now();
         let until = now.plus(3 * self.config.election_timeout_us);
@@ -60,7 +62,8 @@ impl Membership {
         }
     }
 
-    /// Leaves a group that this node leads, by order. The client is answered once the node is out.
+    /// Leaves the group that this node leads, for an admin command that completes once the node is
+    /// out.
     pub(super) fn leave_for(&mut self, request_id: RequestId, goal: SwitchGoal) -> AdminResult {
         self.leave(goal);
         let leaving =
@@ -69,12 +72,12 @@ impl Membership {
         Ok(None)
     }
 
-    /// Returns where this node was going anyway, now that it is out of its group.
+    /// Completes the pending leave, if any, and returns its goal.
     pub(super) fn complete_leave(&mut self) -> Option<SwitchGoal> {
         self.end_leaving(&Ok(()))
     }
 
-    /// Ends an ordered leave, and tells those who wait for it what became of it. Returns where it was to lead.
+    /// Ends the pending leave, completes its admin commands with `result`, and returns its goal.
     pub(super) fn end_leaving(&mut self, result: &Result<(), AdminError>) -> Option<SwitchGoal> {
         let PendingLeave { goal, admin_requests, .. } = self.member_state_mut()?.leaving.take()?;
         for request_id in admin_requests {
@@ -83,8 +86,8 @@ impl Membership {
         Some(goal)
     }
 
-    /// Comes back to this group as soon as it is out of it, if it is on its way out only to look for another one or to rest.
-    /// Returns whether it does.
+    /// Redirects a pending leave to rejoin this group, unless it has a specific destination.
+    /// Returns whether it did.
     pub(super) fn rejoin_after_leave(&mut self, target: JoinTarget) -> bool {
         let leaving =
             self.member_state_mut().and_then(|member_state| member_state.leaving.as_mut());
@@ -95,13 +98,13 @@ impl Membership {
         true
     }
 
-    /// Tells whether the change under way, with which this node may go, still wants its copies. To go now would be to lose them:
-    /// the others would not wait for them any more (rule 14).
+    /// Returns whether the change in progress still needs this node's copies. Leaving now would
+    /// lose them, since the others would stop waiting (rule 14).
     fn is_needed_by_change(&self) -> bool {
         let this = self.node();
         self.has_majority()
             && self.table().is_some_and(|table| {
-                // The last member of a group that ends stays until the objects have gone.
+                // The last member of a draining group stays until all objects are transferred.
                 let is_last = table.draining_into.is_some() && table.entries.len() == 1;
                 is_last || table.pending_rescans().contains(&this)
             })
@@ -117,7 +120,7 @@ impl Membership {
             return;
         }
         if self.clock.is_due(until) && !self.is_needed_by_change() {
-            // The others find out that its claim is void.
+            // The other members discover that the incarnation is void.
             if let Some(goal) = self.end_leaving(&Err(AdminError::Unknown)) {
                 self.switch_group(goal);
             }
@@ -149,9 +152,12 @@ impl Membership {
         }
     }
 
-    /// Decides whether another member is to lead next, and which. Reasons: this node leaves; a client ordered it; it is provisional
-    /// and a dedicated super-peer is a member; or a change that is not finished removes this node. In the last case it won an election
-    /// although it is being removed, so it cannot write itself into the table as the super-peer.
+    /// Chooses the transfer target if leadership should pass to another member.
+    ///
+    /// That is the case if this node is leaving, an admin command asked for it, this node is
+    /// provisional and a permanent super-peer is a member, or the current change removes this node.
+    /// In the last case it won an election during its removal and cannot record itself as
+    /// super-peer.
     pub(super) fn run_transfer_target(&mut self, table: &GroupTable) {
         let is_leaving = self.is_leaving();
         let candidate = self.best_transfer_target(table);
@@ -171,8 +177,8 @@ impl Membership {
         }
     }
 
-    /// A super-peer that leaves and is alone ends its group. With others, it leads on until one of them does. If none of them can,
-    /// it goes when the time limit ends, and for the others that is as if it had died.
+    /// Ends the group if the leaving super-peer is its only member. Otherwise it leads until a
+    /// transfer succeeds or the deadline passes, which the others see as a crash.
     fn leave_as_leader(&mut self) {
         if let Some(table) = self.table().filter(|table| table.entries.len() == 1).cloned() {
             self.end_group(&table, None);
@@ -189,8 +195,8 @@ impl Membership {
         }
     }
 
-    /// Returns the best member to lead next: one that has all entries and lives; a permanent one before others, then one
-    /// that votes already.
+    /// Returns the best next leader among live, caught-up members: a permanent one first, then a
+    /// current voter.
     fn best_transfer_target(&self, table: &GroupTable) -> Option<NodeId> {
         let this = self.node();
         let fits = |node: &&NodeId| {
@@ -204,7 +210,7 @@ impl Membership {
         fit.min_by_key(rank).copied()
     }
 
-    /// Makes another member lead: this node stops its heartbeats, the other one campaigns.
+    /// Transfers leadership: this node pauses its heartbeats and the target campaigns.
     pub(super) fn transfer_leadership(&mut self, to: NodeId) {
         let (now, term) = (self.clock.now(), self.log.term);
         let until = now.plus(self.config.election_timeout_us / 2);
@@ -224,7 +230,7 @@ impl Membership {
         );
     }
 
-    /// A hand-over that did not happen is given up.
+    /// Abandons a leadership transfer that has timed out.
     pub(super) fn run_transfer_timeout(&mut self) {
         let Some(until) = self.lead.as_ref().and_then(|l| l.transfer.as_ref()).map(|h| h.until)
         else {
@@ -239,7 +245,7 @@ impl Membership {
         }
     }
 
-    /// A super-peer asks this node to lead.
+    /// Handles the super-peer's request to take over leadership.
     pub(super) fn on_transfer_leader(&mut self, from: NodeId, group: &str, term: u64) -> bool {
         let this = self.node();
         let is_meant = self.hard_state.group.as_deref() == Some(group)
@@ -253,7 +259,7 @@ impl Membership {
         is_meant
     }
 
-    /// Writes that the group ends.
+    /// Proposes a drain or dissolution, unless another change is in flight.
     pub(super) fn propose_end(&mut self, command: TableCommand) {
         let at = self.lead.as_ref().filter(|lead| !lead.is_changing()).map(|lead| lead.change_at);
         if at.is_some_and(|at| self.clock.is_due(at)) {
@@ -261,7 +267,7 @@ impl Membership {
         }
     }
 
-    /// The log says that the group is no more.
+    /// Leaves a group whose table is dissolved.
     pub(super) fn run_dissolved(&mut self, table: &GroupTable) {
         let into = table.dissolved.as_ref().and_then(|end| end.into.clone());
         self.remember_end(table.name.clone(), into.clone());
@@ -269,7 +275,8 @@ impl Membership {
             self.member_state().and_then(|member_state| member_state.successor_advert.clone());
         let advert = self.lead.as_ref().and_then(|lead| lead.into.clone()).or(announced);
         let is_match = |advert: &&GroupAdvert| Some(&advert.group) == into.as_ref();
-        // While the objects went there, the place that was kept for them may be taken: then they are sent on.
+        // The reservation may have lapsed during the drain; if the group is full, it redirects the
+        // members.
         let known = self.other_groups().find(is_match).cloned();
         let advert = advert.filter(|advert| is_match(&advert)).or(known);
         if self.leads() && !self.notify_dissolution(table, advert.as_ref()) {
@@ -315,8 +322,8 @@ impl Membership {
         }
     }
 
-    /// The super-peer says that the group is no more, and where its members are to go. Whether that is so, the table alone says:
-    /// until then this is a hint for that moment.
+    /// Handles the super-peer's notification of a dissolution. Only the table is authoritative; the
+    /// successor's advert is stored as a hint until then.
     pub(super) fn handle_dissolved(
         &mut self,
         from: NodeId,
@@ -338,7 +345,7 @@ impl Membership {
         }
     }
 
-    /// Lets another member lead, by order.
+    /// Executes the `SuperPeerLeave` command.
     pub(super) fn admin_transfer_leader(&mut self, request_id: RequestId) -> AdminResult {
         let table = self.table().cloned().ok_or(AdminError::NoGroup)?;
         if !self.leads() {

@@ -1,5 +1,5 @@
-//! What a member does: it reports to the super-peer, does the rescan of a joint epoch, sends changes of its description,
-//! campaigns when the super-peer is gone, and leaves when it was removed or when no majority comes back.
+//! A member's duties: health reports, rescans, address updates, campaigning when the super-peer
+//! fails, and leaving after removal or a lasting loss of quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,65 +18,65 @@ use crate::{
     model::{node_id::NodeId, time::MonotonicUs},
 };
 
-/// How soon something is asked again that the table does not show yet.
+/// Delay before repeating a notification that the table does not show yet.
 const RETRY_US: u64 = 1_000_000;
-/// How often a super-peer has to say that it has no majority before it is believed.
+/// Consecutive "no majority" responses from the super-peer before they are believed.
 const DENIALS_MAX: u32 = 2;
-/// How many members that do not lead have to say that this node is no member, unless fewer can be asked: one alone may be wrong,
-/// or bad.
+/// Followers that must deny this node's membership, unless fewer are reachable. A single one may be
+/// stale or faulty.
 const DENIERS_MIN: usize = 2;
-/// How far apart voters of neighbouring rank campaign.
+/// Delay between the campaigns of voters of adjacent rank.
 const RANK_US: u64 = 150_000;
 
-/// A member's memory.
+/// State of a node while it is a member.
 #[derive(Debug)]
 pub(super) struct MemberState {
-    /// Whether the group has a majority now, as far as this node knows. During an election it has none.
+    /// Whether the group currently has a majority, as far as this node knows; `false` during an
+    /// election.
     pub has_majority: bool,
-    /// When one last did.
+    /// Last time it had one.
     majority_at: ActiveTime,
-    /// Whether one did since this node has its place, or was started.
+    /// Whether it has had one since this node joined or started.
     had_majority: bool,
-    /// Whether it has been gone for longer than an election takes.
+    /// Whether the majority has been missing for longer than an election takes.
     pub has_lost_majority: bool,
-    /// Whether as many members vote as can, or did since this node has its place.
+    /// Whether the voter set has been complete since this node joined.
     pub has_voters: bool,
-    /// When it waits for that no longer: some of the others may be dead.
+    /// Deadline for `has_voters`, since some members may be dead.
     voters_deadline: ActiveTime,
-    /// How often in a row the super-peer has said that it has no majority, or does not lead.
+    /// Consecutive responses in which the super-peer reported no majority or no leadership.
     denials: u32,
     leader: Option<NodeId>,
     term: u64,
     pub health_at: ActiveTime,
     campaign_at: Option<ActiveTime>,
     rescan: RescanState,
-    /// The change of the members that is under way.
     pub change: Option<JointChange>,
     notify_at: ActiveTime,
     locate_at: ActiveTime,
     located: BTreeMap<NodeId, String>,
-    /// The members that have said that their claim is void: a link to them is no sign of a member.
+    /// Members that have reported their incarnation void; links to them do not count as reaching a
+    /// member.
     void: BTreeSet<(NodeId, u64)>,
-    /// What was heard about this node's place from members that do not lead.
     follower_verdicts: FollowerVerdicts,
-    /// Where the super-peer says that the members go when the group has ended.
+    /// The group to join after a dissolution, as named by the super-peer.
     pub successor_advert: Option<GroupAdvert>,
     pub leaving: Option<PendingLeave>,
-    /// Until when this node takes part (rule 14).
+    /// End of this node's lease (rule 14).
     pub lease: MonotonicUs,
     pub unreachable_since: UnreachableSince,
 }
 
-/// What members that do not lead have answered to the question whether this node is one of them, since one last said yes.
+/// Followers' responses about this node's membership since the last positive one.
 #[derive(Debug, Default)]
 struct FollowerVerdicts {
-    /// Who says no.
+    /// Followers that deny the membership.
     denied: BTreeSet<NodeId>,
-    /// Who knows nothing, or does not answer.
+    /// Followers that do not know or did not respond.
     abstained: BTreeSet<NodeId>,
 }
 
-/// This node's part of the rescan of a joint epoch.
+/// Progress of this node's rescan for a joint epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RescanState {
     Idle,
@@ -120,7 +120,7 @@ impl MemberState {
         self.leaving.is_some()
     }
 
-    /// Tells whether the table is the one that the majority had a moment ago.
+    /// Returns whether the local table was recently backed by a majority.
     pub(super) fn knows_table(&self) -> bool {
         self.had_majority && !self.has_lost_majority
     }
@@ -164,14 +164,15 @@ impl Membership {
         self.on_member_log();
     }
 
-    /// The log of the group that this node is in has moved.
+    /// Handles a new log state while this node is a member.
     pub(super) fn on_member_log(&mut self) {
         let now = self.clock.now();
         let (leader, term) = (self.log.leader, self.log.term);
         if let Some(table) = self.table().cloned() {
             self.detector.retain(|node| table.entries.contains_key(node));
             if let Some(member_state) = self.member_state_mut() {
-                // A place in the table holds the address that it was found at only while that differs.
+                // Drop overrides that the table has superseded: removed incarnations, and addresses
+                // that it now lists.
                 member_state.void.retain(|(node, incarnation)| {
                     table.entries.get(node).is_some_and(|entry| entry.incarnation == *incarnation)
                 });
@@ -187,7 +188,7 @@ impl Membership {
         (member_state.leader, member_state.term) = (leader, term);
         member_state.campaign_at = None;
         if leader.is_some() {
-            // An election was just won, so a majority was there.
+            // An election was just won, so there was a majority.
             member_state.denials = 0;
             member_state.majority_at = now;
             member_state.health_at = now;
@@ -197,7 +198,7 @@ impl Membership {
     pub(super) fn run_member(&mut self) {
         let Some(table) = self.table().cloned() else { return };
         if table.dissolved.is_none() && self.lost.has_ended(&table.name) {
-            // The end that others have seen is on its way into this node's log, or never comes there.
+            // Others have seen the group end; the entry may never reach this node's log.
             self.remember_end(table.name.clone(), table.draining_into.clone());
             let goal =
                 self.complete_leave().unwrap_or(SwitchGoal::Discover(table.draining_into.clone()));
@@ -233,7 +234,7 @@ impl Membership {
         self.run_leaving();
     }
 
-    /// This node is no member any more.
+    /// Handles this node's removal from the group.
     pub(super) fn on_removed(&mut self) {
         let goal = self.complete_leave();
         if goal.is_none() {
@@ -246,7 +247,8 @@ impl Membership {
         self.switch_group(goal.unwrap_or(SwitchGoal::Discover(None)));
     }
 
-    /// Others take over what this group has: it has to stop (home rule 14). What this node keeps of it goes along to the next one.
+    /// Leaves a group that was declared lost, since other groups adopt its objects (home rule 14).
+    /// The local replicas are salvaged into the next group.
     fn on_declared_lost(&mut self, group: String) {
         self.record_given_up(&group);
         self.report(MembershipReport::DeclaredLost { group });
@@ -282,8 +284,8 @@ impl Membership {
         }
     }
 
-    /// Looks whether the group bears the loss of members as well as one of its size can. Until the voters have followed a
-    /// newcomer, the loss of one of them may be the loss of the majority.
+    /// Tracks whether the voter set has reached its full size. Until it has, losing one voter may
+    /// lose the majority.
     fn watch_voters(&mut self, table: &GroupTable) {
         let wanted = voter_count(table.count(), self.config.voters);
         let has_them = self.log.stable_voters.len() as u32 >= wanted;
@@ -299,7 +301,7 @@ impl Membership {
         }
     }
 
-    /// Returns how long a group may be without a majority before that is more than an election.
+    /// Returns the time without a majority that still counts as an election.
     fn election_limit_us(&self) -> u64 {
         match self.config.quorum_loss_grace_us {
             0 => self.config.election_timeout_us,
@@ -307,7 +309,7 @@ impl Membership {
         }
     }
 
-    /// Gives the place up when no majority came back within the grace. Returns whether it did.
+    /// Leaves the group if no majority returned within the grace period. Returns whether it did.
     fn give_up_without_quorum(&mut self) -> bool {
         let grace_us = self.config.quorum_loss_grace_us;
         let Some(member_state) = self.member_state_mut() else { return false };
@@ -324,7 +326,7 @@ impl Membership {
         true
     }
 
-    /// A link to a member came up or broke.
+    /// Handles a change of the link to a member.
     pub(super) fn on_link_of_member(&mut self, node: NodeId, is_up: bool) {
         let now = self.clock.now();
         let (leader, this) = (self.log.leader, self.node());
@@ -345,7 +347,7 @@ impl Membership {
         }
     }
 
-    /// Campaigns as soon as the other voters may listen: while the super-peer's lease runs they do not.
+    /// Schedules a campaign for the end of the leader's lease; before that, voters would refuse it.
     pub(super) fn campaign_after_lease(&mut self) {
         let at = self.clock.now().plus(self.config.leader_lease_us + RANK_US / 2);
         if let Some(member_state) = self.member_state_mut() {
@@ -412,7 +414,7 @@ impl Membership {
             self.is_description_pending = false;
             return;
         }
-        // Others may say where a node stands, but only the node itself where it can be reached.
+        // Others may set a node's position, but only the node itself sets its addresses.
         if !self.is_description_pending
             && (Member { position: member.position, ..known.clone() }) == member
         {
@@ -427,7 +429,7 @@ impl Membership {
         }
     }
 
-    /// Returns the super-peer when something may be told to it now.
+    /// Returns the super-peer if a notification is due and none is in flight.
     fn leader_to_notify(&mut self) -> Option<NodeId> {
         let leader = self.log.leader?;
         let at = self.member_state_mut()?.notify_at;
@@ -445,7 +447,8 @@ impl Membership {
         Some((self.hard_state.group.clone()?, self.hard_state.incarnation))
     }
 
-    /// Reports to the super-peer. Without one, asks any member: a member knows if this node was removed.
+    /// Sends a health report to the super-peer or, without one, to any member, which would know if
+    /// this node was removed.
     fn run_health(&mut self) {
         let Some((group, incarnation)) = self.group_and_incarnation() else { return };
         let Some(at) = self.member_state_mut().map(|member_state| member_state.health_at) else {
@@ -466,12 +469,13 @@ impl Membership {
             let Some(table) = self.table() else { return };
             let linked = |node: &&NodeId| **node != this && self.detector.is_linked(**node);
             let others: Vec<_> = table.entries.keys().filter(linked).collect();
-            // Whoever was not asked yet comes first, when one has denied this node its place.
+            // After a denial, prefer members that have not been asked yet.
             let new = others.iter().find(|node| !self.has_verdict_from(node)).copied();
             let new = new.filter(|_| self.is_denied());
             let any = others.get((random % others.len().max(1) as u64) as usize).copied();
             let any = new.or(any).copied();
-            // A silent super-peer is asked, but others too: it may be the one that is out of date, or be somewhere else.
+            // Without a majority, ask other members as well: the super-peer may be stale or have a
+            // new address.
             let leader = self.log.leader.filter(|leader| self.detector.is_linked(*leader));
             let to = leader.filter(|_| has_majority || random & (1 << 40) == 0).or(any);
             (table.epoch(), to)
@@ -541,14 +545,14 @@ impl Membership {
             {
                 self.locate(node, address);
             }
-            // It leads this group no more, whatever the log says.
+            // It no longer leads this group, whatever the local log says.
             Ok(_) if leader == Some(to) => self.on_leader_majority(false),
             _ => {}
         }
     }
 
-    /// Takes note of an answer that is no yes. Tells whether this node is out of its group: the super-peer says so, or enough of the
-    /// others, or all of them that know and can be asked.
+    /// Records a denial or abstention. Returns whether this node counts as removed: according to
+    /// the super-peer, to enough followers, or to all reachable followers that know.
     fn record_verdict(&mut self, by: NodeId, denies: bool) -> bool {
         if self.log.leader == Some(by) {
             return denies;
@@ -559,12 +563,12 @@ impl Membership {
         let FollowerVerdicts { denied, abstained } = &mut member_state.follower_verdicts;
         match denies {
             true => denied.insert(by),
-            // Of interest only beside a no.
+            // Abstentions matter only after a denial.
             false if denied.is_empty() => return false,
             false => abstained.insert(by),
         };
         let is_enough = denied.len() >= DENIERS_MIN;
-        // The next one is asked at once.
+        // Ask the next member immediately.
         member_state.health_at = now;
         let this = self.node();
         let linked = |node: &&NodeId| **node != this && self.detector.is_linked(**node);
@@ -583,7 +587,8 @@ impl Membership {
         })
     }
 
-    /// Believes the super-peer that it has a majority. A super-peer that was just elected may not know it yet: it is asked again soon.
+    /// Records whether the super-peer reports a majority. A newly elected one may not know yet, so
+    /// it is asked again soon.
     fn on_leader_majority(&mut self, majority: bool) {
         let again_at = self.clock.jittered(RETRY_US / 2);
         let Some(member_state) = self.member_state_mut() else { return };
@@ -593,7 +598,7 @@ impl Membership {
         }
     }
 
-    /// Asks members that the super-peer cannot reach whether they still hold their claim.
+    /// Asks members that the super-peer cannot reach to confirm their incarnation.
     fn vouch_for(&mut self, suspects: &BTreeSet<NodeId>) {
         let Some(table) = self.table().cloned() else { return };
         for (node, entry) in table.entries.iter().filter(|(node, _)| suspects.contains(*node)) {
@@ -613,7 +618,8 @@ impl Membership {
         }
     }
 
-    /// Without a majority: looks where the other members are now, in case all came back with other addresses.
+    /// Searches for the other members' addresses while there is no majority, in case they all
+    /// restarted with new ones.
     fn run_location(&mut self) {
         let Some(at) = self.member_state_mut().map(|member_state| member_state.locate_at) else {
             return;
@@ -638,8 +644,8 @@ impl Membership {
         }
     }
 
-    /// Takes note of where a member is said to be, if that is news. The link finds out whether it is true. Where one stands already, it is
-    /// known: what is heard may be of a copy of the member that was put out.
+    /// Records a new address reported for a member; the link handshake verifies it. Ignored while a
+    /// link is up, since the report may come from a fenced clone.
     fn locate(&mut self, node: NodeId, peer: String) {
         if self.detector.is_linked(node) {
             return;
@@ -652,7 +658,7 @@ impl Membership {
         }
     }
 
-    /// Remembers the end of a group, to tell members that missed it.
+    /// Remembers a group's dissolution, to inform members that missed it.
     pub(super) fn remember_end(&mut self, group: String, into: Option<String>) {
         if self.ended.iter().any(|(ended, _)| *ended == group) {
             return;

@@ -1,6 +1,6 @@
-//! The messages between nodes about membership. The shell encodes them behind a version byte.
+//! Membership messages between nodes. The runtime encodes them after a version byte.
 //!
-//! Everything here comes from another node and is believed only as far as its sender proved who it is.
+//! All content is untrusted; only the sender's identity is authenticated.
 
 use std::collections::BTreeSet;
 
@@ -14,241 +14,218 @@ use crate::{
     world::{Extent, World},
 };
 
-/// A question or a demand.
+/// A membership request from another node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, IntoStaticStr)]
 pub enum MembershipRequest {
-    /// To a super-peer: a place in its group. The same claim may ask again and again.
+    /// To a super-peer: admit the sender. May be repeated with the same incarnation.
     Join {
-        /// The group that is meant.
         group: String,
-        /// Who asks, under which claim.
+        /// The sender's prospective entry.
         entry: MemberEntry,
-        /// The world that it stands in.
+        /// The sender's configured world.
         world: World,
     },
-    /// To the owner of a claim: is it still bound to this group?
+    /// To a node: confirm that this incarnation is still bound to this group.
     Confirm {
-        /// The group.
         group: String,
-        /// The claim.
         incarnation: u64,
     },
-    /// To the super-peer: take the sender out of the table.
+    /// To the super-peer: remove the sender from the table.
     Leave {
-        /// The group.
         group: String,
-        /// The sender's claim.
         incarnation: u64,
     },
-    /// To any node: come into the group of this super-peer.
+    /// To any node: join this super-peer's group.
     Invite {
-        /// The super-peer.
         super_peer: NodeId,
-        /// The group.
         group: String,
-        /// Where the super-peer's peer listener is.
+        /// The super-peer's peer listener.
         address: String,
     },
-    /// To the super-peer, or to any member when there is none: the sender is alive, and this is what it sees of the group.
+    /// To the super-peer, or to any member if there is none: the sender's periodic health report.
     Health(HealthReport),
-    /// To the super-peer: the sender has finished the rescan of a joint epoch.
+    /// To the super-peer: the sender has finished its rescan for a joint epoch.
     Rescanned {
-        /// The group.
         group: String,
-        /// The sender's claim.
         incarnation: u64,
         /// The joint epoch.
         epoch: u64,
     },
-    /// To the super-peer: the sender has other addresses or another position.
+    /// To the super-peer: the sender's addresses or position changed.
     UpdateMember {
-        /// The group.
         group: String,
-        /// The sender's claim.
         incarnation: u64,
-        /// What it is now.
         member: Member,
     },
-    /// From one super-peer to another: is there room for the whole of my group? The one that says yes promises not to move itself
-    /// in the meantime.
+    /// Between super-peers: reserve slots in `group` for the sender's whole group. By accepting,
+    /// the receiver promises not to merge away meanwhile.
     ReserveCapacity {
-        /// The asked group.
         group: String,
-        /// How many would come.
+        /// Number of slots.
         members: u32,
     },
-    /// From the super-peer to a member that is to lead from now on. The sender's heartbeats are paused.
+    /// From the super-peer to the transfer target. The sender's heartbeats are paused.
     TransferLeader {
-        /// The group.
         group: String,
         /// The sender's term.
         term: u64,
     },
-    /// From the super-peer to a member: the group is no more. Sent after the log said so; the member goes once its own log does.
+    /// From the super-peer to a member, once the dissolution is committed. The member leaves when
+    /// its own log shows it.
     Dissolved {
-        /// The group.
         group: String,
-        /// Where its members are to go.
+        /// The group that the members should join.
         into: Option<GroupAdvert>,
     },
-    /// From the super-peer to a member: a client wants it out of the group.
+    /// From the super-peer to a member: a client is removing it.
     Remove {
-        /// The group.
         group: String,
-        /// The member's claim.
+        /// The receiver's incarnation.
         incarnation: u64,
-        /// Whether it stays without a group until it is invited. Otherwise it looks for another group.
+        /// Whether the member stays without a group until it is invited, instead of searching for
+        /// another.
         stays_idle: bool,
     },
-    /// From one super-peer to another: is there a place for this member of mine? A yes keeps it for a while.
+    /// Between super-peers: temporarily reserve a slot in `group` for one of the sender's members.
     ReserveSlot {
-        /// The asked group.
         group: String,
-        /// The member.
         node: NodeId,
     },
-    /// From a member to its super-peer: a client has given the sender this order. It is not passed on any further.
+    /// From a member to its super-peer: a forwarded admin command. Never forwarded again.
     Admin {
-        /// The group.
         group: String,
-        /// The sender's claim.
         incarnation: u64,
-        /// The order.
         command: AdminCommand,
     },
 }
 
-/// A member's report.
+/// A member's periodic report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// The group.
     pub group: String,
-    /// The sender's claim.
     pub incarnation: u64,
-    /// The epoch that the sender has.
+    /// The epoch of the sender's table.
     pub epoch: u64,
     /// The members that the sender has a link to.
     pub reached: BTreeSet<NodeId>,
-    /// Since which epoch the holders of objects know of all that the sender has to tell them.
+    /// The epoch since which the sender has published all its objects to their holders.
     pub published: Option<u64>,
-    /// Where the objects stand that the sender keeps; `None` = it does not know yet.
+    /// The area that the sender's replicas occupy; `None` if not known yet.
     pub extent: Option<Extent>,
 }
 
-/// What is answered.
+/// Response to a [`MembershipRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MembershipResponse {
-    /// To `Join`: the sender is a member; to `Invite` and `Remove`: it goes; to `UpdateMember` and `Rescanned`: taken note
-    /// of.
+    /// To `Join`: the requester is a member. To `Invite` and `Remove`: the responder complies. To
+    /// `UpdateMember` and `Rescanned`: recorded.
     Done,
-    /// To `Join`: no place. Names another group to ask, if one is known.
+    /// To `Join`: no free slot. Suggests another group, if one is known.
     Full {
-        /// The group to ask.
         next: Option<GroupAdvert>,
     },
-    /// The asked node does not lead that group. Also to `Health`, where the sender is a member all the same.
+    /// The responder does not lead that group. As a response to `Health`, it implies that the
+    /// requester is a member.
     NotLeader {
-        /// Who does, and where its peer listener is.
+        /// The leader and its peer address, if known.
         leader: Option<(NodeId, String)>,
     },
-    /// Not now; ask again.
+    /// Temporary refusal; retry after the delay.
     Later {
-        /// After so many milliseconds.
         after_ms: u64,
     },
-    /// Never; ask another one.
+    /// Permanent refusal; try another node.
     Refused(MembershipRefusal),
-    /// To `Confirm`: the claim is bound to that group.
+    /// To `Confirm`: the incarnation is bound to that group.
     Bound,
-    /// The claim is void, or is bound to another group. A group that has a place for it removes the place.
+    /// To `Confirm`: the incarnation is void or bound to another group. A group that lists it
+    /// removes the entry.
     Void,
-    /// To `Health`: the sender is a member.
+    /// To `Health`: the requester is a member.
     Member {
-        /// The answerer's epoch.
+        /// The responder's epoch.
         epoch: u64,
-        /// Whether the answerer leads the group and a majority of the voters is behind it.
+        /// Whether the responder leads the group and has a majority of the voters.
         majority: bool,
-        /// Whether the sender takes part for `group.quorumLossGrace` from when it has asked (rule 14).
+        /// Whether the requester holds a lease for `group.quorumLossGrace` from the time it sent
+        /// the request (rule 14).
         grants_lease: bool,
-        /// Members that the answerer cannot reach: the sender, if it can, asks them whether they still hold their claim,
-        /// and reports only those that do.
+        /// Members that the responder cannot reach. The requester asks those that it reaches to
+        /// confirm their incarnation, and reports only those that do.
         suspects: BTreeSet<NodeId>,
     },
-    /// The answer to any request of a member: it is no member under that claim, by a table that is at least as new as its own.
+    /// To any member's request: that incarnation is not a member, according to a table at least as
+    /// new as the requester's.
     NoMember {
-        /// The answerer's epoch.
+        /// The responder's epoch.
         epoch: u64,
     },
-    /// The group is no more.
+    /// The group was dissolved.
     Dissolved {
-        /// Where its members are to go, by name.
+        /// Name of the group that the members should join.
         into: Option<String>,
     },
-    /// To `Room` and `ReserveSlot`: yes, and it is kept for a while.
+    /// To `ReserveCapacity` and `ReserveSlot`: granted for a limited time.
     Reserved(GroupAdvert),
-    /// To `Admin`: what became of it.
+    /// To `Admin`: the command's result.
     AdminResult {
-        /// The result.
         result: Result<(), AdminError>,
-        /// Up to which entry of the log the answerer's table says so.
+        /// The responder's applied log index, which includes the result.
         applied: u64,
     },
-    /// To `Join`: as `Done`, with the group's deed.
+    /// To `Join`: like `Done`, with the group credentials.
     Admitted(Box<GroupCredentials>),
 }
 
-/// Why a node is refused.
+/// Reason for refusing a request.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, thiserror::Error)]
 pub enum MembershipRefusal {
-    /// The asked node belongs to another group, or to none.
-    #[error("the asked node does not belong to that group")]
+    /// The responder belongs to another group, or to none.
+    #[error("the contacted node does not belong to that group")]
     OtherGroup,
-    /// The seat in the question is not the sender's, or its text is too long.
-    #[error("the question is not one that its sender may ask")]
+    /// The request describes a node other than its sender, or exceeds a size limit.
+    #[error("the request is malformed or not allowed for its sender")]
     Malformed,
-    /// The claim is older than one that the asked node has seen.
-    #[error("the claim is void")]
+    /// The incarnation is older than one that the responder has seen.
+    #[error("stale incarnation")]
     StaleIncarnation,
     /// Another member has the same tag.
-    #[error("another member has the same number; start the node with a new data directory")]
+    #[error("another member has the same tag; start the node with a new data directory")]
     SameTag,
-    /// The node has a group, and leads it or is on its way.
+    /// The responder is committed to another group.
     #[error("the node is bound to another group")]
     Bound,
-    /// The asked node is about to go elsewhere itself, or has no room.
-    #[error("the group does not take another group in now")]
+    /// The responder is about to merge away itself, or lacks capacity.
+    #[error("the group cannot accept a merge now")]
     NoCapacity,
-    /// The group is in another world.
+    /// The group and the requesting node have different world sizes.
     #[error(
         "its world is {group}, this node's is {node}: give both the same `node.world`, or another `network.name`"
     )]
     OtherWorld {
-        /// The group's.
         group: World,
-        /// The one of who asks.
         node: World,
     },
 }
 
-/// Why an ask has no answer.
+/// Reason that a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AskFailure {
-    /// It was not sent.
+    /// The request was not sent.
     Unreachable,
-    /// It may have been taken.
+    /// The request may have been processed.
     Unknown,
-    /// The other node does not serve it, or is not one of ours.
+    /// The peer does not serve it, or belongs to another network.
     Refused,
 }
 
-/// What a question has brought.
+/// Result of a membership request.
 pub type AskResult = Result<MembershipResponse, AskFailure>;
 
 impl MembershipRequest {
-    /// The longest text in a message, in bytes.
+    /// Maximum length of any string in a message.
     pub const TEXT_BYTES_MAX: usize = 256;
 
-    /// Names the request's kind.
     pub fn kind(&self) -> &'static str {
         self.into()
     }

@@ -1,20 +1,23 @@
-//! Membership: which group this node belongs to, and, on a super-peer, who else does. Pure: `step(now, event)` returns
-//! what is to be done.
+//! Membership state machine: decides this node's group and, on a super-peer, the group's members.
+//! Pure: `step(now, event)` returns the effects to execute.
 //!
-//! The truth about a group is its table, in a log that a majority of its voters agrees on. A node asks for a place
-//! under a *claim*: a number that it keeps durably, binds to one group and never uses for another. To go elsewhere it
-//! first voids the claim. A super-peer adds a node only after asking it back whether the claim is bound to this group.
-//! So no two tables ever hold a node under the same claim, and of two tables that name a node at most one names its
-//! present claim: the other one is out of date, learns that when it asks, and removes it.
+//! The group table, replicated by Raft, is the source of truth. A node joins with an *incarnation*:
+//! a durable number that it binds to one group and never uses for another. To switch groups it
+//! first voids the incarnation. A super-peer adds a node only after the node confirms that its
+//! incarnation is bound to this group. So no two tables list the same incarnation, and of two
+//! tables that list a node at most one has its current incarnation. The other group finds out when
+//! it probes the node, and removes it.
 //!
-//! A voter never forgets what it has voted for. A node deletes its log with its claim, so a node that comes back is another
-//! voter: it opens the log of a group only when it was told that it is a member under its new claim, a super-peer adds it
-//! only once the earlier claim's voter is out of the log's membership, and a message of the log names the claim that it is
-//! meant for. Without the last one, a voter that missed the removal counts the newcomer's vote as the old one's (found by
-//! the simulation, seed 2557).
+//! A voter must never forget its vote. A node deletes its log with its incarnation, so a rejoining
+//! node is a different voter:
 //!
-//! Each step handles the event and then compares the state with the table: what is due, missing or different is started. A
-//! lost answer is asked for again, so every request may arrive twice.
+//! - It opens a group's log only after its new incarnation is admitted.
+//! - A super-peer adds it only after the old incarnation has left the Raft membership.
+//! - Every Raft message names the incarnation that it addresses. Otherwise a voter that missed the
+//!   removal would count the new vote as the old voter's (simulation seed 2557).
+//!
+//! Each step handles the event, then reconciles the state with the table and starts whatever is due
+//! or missing. Requests are retried when a response is lost, so every handler must be idempotent.
 
 mod admin;
 mod announce;
@@ -83,157 +86,153 @@ use crate::{
     world::{Extent, World},
 };
 
-/// How a member looks from here.
+/// A member's liveness, as seen by this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberLiveness {
-    /// How it looks.
     pub liveness: Liveness,
-    /// When this node last heard of it; `None` = not since it started.
+    /// Time of the last contact; `None` if there was none since startup.
     pub last_seen: Option<MonotonicUs>,
 }
 
-/// How many groups whose end this node saw it remembers, to tell members that missed it.
+/// Number of dissolved groups remembered, to inform members that missed the dissolution.
 const ENDED_MAX: usize = 8;
-/// How many groups that had no place are passed over for a while.
+/// Maximum number of temporarily avoided groups.
 const AVOID_MAX: usize = 64;
 
-/// One node's membership.
+/// One node's membership state machine.
 #[derive(Debug)]
 pub struct Membership {
     config: MembershipConfig,
     this: Member,
-    /// Whether the table does not say yet how the node describes itself since its start.
+    /// Whether the table has yet to show the addresses and position that the node started with.
     is_description_pending: bool,
     permanent: bool,
     hard_state: MembershipHardState,
     clock: ActiveClock,
-    /// The wall clock; only for what people and other groups are told.
+    /// Wall-clock time; only for values shown to users and other groups.
     wall: UnixSecs,
     is_clock_right: bool,
     last_ticket: Ticket,
     pending: BTreeMap<Ticket, PendingRequest>,
     stage: MembershipStage,
     log: LogState,
-    /// Whether a log may be there, which is deleted before the node goes elsewhere.
+    /// Whether a log may exist. It must be deleted before the node joins another group.
     has_log: bool,
     detector: FailureDetector,
-    /// What a super-peer keeps in mind; `None` on others.
+    /// `Some` only on the super-peer.
     lead: Option<LeaderState>,
     avoid: BTreeMap<String, AvoidedGroup>,
-    /// How much was offered that came to nothing since this node last had a place.
+    /// Penalty for failed joins since this node was last a member.
     join_penalty: u32,
-    /// Since when this node has no place in a group.
+    /// Time since which this node has had no group.
     groupless_since: ActiveTime,
-    /// When it says next what it waits for.
+    /// Time of the next join progress report.
     report_wait_at: ActiveTime,
     ended: VecDeque<(String, Option<String>)>,
-    /// The groups that an operator has declared lost (home rule 14).
+    /// Groups that an operator has declared lost (home rule 14).
     lost: Arc<LostGroups>,
-    /// The groups that were known last.
     known_adverts: Vec<GroupAdvert>,
-    /// The last offers of a group that this node has given up for lack of a majority, by their super-peers and numbers.
+    /// Super-peer and sequence number of the last adverts of a group that this node abandoned for
+    /// lack of a majority.
     given_up: Vec<(NodeId, u64)>,
-    /// Of which group, and since which epoch, the holders know all that this node has to tell them.
+    /// The group, and the epoch since which this node has published all its objects to their
+    /// holders.
     published: Option<(String, u64)>,
-    /// Where the objects stand that this node keeps of which group.
+    /// The group, and the area that this node's replicas for it occupy.
     local_extent: Option<(String, Extent)>,
-    /// The known groups that stand in another world.
+    /// Known groups with a different world size.
     other_worlds: BTreeMap<String, World>,
-    /// What this node knows of its way through the cells.
     migration: MigrationState,
-    /// The last group that did not take this node in, and why.
+    /// The last failed join and its reason.
     refused: Option<String>,
-    /// The order to leave that this node carries out.
+    /// The local leave command in progress.
     leave_request: Option<RequestId>,
     admin: AdminState,
     announced: Announced,
     out: Vec<MembershipEffect>,
-    /// Whether the stage has changed, so that the next one starts within the same step.
+    /// Set on a stage change, so that the next stage runs within the same step.
     stage_changed: bool,
 }
 
-/// The state of the node, with the data of that state.
+/// The node's lifecycle stage, with its state.
 #[derive(Debug)]
 enum MembershipStage {
     /// Not started, or stopped.
     Stopped,
-    /// Without a group after an ordered leave, until it is asked into one.
+    /// Without a group after a requested leave, until invited.
     Idle,
-    /// Looks for a group.
     Discovering(Discovery),
-    /// Frees itself from its last group, durably and step by step, on the way to a goal.
+    /// Durably detaching from the previous group, step by step.
     Switching(GroupSwitch),
-    /// Asks a group for a place.
     Joining(Joining),
-    /// Is a member.
     Member(Box<MemberState>),
 }
 
-/// What a ticket is for.
+/// The operation that a ticket stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PendingRequest {
-    /// To find a group to join.
+    /// Search for a group to join.
     Search,
-    /// To find where the members are now.
+    /// Search for the members' current addresses.
     Locate,
-    /// To find a group to unite with.
+    /// Search for a group to merge into.
     SearchToMerge,
-    /// To make a step of a move durable, or to found or delete a log.
+    /// A step of a group switch: persist, or found or delete a log.
     Switch,
-    /// To follow the log of the group that has taken this node in.
+    /// Open the log of the group that admitted this node.
     Follow,
-    /// To ask for a place.
+    /// Join request.
     Join,
-    /// To find another address of the group that is asked for a place.
+    /// Search for another address of the group being joined.
     Contact,
-    /// To report.
+    /// Health report.
     Health { to: NodeId, at: MonotonicUs },
-    /// To ask a member whether it still holds its claim, for a super-peer that cannot reach it.
+    /// Incarnation check on behalf of a super-peer that cannot reach the member.
     Vouch { node: NodeId, incarnation: u64 },
-    /// To tell the super-peer something that it will show in the table; asked again until it does.
+    /// Notification to the super-peer, repeated until the table shows it.
     Notify,
-    /// To ask for removal.
+    /// Request for this node's removal.
     Leave,
-    /// To ask a newcomer back.
+    /// Incarnation check of a joining node.
     Confirm { node: NodeId },
-    /// To ask a silent member whether it still holds its claim.
+    /// Incarnation check of a silent member.
     Probe { node: NodeId, incarnation: u64 },
-    /// To ask another group for room.
+    /// Capacity reservation for a merge.
     ReserveCapacity,
-    /// To have another member lead.
+    /// Request to the transfer target.
     TransferLeader,
-    /// To tell a member that the group is no more.
+    /// Dissolution notification to a member.
     Dissolved { node: NodeId },
-    /// To have the super-peer carry out a client's order.
+    /// Admin command forwarded to the super-peer.
     Forward {
         request_id: RequestId,
-        /// What the table shows once it is done, where that is known before.
+        /// The completion condition, if it is known in advance.
         condition: Option<CompletionCondition>,
     },
-    /// To ask another node in, for a client's order.
+    /// Invitation for `AddPeer`.
     Invite { request_id: RequestId },
-    /// To have a member go, for a client's order.
+    /// Removal notification for `RemovePeer` or `PeerLeaves`.
     Remove { request_id: RequestId, node: NodeId, incarnation: u64 },
-    /// To find the group that a member is to move to, for a client's order.
+    /// Search for the target group of `Migrate`.
     FindGroup { request_id: RequestId, node: NodeId, to: NodeId },
-    /// To ask that group for a place.
+    /// Slot reservation in that group.
     ReserveSlot { request_id: RequestId, node: NodeId, to: NodeId },
-    /// To have the member move there.
+    /// Invitation that sends the member there.
     Redirect { request_id: RequestId, node: NodeId, incarnation: u64 },
-    /// To write the one change at a time.
+    /// Proposal of the one table change in flight.
     Change,
-    /// To write something small.
+    /// Proposal whose result is ignored.
     ProposeOnce,
-    /// To write who is silent.
+    /// Proposal of unreachable marks.
     MarkUnreachable,
-    /// To write a client's entry.
+    /// Proposal of a client's table command.
     Write { request_id: RequestId },
-    /// To set voters and learners.
+    /// Raft membership change.
     ChangeMembership,
 }
 
 impl PendingRequest {
-    /// Tells whether a client waits for it. Such a request goes on even if this node's state changes.
+    /// Returns whether a client is waiting for the request. Such requests survive stage changes.
     fn is_admin(&self) -> bool {
         match self {
             Self::Forward { .. }
@@ -272,14 +271,14 @@ impl StateMachine for Membership {
     type Effect = MembershipEffect;
     type Env<'a> = ();
 
-    /// The clock may stand still or leap: a leap counts as two seconds. Every effect with a ticket is answered by exactly
-    /// one event, within a time that the shell limits.
+    /// The clock may stall or jump; a jump counts as two seconds. The runtime must complete every
+    /// ticket with exactly one event, within a bounded time.
     fn step(&mut self, now: Now, event: MembershipEvent, (): &()) -> Vec<MembershipEffect> {
         self.clock.advance(now.monotonic);
         self.wall = now.wall.secs();
         self.is_clock_right = now.clock.is_confirmed();
         self.handle_event(event);
-        // A stage leads to the next one at most a few times; a circle ends here and goes on with the next event.
+        // Bound the stage transitions per step; a cycle continues with the next event.
         for _ in 0..8 {
             self.stage_changed = false;
             self.sync_leadership();
@@ -301,9 +300,8 @@ impl StateMachine for Membership {
 }
 
 impl Membership {
-    /// Makes the membership of a node. Nothing happens before [`MembershipEvent::Started`].
-    ///
-    /// `seed` is the only source of its jitter.
+    /// Creates the state machine, which is inactive until [`MembershipEvent::Started`]. `seed` is
+    /// its only source of randomness.
     pub fn new(
         config: MembershipConfig,
         this: Member,
@@ -426,7 +424,7 @@ impl Membership {
             PendingRequest::Redirect { request_id, node, incarnation } => {
                 self.on_redirect_response((node, incarnation), request_id, response);
             }
-            // Asked again until the table shows it.
+            // Repeated until the table shows the result.
             _ => {}
         }
     }
@@ -465,15 +463,15 @@ impl Membership {
         self.on_link_of_member(node, is_up);
     }
 
-    /// Records that a member is alive, if it used its current claim. A node that has moved to another group does not count, even if
-    /// it sends messages. Nothing is kept about other nodes.
+    /// Records contact with a member. Callers first check its incarnation, so a node that has
+    /// switched groups does not count even if it still sends. Non-members are not tracked.
     fn record_contact(&mut self, node: NodeId) {
         if self.table().is_some_and(|table| table.entries.contains_key(&node)) {
             self.detector.record_contact(node, self.clock.now(), self.clock.monotonic());
         }
     }
 
-    /// Returns the table of the group that the present claim is bound to.
+    /// Returns the table of the group that the current incarnation is bound to.
     fn table(&self) -> Option<&Arc<GroupTable>> {
         let own_group = self.hard_state.group.as_ref()?;
         self.log.table.as_ref().filter(|table| table.name == *own_group)
@@ -493,13 +491,13 @@ impl Membership {
         self.pending.values().any(pending_request)
     }
 
-    /// Looks for groups around this node.
+    /// Starts a search for groups near this node.
     fn find(&mut self, pending_request: PendingRequest, window_us: u64, goal: SearchGoal) {
         let (ticket, near) = (self.ticket(pending_request), self.this.position);
         self.out.push(MembershipEffect::Find { ticket, near, window_us, goal });
     }
 
-    /// Writes an entry into the group's log.
+    /// Proposes a command to the Raft log.
     fn propose(&mut self, pending_request: PendingRequest, command: TableCommand) -> Ticket {
         let ticket = self.ticket(pending_request);
         self.out.push(MembershipEffect::Propose { ticket, command });
@@ -529,7 +527,7 @@ impl Membership {
         self.out.push(MembershipEffect::Report(report));
     }
 
-    /// Enters another stage. What was asked for in the last one is of no interest any more; orders keep their tickets.
+    /// Enters `stage` and drops all pending requests except those of admin commands.
     fn enter(&mut self, stage: MembershipStage) {
         if self.is_member() {
             self.groupless_since = self.clock.now();
@@ -540,7 +538,6 @@ impl Membership {
         self.stage_changed = true;
     }
 
-    /// Returns the state of the node.
     pub fn state(&self) -> RoleState {
         match &self.stage {
             MembershipStage::Stopped | MembershipStage::Idle => RoleState::Leaving,
@@ -560,22 +557,21 @@ impl Membership {
         }
     }
 
-    /// Returns the node itself as it describes itself.
     pub fn this(&self) -> &Member {
         &self.this
     }
 
-    /// Returns the claim and what it is bound to, as last made durable.
+    /// Returns the last persisted incarnation and its group.
     pub fn hard_state(&self) -> &MembershipHardState {
         &self.hard_state
     }
 
-    /// Returns the last group that did not take this node in, and why, while it has none.
+    /// Returns the last failed join and its reason, while the node has no group.
     pub fn refused(&self) -> Option<&String> {
         self.refused.as_ref().filter(|_| !self.is_member())
     }
 
-    /// Returns how the other members look from here.
+    /// Returns the liveness of the other members.
     pub fn observations(&self) -> BTreeMap<NodeId, MemberLiveness> {
         let this = self.node();
         let others = self.table().into_iter().flat_map(|table| table.entries.keys().copied());
@@ -584,33 +580,32 @@ impl Membership {
         self.detector.observations(others, self.clock.now(), dead_after_us, self.clock.monotonic())
     }
 
-    /// Tells whether a majority of the group's voters was heard of within the time that an election may take.
+    /// Returns whether a majority of the voters was reachable within one election timeout.
     pub fn has_majority(&self) -> bool {
         matches!(&self.stage, MembershipStage::Member(member_state) if !member_state.has_lost_majority)
     }
 
-    /// Tells whether as many members of its group vote as can, or did since this node has its place: see
+    /// Returns whether the voter set has been complete since this node joined; see
     /// [`View::has_voters`](crate::group::view::View).
     pub fn has_voters(&self) -> bool {
         matches!(&self.stage, MembershipStage::Member(member_state) if member_state.has_voters)
     }
 
-    /// Tells whether a majority of the group's voters stands behind it now.
+    /// Returns whether the group has a leader with a majority right now.
     fn has_quorum_now(&self) -> bool {
         matches!(&self.stage, MembershipStage::Member(member_state) if member_state.has_majority)
     }
 
-    /// Tells whether it has a seat in its group.
     fn is_member(&self) -> bool {
         matches!(self.stage, MembershipStage::Member(_))
     }
 
-    /// Tells whether it has a seat and is about to give it up.
+    /// Returns whether this node is a member with a leave in progress.
     fn is_leaving(&self) -> bool {
         matches!(&self.stage, MembershipStage::Member(member_state) if member_state.is_leaving())
     }
 
-    /// Tells whether the log says that it leads its group.
+    /// Returns whether this node is a member and the Raft leader.
     fn leads(&self) -> bool {
         self.is_member() && self.log.leader == Some(self.node())
     }

@@ -1,4 +1,5 @@
-//! Answers to other nodes. What they say is believed only as far as the table and their key prove it.
+//! Handles membership requests from other nodes. Their content is trusted only as far as the table
+//! and the sender's key prove it.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::{
     world::World,
 };
 
-/// How soon a node that is on its way out is asked again.
+/// Retry delay suggested while a departure is in progress.
 const LEAVE_MS: u64 = 300;
 
 impl Membership {
@@ -79,8 +80,9 @@ impl Membership {
         self.reply(request_id, response);
     }
 
-    /// Says whether this node's place in a group is the one that this claim asked for. That it is not is said once it is
-    /// durable: others may go on without the node from then on, and it never comes back under that claim.
+    /// Confirms whether `incarnation` is bound to `group`. `Void` is sent only once that is
+    /// durable, since the group may then proceed without the node, which must never return with
+    /// that incarnation.
     fn handle_confirm(&self, group: &str, incarnation: u64) -> MembershipResponse {
         let is_on_disk = self.hard_state.incarnation == incarnation
             && self.hard_state.group.as_deref() == Some(group);
@@ -93,7 +95,7 @@ impl Membership {
         }
     }
 
-    /// Answers for a group that this node is not a member of.
+    /// Builds the response for a group that this node is not a member of.
     fn other_group_response(&self, group: &str) -> MembershipResponse {
         let ended = self.ended.iter().find(|(ended, _)| ended == group);
         match ended {
@@ -102,7 +104,8 @@ impl Membership {
         }
     }
 
-    /// Returns what to answer to `from` instead, when this node does not lead that group or `from` is no member of it.
+    /// Returns the error response unless this node leads `group` and `from` is its member in that
+    /// incarnation.
     pub(super) fn check_leader_and_member(
         &self,
         from: NodeId,
@@ -150,8 +153,8 @@ impl Membership {
         }
     }
 
-    /// Tells a newcomer who leads the group. A super-peer that this member does not reach may be lost: then the group elects. One that
-    /// was away may have an old table: whether the group is full, it does not know.
+    /// Builds a follower's response to a join. An unreachable leader is not named, since it may
+    /// have failed. `Full` is sent only from a recent table; a returning member's may be stale.
     fn follower_join_response(
         &self,
         from: NodeId,
@@ -184,7 +187,7 @@ impl Membership {
         match response {
             None => {}
             Some(MembershipResponse::NoMember { .. }) if theirs < epoch => {
-                // The sender knows more than this node does.
+                // The sender's table is newer than this node's.
                 return MembershipResponse::follower(theirs);
             }
             Some(MembershipResponse::NotLeader { leader }) => {
@@ -194,7 +197,7 @@ impl Membership {
                     _ if !is_member && theirs >= epoch => {
                         MembershipResponse::NoMember { epoch: theirs }
                     }
-                    // The sender may not know where the super-peer is now.
+                    // The sender may not know the super-peer's current address.
                     Some(leader) => MembershipResponse::NotLeader { leader: Some(leader) },
                     None => MembershipResponse::follower(theirs),
                 };
@@ -243,10 +246,10 @@ pub(super) fn is_valid_advert(advert: &GroupAdvert) -> bool {
 }
 
 impl MembershipRequest {
-    /// The most nodes that a report may name.
+    /// Maximum nodes in a health report.
     const REACHED_MAX: usize = 2_048;
 
-    /// Tells whether a request from `from` is one that it may ask, within the limits of size.
+    /// Returns whether `from` may send this request and it is within the size limits.
     fn is_well_formed(&self, from: NodeId) -> bool {
         match self {
             Self::Join { group, entry, .. } => {

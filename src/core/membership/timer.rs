@@ -1,13 +1,13 @@
-//! A membership's own time and its jitter.
+//! Pause-aware time and jitter for the membership state machine.
 //!
-//! Time in which the process did not run does not count: when it was stopped, or its clock jumped, the other nodes were not
-//! silent for that long. So a step counts for two seconds at most.
+//! If the process is suspended or its clock jumps, that time must not count as silence of other
+//! nodes. One step therefore advances the time by at most two seconds.
 
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use crate::model::time::MonotonicUs;
 
-/// A point in lived time.
+/// An instant in pause-aware time, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct ActiveTime(u64);
 
@@ -21,20 +21,20 @@ impl ActiveTime {
     }
 }
 
-/// Counts lived time, gathers what is to be waited for, and draws numbers.
+/// Pause-aware clock that also tracks the next deadline and generates jitter.
 #[derive(Debug)]
 pub(super) struct ActiveClock {
     last: Option<MonotonicUs>,
     active: ActiveTime,
     wake: ActiveTime,
-    /// When the process went on that had stood still; 0 = it never did.
+    /// Time at which the last pause ended; 0 if there was none.
     resumed: ActiveTime,
     random: SmallRng,
 }
 
-/// The most that one step counts for.
+/// Maximum advance per step.
 const STEP_US_MAX: u64 = 2_000_000;
-/// The longest sleep. Shorter than [`STEP_US_MAX`], so that a process that runs loses no time.
+/// Maximum sleep. Below [`STEP_US_MAX`], so that a running process loses no time.
 const SLEEP_US_MAX: u64 = 1_000_000;
 
 impl ActiveClock {
@@ -43,7 +43,7 @@ impl ActiveClock {
         Self { last: None, active: never, wake: never, resumed: never, random }
     }
 
-    /// Takes note of the time at the start of a step.
+    /// Advances the clock at the beginning of a step.
     pub(super) fn advance(&mut self, now: MonotonicUs) {
         let passed = self.last.map_or(0, |last| now.since(last));
         self.last = Some(self.last.map_or(now, |last| last.max(now)));
@@ -54,22 +54,21 @@ impl ActiveClock {
         }
     }
 
-    /// Tells whether the process has not stood still for so long.
+    /// Returns whether there was no pause in the last `us` microseconds.
     pub(super) fn has_run_for(&self, us: u64) -> bool {
         self.resumed == ActiveTime(0) || self.active.since(self.resumed) >= us
     }
 
-    /// Returns the present in lived time.
     pub(super) fn now(&self) -> ActiveTime {
         self.active
     }
 
-    /// Returns the present as the shell's clock says it.
+    /// Returns the runtime's monotonic time of the current step.
     pub(super) fn monotonic(&self) -> MonotonicUs {
         self.last.unwrap_or_default()
     }
 
-    /// Tells whether a time has come. When it has not, the membership is woken then.
+    /// Returns whether `at` has passed; otherwise schedules a wakeup for it.
     pub(super) fn is_due(&mut self, at: ActiveTime) -> bool {
         if self.active >= at {
             return true;
@@ -78,17 +77,17 @@ impl ActiveClock {
         false
     }
 
-    /// Returns when the next step is due at the latest.
+    /// Returns the deadline for the next step.
     pub(super) fn wake(&self) -> MonotonicUs {
         self.monotonic().plus_us(self.wake.since(self.active))
     }
 
-    /// Draws a number below `below`, which is above 0.
+    /// Returns a random number in `0..below`; `below` should be positive.
     pub(super) fn random_below(&mut self, below: u64) -> u64 {
         self.random.random_range(0..below.max(1))
     }
 
-    /// Returns a time between `us` and one and a half of it from now.
+    /// Returns a random instant between `us` and 1.5 times `us` from now.
     pub(super) fn jittered(&mut self, us: u64) -> ActiveTime {
         let jitter = self.random_below(us / 2 + 1);
         self.active.plus(us.saturating_add(jitter))

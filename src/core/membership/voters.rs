@@ -1,33 +1,33 @@
-//! Chooses the voters: an odd number of members, at most `group.voters`; members that are alive and up to date come first.
+//! Voter selection: an odd number of members, at most `group.voters`, preferring live and caught-up
+//! ones.
 //!
-//! One case is even: while the lead of a group of two moves from one to the other, both vote.
+//! The one even case is a leadership transfer in a group of two, during which both vote.
 //!
-//! The number depends on how many members the table has, not on how many are alive. If a group removed a voter with every
-//! death, at the end one node would decide alone, and the others could not go on without it when they come back.
+//! The count depends on the table's size, not on how many members are alive. If every failure
+//! removed a voter, one node would end up deciding by itself, and the others could not proceed
+//! without it when they return.
 
 use std::collections::BTreeSet;
 
 use crate::{group::table::GroupTable, model::node_id::NodeId};
 
-/// What an arrangement is made from.
+/// Inputs to the selection of voters and learners.
 pub(super) struct VoterSelection<'a> {
-    /// The group's table.
     pub table: &'a GroupTable,
-    /// Who leads: stays a voter.
+    /// Always remains a voter.
     pub leader: NodeId,
-    /// Who votes now.
+    /// The current voters.
     pub voters: &'a BTreeSet<NodeId>,
-    /// Who has nearly all entries.
+    /// Members that lag by at most a few entries.
     pub caught_up: &'a BTreeSet<NodeId>,
-    /// The member that is to lead next, if there is one: it votes too.
+    /// The next leader, if any; also becomes a voter.
     pub transfer_target: Option<NodeId>,
-    /// The most voters.
     pub voters_max: u32,
-    /// Whether the number is to be odd; always, but for a test of the tests.
+    /// Whether the count must be odd; `false` only as a planted bug.
     pub odd: bool,
 }
 
-/// Returns how many voters a group of so many members has: the greatest odd number that is not above either.
+/// Returns the largest odd number that exceeds neither `members` nor `voters_max`, at least 1.
 pub fn voter_count(members: u32, voters_max: u32) -> u32 {
     let limit = members.min(voters_max).max(1);
     limit - (limit + 1) % 2
@@ -52,7 +52,7 @@ impl VoterSelection<'_> {
                 let votes = self.voters.contains(node);
                 let fits = is_alive(*node) && (votes || self.caught_up.contains(node));
                 let permanent = self.table.entries.get(node).is_some_and(|entry| entry.permanent);
-                // A dead voter stays until there is a live one in its stead.
+                // A dead voter stays until a live member can replace it.
                 let is_transfer_target = fits && self.transfer_target == Some(*node);
                 (fits || votes).then_some((!is_transfer_target, !fits, !permanent, !votes, *node))
             })
@@ -111,7 +111,8 @@ mod tests {
         numbers.iter().map(|n| node(*n)).collect()
     }
 
-    /// Who votes in a group of 1 and `others`, when `voters` vote now and `dead` are dead.
+    /// Selects the voters for node 1 and `others`, given the current `voters` and the `dead`
+    /// members.
     fn voters(
         others: &[u8],
         voters: &[u8],

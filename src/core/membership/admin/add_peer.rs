@@ -1,5 +1,5 @@
-//! Invitations, by a client's order. The super-peer asks a node to join, reserves a place for it, and answers the client once
-//! the table shows the node.
+//! The `AddPeer` command: the super-peer invites a node, reserves a slot for it, and responds to
+//! the client once the table shows the node.
 
 use crate::{
     group::table::{GroupTable, TableRefusal},
@@ -11,12 +11,12 @@ use crate::{
     model::node_id::NodeId,
 };
 
-/// How long a node that was asked in may take until it is a member. It may have a group of its own to end first.
+/// Time for an invited node to become a member. It may have to dissolve its own group first.
 const INVITATION_TIMEOUT_US: u64 = 8_000_000;
-/// How soon a node that is on its way somewhere is asked again.
+/// Retry delay suggested by a node that is switching groups.
 const LATER_MS: u64 = 1_000;
 
-/// A node that was asked in and has said yes.
+/// A node that has accepted an invitation.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::membership) struct Invitee {
     node: NodeId,
@@ -48,7 +48,7 @@ impl Membership {
         Ok(None)
     }
 
-    /// Answers for a node that has a seat: it is a member, unless it is on its way out.
+    /// Returns the result for a node already in the table: success, unless it is being removed.
     fn existing_member_result(
         &self,
         table: &GroupTable,
@@ -95,7 +95,7 @@ impl Membership {
         self.admin.invitees.insert(request_id, Invitee { node, until });
     }
 
-    /// Answers for guests that have come, or have not.
+    /// Completes the commands whose invitee has joined or timed out.
     pub(in crate::membership) fn run_invitees(&mut self, table: &GroupTable) {
         let invitees: Vec<_> =
             self.admin.invitees.iter().map(|(r, invitee)| (*r, *invitee)).collect();
@@ -112,7 +112,7 @@ impl Membership {
         }
     }
 
-    /// A super-peer asks this node into its group.
+    /// Handles a super-peer's invitation to its group.
     pub(in crate::membership) fn handle_invite(
         &mut self,
         from: NodeId,
@@ -131,7 +131,7 @@ impl Membership {
                 return later;
             }
             MembershipStage::Member(member_state) if is_own_group && member_state.is_leaving() => {
-                // It has a place until it is out. Only then can it have another one.
+                // The node can rejoin only after its removal completes.
                 let is_known = self.table().is_some_and(|table| table.entries.contains_key(&from));
                 if self.leave_request.is_some() || !is_known || !self.rejoin_after_leave(target) {
                     return later;
@@ -141,7 +141,7 @@ impl Membership {
             }
             MembershipStage::Switching(_) | MembershipStage::Idle => true,
             _ if is_own_group => return MembershipResponse::Done,
-            // From one group to another a member goes at its own super-peer's word.
+            // A member switches groups only at the request of its own super-peer.
             MembershipStage::Member(_) if self.log.leader == Some(from) && !self.leads() => true,
             _ => self.accepts_invitation(),
         };

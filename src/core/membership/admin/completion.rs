@@ -1,37 +1,38 @@
-//! Orders that others carry out, or have carried out: the client hears that it is done once this node's own table shows it.
+//! Completion of admin commands executed by other nodes: the client gets its response once the
+//! local table shows the result.
 
 use crate::{
     membership::{ActiveTime, AdminError, Membership, RequestId},
     model::node_id::NodeId,
 };
 
-/// How long this node's table may lag behind what the super-peer has said.
+/// Time allowed for the local table to catch up with the super-peer's response.
 const APPLY_TIMEOUT_US: u64 = 2_000_000;
-/// How long an order waits whose outcome nobody could tell.
+/// Time to wait for a command whose outcome is unknown.
 const OUTCOME_TIMEOUT_US: u64 = 5_000_000;
 
-/// What the table shows once an order is carried out.
+/// The table state that shows a command has taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::membership) enum CompletionCondition {
-    /// The log is applied up to here.
+    /// The log is applied up to this index.
     Applied(u64),
-    /// This member has no seat under this claim any more.
+    /// This incarnation of the node is no longer a member.
     Removed(NodeId, u64),
     /// Another member leads.
     LeaderChanged,
 }
 
-/// An order that waits for its sign.
+/// A command waiting for its completion condition.
 #[derive(Debug)]
 pub(in crate::membership) struct PendingCompletion {
     condition: CompletionCondition,
     until: ActiveTime,
-    /// What the client hears when the sign does not come.
+    /// The result to return if the condition is not met in time.
     on_timeout: Result<(), AdminError>,
 }
 
 impl Membership {
-    /// The order is carried out, as the super-peer says: it is answered once this node's table says so too.
+    /// Completes a command that the super-peer has confirmed, once the local table shows it too.
     pub(in crate::membership) fn expect_applied(
         &mut self,
         request_id: RequestId,
@@ -40,7 +41,7 @@ impl Membership {
         self.expect_condition(request_id, condition, APPLY_TIMEOUT_US, Ok(()));
     }
 
-    /// Nobody can tell what becomes of the order: the table will show it, if it is carried out.
+    /// Completes a command with an unknown outcome if the table shows it in time.
     pub(in crate::membership) fn expect_outcome(
         &mut self,
         request_id: RequestId,
@@ -49,7 +50,7 @@ impl Membership {
         self.expect_condition(request_id, condition, OUTCOME_TIMEOUT_US, Err(AdminError::Unknown));
     }
 
-    /// Another member is to lead.
+    /// Completes a command once another member leads.
     pub(in crate::membership) fn expect_leader_transfer(&mut self, request_id: RequestId) {
         let limit_us = self.config.election_timeout_us;
         self.expect_condition(
@@ -71,7 +72,7 @@ impl Membership {
         self.admin.expected.insert(request_id, PendingCompletion { condition, until, on_timeout });
     }
 
-    /// Answers the orders whose sign has come, or comes no more.
+    /// Completes the commands whose condition is met or can no longer be met.
     pub(in crate::membership) fn run_expected(&mut self) {
         for (request_id, expected) in std::mem::take(&mut self.admin.expected) {
             if self.is_condition_met(expected.condition) {
@@ -84,7 +85,8 @@ impl Membership {
         }
     }
 
-    /// Tells whether this node's table shows it. Who has no seat any more has no table, and is out.
+    /// Evaluates a condition on the local table. A non-member has no table, so only its own removal
+    /// holds.
     pub(in crate::membership) fn is_condition_met(&self, condition: CompletionCondition) -> bool {
         let Some(table) = self.table().filter(|_| self.is_member()) else {
             return matches!(condition, CompletionCondition::Removed(node, _) if node == self.node());

@@ -1,5 +1,5 @@
-//! Moves a member to another group, by a client's order. The member's super-peer finds the other group, has a place reserved
-//! there, tells the member to go and removes it. Until the member has agreed, nothing has changed.
+//! The `Migrate` command: the member's super-peer finds the target group, reserves a slot there,
+//! redirects the member and removes it. Nothing changes until the member has agreed.
 
 use super::completion::CompletionCondition;
 use crate::{
@@ -16,11 +16,11 @@ use crate::{
     model::node_id::NodeId,
 };
 
-/// How long the search for the other group takes at most.
+/// Timeout of the search for the target group.
 const FIND_US: u64 = 2_000_000;
-/// How long a place is kept for the member of another group.
+/// Duration of a slot reservation for another group's member.
 const SLOT_RESERVATION_US: u64 = 15_000_000;
-/// How soon a group that is about to end is asked again.
+/// Retry delay suggested by a group that is about to dissolve.
 const LATER_MS: u64 = 1_000;
 
 impl Membership {
@@ -32,7 +32,7 @@ impl Membership {
     ) -> AdminResult {
         let (table, _) = self.admin_target(node)?;
         if to == self.node() {
-            // It is there already.
+            // The member is already in that group.
             return Ok(Some(()));
         }
         if table.entries.contains_key(&to) {
@@ -44,7 +44,7 @@ impl Membership {
         Ok(None)
     }
 
-    /// A super-peer moves only when nobody is left behind.
+    /// A super-peer may migrate only if it is the sole member.
     fn check_can_migrate(&self, node: NodeId, table: &GroupTable) -> Result<(), AdminError> {
         if node == self.node() && table.entries.len() > 1 {
             return Err(AdminError::SuperPeer);
@@ -105,7 +105,7 @@ impl Membership {
         self.complete_command(request_id, Err(error));
     }
 
-    /// The place is kept: the member is told to go.
+    /// Sends the member to the target group once its slot is reserved.
     fn redirect_member(
         &mut self,
         node: NodeId,
@@ -147,7 +147,7 @@ impl Membership {
         self.complete_command(request_id, Err(error));
     }
 
-    /// Takes out a member that has said that it goes; the client is answered once the table shows it.
+    /// Removes a member that has agreed to leave. The command completes once the table shows it.
     pub(in crate::membership) fn remove_departing(
         &mut self,
         (node, incarnation): (NodeId, u64),
@@ -156,12 +156,12 @@ impl Membership {
         if self.leads() && self.lead.is_some() {
             self.queue_removal(node, incarnation, RemovalReason::Admin(request_id));
         } else {
-            // It asks the next super-peer itself.
+            // The member asks the next super-peer for its removal.
             self.expect_outcome(request_id, CompletionCondition::Removed(node, incarnation));
         }
     }
 
-    /// Answers another super-peer that asks for a place for a member of its own.
+    /// Handles another super-peer's request to reserve a slot for one of its members.
     pub(in crate::membership) fn handle_reserve_slot(
         &mut self,
         group: &str,
@@ -190,7 +190,7 @@ impl Membership {
         MembershipResponse::Reserved(advert)
     }
 
-    /// Returns how many places are kept for others than this node.
+    /// Returns the number of slots reserved for nodes other than `node`.
     pub(in crate::membership) fn reserved_slots(
         &self,
         node: Option<NodeId>,
@@ -203,12 +203,12 @@ impl Membership {
         self.admin.reserved_slots.iter().filter(is_reserved).count() as u32
     }
 
-    /// Tells whether a place is kept for this node.
     pub(in crate::membership) fn has_reserved_slot(&self, node: &NodeId) -> bool {
         self.admin.reserved_slots.get(node).is_some_and(|until| self.clock.now() < *until)
     }
 
-    /// Tells whether a group has no free place for a node, or for one that is not known yet.
+    /// Returns whether the group has no free slot for `node`; `None` stands for a node not yet
+    /// identified.
     pub(in crate::membership) fn is_full_for(
         &self,
         table: &GroupTable,

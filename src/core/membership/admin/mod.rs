@@ -1,5 +1,5 @@
-//! Orders of clients. Any other member passes on, once, what only the super-peer can do. The super-peer accepts it only from
-//! members of its own group, and nobody passes it on a second time.
+//! Dispatch of admin commands. A follower forwards commands that need the super-peer, which accepts
+//! them only from its own members. A command is forwarded at most once.
 
 pub(crate) mod add_peer;
 pub(crate) mod completion;
@@ -27,21 +27,21 @@ use crate::{
     world::Position,
 };
 
-/// The most orders of other members that are carried out at the same time.
+/// Maximum forwarded commands in flight.
 const FORWARDED_MAX: usize = 256;
 
-/// What is kept in mind for orders.
+/// State of the admin commands in flight.
 #[derive(Debug, Default)]
 pub(super) struct AdminState {
-    /// The orders that other members have passed on to this node.
+    /// Commands that other members have forwarded to this node.
     forwarded: BTreeSet<RequestId>,
-    /// The orders that the table is to show.
+    /// Commands waiting for the table to show their result.
     pub expected: BTreeMap<RequestId, PendingCompletion>,
-    /// Who was asked in and has said yes.
+    /// Nodes that have accepted an invitation.
     pub invitees: BTreeMap<RequestId, Invitee>,
-    /// Until when a place is kept for a node.
+    /// Expiry of each slot reservation.
     pub reserved_slots: BTreeMap<NodeId, ActiveTime>,
-    /// Until when this node stays away from a group that it was taken out of.
+    /// Expiry of the rejoin ban for each group that removed this node.
     pub rejoin_bans: BTreeMap<String, ActiveTime>,
 }
 
@@ -75,7 +75,7 @@ impl Membership {
         response: AskResult,
     ) {
         use MembershipResponse as A;
-        // The answer to a member that has itself removed may find its link closed.
+        // A member that requests its own removal may lose the link before the response arrives.
         if condition.is_some_and(|condition| self.is_condition_met(condition)) {
             return self.complete_command(request_id, Ok(()));
         }
@@ -87,7 +87,7 @@ impl Membership {
                 );
             }
             Ok(A::AdminResult { result, .. }) => result,
-            // It was the super-peer a moment ago; who is it now, the log will say.
+            // The leader has just changed; the log will show the new one.
             Ok(A::NotLeader { .. } | A::NoMember { .. } | A::Dissolved { .. }) => {
                 Err(AdminError::NotLeader { leader: None })
             }
@@ -105,7 +105,7 @@ impl Membership {
         self.complete_command(request_id, result);
     }
 
-    /// A member passes an order on.
+    /// Handles a command forwarded by a member.
     pub(super) fn handle_forwarded(
         &mut self,
         from: NodeId,
@@ -124,7 +124,7 @@ impl Membership {
         }
     }
 
-    /// Tells whether the client of an order is at another member, which is answered only once.
+    /// Returns whether the command was forwarded, and forgets it so that it gets only one response.
     pub(super) fn take_forwarded(&mut self, request_id: RequestId) -> bool {
         self.admin.forwarded.remove(&request_id)
     }
@@ -153,7 +153,7 @@ impl Membership {
         }
     }
 
-    /// Does on the super-peer what is due for orders.
+    /// Advances invitations and expires slot reservations on the super-peer.
     pub(super) fn run_admin(&mut self, table: &GroupTable) {
         self.run_invitees(table);
         let now = self.clock.now();
@@ -162,7 +162,7 @@ impl Membership {
             .retain(|node, until| now < *until && !table.entries.contains_key(node));
     }
 
-    /// Ends what only the super-peer can do.
+    /// Drops reservations and fails invitations when this node loses leadership.
     pub(super) fn abort_admin(&mut self) {
         self.admin.reserved_slots.clear();
         for request_id in std::mem::take(&mut self.admin.invitees).into_keys() {
@@ -182,7 +182,8 @@ impl Membership {
         Ok(None)
     }
 
-    /// Returns the table for an order about a member, and the member's claim in it.
+    /// Returns the table and the incarnation of the member that a command targets. Fails unless
+    /// this node leads.
     pub(super) fn admin_target(&self, node: NodeId) -> Result<(&GroupTable, u64), AdminError> {
         let table = self.table().ok_or(AdminError::NoGroup)?;
         let entry = table.entries.get(&node).ok_or(AdminError::NotAMember(node))?;

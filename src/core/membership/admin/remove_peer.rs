@@ -1,6 +1,8 @@
-//! Removes a member by a client's order. The super-peer tells the member first and then removes it, so that it neither
-//! comes back at once nor takes the removal for a mistake. A member that cannot be told is only removed. It was lost or
-//! stopped, and may join again like any other node.
+//! The `RemovePeer` and `PeerLeaves` commands.
+//!
+//! The super-peer notifies the member before removing it, so that the member does not treat the
+//! removal as an accident and rejoin at once. An unreachable member is removed without notification
+//! and may rejoin like any other node.
 
 use crate::{
     group::advert::FoundGroups,
@@ -12,7 +14,7 @@ use crate::{
     model::node_id::NodeId,
 };
 
-/// The most groups that a node stays away from. The one whose time ends first makes room.
+/// Maximum number of rejoin bans. The one that expires first is evicted.
 const BANS_MAX: usize = 8;
 
 impl Membership {
@@ -56,7 +58,7 @@ impl Membership {
         }
     }
 
-    /// The super-peer says that a client wants this node out of the group.
+    /// Handles the super-peer's notification that a client is removing this node.
     pub(in crate::membership) fn handle_remove(
         &mut self,
         from: NodeId,
@@ -68,7 +70,7 @@ impl Membership {
         if !is_member || self.log.leader != Some(from) {
             return MembershipResponse::Refused(MembershipRefusal::OtherGroup);
         }
-        // An order to leave that it was given itself goes on.
+        // A local leave command takes precedence.
         if self.leave_request.is_none() {
             let goal = self.goal_after_removal(group, stays_idle);
             self.leave(goal);
@@ -94,7 +96,7 @@ impl Membership {
         bans.insert(group, until);
     }
 
-    /// Tells whether this node was taken out of a group by order and stays away from it.
+    /// Returns whether this node is avoiding `group` after an admin command removed it.
     pub(in crate::membership) fn is_banned_from(&self, group: &str) -> bool {
         self.admin
             .rejoin_bans
@@ -102,14 +104,14 @@ impl Membership {
             .is_some_and(|until: &ActiveTime| self.clock.now() < *until)
     }
 
-    /// Returns all such groups.
+    /// Returns the groups with an active rejoin ban.
     pub(in crate::membership) fn banned_groups(&self) -> impl Iterator<Item = &String> {
         let now = self.clock.now();
         let bans = self.admin.rejoin_bans.iter().filter(move |(_, until)| now < **until);
         bans.map(|(group, _)| group)
     }
 
-    /// Takes such groups out of what a search has found.
+    /// Removes banned groups from a search result.
     pub(in crate::membership) fn without_banned(&self, mut found: FoundGroups) -> FoundGroups {
         found.adverts.retain(|advert| !self.is_banned_from(&advert.group));
         found

@@ -1,4 +1,4 @@
-//! Joins and removals. Those that wait at the same time become one change of the table.
+//! Batches pending joins and removals into one table change.
 
 use std::collections::BTreeSet;
 
@@ -16,54 +16,55 @@ use crate::{
     world::Position,
 };
 
-/// The most nodes that wait for a place at the same time.
+/// Maximum pending joins.
 const WAITING_MAX: usize = 256;
-/// How soon a node that cannot be taken in yet asks again.
+/// Retry delay suggested to a node that cannot be admitted yet.
 const LATER_MS: u64 = 300;
-/// How soon a change that could not be written is tried again.
+/// Delay before a failed change is retried.
 const RETRY_US: u64 = 500_000;
-/// How long a confirmed claim is good for.
+/// Validity period of an incarnation's confirmation.
 const STALE_US: u64 = 2_000_000;
-/// How soon after a change was written the table shows it.
+/// Time for a committed change to appear in the table.
 const APPLY_DELAY_US: u64 = 50_000;
 
-/// A node that has asked for a place.
+/// A node that has asked to join.
 #[derive(Debug)]
 pub(in crate::membership) struct PendingJoin {
     pub entry: MemberEntry,
-    /// The last question; earlier ones were answered with `Later`.
+    /// The latest request; earlier ones got `Later`.
     pub request_id: RequestId,
-    /// Whether the node has confirmed its claim.
+    /// Whether the node has confirmed its incarnation.
     confirmed: bool,
-    /// When it is taken in at the earliest: others may come with it.
+    /// Earliest admission time, delayed so that other joins can be batched with it.
     ready_at: ActiveTime,
 }
 
-/// A member that is to be taken out.
+/// A member queued for removal.
 #[derive(Debug)]
 pub(in crate::membership) struct PendingRemoval {
     pub incarnation: u64,
-    /// Whether it is removed only because it is silent. If it is heard of again before the removal is written, it stays.
+    /// Whether silence is the only reason. If so, contact before the removal is proposed cancels
+    /// it.
     pub is_tentative: bool,
-    /// The orders that wait for it.
+    /// Admin commands waiting for the removal.
     pub admin_requests: Vec<RequestId>,
 }
 
-/// Why a member is taken out.
+/// Reason for removing a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::membership) enum RemovalReason {
-    /// Nobody has reached it for long.
+    /// No member has reached it for `group.removeAfter`.
     Unreachable,
-    /// Its claim is void.
+    /// Its incarnation is void.
     Void,
-    /// It wants to go.
+    /// It asked to leave.
     Leaving,
-    /// A client ordered it.
+    /// A client's admin command.
     Admin(RequestId),
 }
 
 impl Membership {
-    /// A node asks for a place in the group that this node leads.
+    /// Handles a join request on the super-peer.
     pub(in crate::membership) fn on_join(
         &mut self,
         from: NodeId,
@@ -113,7 +114,7 @@ impl Membership {
         self.ask_address(address, PendingRequest::Confirm { node }, request);
     }
 
-    /// Answers a join that need not wait.
+    /// Returns the response to a join that can be decided immediately.
     fn refuse_join(&mut self, from: NodeId, entry: &MemberEntry) -> Option<MembershipResponse> {
         let table = self.table()?.clone();
         let later = Some(MembershipResponse::Later { after_ms: LATER_MS });
@@ -123,7 +124,7 @@ impl Membership {
             }
             let stays = table.configuration().members.contains(&from);
             if entry.incarnation > held.incarnation {
-                // By its own word the claim under which it sits here is void.
+                // Requesting with a newer incarnation proves that the listed one is void.
                 let lead = self.lead.as_mut()?;
                 lead.void.insert((from, held.incarnation));
                 self.queue_removal(from, held.incarnation, RemovalReason::Void);
@@ -135,7 +136,7 @@ impl Membership {
             };
         }
         if self.log.voters.contains(&from) || self.log.learners.contains(&from) {
-            // Its last claim's part in the log has to end first.
+            // The previous incarnation must leave the Raft membership first.
             return later;
         }
         if table.entries.keys().any(|other| other.tag() == from.tag()) {
@@ -151,7 +152,7 @@ impl Membership {
             .then_some(MembershipResponse::Later { after_ms: 4 * LATER_MS })
     }
 
-    /// Tells a newcomer that it is a member, and gives it what members know.
+    /// Builds the admission response, with the group credentials if there are any.
     fn admitted(&self) -> MembershipResponse {
         match &self.log.credentials {
             Some(credentials) => {
@@ -161,9 +162,10 @@ impl Membership {
         }
     }
 
-    /// Says that there is no place, and where there may be one for a node that stands here.
+    /// Builds the `Full` response, suggesting another group for a node at `near`.
     pub(in crate::membership) fn full_response(&self, near: Position) -> MembershipResponse {
-        // The groups that the last search found; a node that is not given one looks itself.
+        // Candidates come from the last merge search. Without a suggestion the node searches
+        // itself.
         let adverts = self.lead.as_ref().map_or(&[][..], |lead| lead.group_merge.candidates());
         let own_group = self.hard_state.group.as_deref();
         let nearest = self.config.voronoi_grouping;
@@ -196,7 +198,7 @@ impl Membership {
         self.reply(waiting.request_id, response);
     }
 
-    /// Puts a member on the list of those who go. The super-peer itself is never on it.
+    /// Queues a member for removal. Never queues the super-peer itself.
     pub(in crate::membership) fn queue_removal(
         &mut self,
         node: NodeId,
@@ -222,14 +224,14 @@ impl Membership {
         }
     }
 
-    /// A member that was only silent is heard of again.
+    /// Cancels a removal whose only reason was silence.
     pub(in crate::membership) fn cancel_tentative_removal(&mut self, node: NodeId) {
         if let Some(lead) = &mut self.lead {
             lead.removals.retain(|other, removal| *other != node || !removal.is_tentative);
         }
     }
 
-    /// Writes the change that is due: all who have confirmed and fit, and all who go.
+    /// Proposes the next change: all confirmed joins that fit, and all queued removals.
     pub(in crate::membership) fn run_change(&mut self, table: &GroupTable) {
         self.complete_applied(table);
         let this = self.node();
@@ -242,7 +244,7 @@ impl Membership {
             if table.configuration().members.contains(&this) {
                 self.propose_change(TableCommand::SetSuperPeer { node: this });
             } else {
-                // All who stay may be lost.
+                // This leader is being removed, and all remaining members may be lost.
                 self.run_force(table);
             }
             return;
@@ -257,11 +259,11 @@ impl Membership {
         }
         let Some(lead) = &self.lead else { return };
         let unconfirmed = lead.waiting.values().any(|waiting| !waiting.confirmed);
-        let (adding, queue_removal) = (self.due_joins(table), self.due_removals(table));
-        if adding.is_empty() && queue_removal.is_empty() {
+        let (adding, remove) = (self.due_joins(table), self.due_removals(table));
+        if adding.is_empty() && remove.is_empty() {
             return;
         }
-        // Whoever asks back in time comes with the others.
+        // Wait briefly so that joins still being confirmed are included.
         let ready_at = adding.iter().map(|(ready_at, _)| *ready_at).min();
         let gathered_at =
             ready_at.map(|at| at.plus(u64::from(unconfirmed) * self.config.gather_us));
@@ -272,7 +274,7 @@ impl Membership {
         if let Some(lead) = &mut self.lead {
             lead.adding = add.iter().map(|entry| entry.member.node).collect();
         }
-        self.propose_change(TableCommand::Change { add, remove: queue_removal });
+        self.propose_change(TableCommand::Change { add, remove });
     }
 
     fn due_removals(&self, table: &GroupTable) -> Vec<(NodeId, u64)> {
@@ -295,7 +297,7 @@ impl Membership {
                 && !self.log.voters.contains(node)
                 && !self.log.learners.contains(node)
         };
-        // Who has no place kept for it takes none that is kept for another.
+        // A node without a reservation must not take a reserved slot.
         let reserved = self.reserved_slots(None, table) as usize;
         let mut free = slots.saturating_sub(reserved);
         let mut has_slot = |node: &NodeId| {
@@ -315,7 +317,7 @@ impl Membership {
             .collect()
     }
 
-    /// Answers those whose wish the table shows, or cannot show any more.
+    /// Completes the joins and removals that the table shows or that can no longer succeed.
     fn complete_applied(&mut self, table: &GroupTable) {
         let now = self.clock.now();
         let is_full = table.count() >= table.capacity && !table.configuration().is_joint();
@@ -334,7 +336,7 @@ impl Membership {
             } else if is_full && is_idle {
                 responses.push((waiting.request_id, Err(waiting.entry.member.position)));
             } else if now.since(waiting.ready_at) > STALE_US && !is_changing {
-                // It may have gone elsewhere since it confirmed its claim: it is to ask again.
+                // The node may have gone elsewhere since it confirmed, so it must ask again.
                 let later = MembershipResponse::Later { after_ms: LATER_MS };
                 responses.push((waiting.request_id, Ok(later)));
             } else {
@@ -361,14 +363,14 @@ impl Membership {
         }
     }
 
-    /// The change was written, or was not.
+    /// Handles the result of a proposed change.
     pub(in crate::membership) fn on_changed(&mut self, outcome: Result<Applied, ProposeFailure>) {
         let again_at = self.clock.jittered(RETRY_US);
         let Some(lead) = &mut self.lead else { return };
         lead.change = None;
         let adding = std::mem::take(&mut lead.adding);
         if matches!(outcome, Ok(Applied::Done | Applied::Unchanged)) {
-            // The log's next state shows it; nothing is written on top of what is not seen yet.
+            // Wait for the next log state, so that no change is based on a stale table.
             lead.change_at = self.clock.now().plus(APPLY_DELAY_US);
             return;
         }

@@ -1,8 +1,9 @@
-//! When a group opens itself to others, when it says that the holders of its objects know of all that it has, and how it ends.
+//! Federation, publication and draining of a group, driven by its super-peer.
 //!
-//! A group that knows of no other one asks nobody when an object is born in it. Once there are others it is open: then an object has one
-//! home in the whole network (see `home/homes.md`). Two groups that are about to become one stay as they are. An open group gives its objects
-//! away before it ends (home rule 19); as it tells the holders of them, each member has a part.
+//! A standalone group creates objects without coordination. Once other groups exist it federates,
+//! and each object then has one home in the whole network (see `home/homes.md`). Two groups that
+//! are about to merge stay standalone. A federated group transfers its objects before it dissolves
+//! (home rule 19); as with publication, each member handles its share.
 
 use std::collections::BTreeMap;
 
@@ -21,31 +22,32 @@ use crate::{
     },
 };
 
-/// How long two groups have to become one, if there is room.
+/// Time allowed for two groups to merge before federating, if one has capacity for the other.
 const MERGE_WAIT_US: u64 = 10_000_000;
-/// How long a group that takes the objects of another one may be away.
+/// Time for which the successor group may be missing before another is chosen.
 const SUCCESSOR_TIMEOUT_US: u64 = 60_000_000;
-/// How long a node leads before it raises the floor of homes.
+/// Time that a node must lead before it raises the home floor.
 const STEADY_US: u64 = 3_600_000_000;
-/// How often the floor is raised, in seconds, and how far it stays behind the clock: for longer than a claim takes.
+/// Interval between raises of the home floor. `FLOOR_BEHIND_S` is its lag behind the clock, which
+/// exceeds the duration of any home claim.
 const FLOOR_EVERY_S: u64 = 86_400;
 const FLOOR_BEHIND_S: u64 = 3_600;
 
-/// What a super-peer knows of the way there.
+/// The super-peer's federation state.
 #[derive(Debug, Default)]
 pub(in crate::membership) struct Federation {
-    /// Since when another group is known.
+    /// Time since which another group has been known.
     neighbor_since: Option<ActiveTime>,
-    /// Since when this node leads an open group.
+    /// Time since which this node has led a federated group.
     federated_since: Option<ActiveTime>,
-    /// Since which epoch the holders know of all that each member has to tell them.
+    /// Per member: the epoch since which it has published all its objects.
     published: BTreeMap<NodeId, u64>,
-    /// Since when the group that is to have the objects of this one is not there.
+    /// Time since which the successor group has been missing.
     successor_missing_since: Option<ActiveTime>,
 }
 
-/// Tells whether two groups can only stay two: neither has room for the other, each has a dedicated super-peer, or
-/// they stand in different worlds.
+/// Returns whether two groups must stay separate: neither has capacity for the other, both have a
+/// permanent super-peer, or their worlds differ.
 fn cannot_merge(mine: &GroupAdvert, other: &GroupAdvert) -> bool {
     let fits = |a: &GroupAdvert, b: &GroupAdvert| a.members <= b.free_slots();
     (mine.permanent && other.permanent)
@@ -53,8 +55,8 @@ fn cannot_merge(mine: &GroupAdvert, other: &GroupAdvert) -> bool {
         || !(fits(mine, other) || fits(other, mine))
 }
 
-/// Returns what the floor of homes is to be, if it is to be raised (home rule 9). All registers are looked at then: so that is done once
-/// a day.
+/// Returns the next home floor if a raise is due (home rule 9). A raise rescans all registers, so
+/// it happens only once a day.
 fn next_floor(floor: HomeEpoch, now: UnixSecs) -> Option<HomeEpoch> {
     let next_s = now.0.saturating_sub(FLOOR_BEHIND_S);
     let last_s = hlc::to_wall(floor.0).secs().0;
@@ -64,13 +66,13 @@ fn next_floor(floor: HomeEpoch, now: UnixSecs) -> Option<HomeEpoch> {
 }
 
 impl Membership {
-    /// Hears which groups there are.
+    /// Updates the known groups.
     pub(in crate::membership) fn on_adverts(&mut self, adverts: &[GroupAdvert]) {
         self.watch_worlds(adverts);
         self.known_adverts = adverts.to_vec();
     }
 
-    /// Returns the other groups.
+    /// Returns the adverts of other groups that have not ended.
     pub(in crate::membership) fn other_groups(&self) -> impl Iterator<Item = &GroupAdvert> {
         let (this, own_group) = (self.node(), self.hard_state.group.as_deref());
         self.known_adverts.iter().filter(move |advert| {
@@ -81,32 +83,33 @@ impl Membership {
         })
     }
 
-    /// This node gives its group up. What is still told of that group is no word of another one: only if it offers itself again, it
-    /// lives.
+    /// Remembers the current adverts of the group that this node abandons, so that they do not
+    /// count as another group. Only a newer advert shows that it is alive.
     pub(in crate::membership) fn record_given_up(&mut self, group: &str) {
         let adverts = self.known_adverts.iter().filter(|advert| advert.group == group);
         self.given_up = adverts.map(|advert| (advert.super_peer, advert.seq)).collect();
     }
 
-    /// Tells whether a group that this node founds now is not the only one.
+    /// Returns whether a group founded now would have neighbors.
     pub(in crate::membership) fn knows_other_groups(&self) -> bool {
         self.other_groups().next().is_some()
     }
 
-    /// Returns since which epoch of its group the holders know all that this node has to tell them.
+    /// Returns the epoch of the current group since which this node has published all its objects.
     pub(in crate::membership) fn published_since(&self) -> Option<u64> {
         let (group, epoch) = self.published.as_ref()?;
         (self.hard_state.group.as_ref() == Some(group)).then_some(*epoch)
     }
 
-    /// A member says what of its own is published.
+    /// Records a member's publication progress.
     pub(in crate::membership) fn record_published(&mut self, node: NodeId, since: Option<u64>) {
         if let (Some(lead), Some(since)) = (&mut self.lead, since) {
             lead.federation.published.insert(node, since);
         }
     }
 
-    /// Opens the group once there is another one that stays, and says when all that it has is published.
+    /// Federates the group once another group persists; afterward drives draining, publication and
+    /// the home floor.
     pub(in crate::membership) fn run_federation(&mut self, table: &GroupTable) {
         let configuration = table.configuration();
         if configuration.is_federated() {
@@ -133,7 +136,8 @@ impl Membership {
         }
     }
 
-    /// Lets registers be forgotten that have nothing here any more: objects that have gone, and numbers that were refused.
+    /// Raises the home floor, so that registers of transferred objects and refused home epochs can
+    /// be forgotten.
     fn raise_floor(&mut self, table: &GroupTable) {
         let (now, this, configuration) = (self.clock.now(), self.node(), table.configuration());
         let Some(lead) = &mut self.lead else { return };
@@ -150,16 +154,16 @@ impl Membership {
         }
     }
 
-    /// Each member tells the holders of some objects. Whatever there was when the present members began to is published once all of them
-    /// are through.
+    /// Marks the group as published once every current member has published its share of the
+    /// objects.
     fn finish_publishing(&mut self, table: &GroupTable) {
         if !table.is_published && table.draining_into.is_none() && self.all_published(table) {
             self.propose_once((self.node(), table.epoch()), TableCommand::Published);
         }
     }
 
-    /// Tells whether each member has done its part since the members are as they are: told the holders of all objects, or, where the group
-    /// ends, given them away.
+    /// Returns whether every member has finished its share in the current epoch: published its
+    /// objects or, in a draining group, transferred them.
     fn all_published(&mut self, table: &GroupTable) -> bool {
         let this = self.node();
         self.record_published(this, self.published_since());
@@ -169,10 +173,9 @@ impl Membership {
         !configuration.is_joint() && configuration.members.iter().all(all_published)
     }
 
-    // ---- the end (home rule 19) ----
 
-    /// Ends the group. `into`: where its members go. One that is alone is dissolved: they take its objects along. Any other one gives them
-    /// away first.
+    /// Ends the group and sends its members to `into`. A standalone group dissolves at once and its
+    /// members salvage the objects; a federated one drains first.
     pub(in crate::membership) fn end_group(&mut self, table: &GroupTable, into: Option<String>) {
         let successor = into.clone().or_else(|| self.successor_group());
         match successor.filter(|_| table.configuration().is_federated()) {
@@ -182,7 +185,8 @@ impl Membership {
         }
     }
 
-    /// Returns the group that is to have the objects of this one: the largest of the others.
+    /// Chooses the group that receives the objects: the largest other one, preferring a permanent
+    /// super-peer.
     fn successor_group(&self) -> Option<String> {
         let rank = |advert: &GroupAdvert| (advert.permanent, advert.members);
         let other_groups = self.other_groups().filter(|advert| !advert.is_draining());
@@ -190,8 +194,8 @@ impl Membership {
         best.map(|advert| advert.group.clone())
     }
 
-    /// Goes on with the end of a group: it is dissolved when it has nothing any more. If the one that takes its objects is gone, they
-    /// go to another one; if there is none, the members take them along.
+    /// Dissolves a draining group once it is empty. If the successor disappears, another is chosen;
+    /// if there is none, the members salvage the objects.
     fn run_drain(&mut self, table: &GroupTable) {
         let Some(into) = table.draining_into.clone() else { return };
         if self.all_published(table) {
@@ -240,7 +244,7 @@ mod tests {
         proposal(effects).is_some_and(|(_, command)| command == FEDERATE)
     }
 
-    /// Another group with so many members of five.
+    /// Advert of another group with `members` of five slots filled.
     fn other(members: u32) -> GroupAdvert {
         GroupAdvert { permanent: false, members, ..advert() }
     }
@@ -250,19 +254,19 @@ mod tests {
         let received = |adverts| MembershipEvent::AdvertsReceived(adverts);
         let mut harness = Harness::new(1, &[1, 2, 3]);
         let own = GroupAdvert { group: GROUP.into(), super_peer: node(1), ..other(5) };
-        assert!(!federates(&harness.step(received(vec![own]))), "it is its own");
+        assert!(!federates(&harness.step(received(vec![own]))), "its own advert does not count");
         let effects = harness.step(received(vec![other(3)]));
-        assert!(federates(&effects), "neither has room for the other");
+        assert!(federates(&effects), "neither has capacity for the other");
         assert!(
             harness.log.table.as_ref().is_some_and(|table| !table.configuration().is_federated())
         );
         harness.apply(&effects);
-        assert!(!federates(&harness.wait(30 * S)), "it is open");
+        assert!(!federates(&harness.wait(30 * S)), "already federated");
 
         let mut harness = Harness::new(1, &[1, 2, 3]);
         assert!(!federates(&harness.step(received(vec![other(2)]))));
         assert!(!federates(&harness.wait(5 * S)));
-        assert!(!federates(&harness.step(received(Vec::new()))), "it has united with another one");
+        assert!(!federates(&harness.step(received(Vec::new()))), "the other group merged");
         assert!(!federates(&harness.wait(30 * S)));
         harness.step(received(vec![other(2)]));
         assert!(federates(&harness.wait(12 * S)));
@@ -282,7 +286,7 @@ mod tests {
         assert_eq!(
             proposed(&harness.wait(60 * S)),
             None,
-            "it waits for the objects, and so does the node"
+            "the group and the node wait for the drain"
         );
         let epoch = harness.log.table.as_ref().unwrap().epoch();
         let mut ends = harness.step(MembershipEvent::PublishedSince { group: GROUP.into(), epoch });
@@ -304,7 +308,7 @@ mod tests {
             ..other(5)
         };
         harness.step(MembershipEvent::AdvertsReceived(vec![ends.clone(), other(3)]));
-        assert_eq!(proposed(&harness.wait(50 * S)), None, "it may come back");
+        assert_eq!(proposed(&harness.wait(50 * S)), None, "the successor may return");
         let turns = harness.wait(20 * S);
         assert_eq!(proposed(&turns), Some(TableCommand::Drain { into: OTHER.into() }));
         harness.apply(&turns);
@@ -331,7 +335,7 @@ mod tests {
         assert!(!is_published(&report_health(&mut harness, None)));
         assert!(
             !is_published(&report_health(&mut harness, Some(epoch - 1))),
-            "that was before it opened"
+            "that epoch predates federation"
         );
         assert!(is_published(&report_health(&mut harness, Some(epoch))));
     }

@@ -1,8 +1,11 @@
-//! Makes few large groups from many small ones. A provisional super-peer takes its whole group to a better one that has
-//! room. A permanent super-peer that is still alone takes over the group of a provisional one, unless groups have cells: then it keeps its own.
+//! Merges small groups into larger ones.
 //!
-//! Two groups never move to each other: the order of groups is strict, a group that asks for room gives none until it has
-//! its answer, and a group that gives room stays for a while.
+//! A provisional super-peer merges its whole group into a better one with enough capacity. A lone
+//! permanent super-peer takes over a provisional group, except with Voronoi grouping, where it
+//! retains its own cell.
+//!
+//! Two groups never merge into each other: the ranking is strict, a group with a reservation
+//! request in flight grants none, and a group that has granted one does not merge away for a while.
 
 use crate::{
     group::{
@@ -15,25 +18,25 @@ use crate::{
     },
 };
 
-/// How long a group that gave room stays.
+/// Duration of a capacity reservation, during which the granting group does not merge away.
 const PROMISE_US: u64 = 10_000_000;
-/// How long a search for other groups may take.
+/// Maximum duration of a search for other groups.
 const WINDOW_US: u64 = 2_000_000;
-/// How soon a provisional super-peer that has found a better group looks again, if it has not gone there.
+/// Delay before a provisional super-peer searches again after a merge did not happen.
 const RETRY_US: u64 = 2_000_000;
 
-/// What a super-peer knows of other groups, and has promised to them.
+/// The super-peer's merge candidates and capacity reservations.
 #[derive(Debug)]
 pub(in crate::membership) struct GroupMerge {
     next_at: ActiveTime,
-    /// The group that is asked for room: as long as it is, this one gives none.
+    /// Target of the reservation request in flight. Meanwhile this group grants none.
     asking: Option<GroupAdvert>,
-    /// Until when this group stays, and how many places it keeps.
+    /// Expiry and slot count of the reservations that this group has granted.
     promised: Option<(ActiveTime, u32)>,
-    /// Until when the room that another group promised to this one is kept.
+    /// Expiry of the reservation granted to this group.
     reserved_until: ActiveTime,
     candidates: Vec<GroupAdvert>,
-    /// The group that it was last reported to go to.
+    /// The last merge target that was reported.
     reported: Option<String>,
 }
 
@@ -54,14 +57,14 @@ impl GroupMerge {
         self.asking.is_some()
     }
 
-    /// Returns the groups that the last search found.
+    /// Returns the groups found by the last search.
     pub(in crate::membership) fn candidates(&self) -> &[GroupAdvert] {
         &self.candidates
     }
 }
 
 impl Membership {
-    /// Returns what this group offers.
+    /// Builds this group's advert.
     pub(in crate::membership) fn advert(&self, table: &GroupTable) -> GroupAdvert {
         GroupAdvert {
             group: table.name.clone(),
@@ -80,7 +83,7 @@ impl Membership {
         }
     }
 
-    /// Tells whether this super-peer looks for a group to take its own to.
+    /// Returns whether this super-peer is searching for a group to merge into.
     fn seeks_merge(&self, table: &GroupTable) -> bool {
         let is_single_member = table.entries.len() == 1;
         let is_young = self.lead.as_ref().is_some_and(|lead| {
@@ -88,8 +91,9 @@ impl Membership {
         });
         let mut entries = table.entries.iter();
         let awaits_dedicated = entries.any(|(node, entry)| entry.permanent && self.is_alive(*node));
-        // A permanent one only while it is new and alone, and not where groups have cells: its own stays. One that has a dedicated member is
-        // about to give the lead up, unless that one is lost.
+        // A permanent super-peer searches only while it is new and the sole member, and never with
+        // Voronoi grouping. A provisional one with a live permanent member is about to transfer
+        // leadership instead.
         if self.permanent {
             is_single_member && is_young && self.log.term <= 1 && !self.config.voronoi_grouping
         } else {
@@ -97,7 +101,7 @@ impl Membership {
         }
     }
 
-    /// Goes on with the end of this group until it is written, for as long as the other one keeps the room.
+    /// Retries ending this group until that is committed or the target's reservation expires.
     fn run_dissolve(&mut self, table: &GroupTable) {
         let Some(lead) = &mut self.lead else { return };
         let Some(into) = lead.into.as_ref().map(|advert| advert.group.clone()) else { return };
@@ -110,7 +114,7 @@ impl Membership {
 
     pub(in crate::membership) fn run_merge(&mut self, table: &GroupTable) {
         if table.draining_into.is_some() {
-            // Its members go to the other group, or look for one, once the objects have gone.
+            // Once the drain finishes, the members join the successor or search for a group.
             if let Some(lead) = &mut self.lead {
                 lead.into = None;
             }
@@ -128,7 +132,7 @@ impl Membership {
         }
         let poll_us = self.config.provisional_poll_us;
         if self.seeks_merge(table) && !self.permanent {
-            // It listens all the time, so that it hears of a better group at once; then it waits a little.
+            // Search continuously, with a short delay in between, to notice a better group at once.
             let next_at = self.clock.jittered(RETRY_US);
             if let Some(lead) = &mut self.lead {
                 lead.group_merge.next_at = next_at;
@@ -164,7 +168,7 @@ impl Membership {
         let (permanent, nearest) = (self.permanent, self.config.voronoi_grouping);
         let Some(lead) = &mut self.lead else { return };
         let mut candidates = found.adverts;
-        // Others may still pass on what this node has offered before.
+        // Peers may still forward this node's earlier adverts.
         candidates
             .retain(|advert| advert.group != mine.group && advert.super_peer != mine.super_peer);
         candidates.truncate(ADVERTS_MAX);
@@ -189,7 +193,7 @@ impl Membership {
         self.ask_address(advert.peer, PendingRequest::ReserveCapacity, request);
     }
 
-    /// Tells whether the group has something under way that is to be finished first.
+    /// Returns whether something in progress must finish before a merge.
     fn is_merge_blocked(&self, table: &GroupTable) -> bool {
         table.configuration().is_joint()
             || table.super_peer != self.node()
@@ -211,7 +215,7 @@ impl Membership {
         }
     }
 
-    /// Answers another group that asks whether all its members find a place here.
+    /// Handles another group's request to reserve slots for all its members.
     pub(in crate::membership) fn handle_reserve_capacity(
         &mut self,
         group: &str,
@@ -227,7 +231,8 @@ impl Membership {
         let strict = !self.config.faults().merge_without_ranking;
         let advert = self.advert(&table);
         let is_leaving = self.is_leaving();
-        // A permanent one that is new and alone looks for a group to take over: perhaps the very one that asks.
+        // A new, lone permanent super-peer is searching for a group to take over, possibly the
+        // requester.
         let takes_over = self.permanent && self.seeks_merge(&table);
         let is_accepting = leads && has_majority && !is_leaving && !takes_over;
         let Some(lead) = self.lead.as_mut().filter(|_| is_accepting) else {

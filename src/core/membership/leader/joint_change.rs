@@ -1,5 +1,5 @@
-//! A change of the members that is under way: what it waits for, how it goes on when that never comes (rule 14), and what is
-//! told meanwhile to those who want another change.
+//! Supervises a configuration change in progress: reports delays, rejects blocked admin commands,
+//! and forces the change if members are lost (rule 14).
 
 use std::collections::BTreeSet;
 
@@ -9,27 +9,27 @@ use crate::{
     model::node_id::NodeId,
 };
 
-/// How long a change may take before it counts as one that waits.
+/// Duration after which a change counts as blocked.
 const SLOW_CHANGE_US: u64 = 1_000_000;
-/// How long an order waits for the change before it. Then it is refused.
+/// Time that an admin command waits for the preceding change before it is rejected.
 const ADMIN_WAIT_US: u64 = 5_000_000;
-/// After how long a change that waits is told of as a fault.
+/// Duration after which a blocked change is reported as stalled.
 const STALLED_CHANGE_US: u64 = 15_000_000;
-/// How often it is told of from then on.
+/// Interval between further reports.
 const REPORT_INTERVAL_US: u64 = 60_000_000;
 
-/// The change under way, as a member has seen it.
+/// The joint configuration in progress, as observed by this member.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::membership) struct JointChange {
-    /// Its joint epoch.
     epoch: u64,
     since: ActiveTime,
-    /// When it is told of next.
+    /// Time of the next report.
     report_at: ActiveTime,
 }
 
 impl Membership {
-    /// Looks at the change under way, and tells what it waits for: soon, when it takes long, and then now and again.
+    /// Tracks the change in progress and reports its pending rescans: early, once it stalls, and
+    /// then periodically.
     pub(in crate::membership) fn watch_change(&mut self, table: &GroupTable) {
         let (now, epoch) = (self.clock.now(), table.epoch());
         let is_joint = table.configuration().is_joint();
@@ -54,13 +54,13 @@ impl Membership {
         self.report(MembershipReport::ChangeBlocked { epoch, waits_for, is_long });
     }
 
-    /// Tells whether a change has been under way for so long.
+    /// Returns whether the change has been in progress for at least `us` microseconds.
     fn change_exceeds(&self, us: u64) -> bool {
         let change = self.member_state().and_then(|member_state| member_state.change);
         change.is_some_and(|change| self.clock.now().since(change.since) >= us)
     }
 
-    /// Returns why no order for another change is taken now: the present one waits.
+    /// Returns the error for new member changes while the current one is blocked.
     pub(in crate::membership) fn blocked_error(&self) -> Option<AdminError> {
         self.blocked_error_after(SLOW_CHANGE_US)
     }
@@ -70,12 +70,12 @@ impl Membership {
         Some(AdminError::Table(table.change_in_progress()?))
     }
 
-    /// Gives up an ordered leave that waits too long for the change before it. To go now would leave copies behind that the
-    /// change may need. Returns whether this node stays.
+    /// Cancels a requested leave that has waited too long for the preceding change: leaving now
+    /// would withdraw copies that the change may need. Returns whether this node stays.
     pub(in crate::membership) fn cancel_blocked_leave(&mut self) -> bool {
         let this = self.node();
         if self.table().is_none_or(|table| !table.configuration().members.contains(&this)) {
-            // It goes with the present change.
+            // The current change already removes this node.
             return false;
         }
         let Some(error) = self.blocked_error_after(ADMIN_WAIT_US) else { return false };
@@ -86,7 +86,8 @@ impl Membership {
         true
     }
 
-    /// Refuses the orders that wait too long for the change before them. The members that were told to go stay.
+    /// Rejects admin commands that have waited too long for the preceding change. The members that
+    /// they would remove stay.
     pub(in crate::membership) fn reject_blocked_commands(&mut self, table: &GroupTable) {
         let (Some(error), Some(lead)) = (self.blocked_error_after(ADMIN_WAIT_US), &mut self.lead)
         else {
@@ -95,7 +96,8 @@ impl Membership {
         let members = &table.configuration().members;
         let mut late = Vec::new();
         lead.removals.retain(|node, removal| {
-            // Who goes with the present change still does. Who is silent, or has gone, is found again.
+            // Retain removals that the current change covers. Silent or departed members are
+            // detected again.
             let stays = removal.is_tentative || !members.contains(node);
             late.append(&mut removal.admin_requests);
             stays
@@ -105,8 +107,9 @@ impl Membership {
         }
     }
 
-    /// Goes on with a change that waits for nodes which will not come back: those whose claim is void by their own word, and
-    /// those whom nobody has reached for so long that they take part no more. Whoever lives will finish its rescan and is waited for.
+    /// Forces a change that waits for nodes that will not return: those that report their
+    /// incarnation void, and unreachable ones whose lease has expired. Live members are always
+    /// awaited.
     pub(in crate::membership) fn run_force(&mut self, table: &GroupTable) {
         let (now, this) = (self.clock.now(), self.node());
         let grace_us = self.config.quorum_loss_grace_us;
@@ -116,7 +119,7 @@ impl Membership {
         if grace_us == 0 || change.epoch != configuration.epoch {
             return;
         }
-        // Who led before may have reached others.
+        // A previous leader may have reached other members.
         let since = change.since.max(lead.since);
         let out_of_lease = self.expired_leases(table);
         let is_gone = |node: &NodeId| {

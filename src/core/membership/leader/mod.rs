@@ -1,5 +1,5 @@
-//! What a super-peer does in addition to a member: its name in the table, the voters, the removal of dead members, and the
-//! hand-over to a dedicated super-peer.
+//! The super-peer's duties: recording itself in the table, choosing voters, removing dead members,
+//! and transferring leadership to a permanent super-peer.
 
 pub(crate) mod change_batch;
 pub(crate) mod federation;
@@ -31,49 +31,48 @@ use crate::{
     world::Extent,
 };
 
-/// How soon a failed write or arrangement is tried again.
+/// Delay before a failed proposal or Raft membership change is retried.
 const RETRY_US: u64 = 1_000_000;
-/// How soon after an arrangement the log shows it.
+/// Time for a Raft membership change to appear in the log state.
 const APPLY_DELAY_US: u64 = 30_000;
 
-/// What a super-peer keeps in mind while it leads in one term.
+/// The super-peer's state for one term.
 #[derive(Debug)]
 pub(super) struct LeaderState {
     pub since: ActiveTime,
     term: u64,
-    /// The one change at a time: of members, of the super-peer, or the end.
+    /// The one table change in flight: of the members or the super-peer, or the group's end.
     pub change: Option<Ticket>,
     pub change_at: ActiveTime,
-    /// Who is named by the change under way.
+    /// Nodes added by the change in flight.
     pub adding: BTreeSet<NodeId>,
     pub waiting: BTreeMap<NodeId, PendingJoin>,
-    /// Who is to be taken out.
     pub removals: BTreeMap<NodeId, PendingRemoval>,
     proposed: BTreeSet<(NodeId, u64)>,
     repropose_at: ActiveTime,
     probe_at: BTreeMap<NodeId, ActiveTime>,
-    /// Since when each member is known to this super-peer, under its claim.
+    /// Time at which this super-peer first saw each member's incarnation.
     known: BTreeMap<(NodeId, u64), ActiveTime>,
-    /// The members that have said that their claim is void.
+    /// Members that have reported their incarnation void.
     pub void: BTreeSet<(NodeId, u64)>,
-    /// When it may be written next who is silent.
+    /// Earliest time for the next `MarkUnreachable` proposal.
     pub mark_at: ActiveTime,
-    /// Whether such a mark may be on its way into the table.
+    /// Whether a `MarkUnreachable` proposal may still be committed.
     pub is_marking: bool,
     is_changing_voters: bool,
     change_voters_at: ActiveTime,
-    /// Who is to lead next: votes from now on, then gets the lead.
+    /// The next leader: first made a voter, then given leadership.
     pub transfer_target: Option<NodeId>,
-    /// Whether a client ordered that another member leads.
+    /// Whether an admin command requested a leadership transfer.
     pub is_transfer_requested: bool,
     pub transfer: Option<LeaderTransfer>,
     pub transfer_at: ActiveTime,
     pub group_merge: GroupMerge,
-    /// Where the members are sent when the group ends.
+    /// The group that the members join once this one ends.
     pub into: Option<GroupAdvert>,
     pub dissolution: Dissolution,
     pub federation: Federation,
-    /// Where the objects stand that each member keeps.
+    /// The extent reported by each member.
     pub extents: BTreeMap<NodeId, Extent>,
 }
 
@@ -108,19 +107,19 @@ impl LeaderState {
         }
     }
 
-    /// Tells whether a change is being written.
+    /// Returns whether a table change is in flight.
     pub(super) fn is_changing(&self) -> bool {
         self.change.is_some()
     }
 
-    /// Tells whether the group is about to go elsewhere as a whole.
+    /// Returns whether the group is about to merge into another.
     pub(super) fn is_dissolving(&self) -> bool {
         self.group_merge.is_asking() || self.into.is_some()
     }
 }
 
 impl Membership {
-    /// Takes up or lays down the lead, as the log says.
+    /// Creates or drops the leader state to match the Raft log.
     pub(super) fn sync_leadership(&mut self) {
         let term = self.log.term;
         if self.lead.as_ref().is_some_and(|lead| !self.leads() || lead.term != term) {
@@ -132,7 +131,7 @@ impl Membership {
         }
     }
 
-    /// Gives up the lead: requests that wait for it are sent to the next super-peer.
+    /// Drops the leader state and redirects pending requests to the next super-peer.
     pub(super) fn step_down(&mut self) {
         let Some(lead) = self.lead.take() else { return };
         self.detector.forget_reports();
@@ -145,7 +144,7 @@ impl Membership {
         }
         self.abort_admin();
         for (node, PendingRemoval { incarnation, admin_requests, .. }) in lead.removals {
-            // Who was told to go asks the next super-peer itself.
+            // A member that was asked to leave asks the next super-peer for its removal.
             for request_id in admin_requests {
                 self.expect_outcome(request_id, CompletionCondition::Removed(node, incarnation));
             }
@@ -211,11 +210,12 @@ impl Membership {
         }
     }
 
-    /// Writes an entry without waiting for a result: the caller asks again until the table shows it.
+    /// Proposes a command, deduplicated by `about`, and ignores the result. The caller repeats it
+    /// until the table shows it.
     pub(super) fn propose_once(&mut self, about: (NodeId, u64), command: TableCommand) {
         let Some(lead) = &mut self.lead else { return };
         if self.clock.is_due(lead.repropose_at) {
-            // Entries that were lost are written again.
+            // Allow lost proposals to be repeated.
             lead.proposed.clear();
             lead.repropose_at = self.clock.now().plus(2 * RETRY_US);
         }
@@ -224,11 +224,12 @@ impl Membership {
         }
     }
 
-    /// A member has finished its rescan.
+    /// Records that a member has finished its rescan.
     pub(super) fn record_rescan(&mut self, node: NodeId, epoch: u64) {
         let Some(table) = self.table().cloned() else { return };
         if !self.can_do_without_leavers(&table) {
-            // It is said again until it is noted. Meanwhile others are to vote and to lead.
+            // The member repeats its report. Meanwhile votes and leadership pass to members that
+            // stay.
             return;
         }
         let is_present = table.epoch() == epoch && table.configuration().is_joint();
@@ -243,21 +244,21 @@ impl Membership {
         }
     }
 
-    /// Tells whether the log has its majority without those whom the change under way removes. They go as soon as it has ended, this
-    /// node too if it leads although it is being removed.
+    /// Returns whether Raft retains a majority without the members that the current change removes.
+    /// They leave as soon as it ends, even if one of them is this leader.
     fn can_do_without_leavers(&self, table: &GroupTable) -> bool {
         let stays =
             |node: &&NodeId| table.configuration().members.contains(*node) && self.is_alive(**node);
         2 * self.log.voters.iter().filter(stays).count() > self.log.voters.len()
     }
 
-    /// A member changes its description.
+    /// Proposes a member's new addresses or position.
     pub(super) fn record_member_update(&mut self, member: Member, incarnation: u64) {
-        // Epoch 0 is never joint, so that the two kinds of notes do not meet.
+        // Epoch 0 is never joint, so this key cannot collide with a rescan acknowledgement's.
         self.propose_once((member.node, 0), TableCommand::UpdateMember { member, incarnation });
     }
 
-    /// Takes out members that nobody has reached for `group.removeAfter`.
+    /// Queues the removal of members that no node has reached for `group.removeAfter`.
     fn find_dead(&mut self, table: &GroupTable) {
         let (now, this) = (self.clock.now(), self.node());
         for (node, entry) in &table.entries {
@@ -280,7 +281,7 @@ impl Membership {
         }
     }
 
-    /// Asks members that do not report whether they still hold their claim.
+    /// Asks members whose health report is overdue to confirm their incarnation.
     fn probe_silent(&mut self, table: &GroupTable) {
         let this = self.node();
         let every_us = self.config.health_check_us;
@@ -301,7 +302,7 @@ impl Membership {
         }
     }
 
-    /// A member has reported; it is asked only when its next report does not come.
+    /// Postpones a member's probe until its next health report is overdue.
     pub(super) fn expect_report(&mut self, node: NodeId) {
         let next_at = self.clock.jittered(self.config.health_check_us * 5 / 4);
         if let Some(lead) = &mut self.lead {
@@ -309,7 +310,7 @@ impl Membership {
         }
     }
 
-    /// Asks a member at the next opportunity.
+    /// Schedules an immediate probe.
     pub(super) fn probe_now(&mut self, node: NodeId) {
         let now = self.clock.now();
         if let Some(lead) = &mut self.lead {
@@ -393,7 +394,7 @@ mod tests {
         tests::harness::{GROUP, Harness, node, removal},
     };
 
-    /// The super-peer has written that this node goes, and has died; then this node was elected.
+    /// The super-peer committed this node's removal and died; then this node was elected.
     #[test]
     fn change_stays_joint_while_leavers_hold_raft_majority() {
         let mut harness = Harness::new(2, &[1, 2, 3]);
@@ -409,14 +410,14 @@ mod tests {
             let proposed = TableCommand::Acknowledge { node: node(3), epoch };
             let is_match = |effect: &MembershipEffect| matches!(effect, MembershipEffect::Propose { command, .. } if *command == proposed);
             let is_acknowledged = effects.iter().any(is_match);
-            // The other member is back, and votes.
+            // The other member returns and becomes a voter.
             harness.step(MembershipEvent::LinkUp(node(1)));
             harness.log.voters.insert(node(1));
             let log = harness.log.clone();
             harness.step(MembershipEvent::LogChanged(log));
             is_acknowledged
         };
-        assert!(!is_acknowledged(), "without this node the other one cannot go on");
-        assert!(is_acknowledged(), "the two others can");
+        assert!(!is_acknowledged(), "the remaining voter is not a majority");
+        assert!(is_acknowledged(), "two remaining voters are a majority");
     }
 }

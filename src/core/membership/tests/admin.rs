@@ -1,4 +1,4 @@
-//! Orders about a group: who may give them, and what they change.
+//! Tests of admin commands: authorization, forwarding and effects.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,6 @@ use crate::{
     world::Position,
 };
 
-// ---- orders that are passed on ----
 
 #[test]
 fn follower_forwards_command_and_returns_result() {
@@ -32,11 +31,11 @@ fn follower_forwards_command_and_returns_result() {
             assert_eq!(done(&responded), Some(&result));
             continue;
         }
-        // Its own table is the one that the client looks at next.
+        // The command waits for the local table, which the client reads next.
         assert_eq!(done(&responded), None);
         assert_eq!(done(&harness.write(&removal(3))), Some(&result));
     }
-    // What names no member is shown by the entry that the super-peer had.
+    // A command that names no member completes at the super-peer's applied index.
     let mut harness = Harness::new(2, &[1, 2, 3]);
     let asked = harness.admin(factor(2));
     let response = MembershipResponse::AdminResult { result: Ok(()), applied: 1 };
@@ -93,7 +92,7 @@ fn command_fails_when_forwarding_fails() {
     let no_leader = Err(AdminError::NotLeader { leader: None });
     let responded = harness.respond(&asked, 1, not_leader);
     assert_eq!(done(&responded), Some(&no_leader));
-    assert!(!sends_request(&responded), "it is asked once");
+    assert!(!sends_request(&responded), "the command is forwarded only once");
     harness.log.leader = None;
     let log = harness.log.clone();
     harness.step(MembershipEvent::LogChanged(log));
@@ -104,7 +103,7 @@ fn command_fails_when_forwarding_fails() {
 fn leader_accepts_commands_from_members_only() {
     let command = || AdminCommand::RemovePeer(node(3));
     let mut harness = Harness::new(1, &[1, 2, 3]);
-    // A stranger, a member under a claim that it does not hold, and a member of another group.
+    // A non-member, a member with the wrong incarnation, and a member of another group.
     for (from, incarnation) in [(9, 9), (2, 3), (9, 2)] {
         let effects = harness.receive(from, forwarded(incarnation, command()));
         assert!(
@@ -117,7 +116,7 @@ fn leader_accepts_commands_from_members_only() {
         MembershipRequest::Admin { group: OTHER.into(), incarnation: 2, command: command() };
     let effects = harness.receive(2, elsewhere);
     assert_eq!(reply(&effects), Some(&MembershipResponse::Refused(MembershipRefusal::OtherGroup)));
-    // A member: its order is carried out, and answered once the table shows it.
+    // A member's command is executed, and completes once the table shows it.
     let sent = harness.receive(2, forwarded(2, command()));
     assert_eq!((last_request(&sent).1, reply(&sent)), (&remove_request(3, false), None));
     let proposed = harness.respond(&sent, 3, MembershipResponse::Done);
@@ -164,7 +163,7 @@ fn non_forwardable_commands_are_rejected() {
     let effects = harness.receive(2, forwarded(2, factor(1)));
     let set = TableCommand::Set(SettingChange::ReplicationFactor(1));
     assert_eq!(proposal(&effects).map(|(_, command)| command), Some(set));
-    // Of a member's place only the position is written.
+    // Only the position of the member's entry changes.
     let position = Position { x: 3.0, y: 4.0 };
     let effects =
         harness.receive(2, forwarded(2, AdminCommand::SetPosition { node: node(3), position }));
@@ -184,9 +183,8 @@ fn probe_command_asks_member_to_confirm() {
     assert_eq!(done(&unknown_peer), Some(&Err(AdminError::NotAMember(node(9)))));
 }
 
-// ---- orders while a change waits ----
 
-/// The super-peer of a group of four, in a change that takes node 4 out and that nobody has acknowledged.
+/// Returns the super-peer of four members during an unacknowledged change that removes node 4.
 fn in_a_change() -> (Harness, AdminError) {
     let mut harness = Harness::new(1, &[1, 2, 3, 4]);
     let sent = harness.admin(AdminCommand::RemovePeer(node(4)));
@@ -216,13 +214,13 @@ fn commands_are_rejected_during_blocked_change() {
     ] {
         assert_eq!(done(&harness.admin(command.clone())), Some(&Err(error.clone())), "{command:?}");
     }
-    // The order that the change is for waits a little longer, and not without end.
+    // The command that caused the change waits longer, but not indefinitely.
     assert_eq!(done(&harness.wait(5 * S)), Some(&Err(error)));
     let waits = harness.wait(600 * S);
     let sent = waits.iter().filter(|effect| {
         matches!(effect, MembershipEffect::Report(MembershipReport::ChangeBlocked { .. }))
     });
-    assert!((2..=12).contains(&sent.count()), "now and again, not each second");
+    assert!((2..=12).contains(&sent.count()), "reports must be rate-limited");
 }
 
 #[test]
@@ -239,7 +237,7 @@ fn change_is_forced_immediately_for_void_incarnations() {
             } if *to == node(gone) => Some(*ticket),
             _ => None,
         });
-        let (ticket, response) = (confirms.expect("it is asked"), Ok(MembershipResponse::Void));
+        let (ticket, response) = (confirms.expect("no probe was sent"), Ok(MembershipResponse::Void));
         let by = Some(node(gone));
         let effects = harness.step(MembershipEvent::Response { ticket, by, response });
         assert!(proposed.is_none(), "one of three may be lost");
@@ -250,7 +248,7 @@ fn change_is_forced_immediately_for_void_incarnations() {
     assert_eq!(proposed, Some(TableCommand::Force { epoch: 4, lost, by: node(1) }));
 }
 
-/// One that takes out newcomers alone was told of nowhere.
+/// The report is required even if only new members are forced out.
 #[test]
 fn forced_change_is_reported_with_lost_members() {
     let mut harness = Harness::new(1, &[1]);
@@ -269,7 +267,6 @@ fn forced_change_is_reported_with_lost_members() {
     assert_eq!(sent, [MembershipEffect::Report(report)]);
 }
 
-// ---- leaving by order ----
 
 #[test]
 fn unreachable_member_is_still_removed() {
@@ -297,7 +294,7 @@ fn remove_request_needs_leader_and_current_incarnation() {
     assert_eq!(harness.membership.state(), RoleState::Leaving);
 }
 
-/// Node 2, taken out of its group by order.
+/// Returns node 2 after an admin command has removed it.
 fn removed_member(stays_idle: bool) -> (Harness, Vec<MembershipEffect>) {
     let mut harness = Harness::new(2, &[1, 2, 3]);
     let effects = harness.receive(1, remove_request(2, stays_idle));
@@ -315,7 +312,7 @@ fn removed_member_avoids_group_until_ban_ends_or_invited() {
     let found = harness.complete_search(&searched, vec![own_advert.clone()]);
     assert_eq!(join_target(&found), None);
     let searched = harness.wait(2 * S);
-    // Another group is as good as any.
+    // Other groups are not affected by the ban.
     let found = harness.complete_search(&searched, vec![own_advert.clone(), advert()]);
     assert_eq!(join_target(&found), Some(OTHER));
 
@@ -330,7 +327,7 @@ fn removed_member_avoids_group_until_ban_ends_or_invited() {
     let until = harness.now + ban_us;
     let mut searched = harness.wait(S);
     while harness.now < until - 4 * S {
-        // It founds no group of its own here: the search is never over.
+        // Extend the search so that the node does not found its own group.
         harness.membership.config.discovery_window_us = 20 * ban_us;
         let found = if searched.iter().any(|e| matches!(e, MembershipEffect::Find { .. })) {
             harness.complete_search(&searched, vec![own_advert.clone()])
@@ -359,7 +356,8 @@ fn member_stays_idle_after_leave_until_invited() {
     assert_eq!(harness.membership.state(), RoleState::Joining);
 }
 
-/// Issue 14: it said yes two seconds before the table did, and a client that asked the node back in meanwhile heard a yes too.
+/// If the command completed before the table changed, an `AddPeer` in between would wrongly succeed
+/// too.
 #[test]
 fn leader_removal_completes_only_once_applied() {
     for command in [AdminCommand::RemovePeer(node(1)), AdminCommand::PeerLeaves(node(1))] {
@@ -373,7 +371,7 @@ fn leader_removal_completes_only_once_applied() {
         let out = harness.respond(&asked, 2, MembershipResponse::NoMember { epoch: 5 });
         assert_eq!(done(&out), Some(&Ok(())));
     }
-    // One that nobody can take the lead from goes in the end, and the table still has it.
+    // If no member can take over, the leader leaves at the deadline while the table still lists it.
     let mut harness = Harness::new(1, &[1, 2, 3]);
     harness.admin(AdminCommand::RemovePeer(node(1)));
     assert_eq!(done(&harness.wait(31 * S)), Some(&Err(AdminError::Unknown)));
@@ -406,7 +404,7 @@ fn add_peer_is_busy_during_removal() {
     assert_eq!((last_request(&asked).1, done(&asked)), (&invite(1, GROUP), None));
 }
 
-/// The group's table is without the node a moment before the node knows.
+/// The table drops the node shortly before the node learns of it.
 #[test]
 fn member_invited_while_leaving_rejoins_afterwards() {
     for stays_idle in [false, true] {
@@ -429,7 +427,6 @@ fn only_member_cannot_be_removed() {
     );
 }
 
-// ---- invitations ----
 
 #[test]
 fn add_peer_completes_once_invitee_is_member() {
@@ -443,11 +440,11 @@ fn add_peer_completes_once_invitee_is_member() {
     let proposed = harness.wait(S);
     assert_eq!(done(&harness.apply(&proposed)), Some(&Ok(())));
 
-    // One that says yes and does not come.
+    // A node that accepts but never joins.
     let asked = harness.admin(AdminCommand::AddPeer { address: "n4:1".into() });
     assert_eq!(done(&harness.respond(&asked, 4, MembershipResponse::Done)), None);
     assert_eq!(done(&harness.wait(10 * S)), Some(&Err(AdminError::Unknown)));
-    // One that does not want to.
+    // A node that declines.
     let asked = harness.admin(AdminCommand::AddPeer { address: "n5:1".into() });
     let refused = MembershipResponse::Refused(MembershipRefusal::Bound);
     assert_eq!(done(&harness.respond(&asked, 5, refused)), Some(&Err(AdminError::Bound)));
@@ -473,7 +470,6 @@ fn member_accepts_invitations_from_own_leader_only() {
     assert_eq!(harness.membership.state(), RoleState::Leaving);
 }
 
-// ---- migration ----
 
 fn migrate() -> AdminCommand {
     AdminCommand::Migrate { node: node(3), to: node(20) }
@@ -510,7 +506,7 @@ fn failed_migration_changes_nothing() {
         (20, full, AdminError::NoFreeSlot(node(20))),
         (20, not_leader, AdminError::NoSuchGroup(node(20))),
         (20, later.clone(), AdminError::Busy),
-        // Somebody else answers at that address.
+        // A different node responds at that address.
         (21, reserved.clone(), AdminError::NoSuchGroup(node(20))),
     ] {
         let searched = harness.admin(migrate());
@@ -553,7 +549,7 @@ fn slot_reservation_is_per_node_and_expires() {
     assert!(is_full(&harness.receive(20, reserve_slot(7))));
     assert!(is_full(&harness.receive(7, join(7))));
     let joins = harness.receive(6, join(6));
-    assert!(sends_request(&joins), "it is asked back: {joins:?}");
+    assert!(sends_request(&joins), "a confirmation is requested: {joins:?}");
     let proposed = harness.respond(&joins, 6, MembershipResponse::Bound);
     let mut proposed = proposed;
     proposed.extend(harness.wait(S));
@@ -564,13 +560,13 @@ fn slot_reservation_is_per_node_and_expires() {
     harness.receive(20, reserve_slot(6));
     harness.wait(16 * S);
     assert!(!is_full(&harness.receive(7, join(7))));
-    // One that does not lead keeps none.
+    // A follower reserves no slots.
     let mut harness = Harness::new(2, &[1, 2, 3]);
     let response = harness.receive(20, reserve_slot(6));
     assert!(matches!(reply(&response), Some(MembershipResponse::NotLeader { .. })), "{response:?}");
 }
 
-/// A member that was away may have an old table: the group may have a place by now, and elect.
+/// A returning member's table may be stale: the group may have a free slot by now and be electing.
 #[test]
 fn follower_reports_full_only_with_recent_majority() {
     let mut harness = Harness::new(2, &[1, 2, 3, 4, 5]);
@@ -584,8 +580,8 @@ fn follower_reports_full_only_with_recent_majority() {
     assert_eq!(reply(&harness.receive(7, join(7))), Some(&unknown));
 }
 
-/// A member that is heard of again may take part as soon as its mark is out of the table. While the super-peer does not know whether it is,
-/// it does not go on without this member (rule 14).
+/// A member that reappears may get a lease as soon as its mark is cleared. While that proposal's
+/// outcome is unknown, the super-peer must not force it out (rule 14).
 #[test]
 fn member_is_not_forced_out_while_unmarking() {
     let mark = |effects: &[MembershipEffect]| {
@@ -628,7 +624,7 @@ fn member_is_not_forced_out_while_unmarking() {
         harness.step(MembershipEvent::LinkDown(node(4)));
         let outcome = Err(ProposeFailure::Unknown);
         let effects = harness.step(MembershipEvent::Proposed { ticket, outcome });
-        assert!(mark(&effects).is_some(), "it is written again: {effects:?}");
+        assert!(mark(&effects).is_some(), "the mark is proposed again: {effects:?}");
         assert!(!forces(&harness.wait(100 * S)));
     }
 }

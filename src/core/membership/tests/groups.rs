@@ -1,4 +1,4 @@
-//! How a node finds a group, when a group says that it has no majority, and which group goes to which.
+//! Tests of group discovery, majority tracking and group merges.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -58,14 +58,15 @@ fn advert(group: &str, super_peer: u8, members: u32) -> GroupAdvert {
     }
 }
 
-/// One node's membership, a clock, and a shell that does at once what concerns this node alone.
+/// One membership state machine with a clock and a runtime that completes local effects
+/// immediately.
 struct Harness {
     membership: Membership,
     now: u64,
     log: LogState,
-    /// What was wanted of others.
+    /// Effects that the harness did not complete.
     out: Vec<MembershipEffect>,
-    /// What became of the majority.
+    /// Changes of `has_majority`, in order.
     majority: Vec<bool>,
 }
 
@@ -75,7 +76,7 @@ impl Harness {
         Self::new(n, false, MembershipHardState::default(), LogState::default())
     }
 
-    /// Node `this` of a group that node 1 leads, and a link to node 1.
+    /// Node `this` in a group led by node 1, with a link to node 1.
     fn member(this: u8, members: &[u8], permanent: bool) -> Self {
         let mut table =
             GroupTable::found(GROUP.into(), member_entry(1, permanent), config().settings, 5);
@@ -158,7 +159,7 @@ impl Harness {
         self.step(MembershipEvent::LogChanged(self.log.clone()));
     }
 
-    /// Ends the last search.
+    /// Completes the last search with these adverts.
     fn find_adverts(&mut self, adverts: &[GroupAdvert]) {
         self.found(FoundGroups { adverts: adverts.to_vec(), ..FoundGroups::default() });
     }
@@ -168,27 +169,27 @@ impl Harness {
         self.step(MembershipEvent::Found { ticket, found });
     }
 
-    /// Returns the last search, and what ends it.
+    /// Returns the ticket and goal of the last search.
     fn search(&self) -> (Ticket, SearchGoal) {
         let searched = self.out.iter().rev().find_map(|effect| match effect {
             MembershipEffect::Find { ticket, goal, .. } => Some((*ticket, goal.clone())),
             _ => None,
         });
-        searched.expect("a search")
+        searched.expect("no search was started")
     }
 
-    /// Answers the last question.
+    /// Responds to the last request.
     fn respond(&mut self, by: u8, response: Result<MembershipResponse, AskFailure>) {
         let asked = self.out.iter().rev().find_map(|effect| match effect {
             MembershipEffect::AskAddress { ticket, .. }
             | MembershipEffect::AskNode { ticket, .. } => Some(*ticket),
             _ => None,
         });
-        let ticket = asked.expect("a question");
+        let ticket = asked.expect("no request was sent");
         self.step(MembershipEvent::Response { ticket, by: Some(node(by)), response });
     }
 
-    /// Answers a question of another super-peer.
+    /// Delivers another super-peer's capacity reservation and returns the response.
     fn request_capacity(&mut self, from: u8, members: u32) -> MembershipResponse {
         let request = MembershipRequest::ReserveCapacity { group: GROUP.into(), members };
         self.step(MembershipEvent::Request { from: node(from), request_id: RequestId(9), request });
@@ -199,7 +200,7 @@ impl Harness {
         }
     }
 
-    /// Returns where the other members are, as this one knows.
+    /// Returns the member addresses that links are maintained to.
     fn links(&self) -> BTreeMap<NodeId, String> {
         let links = self.out.iter().rev().find_map(|effect| match effect {
             MembershipEffect::MaintainLinks(links) => Some(links.clone()),
@@ -221,8 +222,8 @@ impl Harness {
     }
 }
 
-/// Issue 3: a node whose group had ended, and found the next one full, was sent on to its own old group. It asked itself
-/// for a place until its patience for a join was over: half a minute.
+/// A full group may redirect a node to its own dissolved group. Following that, the node would ask
+/// itself until the join times out after 30 seconds.
 #[test]
 fn joiner_ignores_redirect_to_own_former_group() {
     let mut harness = Harness::groupless(2);
@@ -232,7 +233,7 @@ fn joiner_ignores_redirect_to_own_former_group() {
     harness.respond(1, Ok(MembershipResponse::Full { next: Some(advert("group-own", 2, 1)) }));
     assert_eq!(harness.membership.state(), RoleState::Discovering);
     assert_eq!(harness.requested_addresses(), ["n1:1"]);
-    // Nor does it find the way there itself.
+    // A search does not lead there either.
     harness.find_adverts(&[advert("group-a", 1, 4), advert("group-own", 2, 1)]);
     assert_eq!(harness.membership.state(), RoleState::Discovering);
 }
@@ -264,7 +265,7 @@ fn unresponsive_group_is_abandoned_quickly() {
         harness.wait(3 * S);
     }
     assert_eq!(harness.membership.state(), RoleState::Discovering);
-    // One that has said yes is waited for.
+    // The node waits for a group that has accepted it.
     harness.find_adverts(&[advert("group-b", 3, 4)]);
     harness.respond(3, Ok(MembershipResponse::Done));
     for _ in 0..4 {
@@ -289,7 +290,7 @@ fn founding_waits_for_bootstrap_addresses() {
     harness.wait(S);
     harness.find_adverts(&[]);
     assert!(founds(&harness));
-    // One that is tried for ever holds up nobody.
+    // An address that is retried forever does not block founding.
     let mut harness = Harness::groupless(2);
     harness.wait(21 * S);
     harness.found(FoundGroups { is_trying: true, ..FoundGroups::default() });
@@ -311,7 +312,7 @@ fn search_ends_at_first_group_not_avoided() {
     assert!(goal.is_met(&found(&[advert("group-a", 1, 4), advert("group-b", 3, 4)])));
 }
 
-/// Issue 14: a stranger offered more groups than anybody can ask, and a newcomer founded its own beside the one that was there.
+/// A flood of forged adverts must not make a node found a group beside the real one.
 #[test]
 fn forged_adverts_do_not_hide_live_group() {
     let mut harness = Harness::groupless(2);
@@ -325,7 +326,7 @@ fn forged_adverts_do_not_hide_live_group() {
     assert_eq!(harness.membership.state(), RoleState::Discovering);
     let (ticket, goal) = harness.search();
     let mut found = FoundGroups { adverts: forged, ..FoundGroups::default() };
-    assert!(!goal.is_met(&found), "others may answer yet");
+    assert!(!goal.is_met(&found), "other nodes may still respond");
     found.adverts.push(advert("group-a", 1, 4));
     let (peer, group) = ("n3:1".into(), "group-a".into());
     found.whereabouts.push(Whereabouts { node: node(3), peer, group });
@@ -334,7 +335,6 @@ fn forged_adverts_do_not_hide_live_group() {
     assert_eq!(harness.requested_addresses().last(), Some(&"n1:1"));
 }
 
-/// Issue 3: each ordinary election was logged as the loss of the majority.
 #[test]
 fn election_is_not_reported_as_majority_loss() {
     let mut harness = Harness::member(2, &[1, 2, 3], false);
@@ -347,7 +347,7 @@ fn election_is_not_reported_as_majority_loss() {
     harness.set_leader(Some(3));
     assert_eq!(harness.membership.state(), RoleState::Peer);
     assert!(harness.majority().is_empty());
-    // One that is not over when the longest election is over is no election any more.
+    // After the election timeout, it counts as a loss of the majority.
     harness.set_leader(None);
     harness.wait(11 * S);
     assert!(!harness.membership.has_majority());
@@ -376,8 +376,8 @@ fn single_no_majority_response_is_tolerated() {
     }
 }
 
-/// Issue 3: two members that came back with other addresses at the same moment, one of which was elected, did not find
-/// each other though all others had a link to both.
+/// Two members that restart with new addresses at once, one of which is elected, must find each
+/// other through the members linked to both.
 #[test]
 fn members_share_leader_address() {
     let mut harness = Harness::member(2, &[1, 2, 3], false);
@@ -400,7 +400,7 @@ fn members_share_leader_address() {
         leader: Some((node(3), address.to_owned())),
     };
     assert_eq!(response, Some(received("n3:1")));
-    // There is no link to the new super-peer, so that another member is asked now and then.
+    // Without a link to the new super-peer, another member is asked occasionally.
     let asked_another = (0..60).any(|_| {
         harness.wait(6 * S);
         let asked = harness.out.iter().rev().find_map(|effect| match effect {
@@ -416,8 +416,8 @@ fn members_share_leader_address() {
     assert_eq!(harness.links()[&node(3)], "n3:2");
 }
 
-/// Issue 14 (simulation, seed 6623107545214934067): a copy of a member had taken its place. The original said for a moment yet where it was,
-/// and the super-peer looked for the member there for ever.
+/// A clone has replaced a member, and the original briefly still announces its address. The
+/// super-peer must not switch to it (simulation seed 6623107545214934067).
 #[test]
 fn linked_member_ignores_other_addresses() {
     let mut harness = Harness::member(2, &[1, 2, 3], false);
@@ -434,8 +434,8 @@ fn linked_member_ignores_other_addresses() {
     assert_eq!(harness.links()[&node(3)], "n3:9");
 }
 
-/// Issue 3 (simulation, seed 10359302563005418271): one proposal that failed left a group that was to end neither open
-/// nor dissolved, for ever.
+/// One failed proposal must not leave a merging group neither advertised nor dissolved forever
+/// (simulation seed 10359302563005418271).
 #[test]
 fn dissolve_is_retried_until_reservation_expires() {
     let mut harness = Harness::member(1, &[1], false);
@@ -449,7 +449,7 @@ fn dissolve_is_retried_until_reservation_expires() {
             _ => None,
         })
     };
-    assert_eq!(announced(&harness), Some(false), "nobody is to come any more");
+    assert_eq!(announced(&harness), Some(false), "the advert is withdrawn");
     let mut proposed = 0;
     for _ in 0..60 {
         let ends = harness.out.iter().filter_map(|effect| match effect {
@@ -469,11 +469,11 @@ fn dissolve_is_retried_until_reservation_expires() {
         harness.wait(S / 4);
     }
     assert!(proposed > 2, "it is proposed again: {proposed}");
-    assert_eq!(announced(&harness), Some(true), "it is open again");
+    assert_eq!(announced(&harness), Some(true), "the advert is restored");
 }
 
-/// A dedicated super-peer that comes to a provisional group takes it over; were it to give that group room first, the
-/// group would end instead.
+/// A new permanent super-peer takes over a provisional group. If it granted that group capacity
+/// first, the group would dissolve instead.
 #[test]
 fn permanent_super_peer_grants_capacity_after_takeover_window() {
     let mut harness = Harness::member(1, &[1], true);
@@ -484,7 +484,8 @@ fn permanent_super_peer_grants_capacity_after_takeover_window() {
     assert!(matches!(harness.request_capacity(2, 3), MembershipResponse::Reserved(_)));
 }
 
-/// Where groups have cells, that of a dedicated super-peer stays, also when it is started again with nobody beside it.
+/// With Voronoi grouping, a permanent super-peer retains its cell even when it restarts as the only
+/// member.
 #[test]
 fn lone_permanent_super_peer_retains_its_cell() {
     for has_cells in [false, true] {
@@ -496,7 +497,7 @@ fn lone_permanent_super_peer_retains_its_cell() {
     }
 }
 
-/// What a member has kept is too old to go on from (rule 3): its claim is void, and it looks for a place under the next one
+/// A member that is too far behind (rule 3) voids its incarnation and rejoins with the next one
 /// (rule 13).
 #[test]
 fn outdated_member_rejoins_with_new_incarnation() {
@@ -509,10 +510,10 @@ fn outdated_member_rejoins_with_new_incarnation() {
     assert_eq!(harness.membership.state(), RoleState::Discovering);
     let removed =
         MembershipEffect::Report(MembershipReport::Removed { group: GROUP.into(), incarnation: 1 });
-    assert!(harness.out.contains(&removed), "its registers go with the claim");
+    assert!(harness.out.contains(&removed), "its registers end with the incarnation");
 }
 
-/// Issue 3: a provisional group whose founder was started with nobody to start from stayed alone for ever.
+/// A provisional group must merge even if its founder has no discovery sources.
 #[test]
 fn founder_without_sources_still_seeks_merge() {
     let mut without_sources = config();

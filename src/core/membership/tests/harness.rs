@@ -1,4 +1,4 @@
-//! One node's membership in a test: its group, its clock, and what it wants done.
+//! Test harness for one membership state machine, with a scripted log and clock.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -42,7 +42,7 @@ pub(in crate::membership) fn settings() -> Settings {
     }
 }
 
-/// The offer of another group, which node 20 leads.
+/// Advert of another group, led by node 20.
 pub(in crate::membership) fn advert() -> GroupAdvert {
     GroupAdvert {
         group: OTHER.into(),
@@ -61,7 +61,6 @@ pub(in crate::membership) fn advert() -> GroupAdvert {
     }
 }
 
-/// One node's membership, and a clock.
 pub(in crate::membership) struct Harness {
     pub(in crate::membership) membership: Membership,
     updater: PositionUpdater,
@@ -71,7 +70,8 @@ pub(in crate::membership) struct Harness {
 }
 
 impl Harness {
-    /// Node `this` of a group of `members`, whom node 1 leads. Each sits under the claim of its number.
+    /// Node `this` in a group of `members` led by node 1. Each node's incarnation equals its
+    /// number.
     pub(in crate::membership) fn new(this: u8, members: &[u8]) -> Self {
         let mut table =
             GroupTable::found(GROUP.into(), member_entry(1), settings(), 5).with_world(WORLD);
@@ -147,7 +147,7 @@ impl Harness {
         self.step(MembershipEvent::Request { from: node(from), request_id, request })
     }
 
-    /// Answers the last question among the effects.
+    /// Responds to the last request in `sent`.
     pub(in crate::membership) fn respond(
         &mut self,
         sent: &[MembershipEffect],
@@ -167,12 +167,12 @@ impl Harness {
         self.step(MembershipEvent::Response { ticket, by: None, response: Err(failure) })
     }
 
-    /// Writes a command into the table for somebody else, and ends the change.
+    /// Applies another node's command and acknowledges all rescans.
     pub(in crate::membership) fn write(&mut self, command: &TableCommand) -> Vec<MembershipEffect> {
         self.write_with(command, true)
     }
 
-    /// Writes a command into the table for somebody else.
+    /// Applies another node's command; with `ends`, also acknowledges all rescans.
     pub(in crate::membership) fn write_with(
         &mut self,
         command: &TableCommand,
@@ -190,7 +190,7 @@ impl Harness {
         self.step(MembershipEvent::LogChanged(log))
     }
 
-    /// Another member leads from now on.
+    /// Makes another member the leader of a new term.
     pub(in crate::membership) fn set_leader(&mut self, leader: u8) -> Vec<MembershipEffect> {
         (self.log.leader, self.log.quorum_silent_ms) = (Some(node(leader)), None);
         self.log.term += 1;
@@ -198,7 +198,7 @@ impl Harness {
         self.step(MembershipEvent::LogChanged(log))
     }
 
-    /// Writes a proposed command into the table, and ends the change.
+    /// Applies the last proposal and acknowledges all rescans.
     pub(in crate::membership) fn apply(
         &mut self,
         proposed: &[MembershipEffect],
@@ -206,7 +206,7 @@ impl Harness {
         self.apply_with(proposed, true)
     }
 
-    /// Writes a proposed command into the table.
+    /// Applies the last proposal; with `ends`, also acknowledges all rescans.
     pub(in crate::membership) fn apply_with(
         &mut self,
         proposed: &[MembershipEffect],
@@ -227,7 +227,7 @@ impl Harness {
         effects
     }
 
-    /// Carries a node that goes elsewhere through what it has to make durable.
+    /// Completes the durable steps of a group switch and returns all effects.
     pub(in crate::membership) fn complete_switch(
         &mut self,
         effects: Vec<MembershipEffect>,
@@ -273,7 +273,7 @@ pub(in crate::membership) fn last_request(
         }
         _ => None,
     });
-    sent.expect("nobody is asked")
+    sent.expect("no request was sent")
 }
 
 pub(in crate::membership) fn sends_request(effects: &[MembershipEffect]) -> bool {
@@ -314,12 +314,12 @@ pub(in crate::membership) fn join_target(effects: &[MembershipEffect]) -> Option
     })
 }
 
-/// What the super-peer says of an order.
+/// The super-peer's response to a forwarded command.
 pub(in crate::membership) fn admin_result(result: Result<(), AdminError>) -> MembershipResponse {
     MembershipResponse::AdminResult { result, applied: 0 }
 }
 
-/// Node `n` asks for a place, in the world that all tests have.
+/// Node `n`'s join request, in the default test world.
 pub(in crate::membership) fn join(n: u8) -> MembershipRequest {
     MembershipRequest::Join { group: GROUP.into(), entry: member_entry(n), world: WORLD }
 }
