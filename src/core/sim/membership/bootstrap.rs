@@ -1,4 +1,5 @@
-//! When a node may found a group: not beside one that lives, that it can reach, and that has a place for it.
+//! Founding invariant: a node must not found a group while a live, reachable group has a slot for
+//! it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,18 +18,19 @@ use super::{Sim, pair};
 
 const HERE: Position = Position { x: 0.0, y: 0.0 };
 
-/// A group as its members have it now.
+/// A group's newest state among its running members.
 struct LiveGroup {
     table: Arc<GroupTable>,
     log: LogState,
-    /// The members that run, and hold their places.
+    /// Running nodes that are still members.
     members: Vec<usize>,
 }
 
 impl Sim {
-    /// Fails when a node founds a group although it could go to another one: that one has been there, and the majority of its
-    /// voters have reached each other, for twice as long as a node looks for a group; and this node could reach them for as
-    /// long, or since it was started.
+    /// Panics if node `n` founds a group although it could join one.
+    ///
+    /// A group is joinable if it has existed with a connected majority of voters for two discovery
+    /// windows, and the node could reach them for as long or since it started.
     pub fn check_founding(&self, n: usize) {
         let is_banned = self.now < self.nodes[n].banned_until;
         if self.loss > 0.0 || !self.config.has_sources || is_banned {
@@ -37,12 +39,12 @@ impl Sim {
         for (name, group) in self.live_groups() {
             assert!(
                 !self.could_join(n, &name, &group),
-                "n{n} founds a group beside {name}, which has a place for it"
+                "n{n} founds a group beside {name}, which has a slot for it"
             );
         }
     }
 
-    /// Takes note of the state of a group, which any member may apply late.
+    /// Records since when a group has had a free slot. Members may apply a table late.
     pub fn record_free_slots(&mut self, table: &GroupTable) {
         let slots = self.free_slots.entry(table.name.clone()).or_default();
         if slots.0 < table.epoch() {
@@ -69,17 +71,18 @@ impl Sim {
         let leader = leader.filter(|leader| members.contains(leader));
         let advert = leader.map(|l| self.nodes[l].process.as_ref().and_then(|p| p.advert.as_ref()));
         let is_joinable = match advert {
-            // It leaves, or its group is about to go elsewhere.
+            // The leader is leaving, or its group is about to merge.
             Some(None) => false,
-            // Of two dedicated super-peers each has a group of its own.
+            // Two permanent super-peers lead separate groups.
             Some(Some(advert)) => !(advert.permanent && self.nodes[n].permanent),
-            // The one that led it last may be about to lead it again. Or it is lost, and a member has named it to this node before that.
+            // The last leader may be re-elected, or a member may have named it to this node before
+            // it failed.
             None => {
                 let has_dedicated = self.has_dedicated(table, members) || self.was_refused(n, name);
                 !(self.nodes[n].permanent && has_dedicated)
             }
         };
-        // What was last said of a group that elects may be out of date.
+        // The last advert of an electing group may be stale.
         let known = (0..self.nodes.len()).filter(|m| *m == n || self.can_talk(n, *m));
         let known = known.filter_map(|m| self.nodes[m].process.as_ref()).flat_map(|process| {
             process.directory.known(MonotonicUs(self.now), HERE, |_| false, ADVERTS_MAX)
@@ -92,7 +95,7 @@ impl Sim {
             && 2 * together.count() > log.voters.len()
     }
 
-    /// Tells whether the last group that did not take a node in is this one.
+    /// Returns whether node `n`'s last failed join was to this group.
     fn was_refused(&self, n: usize, name: &str) -> bool {
         let refused = self.nodes[n].process.as_ref().and_then(|p| p.membership.refused());
         refused.is_some_and(|why| why.split(' ').next() == Some(name))

@@ -1,9 +1,11 @@
-//! State that is used again (rules 16 to 20), for the voters of the groups' logs: disks that are put back from an older copy, and
-//! copies that run beside their original or in its place. Wall clocks leap too. Links compare starts, as in the program, and a log
-//! is held back until enough of the other voters have taken note.
+//! Rollback and clone faults for Raft voters (rules 16 to 20).
 //!
-//! Only such faults are put in that the rules promise to find: enough of the other voters have heard of a later state. They draw from
-//! numbers of their own.
+//! Disks are restored from backups, clones run beside or instead of their original, and wall clocks
+//! jump. As in production, links verify boots, and a log is held back until enough other voters
+//! acknowledge the boot.
+//!
+//! Only faults that the rules promise to detect are injected: enough other voters must know a later
+//! state. These faults use their own random generator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,21 +25,21 @@ use super::{
     raft::{Disk, Raft},
 };
 
-/// How far a wall clock leaps at most.
+/// Maximum wall-clock jump.
 const CLOCK_JUMP_MS: i64 = 3_600_000;
 
-/// Mistakes between the links and the logs.
+/// Planted bugs in boot verification.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct VoterBugs {
-    /// Rule 16: whoever has the key is the member.
+    /// Rule 16: any node with the key is accepted as the member.
     pub boots_are_not_compared: bool,
-    /// Rule 18: a log is opened whoever has taken note.
+    /// Rule 18: a log is opened without acknowledgements.
     pub acks_are_skipped: bool,
-    /// Rule 19: what a member has said of others counts, however long it is out of reach.
+    /// Rule 19: a member's boot reports never expire, however long it is unreachable.
     pub reports_never_expire: bool,
 }
 
-/// What a message says of its sender.
+/// The sender's boot information, attached to each message.
 #[derive(Debug, Clone)]
 pub struct BootStamp {
     node: NodeId,
@@ -45,19 +47,19 @@ pub struct BootStamp {
     known: Vec<BootRecord>,
 }
 
-/// What a node keeps of starts on its disk.
+/// A node's persisted boot state.
 #[derive(Debug, Clone)]
 pub struct BootRecords {
     own: BootHistory,
-    /// The number of the last durable write of the log, and what was there then.
+    /// Sequence number of the last durable log write; `last` is the log's end at that write.
     log_seq: u64,
     last: Option<LogEnd>,
     known: BTreeMap<NodeId, BootRecord>,
-    /// Whether the disk is known to be as the last process left it.
+    /// Whether a boot marker proves that the disk is as the last process left it.
     has_marker: bool,
 }
 
-/// Where a log ends: its term, the vote in it, the last entry and the last one that is committed.
+/// A log's term, vote, last entry and commit index.
 type LogEnd = (u64, Option<NodeId>, (u64, usize), usize);
 
 fn log_end(disk: &Disk) -> LogEnd {
@@ -76,7 +78,7 @@ struct Backup {
     boots: BootRecords,
 }
 
-/// What a run knows of starts.
+/// Per-run state of the rollback and clone faults.
 pub struct VoterClones {
     rng: SmallRng,
     bugs: VoterBugs,
@@ -107,7 +109,7 @@ impl VoterClones {
 }
 
 impl Sim {
-    /// Decides under which start a node's process runs.
+    /// Chooses the boot of a starting process.
     pub fn begin_boot(&mut self, n: usize) -> Option<BootRegistry> {
         let clones = self.clones.as_mut()?;
         let Node { id, hard_state, boots, .. } = &mut self.nodes[n];
@@ -136,7 +138,7 @@ impl Sim {
         self.nodes[n].process.as_ref()?.boots.as_ref()
     }
 
-    /// What leaves a node says this of it.
+    /// Returns the stamp for a message from node `n`.
     pub fn stamp(&self, n: usize) -> Option<Box<BootStamp>> {
         let (boots, persisted) = (self.boots(n)?, self.nodes[n].boots.as_ref()?);
         let (introduction, known) = (
@@ -146,7 +148,7 @@ impl Sim {
         Some(Box::new(BootStamp { node: self.nodes[n].id, introduction, known }))
     }
 
-    /// What a log has written is durable, and with it what was heard of the starts of others.
+    /// Persists the log's sequence number together with the records of other nodes' boots.
     pub fn persist_boots(&mut self, n: usize) {
         let Node { process: Some(process), boots: Some(persisted), .. } = &mut self.nodes[n] else {
             return;
@@ -161,7 +163,7 @@ impl Sim {
         }
     }
 
-    /// A node has another claim, which is durable.
+    /// Applies a newly persisted incarnation to the boot registry.
     pub fn update_incarnation(&mut self, n: usize) {
         let incarnation = self.nodes[n].hard_state.incarnation;
         let Node { process: Some(process), boots: Some(persisted), .. } = &mut self.nodes[n] else {
@@ -175,12 +177,13 @@ impl Sim {
         boots.set_incarnation(incarnation);
         persisted.own = boots.own().clone();
         if self.is_cloned(n) {
-            // Where a copy goes to another group, nobody there can know of its original.
+            // A clone that switches groups is undetectable, since no member there knows the
+            // original.
             self.fence(n);
         }
     }
 
-    /// Says who has a seat in the group of a node now.
+    /// Updates the members in node `n`'s boot registry.
     pub fn update_members(&mut self, n: usize, table: &GroupTable) {
         let process = self.nodes[n].process.as_mut();
         if let Some(boots) = process.and_then(|process| process.boots.as_mut()) {
@@ -190,7 +193,7 @@ impl Sim {
         }
     }
 
-    /// Tells whether a node takes part in the log that it has kept.
+    /// Returns whether node `n` has enough acknowledgements to open its log.
     pub fn is_eligible(&self, n: usize, boots: Option<&BootRegistry>, disk: &Disk) -> bool {
         let asks = self.clones.as_ref().is_some_and(|clones| !clones.bugs.acks_are_skipped);
         let Some(acknowledgers) = boots.filter(|_| asks).and_then(BootRegistry::acknowledgers)
@@ -204,7 +207,7 @@ impl Sim {
         })
     }
 
-    /// Looks at the other end of a link: true = what it says counts.
+    /// Verifies a sender's boot and returns whether to accept its message.
     pub fn accepts_sender(&mut self, n: usize, from: usize, stamp: &BootStamp) -> bool {
         if self.clones.as_ref().is_none_or(|clones| clones.bugs.boots_are_not_compared) {
             return true;
@@ -258,7 +261,7 @@ impl Sim {
         }
     }
 
-    /// A node says over its links how far it is, and makes those that it has not.
+    /// Sends node `n`'s sequence numbers over its links, and opens missing links.
     pub fn heartbeat(&mut self, n: usize) {
         if self.clones.is_none() {
             return;
@@ -274,7 +277,7 @@ impl Sim {
         }
     }
 
-    /// Ends the words of those that a node cannot talk to.
+    /// Expires the boot reports of nodes that `n` cannot reach.
     fn expire_reports(&mut self, n: usize) {
         if self.clones.as_ref().is_none_or(|clones| clones.bugs.reports_never_expire) {
             return;
@@ -291,7 +294,7 @@ impl Sim {
 
     fn handshake(&mut self, a: usize, b: usize) {
         for (speaker, listener) in [(a, b), (b, a)] {
-            // One of them may have been told to go.
+            // One of the two may have been fenced.
             let stamp = self.stamp(speaker).filter(|_| self.can_talk(a, b));
             let Some(stamp) = stamp else { return };
             if self.accepts_sender(listener, speaker, &stamp) {
@@ -301,7 +304,7 @@ impl Sim {
         }
     }
 
-    /// Another node has taken note. A log that was held back may be opened now.
+    /// Records an acknowledgement, and opens a held-back log once there are enough.
     fn on_acknowledged(&mut self, n: usize, by: NodeId, introduction: &BootIntroduction) {
         let Node { id, process: Some(process), boots: Some(persisted), disk, .. } =
             &mut self.nodes[n]
@@ -318,7 +321,7 @@ impl Sim {
         let Some(disk) = disk else { return };
         let (now, jitter) = (self.now, self.rng.random_range(0..S));
         self.print_trace(n, "opens its log");
-        // It applies its log from the beginning.
+        // The node replays its log from the beginning.
         self.nodes[n].log_number += 1;
         if let Some(process) = &mut self.nodes[n].process {
             process.raft = Some(Raft::open(id, disk, now, jitter));
@@ -326,12 +329,12 @@ impl Sim {
         self.after_raft(n);
     }
 
-    /// Whether another node runs on a copy of this one's disk.
+    /// Returns whether another node runs on a copy of this node's disk.
     fn is_cloned(&self, n: usize) -> bool {
         self.nodes.iter().filter(|node| node.id == self.nodes[n].id).count() > 1
     }
 
-    /// A node has been told that it is not the one that others have gone on with. It comes back as another one.
+    /// Fences a superseded node. It returns with a new identity.
     fn fence(&mut self, n: usize) {
         self.print_trace(n, "is superseded");
         if let Some(clones) = &mut self.clones {
@@ -340,7 +343,7 @@ impl Sim {
         self.wipe(n);
     }
 
-    /// Starts the nodes that were told to go.
+    /// Restarts the fenced nodes.
     pub fn restart_fenced(&mut self) {
         for n in 0..self.nodes.len() {
             if self.clones.is_some() && self.nodes[n].process.is_none() {
@@ -349,7 +352,7 @@ impl Sim {
         }
     }
 
-    /// Forgets what there was of a disk that is lost.
+    /// Drops the boot state and backups of a wiped disk.
     pub fn forget_backups(&mut self, n: usize) {
         self.nodes[n].boots = None;
         if let Some(clones) = &mut self.clones {
@@ -357,7 +360,7 @@ impl Sim {
         }
     }
 
-    /// One of the faults of this kind, now and then.
+    /// Randomly takes a backup, rolls back, clones a node, or shifts a wall clock.
     pub fn inject_state_reuse(&mut self) {
         let count = self.nodes.len();
         let Some(clones) = &mut self.clones else { return };
@@ -372,7 +375,7 @@ impl Sim {
         }
     }
 
-    /// Whether nothing else of this kind is under way: no disk has two nodes, and no log is held back.
+    /// Returns whether no such fault is in progress: no clone exists and no log is held back.
     fn is_quiet(&self) -> bool {
         let is_sure = |n: usize| {
             let Node { process, disk, .. } = &self.nodes[n];
@@ -398,7 +401,7 @@ impl Sim {
         }
     }
 
-    /// The disk of a node is put back from an older copy.
+    /// Restores a node's disk from a backup.
     fn roll_back(&mut self, n: usize) {
         let Some(clones) = &mut self.clones else { return };
         let Some(backups) = clones.backups.get(&n).filter(|backups| !backups.is_empty()) else {
@@ -410,7 +413,7 @@ impl Sim {
             return;
         }
         self.crash(n);
-        self.print_trace(n, "has its disk put back");
+        self.print_trace(n, "is rolled back");
         let node = &mut self.nodes[n];
         node.log_number += 1;
         node.disk = Some(backup.disk);
@@ -421,7 +424,8 @@ impl Sim {
         self.start(n);
     }
 
-    /// Would whoever is asked find out that a state is an old one? At least one of any that are enough knows better.
+    /// Returns whether every sufficient set of acknowledgers includes a voter that knows a later
+    /// state than the backup.
     fn is_rollback_detectable(&self, n: usize, Backup { disk, boots, .. }: &Backup) -> bool {
         let (this, own) = (self.nodes[n].id, &boots.own);
         let knows = |node: &&Node| {
@@ -440,19 +444,19 @@ impl Sim {
         })
     }
 
-    /// A copy of a disk is started on another machine, while the original runs or stands still.
+    /// Starts a copy of a disk on another machine while the original runs or is paused.
     fn start_clone(&mut self, n: usize) {
         if self.nodes[n].process.is_none() || self.nodes[n].up_since == self.now {
             return;
         }
         let Some(Backup { hard_state, disk, boots }) = self.snapshot_disk(n) else { return };
-        // Who votes alone has nobody to ask.
+        // A sole voter has no peer that could detect the clone.
         let is_sole_voter = disk.effective().0.iter().any(|voters| voters.len() < 2);
         let Some(clones) = self.clones.as_mut().filter(|_| !is_sole_voter) else { return };
         clones.cloned += 1;
         let address = format!("copy{}:0", clones.cloned);
         let still_us = clones.rng.random_bool(0.6).then(|| clones.rng.random_range(S..20 * S));
-        self.print_trace(n, "is copied");
+        self.print_trace(n, "is cloned");
         let original = &self.nodes[n];
         let copy = Node {
             permanent: original.permanent,

@@ -1,4 +1,4 @@
-//! The state that the network must reach when there are no more faults.
+//! Convergence check: the state that the network must reach once faults stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::{
 use super::{S, Sim};
 
 impl Sim {
-    /// Returns the first problem, or `None` if all is as it should be.
+    /// Returns the first deviation from the converged state, if any.
     pub fn divergence(&self) -> Option<String> {
         let mut groups: BTreeMap<String, Vec<(usize, LogState, RoleState)>> = BTreeMap::new();
         for (n, node) in self.nodes.iter().enumerate() {
@@ -33,7 +33,7 @@ impl Sim {
         self.pending_merge(&groups)
     }
 
-    /// How many groups there are.
+    /// Returns the number of groups.
     pub fn group_count(&self) -> usize {
         let groups = self.nodes.iter().filter_map(|node| node.process.as_ref()?.raft.as_ref());
         groups.map(|raft| &raft.disk.group).collect::<BTreeSet<_>>().len()
@@ -65,7 +65,7 @@ impl Sim {
             let node = &self.nodes[*n];
             let entry = table.entries.get(&node.id);
             if entry.is_none_or(|entry| entry.incarnation != node.hard_state.incarnation) {
-                return Some(format!("n{n} sits under another claim"));
+                return Some(format!("n{n} is listed with another incarnation"));
             }
             if entry.is_none_or(|entry| entry.member.peer != node.address) {
                 return Some(format!("n{n} has another address"));
@@ -75,7 +75,7 @@ impl Sim {
             return Some("a change is under way".into());
         }
         if table.configuration().members != nodes || table.entries.len() != nodes.len() {
-            return Some(format!("{} sit, {} are there", table.entries.len(), nodes.len()));
+            return Some(format!("{} entries, {} running members", table.entries.len(), nodes.len()));
         }
         if table.super_peer != self.nodes[*leader].id {
             return Some("the table names another super-peer".into());
@@ -83,26 +83,26 @@ impl Sim {
         let wanted = voter_count(table.count(), self.config.voters);
         let all: BTreeSet<_> = leader_log.voters.union(&leader_log.learners).copied().collect();
         if leader_log.voters.len() as u32 != wanted || all != nodes {
-            return Some(format!("{} vote, of {} members", leader_log.voters.len(), nodes.len()));
+            return Some(format!("{} voters among {} members", leader_log.voters.len(), nodes.len()));
         }
         let has_dedicated = table.entries.values().any(|entry| entry.permanent);
         if has_dedicated && !self.nodes[*leader].permanent {
-            return Some("a provisional super-peer leads a dedicated one".into());
+            return Some("a provisional super-peer leads a permanent one".into());
         }
         None
     }
 
-    /// A provisional group must not stay if a better one has room for its members.
+    /// Finds a provisional group that should have merged into a better one with enough capacity.
     fn pending_merge(
         &self,
         groups: &BTreeMap<String, Vec<(usize, LogState, RoleState)>>,
     ) -> Option<String> {
-        let group_count: Vec<_> =
+        let tables: Vec<_> =
             groups.values().filter_map(|members| members[0].1.table.as_ref()).collect();
         let is_permanent =
             |table: &GroupTable| table.entries.get(&table.super_peer).is_some_and(|s| s.permanent);
-        for small in group_count.iter().filter(|table| !is_permanent(table)) {
-            for large in group_count.iter().filter(|table| table.name != small.name) {
+        for small in tables.iter().filter(|table| !is_permanent(table)) {
+            for large in tables.iter().filter(|table| table.name != small.name) {
                 let rank = |table: &GroupTable| {
                     (is_permanent(table), table.count(), std::cmp::Reverse(table.name.clone()))
                 };
@@ -115,14 +115,14 @@ impl Sim {
         None
     }
 
-    /// Runs until all is as it should be, and returns how long that took; fails after `limit_us`.
+    /// Runs until convergence and returns the time taken; panics after `limit_us`.
     pub fn run_until_converged(&mut self, limit_us: u64) -> u64 {
         let from = self.now;
         loop {
             let problem = self.divergence();
             match problem {
                 None => return self.now - from,
-                Some(problem) if self.now > from + limit_us => panic!("not settled: {problem}"),
+                Some(problem) if self.now > from + limit_us => panic!("not converged: {problem}"),
                 Some(_) => {
                     self.restart_nodes_that_left();
                     self.restart_fenced();

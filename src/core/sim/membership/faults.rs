@@ -1,4 +1,4 @@
-//! The faults of a run. The seed decides them.
+//! Seeded fault injection.
 
 use crate::{
     group::{SettingChange, table::TableCommand},
@@ -9,7 +9,7 @@ use rand::Rng;
 use super::{MS, S, Sim, pair};
 
 impl Sim {
-    /// Chooses how bad the network is, and which nodes are dedicated super-peers.
+    /// Draws the network's loss, duplication and delay, and the permanent super-peers.
     pub fn draw_network(&mut self) {
         self.loss = [0.0, 0.0, 0.03, 0.15][self.rng.random_range(0..4)];
         self.dup = [0.0, 0.1][self.rng.random_range(0..2)];
@@ -19,7 +19,7 @@ impl Sim {
         }
     }
 
-    /// Injects faults until a time.
+    /// Injects faults until time `end`.
     pub fn inject_faults_until(&mut self, end: u64) {
         while self.now < end {
             let gap_us = self.rng.random_range(300 * MS..6 * S);
@@ -70,7 +70,7 @@ impl Sim {
                 }
                 self.network_changed();
                 if self.objects > 0 && self.rng.random_bool(0.3) {
-                    // For longer than a silent member is kept.
+                    // Long enough for silent members to be removed.
                     let long = self.rng.random_range(self.config.remove_after_us..60 * S);
                     self.run_until(self.now + long);
                     self.cut.clear();
@@ -106,7 +106,7 @@ impl Sim {
         self.start(n);
     }
 
-    /// Gives a node another address for its next start.
+    /// Gives a node a new address for its next start.
     pub fn change_address(&mut self, n: usize) {
         let generation = self.nodes[n].generation;
         self.nodes[n].address = format!("n{n}:{generation}");
@@ -133,7 +133,7 @@ impl Sim {
             3 => {
                 self.nodes[other].leave_requested = true;
                 if self.now.is_multiple_of(2) {
-                    // The order may take a while until it is carried out. It names a node and its copies alike.
+                    // The command may take a while to execute, and applies to a node's clones too.
                     for node in self.nodes.iter_mut().filter(|node| node.id == id) {
                         node.banned_until = self.now + 2 * self.config.rejoin_ban_us;
                     }
@@ -173,8 +173,8 @@ impl Sim {
         self.network_changed();
     }
 
-    /// Restarts nodes that were ordered to leave, so that they look for a group again. This is also for orders that were on
-    /// their way when the faults stopped.
+    /// Restarts nodes that left on an admin command, so that they search for a group again. Also
+    /// covers commands in flight when the faults stopped.
     pub fn restart_nodes_that_left(&mut self) {
         for n in 0..self.nodes.len() {
             let node = &self.nodes[n];

@@ -1,5 +1,5 @@
-//! Who is taken for lost, and may live (rule 14). In each schedule two of five members are cut off together while a change is under way:
-//! it cannot end without force.
+//! Lease safety (rule 14): a member must not be forced out while it holds a lease. Each schedule
+//! partitions two of five members during a change, which then has to be forced.
 
 use super::{MS, S, Sim, config, pair, raft::Raft, tests::outcome_of};
 use crate::{
@@ -14,10 +14,10 @@ impl Sim {
     fn leader(&self) -> usize {
         let raft = |n: &usize| self.nodes[*n].process.as_ref().and_then(|p| p.raft.as_ref());
         let leads = (0..self.nodes.len()).filter(|n| raft(n).is_some_and(Raft::leads));
-        leads.max_by_key(|n| raft(n).map(|raft| raft.disk.term)).expect("somebody leads")
+        leads.max_by_key(|n| raft(n).map(|raft| raft.disk.term)).expect("no leader")
     }
 
-    /// Cuts these nodes off from all others, and heals everything else.
+    /// Partitions `away` from the other nodes and heals all other cuts.
     fn partition(&mut self, away: &[usize]) {
         let others = (0..self.nodes.len()).filter(|n| !away.contains(n));
         self.cut = others.flat_map(|n| away.iter().map(move |m| pair(n, *m))).collect();
@@ -29,7 +29,7 @@ impl Sim {
     }
 }
 
-/// A group of five in which a change has just begun. Returns its super-peer, and the others.
+/// Returns a group of five that has just begun a change, with its super-peer and the other members.
 fn in_a_change(seed: u64, voters: u32, faults: MembershipFaults) -> (Sim, usize, [usize; 4]) {
     let mut config = config(faults);
     config.voters = voters;
@@ -51,7 +51,7 @@ fn in_a_change(seed: u64, voters: u32, faults: MembershipFaults) -> (Sim, usize,
     (sim, leader, others.try_into().unwrap())
 }
 
-/// Runs a schedule with a mistake, which has to show in one of the seeds, and without it.
+/// Asserts that a schedule passes without the planted bug and fails with it for at least one seed.
 fn assert_bug_is_caught(bug: MembershipFaults, schedule: impl Fn(u64, MembershipFaults) -> Sim) {
     for seed in 0..SEEDS {
         let sim = schedule(seed, MembershipFaults::NONE);
@@ -59,11 +59,11 @@ fn assert_bug_is_caught(bug: MembershipFaults, schedule: impl Fn(u64, Membership
     }
     let failures = (0..SEEDS).filter_map(|seed| outcome_of(|| schedule(seed, bug)).err());
     let failures: Vec<_> = failures.collect();
-    assert!(failures.iter().any(|why| why.contains("and takes part")), "{bug:?}: {failures:?}");
+    assert!(failures.iter().any(|why| why.contains("holds a lease")), "{bug:?}: {failures:?}");
 }
 
-/// The super-peer is cut off with a member, and lets it take part until it notices that it has no majority any more. The next
-/// super-peer knows nothing of that.
+/// The super-peer is partitioned with a member and renews its lease until it notices the lost
+/// majority. The next super-peer does not know that.
 #[test]
 fn catches_forcing_out_lease_holders() {
     let bug = MembershipFaults { force_out_lease_holders: true, ..MembershipFaults::NONE };
@@ -75,7 +75,8 @@ fn catches_forcing_out_lease_holders() {
     });
 }
 
-/// One that is marked is heard of again, by a super-peer that is cut off with it at that moment. The next super-peer goes by the mark.
+/// A marked member reappears to a super-peer that is partitioned with it at that moment. The next
+/// super-peer relies on the mark.
 #[test]
 fn catches_lease_despite_unreachable_mark() {
     let bug = MembershipFaults { lease_despite_mark: true, ..MembershipFaults::NONE };
@@ -97,8 +98,8 @@ fn catches_lease_despite_unreachable_mark() {
     });
 }
 
-/// Goal: a change is forced though no super-peer leads for as long as those that are lost may take part. Method: each is cut off for a
-/// moment after nine seconds.
+/// A change is forced even if no leader lasts for a whole lease. Each leader is briefly partitioned
+/// after nine seconds.
 #[test]
 fn change_is_forced_despite_frequent_leader_changes() {
     for seed in 0..SEEDS {
@@ -112,7 +113,7 @@ fn change_is_forced_despite_frequent_leader_changes() {
             sim.partition(&away);
             sim.run_for(9 * S);
             let leader = sim.leader();
-            assert_ne!(leaders.last(), Some(&leader), "NOMAD_SEED={seed}: it leads for long");
+            assert_ne!(leaders.last(), Some(&leader), "NOMAD_SEED={seed}: the leader did not change");
             leaders.push(leader);
             sim.cut.extend((0..5).filter(|n| *n != leader).map(|n| pair(n, leader)));
             sim.network_changed();

@@ -1,4 +1,4 @@
-//! Nodes that walk between the cells of two groups, while some of them crash.
+//! Nodes that move between the cells of two groups while some of them crash.
 
 use rand::Rng as _;
 
@@ -11,11 +11,11 @@ use crate::{
     world::Position,
 };
 
-/// The nodes that were started as super-peers, one on each side.
+/// The permanent super-peers, one on each side.
 const LEADERS: [usize; 2] = [0, 3];
 const NODES: usize = 7;
 const POSITION_OPTIONS: PositionOptions = PositionOptions { interval_us: S, margin: 0.1 };
-/// How long the nodes may take to be where they belong.
+/// Time allowed for every node to reach the group of its cell.
 const CONVERGENCE_US: u64 = 300 * S;
 
 impl Sim {
@@ -24,7 +24,8 @@ impl Sim {
         processes.filter_map(|process| process.advert.clone()).collect()
     }
 
-    /// Goes on for so long. Each node hears each second which groups there are, and goes where it likes.
+    /// Runs for `us` microseconds, delivering all adverts to every node each second. Any node may
+    /// leave its group.
     fn run_with_adverts(&mut self, us: u64) {
         let end = self.now + us;
         while self.now < end {
@@ -52,7 +53,7 @@ impl Sim {
         }
     }
 
-    /// Returns a node that belongs to the other group, which has a place for it.
+    /// Describes a node that belongs in the other group, if that has a free slot.
     fn misplaced(&self) -> Option<String> {
         let adverts = self.all_adverts();
         (0..self.nodes.len()).filter(|n| !LEADERS.contains(n)).find_map(|n| {
@@ -68,8 +69,8 @@ impl Sim {
     }
 }
 
-/// Sends nodes to and fro between two dedicated super-peers. Some crash and come back; then all rest. Returns who is in the wrong group
-/// after so long.
+/// Moves nodes between two permanent super-peers' cells, with crashes and restarts. Describes a
+/// node that is still in the wrong group `limit_us` after the moves stop.
 fn run_migrations(seed: u64, migration: bool, limit_us: u64) -> Option<String> {
     let mut settings = config(MembershipFaults::NONE);
     settings.settings.migration = migration;
@@ -112,8 +113,8 @@ fn run_migrations(seed: u64, migration: bool, limit_us: u64) -> Option<String> {
     }
 }
 
-/// Goal: whoever walks ends up in the group of its cell, wherever it was when it or others crashed, and no group gets a second history
-/// by that. Method: see [`run_migrations`]. Without migration some are left behind, so that the test would see it.
+/// Every moving node ends up in the group of its cell despite crashes, and no group's history
+/// forks. The runs without migration show that the check can fail.
 #[test]
 fn moving_nodes_migrate_to_group_of_their_cell() {
     for seed in 0..150 {

@@ -1,6 +1,8 @@
-//! A network of memberships under a seeded schedule. Messages are lost, late and doubled. Nodes crash and come back, also with
-//! another address or without their disks. Processes stand still for a while. Clocks jump. Links are cut between two nodes, or
-//! between two halves of the network. In runs of their own, disks are put back from older copies, or copied.
+//! Deterministic simulation of a network of membership state machines.
+//!
+//! Messages are lost, delayed and duplicated. Nodes crash and restart, possibly with a new address
+//! or an empty disk. Processes pause, clocks jump, and links are cut between two nodes or two
+//! halves of the network. Separate runs also roll back and clone disks.
 
 pub mod bootstrap;
 pub mod clones;
@@ -45,29 +47,30 @@ use raft::{Disk, Raft, RaftMsg};
 pub const MS: u64 = 1_000;
 pub const S: u64 = 1_000_000;
 
-/// One machine: what is on its disk, and the process, if one runs.
+/// One machine: its disk and, if running, its process.
 pub struct Node {
     pub id: NodeId,
     pub permanent: bool,
     pub address: String,
     pub hard_state: MembershipHardState,
     pub disk: Option<Disk>,
-    /// The number of the log at this node: a node may have several, one after the other.
+    /// Counts the successive logs of this node.
     pub log_number: u64,
     pub epoch_seen: (u64, u64),
     pub process: Option<Process>,
     pub generation: u64,
     pub clock_offset: u64,
     pub up_since: u64,
-    /// Set while an order to leave is on its way.
+    /// Set while a command that makes the node leave may be in flight.
     pub leave_requested: bool,
-    /// The claim under which that was so before the last start: its super-peer may still have it on its list.
+    /// The incarnation that was leaving before the last restart; its super-peer may still have its
+    /// removal queued.
     pub leaving_incarnation: Option<u64>,
-    /// Until when its process stands still.
+    /// End of the process's pause.
     pub paused_until: u64,
-    /// Until when it may stay away from a group that it was taken out of by order.
+    /// Latest possible end of a rejoin ban.
     pub banned_until: u64,
-    /// How far its wall clock is ahead.
+    /// Offset of the wall clock from simulated time.
     pub wall_offset_ms: i64,
     pub boots: Option<BootRecords>,
 }
@@ -96,7 +99,7 @@ impl Node {
     }
 }
 
-/// Who has asked, in which run of its, with which ticket; of a question about a claim, which one.
+/// Sender, its generation and its ticket; for `Confirm`, also the group and incarnation.
 pub type InboundRequest = (usize, u64, Ticket, Option<(String, u64)>);
 
 /// A running process.
@@ -107,7 +110,7 @@ pub struct Process {
     pub raft: Option<Raft>,
     pub boots: Option<BootRegistry>,
     pub open_tickets: BTreeSet<Ticket>,
-    /// What others have asked.
+    /// Requests from other nodes that await a response.
     pub inbound: BTreeMap<RequestId, InboundRequest>,
     pub admin_requests: BTreeSet<RequestId>,
     pub next_request: u64,
@@ -116,7 +119,7 @@ pub struct Process {
     /// Whether each link is up, and since when.
     pub links: BTreeMap<NodeId, (bool, u64)>,
     pub advert: Option<GroupAdvert>,
-    /// What it has heard from super-peers themselves. A dead one stays in it for a while.
+    /// Adverts received directly from super-peers. A dead one's advert remains until it expires.
     pub directory: Directory,
     pub seeker: Option<Seeker>,
     pub whereabouts: Option<Whereabouts>,
@@ -126,12 +129,12 @@ pub enum SimEvent {
     Wake,
     RaftTick,
     CheckLinks,
-    /// A process that stood still runs again.
+    /// A paused process resumes.
     Resumed,
-    /// A message, with what it says of its sender.
+    /// A message with its sender's boot stamp.
     Stamped(usize, Box<BootStamp>, Box<SimEvent>),
     Step(Box<MembershipEvent>),
-    /// A rescan is tried: it is done once all its objects have their quorums.
+    /// A rescan attempt, which succeeds once every object has its quorums.
     Rescan {
         group: String,
         epoch: u64,
@@ -156,7 +159,7 @@ pub enum SimEvent {
         response: Box<MembershipResponse>,
     },
     TimedOut(Ticket, TicketKind),
-    /// For one claim of the receiver; an answer is for any claim.
+    /// A Raft message. Requests address one incarnation; responses (`None`) address any.
     Raft {
         from: usize,
         group: String,
@@ -182,7 +185,7 @@ struct ScheduledEvent {
     at: u64,
     seq: u64,
     node: usize,
-    /// Which start of the process it is for; `None` = whichever runs then.
+    /// The process generation addressed; `None` for whichever is running.
     generation: Option<u64>,
     event: SimEvent,
 }
@@ -204,7 +207,7 @@ impl Ord for ScheduledEvent {
     }
 }
 
-/// The network and everything in it.
+/// The simulated network and its nodes.
 pub struct Sim {
     pub now: u64,
     pub rng: SmallRng,
@@ -215,11 +218,11 @@ pub struct Sim {
     pub dup: f64,
     pub delay_us: u64,
     pub cut: BTreeSet<(usize, usize)>,
-    /// Since when each pair of nodes can talk without a break.
+    /// Start of each node pair's uninterrupted connectivity.
     pub connected_since: BTreeMap<(usize, usize), u64>,
-    /// For each group its epoch, and since when it has had a place for one more.
+    /// Per group: its epoch, and the time since which it has had a free slot.
     pub free_slots: BTreeMap<String, (u64, Option<u64>)>,
-    /// How many objects each group has.
+    /// Number of objects per group.
     pub objects: u32,
     pub clones: Option<VoterClones>,
     pub steps: u64,
@@ -229,7 +232,8 @@ pub struct Sim {
     seq: u64,
 }
 
-/// Short times, so that everything happens in one run. They have the same proportions as the defaults.
+/// Returns a configuration with short timeouts, in the same proportions as the defaults, so that
+/// one run covers them all.
 pub fn config(faults: MembershipFaults) -> MembershipConfig {
     let settings = Settings {
         storage_mode: StorageMode::Fast,
@@ -303,7 +307,7 @@ impl Sim {
         self.rng.random_range(MS..=self.delay_us.max(2 * MS))
     }
 
-    /// Returns a node; of two with the same disk, one that answers.
+    /// Returns a node's index; among clones, prefers one that is running.
     pub fn index_of(&self, node: NodeId) -> Option<usize> {
         let mut those = (0..self.nodes.len()).filter(|n| self.nodes[*n].id == node);
         let first = those.next()?;
@@ -320,7 +324,8 @@ impl Sim {
         runs(a) && runs(b) && !self.cut.contains(&pair(a, b))
     }
 
-    /// Tells whether a node's process is stopped, as by `SIGSTOP`: its peers are not told, it does not answer.
+    /// Returns whether the process is paused, as by `SIGSTOP`: it does not respond, and its peers
+    /// are not notified.
     pub fn is_paused(&self, n: usize) -> bool {
         self.now < self.nodes[n].paused_until
     }
@@ -360,7 +365,7 @@ impl Sim {
         let raft = node.disk.clone().map(|disk| Raft::open(node.id, disk, now, jitter));
         let log = raft.as_ref().map_or_else(LogState::default, |raft| raft.state(now));
         let drain_event = log.table.as_ref().and_then(|table| self.drain_event(table));
-        // One that is held back is shown as it was kept.
+        // A held-back log still publishes its persisted state.
         let raft = raft.filter(|raft| self.is_eligible(n, boots.as_ref(), &raft.disk));
         let node = &mut self.nodes[n];
         node.process = Some(Process {
@@ -391,7 +396,7 @@ impl Sim {
         self.network_changed();
     }
 
-    /// Kills a node's process; what is on disk stays.
+    /// Kills a node's process; its disk survives.
     pub fn crash(&mut self, n: usize) {
         self.print_trace(n, "crashes");
         self.save_disk(n);
@@ -399,16 +404,16 @@ impl Sim {
         self.network_changed();
     }
 
-    /// Lets a node's process stand still for a while.
+    /// Pauses a node's process for `us` microseconds.
     pub fn pause_for(&mut self, n: usize, us: u64) {
-        self.print_trace(n, "stands still");
+        self.print_trace(n, "pauses");
         self.nodes[n].paused_until = self.now + us;
         self.network_changed();
         let generation = Some(self.nodes[n].generation);
         self.schedule(us, n, generation, SimEvent::Resumed);
     }
 
-    /// Lets a process that stands still run again. What waits for it, it finds now.
+    /// Resumes a paused process early and delivers its queued events.
     pub fn resume(&mut self, n: usize) {
         let (now, until) = (self.now, std::mem::take(&mut self.nodes[n].paused_until));
         if until > now {
@@ -422,7 +427,7 @@ impl Sim {
         }
     }
 
-    /// Kills a node's process, and takes its disk away: what starts in its place is another node.
+    /// Kills a node and erases its disk; it restarts with a new identity.
     pub fn wipe(&mut self, n: usize) {
         self.crash(n);
         let mut key = [n as u8 + 1; 32];
@@ -463,7 +468,7 @@ impl Sim {
         }
     }
 
-    /// Runs until a time.
+    /// Runs until time `end`.
     pub fn run_until(&mut self, end: u64) {
         while self.queue.peek().is_some_and(|Reverse(item)| item.at <= end) {
             let Some(Reverse(item)) = self.queue.pop() else { break };
@@ -475,7 +480,7 @@ impl Sim {
             if node.process.is_none() || !is_for_it {
                 continue;
             } else if resumes_at > self.now {
-                // It finds this when it runs again.
+                // Deliver the event when the process resumes.
                 self.queue.push(Reverse(ScheduledEvent { at: resumes_at, ..item }));
             } else {
                 self.handle(item.node, item.event);
@@ -494,7 +499,7 @@ impl Sim {
         MonotonicUs(self.now + self.nodes[n].clock_offset)
     }
 
-    /// Sends something from one node to another: it may be lost, doubled or late.
+    /// Sends a message, which may be lost, duplicated or delayed.
     pub fn send(&mut self, from: usize, to: usize, event: impl Fn() -> SimEvent) {
         if !self.can_talk(from, to) || self.rng.random_bool(self.loss) {
             return;

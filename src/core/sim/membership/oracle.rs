@@ -1,4 +1,4 @@
-//! The oracle: checks what must hold after every step. It knows more than any node does.
+//! The oracle: checks safety invariants after every step, with global knowledge.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,7 @@ use crate::{
 
 use super::raft::Entry;
 
-/// Everything that was ever agreed on.
+/// The committed history of all groups.
 #[derive(Default)]
 pub struct Oracle {
     leaders: BTreeMap<(String, u64), NodeId>,
@@ -24,29 +24,28 @@ pub struct Oracle {
     was_member: BTreeSet<(String, NodeId, u64)>,
     gone: BTreeSet<(String, NodeId, u64)>,
     confirmations: BTreeSet<(String, NodeId, u64)>,
-    /// The most voters that a group may have.
+    /// Maximum voters per group.
     voters: u32,
-    /// How many changes were forced.
+    /// Number of forced changes.
     pub forced: u64,
 }
 
-/// What the oracle has to know before it accepts a removal.
+/// Ground truth for checking removals.
 pub trait Reachability {
-    /// Tells whether the node still holds the claim, did not ask to go, and was reached by the super-peer, directly or
-    /// through a third member, all through the time after which the dead are removed.
+    /// Returns whether the node still has this incarnation, did not ask to leave, and was reachable
+    /// from the super-peer, directly or through another member, for the whole removal timeout.
     fn was_reached(&self, table: &GroupTable, node: NodeId, incarnation: u64) -> bool;
 
-    /// Tells whether the node still takes part in what the members of the group decide under this claim.
+    /// Returns whether this incarnation of the node still holds a lease in `group`.
     fn holds_lease(&self, group: &str, node: NodeId, incarnation: u64) -> bool;
 }
 
 impl Oracle {
-    /// For groups that may have at most so many voters.
     pub fn new(voters: u32) -> Self {
         Self { voters, ..Self::default() }
     }
 
-    /// One leader per term and group.
+    /// Asserts at most one leader per group and term.
     pub fn record_leader(&mut self, group: &str, term: u64, node: NodeId) {
         let first = *self.leaders.entry((group.to_owned(), term)).or_insert(node);
         assert_eq!(first, node, "two leaders of {group} in term {term}");
@@ -56,17 +55,17 @@ impl Oracle {
         self.rescans.insert((node, group.to_owned(), epoch));
     }
 
-    /// A node was asked back whether a claim is bound to a group.
+    /// Records that a node was asked to confirm its incarnation for a group.
     pub fn confirmations(&mut self, group: &str, node: NodeId, incarnation: u64) {
         self.confirmations.insert((group.to_owned(), node, incarnation));
     }
 
-    /// A node acts as a member of a group under a claim.
+    /// Records that an incarnation has acted as a member of a group.
     pub fn record_member(&mut self, group: &str, node: NodeId, incarnation: u64) {
         self.was_member.insert((group.to_owned(), node, incarnation));
     }
 
-    /// An entry was applied by some node: the histories of a group are prefixes of one another.
+    /// Checks an applied entry: all nodes' histories of a group must be prefixes of one another.
     pub fn applied(
         &mut self,
         index: usize,
@@ -103,10 +102,11 @@ impl Oracle {
     fn check_voters(&self, table: &GroupTable, sets: &[BTreeSet<NodeId>]) {
         for voters in sets {
             let count = voters.len() as u32;
-            // Two voters only while the lead of a group of two moves. When this is applied, others may have joined.
+            // Two voters are allowed only during a leadership transfer in a group of two. Others
+            // may have joined by the time this is applied.
             let stays = |node: &NodeId| table.configuration().members.contains(node);
             let is_of_change = voters.contains(&table.super_peer) || !voters.iter().all(stays);
-            // With one voter the lead may move again before the table names the new leader.
+            // With one voter, leadership may pass on again before the table names the new leader.
             let passes_on = count == 2 && (is_of_change || self.voters == 1);
             let is_odd = count == voter_count(count, self.voters);
             assert!(is_odd || passes_on, "{} has {count} voters", table.name);
@@ -119,15 +119,15 @@ impl Oracle {
             let first = self.incarnations.entry(key).or_insert_with(|| table.name.clone());
             assert_eq!(
                 *first, table.name,
-                "two groups have {node} under the claim {}",
+                "two groups have {node} with incarnation {}",
                 entry.incarnation
             );
         }
     }
 
     fn check_table(&mut self, before: &GroupTable, after: &GroupTable) {
-        assert!(after.epoch() >= before.epoch(), "{} went back", after.name);
-        assert!(after.configuration().members.contains(&after.super_peer), "a stranger leads");
+        assert!(after.epoch() >= before.epoch(), "the epoch of {} regressed", after.name);
+        assert!(after.configuration().members.contains(&after.super_peer), "the super-peer is not a member");
         assert!(after.count() <= after.capacity, "{} has too many members", after.name);
         for (node, entry) in &before.entries {
             if after.entries.get(node).is_none_or(|now| now.incarnation != entry.incarnation) {
@@ -139,7 +139,7 @@ impl Oracle {
             if !before.entries.contains_key(node) && self.gone.contains(&key) {
                 assert!(
                     !self.was_member.contains(&key),
-                    "{node} came back under a claim that had ended"
+                    "{node} rejoined with a void incarnation"
                 );
             }
         }
@@ -150,14 +150,14 @@ impl Oracle {
             match &new.old {
                 Some(from) if old.is_joint() => {
                     let before = old.old.as_ref().unwrap();
-                    assert_eq!(from.members, before.members, "a change was forced elsewhere");
+                    assert_eq!(from.members, before.members, "a force changed the old members");
                     assert!(from.lost.is_superset(&before.lost));
                 }
                 Some(from) => {
                     assert!(!old.is_joint(), "a change began within a change");
-                    assert_eq!(from.members, old.members, "a change began elsewhere");
+                    assert_eq!(from.members, old.members, "a change has the wrong old members");
                 }
-                None => assert_eq!(new.members, old.members, "a change ended elsewhere"),
+                None => assert_eq!(new.members, old.members, "a change ended with other members"),
             }
         }
         if after.epoch() > before.epoch() && !after.configuration().is_joint() {
@@ -165,7 +165,7 @@ impl Oracle {
         }
     }
 
-    /// A change ends only when enough old members have really done their rescan.
+    /// Asserts that a change ended only after enough old members actually finished their rescan.
     fn check_left_joint(&self, chain: &[&crate::group::table::Configuration], after: &GroupTable) {
         let [.., joint, _] = chain else { return };
         let Some(old) = &joint.old else { return };
@@ -178,7 +178,7 @@ impl Oracle {
             let replicas = old.members.len().min(old.replication_factor as usize);
             (old.members.len() - old.members.iter().filter(done).count(), replicas / 2)
         };
-        assert!(missing <= allowed, "{} settled without {missing} rescans", after.name);
+        assert!(missing <= allowed, "{} left joint without {missing} rescans", after.name);
     }
 
     fn check_command(
@@ -194,7 +194,7 @@ impl Oracle {
                     let node = entry.member.node;
                     let is_asked =
                         self.confirmations.contains(&(after.name.clone(), node, entry.incarnation));
-                    assert!(is_asked, "{node} was taken in and was not asked back");
+                    assert!(is_asked, "{node} was admitted without confirmation");
                 }
                 for (node, incarnation) in remove {
                     let is_out = !after.configuration().members.contains(node)
@@ -204,7 +204,7 @@ impl Oracle {
                             .is_some_and(|entry| entry.incarnation == *incarnation);
                     assert!(
                         !is_out || !reachability.was_reached(after, *node, *incarnation),
-                        "{node} was taken out of {} though others reached it",
+                        "{node} was removed from {} though others reached it",
                         after.name
                     );
                 }
@@ -212,7 +212,7 @@ impl Oracle {
             TableCommand::Dissolve { into: Some(into) } => {
                 let other = self.tables.get(into).and_then(|table| table.dissolved.as_ref());
                 let back = other.and_then(|end| end.into.as_ref());
-                assert!(back != Some(&after.name), "{into} and {} go to each other", after.name);
+                assert!(back != Some(&after.name), "{into} and {} merge into each other", after.name);
             }
             TableCommand::Force { lost, .. } if after.epoch() > before.epoch() => {
                 self.forced += after.forced - before.forced;
@@ -220,7 +220,7 @@ impl Oracle {
                     let holds_lease = before.entries.get(node).is_some_and(|entry| {
                         reachability.holds_lease(&after.name, *node, entry.incarnation)
                     });
-                    assert!(!holds_lease, "{node} is taken for lost, and takes part");
+                    assert!(!holds_lease, "{node} was forced out but holds a lease");
                 }
             }
             _ => {}

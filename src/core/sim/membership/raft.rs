@@ -1,6 +1,7 @@
-//! A small but complete Raft log for the simulation: terms, majority votes, joint consensus for the voters (Ongaro and
-//! Ousterhout, "In Search of an Understandable Consensus Algorithm", section 6), and a leader's lease at the voters. Its
-//! messages are lost, late and doubled like all others. What it has promised is durable at once.
+//! A minimal Raft for the simulation: terms, majority votes, joint consensus (Ongaro and
+//! Ousterhout, "In Search of an Understandable Consensus Algorithm", section 6) and a leader lease.
+//!
+//! Its messages are lost, delayed and duplicated like all others. Its state is durable immediately.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,18 +25,18 @@ pub enum Entry {
     Found(GroupTable),
     Blank,
     Command(TableCommand),
-    /// One set of voters, or two while they change.
+    /// One voter set, or two during joint consensus.
     Config {
         sets: Vec<BTreeSet<NodeId>>,
         learners: BTreeSet<NodeId>,
     },
 }
 
-/// What survives a crash.
+/// State that survives a crash.
 #[derive(Debug, Clone)]
 pub struct Disk {
     pub group: String,
-    /// The claim under which this node keeps the log.
+    /// The incarnation that owns this log.
     pub incarnation: u64,
     pub term: u64,
     pub voted: Option<NodeId>,
@@ -53,13 +54,13 @@ pub enum RaftMsg {
 
 #[derive(Debug, Clone)]
 pub enum RaftOut {
-    /// Sent over a link that the sender keeps.
+    /// A request, sent over one of the sender's maintained links.
     Send(NodeId, u64, RaftMsg),
-    /// Sent back on the connection that the question came from.
+    /// A response, sent on the request's connection.
     Reply(NodeId, RaftMsg),
     Proposed(Ticket, Option<Applied>),
     MembershipChanged(Ticket, bool),
-    /// An entry was applied: its index, its term, itself, and the table after it.
+    /// An applied entry: index, term, entry and resulting table.
     Applied(usize, u64, Arc<Entry>, Arc<GroupTable>),
     Elected(u64),
 }
@@ -73,7 +74,7 @@ struct LeaderState {
     membership_change: Option<(Ticket, BTreeSet<NodeId>, BTreeSet<NodeId>)>,
 }
 
-/// One node's part in a group's log.
+/// One node's Raft instance.
 #[derive(Debug)]
 pub struct Raft {
     pub this: NodeId,
@@ -86,7 +87,8 @@ pub struct Raft {
     paused: bool,
     applied: usize,
     table: Option<Arc<GroupTable>>,
-    /// The last claim of every node that was ever in the table. The voters of the configuration are voters under these claims.
+    /// The last incarnation of every node that was ever in the table. Messages address these
+    /// incarnations.
     incarnations: BTreeMap<NodeId, u64>,
     config: (BTreeSet<NodeId>, BTreeSet<NodeId>),
     pub out: Vec<RaftOut>,
@@ -112,7 +114,7 @@ impl Disk {
         (self.log.last().map_or(0, |(term, _)| *term), self.log.len())
     }
 
-    /// The voters and learners that count: those of the last configuration in the log, committed or not.
+    /// Returns the voters and learners of the last configuration in the log, committed or not.
     pub fn effective(&self) -> (Vec<BTreeSet<NodeId>>, BTreeSet<NodeId>) {
         let config = self.log.iter().rev().find_map(|(_, entry)| match &**entry {
             Entry::Config { sets, learners } => Some((sets.clone(), learners.clone())),
@@ -349,7 +351,7 @@ impl Raft {
             let change = leading.membership_change.clone();
             let (voters, learners) = match change {
                 Some((_, voters, learners)) => (voters, learners),
-                // Left by an earlier leader.
+                // The joint configuration was begun by an earlier leader.
                 None => (sets[1].clone(), sets[0].difference(&sets[1]).copied().collect()),
             };
             self.append(Entry::Config { sets: vec![voters], learners });
@@ -367,7 +369,7 @@ impl Raft {
                 Entry::Found(table) => self.table = Some(Arc::new(table.clone())),
                 Entry::Blank => {}
                 Entry::Command(command) => {
-                    let table = Arc::make_mut(self.table.as_mut().expect("the log starts with it"));
+                    let table = Arc::make_mut(self.table.as_mut().expect("the log starts with a table"));
                     outcome = Some(table.apply(command));
                 }
                 Entry::Config { sets, learners } => {
@@ -482,7 +484,7 @@ impl Raft {
         for (offset, (term, entry)) in entries.into_iter().enumerate() {
             let index = at + offset;
             if self.disk.log.get(index).is_some_and(|(held, _)| *held != term) {
-                assert!(index >= self.disk.commit, "a committed entry would be cut off");
+                assert!(index >= self.disk.commit, "a committed entry would be truncated");
                 self.disk.log.truncate(index);
             }
             if index == self.disk.log.len() {

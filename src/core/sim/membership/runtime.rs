@@ -1,4 +1,5 @@
-//! The part of the actor in a real node: carries out effects, and reports their results.
+//! Simulated runtime: executes effects and feeds back their results, as the actor does in a real
+//! node.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -31,14 +32,14 @@ use super::{
 
 const ASK_TIMEOUT_US: u64 = 2 * S;
 const PROPOSE_TIMEOUT_US: u64 = 4 * S;
-/// Where wall clocks start.
+/// Initial wall-clock time.
 const WALL_MS: u64 = 100_000_000;
-/// How often a super-peer repeats its offer, in heartbeats of the log.
+/// Interval between a super-peer's adverts, in Raft heartbeats.
 const ANNOUNCE_TICKS: u64 = 10;
 
 impl Sim {
-    /// Returns what a member of a group that ends hears: that it has given its objects away, which itself is simulated in `sim/homes`, or
-    /// that the group which should take them is not there.
+    /// Returns the next event for a member of a draining group: its objects are transferred
+    /// (simulated in `sim/homes`), or the successor group is missing.
     pub fn drain_event(&self, table: &GroupTable) -> Option<MembershipEvent> {
         let into = table.draining_into.as_ref().filter(|_| !table.configuration().is_joint())?;
         let adverts = self.nodes.iter().filter_map(|node| node.process.as_ref()?.advert.clone());
@@ -128,7 +129,7 @@ impl Sim {
         self.schedule(limit_us, n, generation, SimEvent::TimedOut(ticket, kind));
     }
 
-    /// Gives an event to a membership, and carries out its effects.
+    /// Steps a node's state machine and executes the effects.
     pub fn step(&mut self, n: usize, event: MembershipEvent) {
         let wall =
             UnixMs((WALL_MS + self.now / MS).saturating_add_signed(self.nodes[n].wall_offset_ms));
@@ -158,7 +159,7 @@ impl Sim {
         }
     }
 
-    /// What must hold of a node after each of its steps.
+    /// Checks a node's invariants after each step.
     fn check_step(&mut self, n: usize) {
         let node = &self.nodes[n];
         let Some(process) = &node.process else { return };
@@ -212,13 +213,13 @@ impl Sim {
             MembershipEffect::Reply { request_id, response } => {
                 let process = self.nodes[n].process.as_mut().unwrap();
                 let (to, generation, ticket, about) =
-                    process.inbound.remove(&request_id).expect("a question was answered twice");
+                    process.inbound.remove(&request_id).expect("duplicate response to a request");
                 let persisted = &self.nodes[n].hard_state;
                 let is_persisted =
                     about == persisted.group.clone().map(|group| (group, persisted.incarnation));
                 assert!(
                     response != MembershipResponse::Void || !is_persisted,
-                    "a claim is said to be void, and on the disk it is not"
+                    "an incarnation is reported void while still bound on disk"
                 );
                 let by = self.nodes[n].id;
                 if self.nodes[to].generation == generation {
@@ -231,10 +232,10 @@ impl Sim {
             }
             MembershipEffect::Done { request_id, .. } => {
                 let process = self.nodes[n].process.as_mut().unwrap();
-                assert!(process.admin_requests.remove(&request_id), "an order was answered twice");
+                assert!(process.admin_requests.remove(&request_id), "a command completed twice");
             }
             MembershipEffect::Propose { ticket, command } => {
-                // A node does not retry in a loop without a pause.
+                // Detect retry loops without backoff.
                 self.proposals += 1;
                 let limit = 200 + 4 * (self.now / S) * self.nodes.len() as u64;
                 assert!(self.proposals < limit, "too many proposals");
@@ -303,12 +304,12 @@ impl Sim {
         }
     }
 
-    /// Ends the rescan of a joint epoch, if each object has its quorums among those that can be reached and have kept what they
-    /// had. Else it is tried again.
+    /// Completes a rescan if every object has its quorums among reachable nodes that still have
+    /// their data; otherwise retries.
     fn rescan(&mut self, n: usize, group: String, epoch: u64) {
         let is_held_back = self.nodes[n].disk.is_some() && self.raft(n).is_none();
         if is_held_back {
-            // Until its log is open, the node takes part in nothing.
+            // A node takes part in nothing until its log is open.
             let generation = Some(self.nodes[n].generation);
             return self.schedule(200 * MS, n, generation, SimEvent::Rescan { group, epoch });
         }
@@ -344,18 +345,18 @@ impl Sim {
         }
     }
 
-    /// The table as a node has it.
+    /// Returns node `n`'s applied table.
     pub fn table_of(&self, n: usize) -> Option<Arc<GroupTable>> {
         self.nodes[n].process.as_ref()?.raft.as_ref()?.state(self.now).table
     }
 
-    /// A claim is used only once it is durable.
+    /// Asserts that an incarnation is durable before it is used.
     fn check_request(&self, n: usize, request: &MembershipRequest) {
         if let MembershipRequest::Join { group, entry: member, .. } = request {
             let hard_state = &self.nodes[n].hard_state;
             let is_durable = hard_state.group.as_ref() == Some(group)
                 && hard_state.incarnation == member.incarnation;
-            assert!(is_durable, "the claim {} is used before it is durable", member.incarnation);
+            assert!(is_durable, "incarnation {} is used before it is durable", member.incarnation);
         }
     }
 
@@ -388,7 +389,7 @@ impl Sim {
         let boots = self.nodes[n].process.as_ref().and_then(|process| process.boots.as_ref());
         raft = raft.filter(|raft| self.is_eligible(n, boots, &raft.disk));
         if let Some(raft) = raft.as_mut().filter(|raft| raft.disk.log.len() == 2) {
-            // A founder leads at once.
+            // A founder campaigns immediately.
             raft.campaign(now);
         }
         self.nodes[n].process.as_mut().unwrap().raft = raft;
@@ -398,7 +399,7 @@ impl Sim {
     fn ask(&mut self, n: usize, to: usize, ticket: Ticket, request: MembershipRequest) {
         let generation = self.nodes[n].generation;
         if self.nodes[to].process.is_some() && self.is_paused(to) {
-            // The connection is taken, and nothing comes.
+            // The connection is accepted, but no response comes.
             return;
         }
         if !self.can_talk(n, to) {
@@ -473,7 +474,7 @@ impl Sim {
         }
     }
 
-    /// Answers a search when it has enough, or at the end of its window.
+    /// Completes a search when its goal is met or its window ends.
     fn find(&mut self, n: usize, event: SimEvent) {
         let SimEvent::Find { ticket, near, until, goal } = event else { return };
         let found = self.found_groups(n, near);
@@ -486,7 +487,7 @@ impl Sim {
         }
     }
 
-    /// Sends what a super-peer announces, or that it leads no more, to all nodes that it reaches.
+    /// Broadcasts a super-peer's advert or withdrawal to all reachable nodes.
     fn gossip(&mut self, n: usize) {
         let node = &self.nodes[n];
         let (super_peer, seq) = (node.id, self.now);
@@ -504,8 +505,8 @@ impl Sim {
         }
     }
 
-    /// Asks all nodes that can be reached, as `Libp2pOverlay::find` does: of a super-peer that this node has not heard itself, it
-    /// counts what others have heard.
+    /// Queries all reachable nodes, like `Libp2pOverlay::find`. Second-hand adverts count only for
+    /// super-peers not heard from directly.
     fn found_groups(&mut self, n: usize, near: Position) -> FoundGroups {
         let (now, id) = (MonotonicUs(self.now), self.nodes[n].id);
         let mut found = FoundGroups::default();
@@ -549,8 +550,8 @@ impl Sim {
         let is_draining = self.table_of(n).is_some_and(|table| table.draining_into.is_some());
         if let Some(raft) = self.raft(n) {
             raft.tick(now, jitter);
-            // The time without a quorum grows without any other event. And that a member has given its objects away is said again, since
-            // an older word of it may come later than a newer one.
+            // The time without a quorum grows without any event. Drain progress is repeated too,
+            // since an older report may arrive after a newer one.
             raft.changed |= (raft.leads() || is_draining) && (now / HEARTBEAT_US).is_multiple_of(2);
             self.after_raft(n);
         }
@@ -579,7 +580,8 @@ impl Sim {
         }
     }
 
-    /// Sends the log's messages, gives what it applied to the oracle, and tells the membership what has changed.
+    /// Sends Raft's messages, passes applied entries to the oracle, and notifies the membership of
+    /// changes.
     pub fn after_raft(&mut self, n: usize) {
         self.persist_boots(n);
         let generation = Some(self.nodes[n].generation);
@@ -644,13 +646,13 @@ impl Sim {
         }
     }
 
-    /// At one node, epochs of one log only grow.
+    /// Asserts that the epochs of one log never decrease on a node.
     fn check_epoch(&mut self, n: usize, table: &Arc<GroupTable>) {
         let node = &mut self.nodes[n];
         let (number, epoch) = node.epoch_seen;
-        // A node that starts applies its log from the beginning.
+        // A restarted node replays its log from the beginning.
         if number == node.log_number && node.up_since != self.now {
-            assert!(table.epoch() >= epoch || node.process.is_none(), "an epoch came back");
+            assert!(table.epoch() >= epoch || node.process.is_none(), "the epoch regressed");
         }
         node.epoch_seen = (node.log_number, table.epoch());
     }

@@ -1,8 +1,8 @@
-//! Simulates the membership with many seeds. With all faults, each group has one history. When the faults stop, every node
-//! gets a group.
+//! Seeded membership simulations. Safety: each group has one history under all faults. Liveness:
+//! every node gets a group once the faults stop.
 //!
-//! `cargo test` runs a fixed range of seeds. `NOMAD_SOAK=N` draws N new ones, `NOMAD_SEED` runs that one alone, and
-//! `NOMAD_TRACE=1` prints every event.
+//! `cargo test` runs a fixed range of seeds. `NOMAD_SOAK=N` draws N random ones, `NOMAD_SEED` runs
+//! a single one, and `NOMAD_TRACE=1` prints every event.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -14,14 +14,15 @@ use super::{
 use crate::membership::{MembershipConfig, MembershipFaults};
 use rand::{Rng, TryRngCore, rngs::OsRng};
 
-/// How many seeds the fixed range has, over all tests of it.
+/// Size of the fixed seed range, shared by its tests.
 const SEEDS: u64 = 10_000;
-/// How many of them have copies of disks too.
+/// Number of those seeds that also run with clones and rollbacks.
 const CLONE_SEEDS: usize = 400;
-/// How long the network may need after the last fault. A forced change waits for the grace period twice.
+/// Time allowed for convergence after the last fault. A forced change takes two grace periods.
 const CONVERGENCE_US: u64 = 300 * S;
 
-/// One run: first with faults, then without. With copies, disks are put back and copied, and wall clocks leap.
+/// Runs one seed: with faults, then to convergence. `clones` adds rollbacks, clones and wall-clock
+/// jumps.
 fn run(seed: u64, faults: MembershipFaults, clones: Option<VoterBugs>) -> Sim {
     let mut config = config(faults);
     let mut draw = Sim::new(seed, 1, config.clone());
@@ -32,7 +33,7 @@ fn run(seed: u64, faults: MembershipFaults, clones: Option<VoterBugs>) -> Sim {
     config.voters = [5, 5, 5, 3, 1][draw.rng.random_range(0..5)];
     config.has_sources = !draw.rng.random_bool(0.05);
     let mut sim = Sim::new(seed, count, config);
-    // Half of the runs have objects, whose quorums a change needs.
+    // Half of the runs have objects, so that changes need their quorums.
     sim.objects = if seed.is_multiple_of(2) { 0 } else { 20 };
     sim.clones = clones.map(|bugs| VoterClones::new(seed, bugs));
     sim.draw_network();
@@ -48,7 +49,7 @@ fn run(seed: u64, faults: MembershipFaults, clones: Option<VoterBugs>) -> Sim {
     sim
 }
 
-/// Runs a seed and says what went wrong.
+/// Runs a seed and returns its panic message, if any.
 fn outcome(seed: u64, faults: MembershipFaults) -> Result<Sim, String> {
     outcome_of(|| run(seed, faults, None))
 }
@@ -57,7 +58,7 @@ fn outcome_with_clones(seed: u64, bugs: VoterBugs) -> Result<Sim, String> {
     outcome_of(|| run(seed, MembershipFaults::NONE, Some(bugs)))
 }
 
-/// Runs a schedule and says what went wrong.
+/// Runs a schedule and returns its panic message, if any.
 pub(super) fn outcome_of(run: impl FnOnce() -> Sim) -> Result<Sim, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|why| {
         let text = why.downcast_ref::<String>().cloned();
@@ -66,11 +67,11 @@ pub(super) fn outcome_of(run: impl FnOnce() -> Sim) -> Result<Sim, String> {
     })
 }
 
-/// The seeds of one part of the range. The parts are separate tests, so that they run in parallel.
+/// Returns one part of the seed range. The parts are separate tests, so that they run in parallel.
 fn seeds(part: u64, parts: u64) -> Vec<u64> {
     let number = |name: &str| {
         std::env::var(name).ok().map(|text| {
-            text.parse::<u64>().unwrap_or_else(|_| panic!("{name}={text} is no unsigned number"))
+            text.parse::<u64>().unwrap_or_else(|_| panic!("{name}={text} is not an unsigned integer"))
         })
     };
     if let Some(seed) = number("NOMAD_SEED") {
@@ -82,8 +83,9 @@ fn seeds(part: u64, parts: u64) -> Vec<u64> {
     }
 }
 
-/// Goal: no combination of joins, leaves, crashes, restarts, new addresses, cut links, lost, doubled and late messages and clock
-/// jumps breaks an invariant, and afterwards the network settles. Method: see `sim/membership/mod.rs`.
+/// Asserts that no mix of joins, leaves, crashes, restarts, address changes, partitions, message
+/// faults and clock jumps breaks an invariant, and that the network converges afterward. See
+/// `sim/membership/mod.rs`.
 fn assert_seeds_pass(part: u64, parts: u64) {
     let seeds = seeds(part, parts);
     let (mut steps, mut forced) = (0, 0);
@@ -107,8 +109,7 @@ fn invariants_hold_for_second_half_of_seeds() {
     assert_seeds_pass(1, 2);
 }
 
-/// Goal: state of a voter that is used again after others have gone on from it is found out, and no group gets a second history.
-/// Method: see `sim/membership/clones.rs`.
+/// Reused voter state is detected, and no group's history forks. See `sim/membership/clones.rs`.
 #[test]
 fn invariants_hold_with_cloned_and_rolled_back_voters() {
     let mut seeds = seeds(0, 1);
@@ -129,20 +130,21 @@ fn invariants_hold_with_cloned_and_rolled_back_voters() {
             Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
         }
     }
-    println!("{steps} steps, {back} disks put back, {copied} copied, {refused} nodes refused");
+    println!("{steps} steps, {back} rollbacks, {copied} clones, {refused} nodes refused");
 }
 
-/// The same with a mistake: within so many seeds a run fails, since a group has two histories, or loses what was committed.
+/// Asserts that a planted bug forks a history or loses committed entries in the first `within`
+/// seeds.
 fn assert_voter_bug_is_caught(bugs: VoterBugs, within: u64) {
     let is_match = |why: &str| {
-        ["two histories", "would be cut off", "two leaders"].iter().any(|by| why.contains(by))
+        ["two histories", "would be truncated", "two leaders"].iter().any(|by| why.contains(by))
     };
     let caught = (0..within).find_map(|seed| {
         let why = outcome_with_clones(seed, bugs).err()?;
         println!("NOMAD_SEED={seed}: {why}");
         is_match(&why).then_some(seed)
     });
-    assert!(caught.is_some(), "{bugs:?} went unseen in {within} seeds");
+    assert!(caught.is_some(), "{bugs:?} was not caught in {within} seeds");
 }
 
 #[test]
@@ -156,19 +158,21 @@ fn catches_voting_without_boot_acknowledgements() {
     assert_voter_bug_is_caught(VoterBugs { acks_are_skipped: true, ..VoterBugs::default() }, 2_000);
 }
 
-/// A seed in which a member has told of a copy of another one, and is gone (rule 19).
+/// A seed in which a member reports another member's clone and then disappears (rule 19).
 const CLONE_REPORT_SEED: u64 = 10_084_360_016_871_457_250;
 
 #[test]
 fn catches_boot_reports_that_never_expire() {
     let bugs = VoterBugs { reports_never_expire: true, ..VoterBugs::default() };
     let why = outcome_with_clones(CLONE_REPORT_SEED, bugs).err();
-    assert!(why.is_some_and(|why| why.contains("not settled")), "it went unseen");
+    assert!(why.is_some_and(|why| why.contains("not converged")), "it was not caught");
 }
 
-/// Goal: a change of the members ends within a bound, whatever a partition has left of the group. Method: a group of five with 60
-/// objects is cut in two for so long, and healed. Two that have kept what they had finish the rescan; two that have given the
-/// group up are forced out; and both pairs are members again in the end.
+/// Asserts that a change ends in bounded time, whatever a partition leaves of the group.
+///
+/// A group of five with 60 objects is split for `cut_us` and healed. The two partitioned members
+/// finish the rescan if they still have their data, and are forced out if they abandoned the group.
+/// Either way they end up as members.
 fn assert_partition_heals(cut_us: u64) {
     for seed in 0..60 {
         let mut sim = Sim::new(seed, 5, config(MembershipFaults::NONE));
@@ -205,22 +209,22 @@ fn change_ends_while_removed_members_are_partitioned() {
     assert_partition_heals(90 * S);
 }
 
-/// How a super-peer is lost.
+/// The way a super-peer fails.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum LeaderFailure {
     Killed,
-    /// It stands still: connections to it are taken, and nothing comes.
+    /// Connections are accepted, but no response comes.
     Paused,
     Cut,
-    /// It comes back at once, without its disk: as another node, which is started as a super-peer.
+    /// Restarts at once with an empty disk, as a new permanent super-peer.
     Wiped,
 }
 
-/// Goal: who looks for a group while its super-peer is being replaced finds that group, and founds none beside it. Method: a group
-/// of three loses its super-peer; two nodes start a moment later.
+/// Asserts that nodes searching during an election join the group instead of founding one. A group
+/// of three loses its super-peer, and two nodes start shortly after.
 fn assert_newcomer_joins_during_election(failure: LeaderFailure) {
     for seed in 0..100 {
-        // The lost one keeps its place for a while.
+        // The failed leader occupies its slot for a while.
         let config = MembershipConfig { capacity: 6, ..config(MembershipFaults::NONE) };
         let mut sim = Sim::new(seed, 5, config);
         sim.nodes[0].permanent = failure == LeaderFailure::Wiped || seed % 2 == 0;
@@ -229,7 +233,7 @@ fn assert_newcomer_joins_during_election(failure: LeaderFailure) {
             sim.run_until(sim.now + 5 * S);
         }
         sim.run_until(sim.now + 10 * S);
-        assert_eq!(sim.group_count(), 1, "NOMAD_SEED={seed}: the three are no group");
+        assert_eq!(sim.group_count(), 1, "NOMAD_SEED={seed}: no single group formed");
         match failure {
             LeaderFailure::Killed => sim.crash(0),
             LeaderFailure::Paused => sim.pause_for(0, 60 * S),
@@ -278,9 +282,9 @@ fn wiped_super_peer_rejoins_its_group() {
     assert_newcomer_joins_during_election(LeaderFailure::Wiped);
 }
 
-/// Goal: a node that is started as a super-peer founds no group beside one that a provisional one leads, even if a member has just refused
-/// it because of a dedicated one. Method: it never reaches that one, which crashes at some moment around the refusal. `check_founding`
-/// looks on.
+/// A permanent super-peer founds no group beside a provisionally led one, even right after being
+/// refused because of another permanent one. It never reaches that leader, which crashes around the
+/// time of the refusal. `check_founding` is the oracle.
 #[test]
 fn refused_super_peer_founds_no_group_after_leader_change() {
     for seed in 0..100 {
@@ -301,8 +305,9 @@ fn refused_super_peer_founds_no_group_after_leader_change() {
     }
 }
 
-/// Goal: provisional groups side by side become one as soon as they hear of each other. Method: two nodes start apart, and each
-/// founds a group; a third one joins one of them. Then the cut is healed. A group of two stays, else the older one.
+/// Provisional groups merge as soon as they discover each other. Two partitioned nodes each found a
+/// group, a third may join one, and the partition heals. The larger group survives, or else the
+/// older.
 #[test]
 fn separately_founded_groups_merge_quickly() {
     for seed in 0..100 {
@@ -324,24 +329,35 @@ fn separately_founded_groups_merge_quickly() {
         sim.cut.clear();
         sim.network_changed();
         sim.run_until(sim.now + 4 * S);
-        assert_eq!(sim.group_count(), 1, "NOMAD_SEED={seed}: they stay side by side");
-        assert_eq!(sim.group_of(1 - stays), name, "NOMAD_SEED={seed}: the wrong one went");
+        assert_eq!(sim.group_count(), 1, "NOMAD_SEED={seed}: the groups did not merge");
+        assert_eq!(sim.group_of(1 - stays), name, "NOMAD_SEED={seed}: the wrong group survived");
     }
 }
 
-/// Seeds that have found mistakes, which are tested for by themselves too: 2557, a voter that missed a removal counted a
-/// newcomer's vote as the old member's (`consensus::test_claims`); 10359302563005418271, one lost proposal left a group
-/// neither open nor dissolved (`core::membership::test_groups`). And 1821: a member that had been away said that its group was full,
-/// which it no longer was, and the newcomer founded its own. 10732582794330640865 was a mistake of the simulation: a late word of what a
-/// member had given away replaced a newer one for good, so that its group never ended.
+/// Seeds that exposed bugs, with the failure that each one guards against.
 ///
-/// With copies, 15649834187862745867: a group had refused a super-peer because of its own one, which was lost then; the refused one
-/// founded its own group beside it, though it knew the offer of the next super-peer. `CLONE_REPORT_SEED`: a member was kept out for good, and so
-/// it was in 2166197394752933580: who had told of its copy had forgotten that, since the member had once been in the group before.
-/// 6623107545214934067: the super-peer looked for a member where the original of it had been. 57286845932990522: a group got two
-/// histories, since a node that had left it had forgotten how far its members were; in 11632398379115668366 the group had
-/// forgotten that of one who had left. 10345376373833485457 was a mistake of the
-/// simulation: it expected the copy of a removed node to stay away from the group, and not the node.
+/// - 1821: a returning member wrongly reports its group as full, and the joining node founds its
+///   own.
+/// - 2557: a voter that missed a removal counts the new incarnation's vote as the old one's (also
+///   in `consensus::tests::incarnations`).
+/// - 10359302563005418271: one lost proposal leaves a group neither advertised nor dissolved (also
+///   in `membership::tests::groups`).
+/// - 10732582794330640865 (simulator bug): a late drain report overwrites a newer one, so the group
+///   never dissolves.
+///
+/// With clones and rollbacks:
+///
+/// - 15649834187862745867: a super-peer, refused because of a permanent one that then fails, founds
+///   its own group although it knows the next leader's advert.
+/// - `CLONE_REPORT_SEED`: a member is locked out permanently.
+/// - 2166197394752933580: the same, because the reporter of its clone forgets the report when the
+///   member had been in the group once before.
+/// - 6623107545214934067: the super-peer contacts a member at its fenced original's address.
+/// - 57286845932990522: a history forks because a departed node forgot the members' sequence
+///   numbers.
+/// - 11632398379115668366: the same, because the group forgot those of a departed member.
+/// - 10345376373833485457 (simulator bug): the rejoin ban is expected of a removed node's clone but
+///   not of the node itself.
 #[test]
 fn regression_seeds_pass() {
     for seed in [1821, 2557, 10_359_302_563_005_418_271, 10_732_582_794_330_640_865] {
@@ -364,15 +380,15 @@ fn regression_seeds_pass() {
     }
 }
 
-/// Goal: the invariants find a mistake. Method: the same runs with one bug switched on. Within so many seeds a run must fail,
-/// and by the invariant that the bug breaks.
+/// Asserts that a planted bug fails one of the first `within` seeds, with a message that contains
+/// `by`.
 fn assert_bug_is_caught(faults: MembershipFaults, within: u64, by: &str) {
     let caught = (0..within).find_map(|seed| {
         let why = outcome(seed, faults).err()?;
         println!("NOMAD_SEED={seed}: {why}");
         why.contains(by).then_some(seed)
     });
-    assert!(caught.is_some(), "{faults:?} went unseen in {within} seeds");
+    assert!(caught.is_some(), "{faults:?} was not caught in {within} seeds");
 }
 
 #[test]
@@ -395,20 +411,20 @@ fn catches_join_without_confirmation() {
     assert_bug_is_caught(
         MembershipFaults { no_confirm: true, ..MembershipFaults::NONE },
         50,
-        "was not asked back",
+        "without confirmation",
     );
 }
 
 #[test]
 fn catches_merge_without_ranking() {
     let faults = MembershipFaults { merge_without_ranking: true, ..MembershipFaults::NONE };
-    assert_bug_is_caught(faults, 5_000, "go to each other");
+    assert_bug_is_caught(faults, 5_000, "merge into each other");
 }
 
 #[test]
 fn catches_acknowledging_for_other_members() {
     let faults = MembershipFaults { acknowledge_for_others: true, ..MembershipFaults::NONE };
-    assert_bug_is_caught(faults, 200, "settled without");
+    assert_bug_is_caught(faults, 200, "left joint without");
 }
 
 #[test]
@@ -420,7 +436,7 @@ fn catches_removal_without_member_reports() {
 #[test]
 fn catches_incarnation_voided_before_durable() {
     let faults = MembershipFaults { void_at_once: true, ..MembershipFaults::NONE };
-    assert_bug_is_caught(faults, 2_000, "on the disk it is not");
+    assert_bug_is_caught(faults, 2_000, "still bound on disk");
 }
 
 #[test]
