@@ -1,6 +1,7 @@
-//! Answers the rounds of all members, this node's own included (rules 2, 4, 10 and 11).
+//! The acceptor: serves the rounds of all members, including this node's own (rules 2, 4, 10 and
+//! 11).
 //!
-//! Each answer comes with a ticket. It may leave once that ticket is durable, since the answer depends on it.
+//! Each response depends on a ticket, and is sent only once that ticket is durable.
 
 use super::{
     Ballot, History, PaxosMessage, Register, Registers, StepContext, Ticket, Value,
@@ -17,14 +18,14 @@ use crate::model::{
     trace::TraceContext,
 };
 
-/// How far ahead of what is known here another node's counter may be. More is no work of rounds, but would leave no room for
-/// any.
+/// Maximum lead of a peer's counter over the highest one known here. Real rounds never produce
+/// more, and more could exhaust the counter space.
 const COUNTER_LEAD_MAX: u64 = 1 << 48;
 
-/// The most objects of which is remembered that the store has nothing of them.
+/// Capacity of the negative cache: objects known to be absent from the store.
 const UNKNOWN_MAX: usize = 64;
 
-/// Tells whether a value comes from another group: its version was given there.
+/// Returns whether a value is arriving from another group, which issued its version.
 fn is_transferred_in(held: Option<&Register>, history: &History) -> bool {
     let here = held.and_then(|held| held.history.ownership()).map(|ownership| ownership.epoch);
     history.ownership().is_some_and(|ownership| {
@@ -33,11 +34,12 @@ fn is_transferred_in(held: Option<&Register>, history: &History) -> bool {
     })
 }
 
-/// An answer, and what has to be durable before it leaves.
+/// A response, and the ticket that must be durable before it is sent.
 pub(super) type ReplicaResponse = (PaxosMessage, Option<Ticket>);
 
 impl Registers {
-    /// Returns an object's register as it was written last, durable or not; `Err` = the store does not read now.
+    /// Returns an object's latest register, durable or not; `Err` = the store is currently
+    /// unreadable.
     pub(super) fn register(
         &mut self,
         step: StepContext<'_>,
@@ -61,7 +63,7 @@ impl Registers {
             return Ok(None);
         }
         if register.accepted == Ballot::NONE {
-            // Whatever it was: the ceiling is above it.
+            // The ballots are unreadable too, but the ceiling is an upper bound for them.
             let ceiling = self.state.as_ref().map_or(Ballot::NONE, |state| state.ceiling);
             (register.promised, register.accepted) = (ceiling, ceiling);
             register.history = History::begin(ceiling.epoch, ceiling);
@@ -69,8 +71,8 @@ impl Registers {
         Ok(stored)
     }
 
-    /// Remembers that the store has nothing of an object: the round that creates it looks there again, when this node is asked itself
-    /// and when it writes.
+    /// Caches that the store has no register for an object. A round that creates the object reads
+    /// it again in the local prepare and in the local accept.
     fn remember_unknown(&mut self, id: &ObjectId) {
         if self.unknown.len() >= UNKNOWN_MAX {
             self.unknown.clear();
@@ -78,7 +80,7 @@ impl Registers {
         self.unknown.insert(id.clone());
     }
 
-    /// Writes an object in this step; `None` deletes it.
+    /// Stages a register write in this step; `None` deletes the register.
     pub(super) fn write(&mut self, id: &ObjectId, register: Option<Register>) -> Ticket {
         self.unknown.remove(id);
         self.pending_writes.write(id, register)
@@ -88,7 +90,7 @@ impl Registers {
         self.state.as_ref().map_or(Ballot::NONE, |state| state.floor)
     }
 
-    /// Returns what is promised of an object here.
+    /// Returns the local acceptor's promise for an object.
     pub(super) fn local_promise(&mut self, step: StepContext<'_>, id: &ObjectId) -> Ballot {
         match self.register(step, id) {
             Ok(held) => self.promised(id, held.as_ref()),
@@ -101,7 +103,7 @@ impl Registers {
         stored.max(self.promises.get(id))
     }
 
-    /// Answers a request of a member of this epoch, or of this node itself.
+    /// Serves a request from a member of this epoch, or from this node.
     pub(super) fn serve(
         &mut self,
         step: StepContext<'_>,
@@ -174,7 +176,8 @@ impl Registers {
             let register = Register { promised: ballot, ..register };
             return Some((promise, Some(self.write(&id, Some(register)))));
         }
-        // The same question again: its answer was lost. Nothing was accepted since, or the promise would be a higher one.
+        // A repeated prepare whose response was lost. Nothing was accepted since, or the promise
+        // would be higher.
         if is_repeat && ballot == promised && *accepted < ballot {
             return Some((promise, self.pending_writes.pending(&id)));
         }
@@ -191,15 +194,15 @@ impl Registers {
         let held = self.register(step, &id).ok()?;
         let here = held.as_ref().and_then(|held| held.value.latest_version());
         let is_future = match value.latest_version() {
-            // A change of the members takes along whatever there is, as from a node that was alone with a wrong clock, and so does a
-            // change of the home. Later versions of it must have room.
+            // A membership change or a transfer must take any existing version along, such as one
+            // from a sole replica with a wrong clock. Only leave headroom for later versions.
             Some(version) if self.is_joint() || is_transferred_in(held.as_ref(), &history) => {
                 version.time >= VERSION_TIME_MAX / 2
             }
             version => self.is_future_version(step.now.wall, step.now.skew, version, here),
         };
         if is_future {
-            // As if it had not come (rule 23).
+            // Treat the message as lost (rule 23).
             self.counts.future_versions += 1;
             return None;
         }
@@ -217,7 +220,8 @@ impl Registers {
         Some((accepted, Some(ticket)))
     }
 
-    /// Returns the register of an acceptance: it promises the same proposer's next operation along with it (rule 11).
+    /// Builds the register for an accepted value, with the piggybacked promise for the same
+    /// proposer's next round (rule 11).
     pub(super) fn accepted_register(
         &mut self,
         ballot: Ballot,
@@ -230,8 +234,9 @@ impl Registers {
         Register { promised, accepted: ballot, value, history }
     }
 
-    /// Tells whether a version is further ahead of a clock than one that a right clock has given (rule 23). What follows on a version
-    /// that is here already, as when all clocks were set back, is measured from that one.
+    /// Returns whether `version` is further ahead of `clock` than a right clock could have issued
+    /// (rule 23). If the local version is later than `clock`, as after all clocks were set back,
+    /// the lead is measured from that version.
     pub(super) fn is_future_version(
         &self,
         clock: UnixMs,
@@ -262,8 +267,8 @@ impl Registers {
         Some((body, ticket))
     }
 
-    /// Drops a tombstone that all replicas have. An unknown object counts as promised what this one was (rule 10): else a
-    /// message that is still on its way would be accepted again.
+    /// Drops a tombstone that all replicas have accepted, and raises the floor to its promise (rule
+    /// 10). Otherwise a delayed message could be accepted again.
     pub(super) fn serve_drop(&mut self, step: StepContext<'_>, id: &ObjectId, ballot: Ballot) {
         let Ok(Some(register)) = self.register(step, id) else { return };
         let Some(state) = &mut self.state else { return };
@@ -281,7 +286,8 @@ impl Registers {
         self.write(id, None);
     }
 
-    /// Sets a new ceiling of promises when rounds come near it, together with what this step writes.
+    /// Raises the promise ceiling when ballots approach it. It is persisted with this step's
+    /// writes.
     fn raise_ceiling(&mut self, ballot: Ballot) {
         if let Some(state) = &mut self.state
             && let Some(ceiling) = promises::raised_ceiling(state.ceiling, ballot)
@@ -291,7 +297,7 @@ impl Registers {
         }
     }
 
-    /// Tells whether a request of another member says what such a request can say.
+    /// Validates a request from another member.
     pub(super) fn is_valid_request(
         &mut self,
         step: StepContext<'_>,
@@ -336,7 +342,7 @@ impl Registers {
         }
     }
 
-    /// Tells whether a counter is one that rounds can have come to.
+    /// Returns whether real rounds could have reached this counter.
     pub(super) fn is_plausible_counter(&self, counter: u64) -> bool {
         counter < COUNTER_MAX && counter <= self.counters.counter().saturating_add(COUNTER_LEAD_MAX)
     }

@@ -1,4 +1,4 @@
-//! Decides what a task does to the value that its round has found.
+//! The CASPaxos change function: applies a task to the value that phase 1 found.
 
 use super::{
     GroupVersionVector, History, IdempotencyRecord, OpId, RegisterOutcome, Registers,
@@ -16,52 +16,53 @@ use crate::{
     },
 };
 
-/// The time by which a task is evaluated.
+/// The clocks used to evaluate a task.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TaskTime {
-    /// By this clock versions are given.
+    /// The clock for new versions.
     pub now: UnixMs,
     pub skew: Skew,
-    /// What is over by this clock has ended: it is the earliest of those that were asked (rule 21).
+    /// The clock for expiry: the earliest among the replicas that promised (rule 21).
     pub earliest: UnixMs,
 }
 
 impl TaskTime {
-    /// By the clock of this node alone.
+    /// Uses only this node's clock.
     pub fn local(step: StepContext<'_>) -> Self {
         Self { now: step.now.wall, skew: step.now.skew, earliest: step.now.wall }
     }
 }
 
-/// What a task does.
+/// The result of applying a task.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Evaluation {
-    /// The value from now on; `None` = nothing changes.
+    /// The new value; `None` = unchanged.
     pub value: Option<Value>,
-    /// How the requests for a change end once that is decided.
+    /// The outcome of each operation, once the value is decided.
     pub results: Vec<(OpId, RegisterOutcome)>,
-    /// What those did that have names.
+    /// Records for the operations that have an idempotency key.
     pub idempotency_records: Vec<IdempotencyRecord>,
-    /// What earlier groups had, if that is new here.
+    /// Version vector entries to merge into the history.
     pub version_vector: GroupVersionVector,
-    /// How the register stands from now on towards other groups, if that is new.
+    /// The new ownership, if it changes.
     pub ownership: Option<Ownership>,
 }
 
 impl Evaluation {
-    /// Nothing is done for a request.
+    /// Returns an evaluation that only completes `op`.
     fn no_change(op: OpId, ended: RegisterOutcome) -> Self {
         Self { results: vec![(op, ended)], ..Self::default() }
     }
 
-    /// Writes into the past of the value that is written what has led to it.
+    /// Records this evaluation in the history of the new value.
     pub fn record_in(self, history: &mut History, value: &Value) {
         history.add_idempotency_records(self.idempotency_records);
         history.merge_version_vector(&self.version_vector);
         history.record_change(value, self.ownership);
     }
 
-    /// Says how a change ends whose name has come before: as it did then, or refused if it is not the same again.
+    /// Returns the outcome of a change whose idempotency key was seen before: the original outcome,
+    /// or a refusal if the request differs.
     fn replayed_outcome(
         &self,
         key: IdempotencyKey,
@@ -85,7 +86,8 @@ impl Evaluation {
 }
 
 impl Registers {
-    /// Evaluates a task at a time. An object that is there has not expired: [`expiry_tombstone`](Self::remains) has seen to that.
+    /// Applies a task. The caller has already replaced an expired object with its
+    /// [`expiry_tombstone`](Self::expiry_tombstone).
     pub(super) fn evaluate(
         &mut self,
         time: TaskTime,
@@ -104,7 +106,7 @@ impl Registers {
                 self.evaluate_changes(time, id, changes, (found, history))
             }
             RoundTask::Merge(op, value) => {
-                // It may be the very one that is lost, and still be in an outbox.
+                // The unrecoverable value itself may still be in an outbox.
                 let is_unrecoverable_one =
                     matches!(found, Value::Unrecoverable(_)) && value.version() == found.version();
                 let merged = match is_unrecoverable_one {
@@ -129,7 +131,8 @@ impl Registers {
         }
     }
 
-    /// Applies changes one after the other. No read sees the values in between: that is as if no read came in between.
+    /// Applies a batch of changes in order. No read observes the intermediate values, as if none
+    /// had arrived between them.
     fn evaluate_changes(
         &mut self,
         time: TaskTime,
@@ -156,12 +159,13 @@ impl Registers {
                 continue;
             }
             let value = evaluation.value.as_ref().unwrap_or(found);
-            // What a change before this one has written may have waited for longer than it was to live.
+            // An earlier change in this batch may have been queued for longer than its ttl.
             let current = match &evaluation.value {
                 Some(written) => written.live(earliest),
                 None => found.object(),
             };
-            // What nobody has any more can be written anew, and deleted. No condition can be checked against it.
+            // An unrecoverable value can be overwritten or deleted, but no condition can be checked
+            // against it.
             let is_unrecoverable = matches!(value, Value::Unrecoverable(_));
             if is_unrecoverable && !change.is_unconditional() {
                 evaluation.results.push((*op, RegisterOutcome::Unrecoverable));
@@ -179,7 +183,8 @@ impl Registers {
                 evaluation.results.push((*op, ended));
                 continue;
             }
-            // The next home's versions are above those of the last one, and so is its number.
+            // A new home's versions must be above those of the previous home, and above its own
+            // home epoch.
             let new_ownership = self.ownership_on_create((value, history), create_epoch);
             let least = value
                 .latest_version()
@@ -208,7 +213,8 @@ impl Registers {
         evaluation
     }
 
-    /// Says how a fast move ends that changes nothing: a newer one was here before, or its version is from the future (rule 23).
+    /// Returns the outcome of a fast move that changes nothing: a newer position exists, or its
+    /// version is in the future (rule 23).
     fn move_precheck(
         &mut self,
         (now, skew): (UnixMs, Skew),
@@ -224,8 +230,8 @@ impl Registers {
         is_late.then_some(RegisterOutcome::Written { version: Some(given), created: false })
     }
 
-    /// Takes in what an earlier group had, if its value is newer than what is here. Where both have changed the object, that is
-    /// said first; once it is noted, the line of the winner remembers both.
+    /// Merges a former group's value (last writer wins). Concurrent changes are reported first;
+    /// once the conflict is recorded, the winner's version vector covers both sides.
     fn evaluate_salvage(
         &self,
         now: UnixMs,
@@ -250,8 +256,9 @@ impl Registers {
         Evaluation { value, version_vector, ownership, ..Evaluation::default() }
     }
 
-    /// Returns what is left of an object that has expired by a clock: a tombstone. It has the object's own version: a write that is
-    /// newer than the object and still on its way (rule 12) wins over it, the object itself does not.
+    /// Returns the tombstone for an object that has expired by `clock`. It has the object's own
+    /// version, so a newer fast write in flight (rule 12) wins over it, but the object itself does
+    /// not.
     pub(super) fn expiry_tombstone(
         &mut self,
         step: StepContext<'_>,
@@ -267,7 +274,8 @@ impl Registers {
         Some(Value::Tombstone(Tombstone { version }))
     }
 
-    /// Tells whether a task to remove a tombstone has found another value, or one that has to stay.
+    /// Returns whether a purge task must be skipped: it found another value, or a register that has
+    /// to stay.
     pub(super) fn is_purge_skipped(
         &self,
         task: &RoundTask,

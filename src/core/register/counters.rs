@@ -1,5 +1,5 @@
-//! The numbers that this node never gives twice: its counter and its versions. Both are reserved durably in blocks before
-//! they are used (rule 1), so that a single number costs no disk write.
+//! Ballot counters and versions, which this node never issues twice. Both are reserved durably in
+//! blocks before use (rule 1), so a single number costs no disk write.
 
 use super::{ShardState, options::RegisterFaults};
 use crate::model::{
@@ -8,17 +8,18 @@ use crate::model::{
     time::UnixMs,
 };
 
-/// How many counters are reserved at a time.
+/// Counters reserved at a time.
 const COUNTER_BLOCK: u64 = 1 << 20;
-/// How many versions: those of about half a second. After a restart versions run ahead of the clock by no more.
+/// Versions reserved at a time: about half a second's worth. After a restart, versions lead the
+/// clock by at most this much.
 const VERSION_TIME_BLOCK: u64 = 512 << 16;
 
 #[derive(Debug)]
 pub(super) struct ReservedCounters {
-    /// The counter used last.
+    /// The last counter used.
     counter: u64,
     clock: HybridClock,
-    /// The durable limits of the two.
+    /// The durable upper bounds of the counter and of the version time.
     counter_limit: u64,
     version_limit: u64,
 }
@@ -41,33 +42,35 @@ impl ReservedCounters {
         }
     }
 
-    /// Returns the counter used last.
+    /// Returns the last counter used.
     pub fn counter(&self) -> u64 {
         self.counter
     }
 
-    /// Records a counter that another node has used: the next one here is greater.
+    /// Records a counter in use, so that the next local one is higher.
     pub fn observe_counter(&mut self, counter: u64) {
         self.counter = self.counter.max(counter);
     }
 
-    /// Gives a version above `current`. Its time is even: the outbox, which has a clock of its own, gives odd ones.
+    /// Issues a version above `current`. Its time is even; the outbox has its own clock and issues
+    /// odd times.
     pub fn next_version(&mut self, now: UnixMs, current: Option<Version>, skew: Skew) -> Version {
         self.clock.tick_above(now, current, skew)
     }
 
-    /// The clock is known to be right: forgets how far a wrong one was ahead.
+    /// Undoes the drift left by a wrong clock. Call only when the clock is known to be right.
     pub fn correct_clock(&mut self, now: UnixMs, skew: Skew) {
         self.clock.correct_drift(now, skew);
     }
 
-    /// Returns a version that no version is above which was given here.
+    /// Returns an upper bound of the versions issued here.
     pub fn last_version(&self) -> Version {
         self.clock.last()
     }
 
-    /// Reserves what has been used, and some more, in `state`. Returns whether that has changed, and whether what was used last
-    /// may leave only once it is durable.
+    /// Extends the reservations in `state` if they are running out. Returns whether `state`
+    /// changed, and whether the last numbers used must wait for it to be durable before they are
+    /// sent.
     pub fn reserve(&self, state: &mut ShardState) -> (bool, bool) {
         let mut is_changed = false;
         if self.counter + COUNTER_BLOCK / 2 >= state.counter_limit {
@@ -82,7 +85,7 @@ impl ReservedCounters {
         (is_changed, self.counter >= self.counter_limit || time >= self.version_limit)
     }
 
-    /// Takes note of limits that have become durable.
+    /// Records limits that have become durable.
     pub fn on_persisted(&mut self, (counter_limit, version_limit): (u64, u64)) {
         self.counter_limit = self.counter_limit.max(counter_limit);
         self.version_limit = self.version_limit.max(version_limit);

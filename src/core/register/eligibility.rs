@@ -1,5 +1,6 @@
-//! Whether this node takes part in an object: once enough of the others have taken note of its start (rule 18), and while it has a
-//! lease (rule 14). And what becomes of counted answers when a member has another start (rule 19).
+//! Eligibility: this node takes part in an object's rounds only once enough replicas have
+//! acknowledged its boot (rule 18), and while its lease is valid (rule 14). Also discards counted
+//! responses when a member's boot changes (rule 19).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,34 +11,34 @@ use super::{
 };
 use crate::model::{node_id::NodeId, object::ObjectId, time::MonotonicUs};
 
-/// The notes of this node's start.
+/// Acknowledgements of this node's boot.
 #[derive(Debug, Default)]
 pub(super) struct BootAcks {
-    /// Who has taken note; `None` = nobody has to, or not any more.
+    /// The members that have acknowledged it; `None` = no acknowledgements are needed (any more).
     acked: Option<BTreeSet<NodeId>>,
-    /// The epoch that each of them had after that, as far as it has said anything.
+    /// The epoch in each member's first message after its acknowledgement.
     epochs: BTreeMap<NodeId, u64>,
-    /// Whether they are enough for whatever object there may be in the adopted configuration.
+    /// Whether the acknowledgements suffice for every possible object in the installed
+    /// configuration.
     covers_all_objects: bool,
-    /// Whether no more notes are needed, whoever comes into the group.
+    /// Whether no more acknowledgements are needed, whichever members join later.
     is_final: bool,
 }
 
-/// How long this node takes part (rule 14).
+/// This node's lease (rule 14).
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// `None` = without an end.
+    /// `None` = unlimited.
     until: Option<MonotonicUs>,
     is_expired: bool,
 }
 
 impl Registers {
-    /// Returns until when this node takes part; `None` = without an end.
+    /// Returns the end of the lease; `None` = unlimited.
     pub fn lease(&self) -> Option<MonotonicUs> {
         self.lease.until
     }
 
-    /// Tells whether this node takes part no more, until it has another lease.
     pub(super) fn is_lease_expired(&self) -> bool {
         self.lease.is_expired
     }
@@ -47,7 +48,8 @@ impl Registers {
         self.lease.is_expired = is_expired && !self.options.faults().lease_has_no_end;
     }
 
-    /// Takes a lease. None is taken back: with the last one, a node that stops finishes what it has accepted.
+    /// Extends the lease. A lease is never shortened, so a stopping node can use its last one to
+    /// finish accepted requests.
     pub(super) fn on_leased(&mut self, step: StepContext<'_>, until: Option<MonotonicUs>) {
         let was_expired = self.lease.is_expired;
         self.lease.until = until.map(|until| self.lease.until.map_or(until, |had| had.max(until)));
@@ -58,7 +60,8 @@ impl Registers {
         }
     }
 
-    /// This node's start has something to forget. These are all who have taken note of it.
+    /// Handles the full set of members that have acknowledged this boot. Only called for a boot
+    /// that could have lost state.
     pub(super) fn on_boot_acknowledged(&mut self, step: StepContext<'_>, nodes: BTreeSet<NodeId>) {
         if self.boot_acks.is_final {
             return;
@@ -71,7 +74,7 @@ impl Registers {
         }
     }
 
-    /// Looks whether enough have taken note under the adopted configuration.
+    /// Recomputes whether the acknowledgements suffice in the installed configuration.
     pub(super) fn check_boot_acks(&mut self) {
         let Some((acked, state)) = self.boot_acks.acked.as_ref().zip(self.state.as_ref()) else {
             return;
@@ -87,7 +90,7 @@ impl Registers {
         }
     }
 
-    /// A member says in which epoch it is, as each message does.
+    /// Records the epoch in a member's message.
     pub(super) fn observe_epoch(&mut self, from: NodeId, epoch: u64) {
         let BootAcks { acked: Some(acked), epochs, .. } = &mut self.boot_acks else { return };
         if acked.contains(&from) && !epochs.contains_key(&from) {
@@ -96,7 +99,7 @@ impl Registers {
         }
     }
 
-    /// Tells whether this node takes part in whatever object there may be.
+    /// Returns whether this node is eligible for every possible object.
     pub(super) fn is_eligible_for_all(&self) -> bool {
         !self.lease.is_expired && self.has_enough_acks()
     }
@@ -106,7 +109,7 @@ impl Registers {
         acked.is_none() || *covers_all_objects || self.options.faults().eligible_at_once
     }
 
-    /// Tells whether this node takes part in an object.
+    /// Returns whether this node may take part in an object's rounds.
     pub(super) fn is_eligible(&self, id: &ObjectId) -> bool {
         let acked = self.boot_acks.acked.as_ref().filter(|_| !self.has_enough_acks());
         let is_acked = acked.is_none_or(|acked| {
@@ -120,7 +123,7 @@ impl Registers {
         is_acked && !self.lease.is_expired
     }
 
-    /// Begins the rounds that have waited for notes, or for a lease.
+    /// Resumes the rounds that waited for acknowledgements or a lease.
     fn resume_parked(&mut self, step: StepContext<'_>) {
         let ids: Vec<_> = self.queues.keys().cloned().collect();
         for id in ids {
@@ -147,7 +150,8 @@ impl Registers {
         }
     }
 
-    /// A member has another start than the one whose answers were counted: what has counted them begins anew.
+    /// Restarts every round and query that may have counted a response from an earlier boot of
+    /// `node`.
     pub(super) fn on_responses_invalidated(&mut self, step: StepContext<'_>, node: NodeId) {
         self.prepared.clear();
         let ids: Vec<_> = self.queues.keys().cloned().collect();

@@ -1,4 +1,4 @@
-//! The answers of a node about the objects of its group.
+//! Errors of operations on the group's objects, and their mapping from register outcomes.
 
 use std::borrow::Cow;
 
@@ -18,98 +18,95 @@ use crate::{
     register::RegisterOutcome,
 };
 
-/// Why an operation on an object of the group was not done, or not known to be.
+/// The reason why an operation on a replicated object failed, or has an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReplicationError {
-    /// There is no group whose object it could be.
+    /// This node has no group.
     #[error("no group yet: {reason}")]
     NoGroup {
-        /// What the node does instead.
+        /// The node's current state.
         reason: Cow<'static, str>,
     },
-    /// Too few of the members that keep it answered. Nothing has changed.
+    /// Too few replicas responded. Nothing changed.
     #[error(
-        "{responded} of the object's replicas answered, and {needed} are needed: a safe operation needs a majority of them. Try again once they are back, or use the mode fast"
+        "{responded} of the object's replicas answered, and {needed} are needed: a safe operation \
+         needs a majority of them. Try again once they are back, or use fast mode"
     )]
     NoQuorum {
-        /// How many answered.
         responded: u32,
-        /// How many are needed.
         needed: u32,
     },
-    /// Enough of the members that keep it answered, but its time was over before they agreed. Nothing has changed.
+    /// A quorum responded, but the deadline passed before it agreed. Nothing changed.
     #[error(
-        "the object's replicas answer, but did not agree in time: they are slow, or messages between them get lost. Nothing has \
-         changed; try again in a moment"
+        "the object's replicas are reachable, but did not agree in time: they are slow, or messages \
+         between them are being lost. Nothing has changed; try again in a moment"
     )]
     NoAgreement,
-    /// The node's group has lost its majority, and others may have to take its objects over (home rule 20). Nothing has changed.
+    /// The group has lost its majority, and other groups may have to adopt its objects (home rule
+    /// 20). Nothing changed.
     #[error(
-        "the group {group} has lost the majority of its members, so its objects cannot be read or changed in the mode safe. Start the \
-         members again; or, if they are gone for good, run `nomad adopt {group}` with a node of another group, and others take the \
-         objects over. The mode fast goes on"
+        "the group {group} has lost the majority of its members, so its objects cannot be read or \
+         changed in safe mode. Start the members again; or, if they are gone for good, run \
+         `nomad adopt {group}` against a node of another group, so that other groups take over the \
+         objects. Fast mode still works"
     )]
     NoMajority {
-        /// The group.
         group: GroupName,
     },
-    /// So many of the stores that keep it, or this node's own, refuse to write. Nothing has changed.
+    /// This node's store, or too many replicas' stores, refused the write. Nothing changed.
     #[error("the object is not written, and nothing has changed: {reason}")]
     Declined {
-        /// What a store has said.
+        /// The reason given by one of the stores.
         reason: String,
     },
-    /// None of the members that keep it has it any more. Nothing has changed.
+    /// No replica has a readable copy. Nothing changed.
     #[error(
-        "the object does not read back at any of its replicas: its disks have been damaged. Write it anew without a condition, or delete it"
+        "the object is corrupt at all of its replicas: their disks are damaged. Overwrite it without \
+         a condition, or delete it"
     )]
     Unrecoverable,
-    /// It does not live in this group. Nothing has changed.
-    #[error("the object lives in {}, and this node cannot ask there; try again in a moment", .home.as_deref().unwrap_or("no group that this one knows of"))]
+    /// This group is not the object's home. Nothing changed.
+    #[error("the object lives in {}, which this node cannot reach; try again in a moment", .home.as_deref().unwrap_or("an unknown group"))]
     NotHome {
-        /// The group where it lives, or is on its way to, as far as this one knows.
+        /// The object's home or transfer destination, if known.
         home: Option<GroupName>,
     },
-    /// None of the members that keep it answered.
-    #[error("none of the {asked} members that may keep the object answered; try again in a moment")]
+    /// No replica responded.
+    #[error("none of the {asked} members that may have a replica answered; try again in a moment")]
     NoReplica {
-        /// How many were asked.
         asked: usize,
     },
-    /// Too few of the group's members say what they keep: an object may have no replica among them.
+    /// Too few members responded to a listing: some object may have no replica among them.
     #[error(
-        "{responded} of the group's {members} members say what they keep, too few for a whole list; try again once more are back"
+        "{responded} of the group's {members} members responded, too few for a complete listing; \
+         try again once more are back"
     )]
     TooFewMembers {
-        /// How many do.
         responded: usize,
-        /// How many there are.
         members: usize,
     },
-    /// It may or may not have happened, and may still.
+    /// The operation may have taken effect, or may still do so.
     #[error(
-        "the outcome is unknown: it was begun, and too few replicas confirmed it in time. Read the object to see"
+        "the outcome is unknown: too few replicas confirmed the operation in time. Read the object to check"
     )]
     Unknown,
-    /// This node does not take part yet. Nothing has changed.
-    #[error("this node does not take part in its group's objects yet; try again in a moment")]
+    /// This node does not take part in rounds yet. Nothing changed.
+    #[error("this node is not ready to serve its group's objects yet; try again in a moment")]
     NotReady,
-    /// Too many requests are being handled. Nothing has changed.
-    #[error("too many operations on the object wait; try again in a moment")]
+    /// Too many requests are in flight. Nothing changed.
+    #[error("too many operations on the object are queued; try again in a moment")]
     Busy,
-    /// The same request, by its name, is still being carried out.
+    /// A request with the same idempotency key is still in flight.
     #[error(
-        "the write that this request id names is still being carried out; try again with the same id in a moment to get its outcome"
+        "the write with this request id is still in flight; try again with the same id in a moment \
+         to get its outcome"
     )]
     Running,
 }
 
-/// What became of an order, as whoever gave it wants to know it.
+/// Conversions into the result that each kind of caller expects.
 impl RegisterOutcome {
-    /// Returns what became of a change.
-    ///
-    /// # Errors
-    /// When it was not done, or not known to be.
+    /// Returns the result of a change.
     pub fn written(self) -> Result<Result<Written, WriteRefusal>, ReplicationError> {
         match self {
             Self::Written { version: Some(version), created } => {
@@ -121,10 +118,7 @@ impl RegisterOutcome {
         }
     }
 
-    /// Returns what a read has found.
-    ///
-    /// # Errors
-    /// When it was not done.
+    /// Returns the result of a read.
     pub fn read(self) -> Result<Option<Object>, ReplicationError> {
         match self {
             Self::Read(object) => Ok(object),
@@ -132,10 +126,7 @@ impl RegisterOutcome {
         }
     }
 
-    /// Returns whether a merge, a repair, an expiry or a clearing is done.
-    ///
-    /// # Errors
-    /// When it was not done, or not known to be.
+    /// Returns the result of a merge, repair, expiry or tombstone purge.
     pub fn done(self) -> Result<(), ReplicationError> {
         match self {
             Self::Done => Ok(()),
@@ -158,7 +149,7 @@ impl RegisterOutcome {
             Self::NotHome(ownership) => {
                 ReplicationError::NotHome { home: ownership.destination().cloned() }
             }
-            // An answer to another order says nothing about this one.
+            // The outcome of another kind of operation says nothing about this one.
             Self::Unknown
             | Self::Written { .. }
             | Self::Refused(_)
@@ -171,10 +162,7 @@ impl RegisterOutcome {
     }
 }
 
-/// Checks whether objects are served at all.
-///
-/// # Errors
-/// [`ReplicationError::NoGroup`].
+/// Fails with [`ReplicationError::NoGroup`] unless this node has a group.
 pub fn ensure_serving(view: &View) -> Result<(), ReplicationError> {
     if view.group().is_none() {
         let reason = view.unready_reason().unwrap_or(DISCOVERING.into());
@@ -183,11 +171,11 @@ pub fn ensure_serving(view: &View) -> Result<(), ReplicationError> {
     Ok(())
 }
 
-/// Decides about a caller's wish to take all that a peer holds out of the ledger: returns the member that may be forgotten, or
-/// `None` for a peer that is in no ledger, because it is no member.
+/// Resolves a request to drop a peer's ledger entries. Returns the member to forget, or `None` if
+/// the peer is not a member and so has no entries.
 ///
 /// # Errors
-/// When the peer is this node, or a member that is there.
+/// If the peer is this node or a live member.
 pub fn forgettable_member(view: &View, peer: &str) -> Result<Option<NodeId>, PeerError> {
     if view.is_own_name(peer) {
         return Err(PeerError::Alive { node: view.this.node });
@@ -252,7 +240,7 @@ mod tests {
         for name in ["a:71", "a:72", &view.this.node.to_string()] {
             assert!(forgettable_member(&view, name).is_err(), "{name}");
         }
-        // The other member is suspect, since it was never seen.
+        // The other member is suspect because it was never seen.
         let other = Founder::example(8).this.node;
         assert_eq!(forgettable_member(&view, "a:81"), Ok(Some(other)));
         assert_eq!(forgettable_member(&view, "you"), Ok(None));

@@ -1,4 +1,4 @@
-//! The events and the effects of a shard of registers.
+//! Events and effects of a register shard.
 
 use std::collections::BTreeSet;
 
@@ -18,250 +18,234 @@ use crate::{
     state_machine::Ticket,
 };
 
-/// Names a request of this node, within one shard.
+/// Identifies a local operation within one shard.
 pub type OpId = u64;
 
-/// What happened.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RegisterEvent {
-    /// This node wants something of an object.
+    /// Starts a local operation.
     Begin {
-        /// Names the request.
         op: OpId,
-        /// The object.
         id: ObjectId,
-        /// What is wanted.
         operation: RegisterOp,
-        /// When the request is given up: what was begun then has an unknown outcome.
+        /// If the operation was already proposed when this passes, its outcome is unknown.
         deadline: MonotonicUs,
-        /// The request that it belongs to.
         trace: TraceContext,
     },
-    /// The caller does not wait for a request any more.
+    /// The caller no longer waits for an operation.
     Abandon {
-        /// The request.
         op: OpId,
     },
-    /// Another member says something.
+    /// A message from another member.
     Received {
-        /// Who.
         from: NodeId,
-        /// What.
         message: RegisterMessage,
-        /// The request that it belongs to.
         trace: TraceContext,
     },
-    /// What an [`RegisterEffect::Persist`] names is durable. In the order of the tickets.
+    /// A [`RegisterEffect::Persist`] is durable. Delivered in ticket order.
     Persisted {
-        /// Its name.
         ticket: Ticket,
     },
-    /// The store has refused to keep what a [`RegisterEffect::Persist`] names. Nothing of it was done. It may come before the answers
-    /// to earlier ones.
+    /// The store refused a [`RegisterEffect::Persist`] and wrote none of it. May arrive before the
+    /// completions of earlier tickets.
     PersistRefused {
-        /// Its name.
         ticket: Ticket,
-        /// Why, for people.
+        /// Human-readable.
         reason: String,
     },
-    /// The group's table has these configurations, oldest first: all that it has, or at least all from the adopted one on
-    /// ([`Registers::epoch`](super::Registers::epoch)). What is adopted already is passed over. A node that has adopted none yet starts
-    /// with the last of them, which has to name it under its present claim.
+    /// The group table's configurations, oldest first: all of them, or at least those from the
+    /// installed one on ([`Registers::epoch`](super::Registers::epoch)). Those already installed
+    /// are skipped. A node without a configuration starts with the last one, which must include it
+    /// under its current incarnation.
     Configured {
-        /// The chain, or its end.
         chain: Vec<Configuration>,
     },
-    /// An [`RegisterEffect::InstallConfiguration`] is durable.
+    /// A [`RegisterEffect::InstallConfiguration`] is durable.
     ConfigurationInstalled {
-        /// Its epoch.
         epoch: u64,
-        /// In a joint configuration: the objects with an accepted ballot for which
-        /// [`is_rescanned`](super::is_rescanned) says yes, best [in turn](super::in_turn).
+        /// In a joint configuration: the objects that have an accepted ballot and satisfy
+        /// [`is_rescanned`](super::is_rescanned), preferably in
+        /// [`rescan_order`](super::rescan_order).
         rescan: Vec<ObjectId>,
     },
-    /// This node's start has something to forget, and takes part in an object only once enough of the others have taken note of
-    /// it (rule 18). Said before anything else, and when there are more of them.
+    /// The members that have acknowledged this node's boot. Sent only for a boot that could have
+    /// lost state and so needs acknowledgements to take part (rule 18): before any other event, and
+    /// whenever the set grows.
     BootAcknowledged {
-        /// All who have taken note.
         nodes: BTreeSet<NodeId>,
     },
-    /// What another member has answered so far does not count any more: it has another start, or is out of reach and its word about
-    /// the starts of others has ended (rule 19). What comes next from it counts.
+    /// A member's responses so far no longer count: it has a new boot, or it is unreachable and its
+    /// reports about other members' boots have expired (rule 19). Its later responses count.
     ResponsesInvalidated {
-        /// The member.
         node: NodeId,
     },
-    /// This node takes part until then (rule 14); `None` = without an end, as before this was ever said.
+    /// This node's lease lasts until this time (rule 14); `None` = unlimited, which is the initial
+    /// state.
     Leased {
-        /// When its part ends.
         until: Option<MonotonicUs>,
     },
-    /// Time has passed.
     Tick,
 }
 
-/// What is wanted of an object.
+/// An operation on an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RegisterOp {
     /// A safe write.
     Change(Change),
     /// A safe read (rule 8).
     Read,
-    /// Keep the newer version (rule 12): a fast write on its way, or a copy from elsewhere.
+    /// Merges a value, last writer wins (rule 12): a fast write, or a copy from elsewhere.
     Merge(Value),
-    /// The same with what an earlier group of this node had, unless that would lose a change of one side without a word: then
-    /// nothing changes, and [`RegisterOutcome::Concurrent`] says so (rule 12).
+    /// Merges a value from a former group of this node. If that would silently lose one side's
+    /// change, nothing changes and the outcome is [`RegisterOutcome::Concurrent`] (rule 12).
     Salvage(Box<SalvagedValue>),
-    /// Make an expired object a tombstone; of anything else nothing changes (rule 10).
+    /// Replaces an expired object with a tombstone; otherwise a no-op (rule 10).
     Expire,
-    /// Write a tombstone back until all replicas have it, and drop it (rule 10). Before that the caller has made sure that
-    /// no older fast write is left anywhere (rule 12). Of anything else than a tombstone of this version nothing changes.
-    /// [`Version::default`] clears what rounds have left of an object that there never was.
+    /// Writes a tombstone back until all replicas have it, then drops it (rule 10). The caller must
+    /// have ensured that no older fast write remains anywhere (rule 12). A no-op unless the value
+    /// is a tombstone of this version. [`Version::default`] purges the empty registers that rounds
+    /// left for an object that never existed.
     PurgeTombstone(Version),
-    /// Write back what a quorum has, at every replica that can be reached: heals what lags behind.
+    /// Writes the quorum's value back to every reachable replica, so that lagging ones catch up.
     Repair,
-    /// A step towards another group, or from one. Ends as [`RegisterOutcome::Ownership`], taken or not.
+    /// A step of a cross-group operation. Ends with [`RegisterOutcome::Ownership`], whether or not
+    /// it was applied.
     ChangeOwnership(OwnershipChange),
-    /// A change or a merge, for which the object may be born here: this group becomes its home under a number that its holders have
-    /// granted (home rule 5), unless it is the home already.
+    /// A change or merge that may create the object here. Unless this group is already the home, it
+    /// becomes the home under a home epoch granted by the object's holders (home rule 5).
     Create {
-        /// The number.
         epoch: HomeEpoch,
-        /// What is wanted.
         operation: Box<RegisterOp>,
     },
 }
 
-/// How a request ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegisterOutcome {
     /// A write took effect.
     Written {
-        /// Its version; `None` = the object was deleted.
+        /// `None` = the object was deleted.
         version: Option<Version>,
-        /// Whether there was no object before.
+        /// Whether the object did not exist before.
         created: bool,
     },
     /// The condition did not hold; nothing changed.
     Refused(WriteRefusal),
-    /// What a read found.
+    /// The result of a read.
     Read(Option<Object>),
-    /// A merge, a repair, an expiry or a clearing is done, or was not needed.
+    /// A merge, repair, expiry or purge is done, or was not needed.
     Done,
-    /// How the register stands after a step of its home.
+    /// The register's state after an ownership change.
     Ownership(Box<OwnershipState>),
-    /// It did not happen: the object does not live in this group, or not yet. This is how its register stands. That a number is used up is
-    /// final only if [`Ownership`](Self::Stands) says it.
+    /// Not applied: this group is not the object's home, or not yet. Holds the register's
+    /// ownership. That a home epoch is used up is final only when [`Ownership`](Self::Ownership)
+    /// reports it.
     NotHome(Box<Ownership>),
-    /// It did not happen: both groups have changed the object that was carried along, and this is what is here.
+    /// Not applied: both groups changed the salvaged object. Holds this group's value.
     Concurrent(Value),
-    /// It may or may not have happened, and may still.
+    /// The operation may have taken effect, or may still do so.
     Unknown,
-    /// It did not happen: no replica has the value any more, and without it this cannot be done.
+    /// Not applied: the operation needs the value, and no replica has a readable copy.
     Unrecoverable,
-    /// It did not happen: the version of what was to be merged is from the future (rule 23).
+    /// Not applied: the version to be merged is in the future (rule 23).
     FutureVersion {
-        /// The version of what is there.
+        /// The register's version.
         here: Option<Version>,
     },
-    /// It did not happen: no quorum of the replica set answered in time.
+    /// Not applied: no quorum of the replica set responded in time.
     NoQuorum {
-        /// How many of the replica set answered.
         responded: u32,
-        /// How many are needed.
         needed: u32,
     },
-    /// It did not happen: the stores of so many replicas, or of this node, refuse it that there can be no quorum.
+    /// Not applied: this node's store refused the write, or so many replicas' stores did that no
+    /// quorum is possible.
     Declined {
-        /// Why, for people.
+        /// Human-readable.
         reason: String,
     },
-    /// It did not happen: this node is no member that has adopted a configuration, its lease is over, or too few of the others have
-    /// taken note of its start.
+    /// Not applied: this node is not a member with an installed configuration, its lease has
+    /// expired, or too few replicas have acknowledged its boot.
     NotReady,
-    /// It did not happen: this node has too many requests, or the order can only be carried out while no change of the
-    /// members is running and no other request uses the object.
+    /// Not applied: this node has too many requests in flight, or the operation requires a stable
+    /// configuration and an otherwise idle object.
     Busy,
 }
 
-/// What is to be done, in this order.
+/// Effects, to be executed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RegisterEffect {
-    /// Make this durable, all of it or nothing, then say [`RegisterEvent::Persisted`]. What it allows is said after that.
+    /// Persist this atomically. Completes with [`RegisterEvent::Persisted`]; the effects that
+    /// depend on it follow that event.
     Persist {
-        /// Its name.
         ticket: Ticket,
-        /// The shard's state, if it has changed.
+        /// The shard state, if it changed.
         state: Option<ShardState>,
         /// Registers; `None` = deleted.
         writes: Vec<(ObjectId, Option<Register>)>,
-        /// The requests that end with it, and how. Whoever waits for one may be told as soon as it is durable; the
-        /// [`RegisterEffect::End`] comes all the same.
+        /// The operations that this write completes. Their callers may get the outcome as soon as
+        /// it is durable; [`RegisterEffect::End`] follows regardless.
         ends: Vec<(OpId, RegisterOutcome)>,
     },
-    /// Adopt this configuration durably: keep `state`, and in a stable configuration delete with it, all or nothing, every
-    /// register that this node does not [`keep`](super::keeps) under it; then say [`RegisterEvent::ConfigurationInstalled`]. Before that nothing else is
-    /// kept, and all that was to be kept before is.
+    /// Install a configuration: persist `state` and, if the configuration is stable, atomically
+    /// delete every register for which [`is_replica`](super::is_replica) is false. Completes with
+    /// [`RegisterEvent::ConfigurationInstalled`]. All earlier writes are durable by now, and no
+    /// other write is issued until it completes.
     InstallConfiguration {
-        /// The state to keep.
         state: ShardState,
     },
     /// Send this now: everything that it depends on is durable.
     Send {
-        /// To whom; never this node.
+        /// Never this node.
         to: NodeId,
-        /// What.
         message: RegisterMessage,
-        /// The request that it belongs to.
         trace: TraceContext,
     },
-    /// A request has ended.
+    /// An operation has ended.
     End {
-        /// The request.
         op: OpId,
-        /// How.
         ended: RegisterOutcome,
     },
-    /// The configurations between the adopted one and those that the group's table still has are gone (rule 3): this node
-    /// takes part no more. It is to be wiped and to join under a new claim. Said once.
+    /// The group table no longer has the configurations that follow the installed one (rule 3).
+    /// This node stops taking part; it must be wiped and rejoin under a new incarnation. Emitted
+    /// once.
     LeftBehind {
-        /// The epoch adopted last.
+        /// The last installed epoch.
         epoch: u64,
-        /// The oldest that is still to be had.
+        /// The oldest epoch still available.
         oldest: u64,
     },
     /// This node has finished the rescan of a joint epoch (rule 9).
     Rescanned {
-        /// The epoch.
         epoch: u64,
     },
 }
 
-/// What the step needs of the world: what is kept, and who can be reached.
+/// The environment of a step: stored registers and reachability.
 pub trait RegisterEnv {
-    /// Reads a register as it was kept last. What does not read back of it is [`Value::Damaged`].
+    /// Reads the last persisted register. A corrupt copy is returned as [`Value::Damaged`].
     ///
     /// # Errors
-    /// When the store does not read now: the node then takes no part in the object's rounds.
+    /// If the store is currently unreadable. The node then takes no part in the object's rounds.
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, String>;
 
-    /// Says what this node's store does not take now ([`Declined::Objects`] or [`Declined::Writes`]), and why. `None` = it takes
-    /// all. It may be wrong: the store decides when it is asked.
+    /// Returns what the local store currently refuses ([`Declined::Objects`] or
+    /// [`Declined::Writes`]) and why; `None` = nothing. This is only a hint: the store decides on
+    /// each write.
     fn store_refusal(&self) -> Option<(Declined, String)> {
         None
     }
 
-    /// Tells whether a message can reach another member now. This only decides which kinds of rounds may begin.
+    /// Returns whether a member is currently reachable. This only affects which kinds of round may
+    /// start.
     fn is_reachable(&self, _: NodeId) -> bool {
         true
     }
 }
 
 impl RegisterOp {
-    /// Tells whether the object may be another one afterwards for those who read it.
+    /// Returns whether the operation can change what readers see.
     pub fn may_change(&self) -> bool {
         match self {
-            // What others keep of it for the network has the position of the time when it was published.
+            // A published copy keeps the position that it had when it was published.
             Self::Change(change) => !change.is_move(),
             Self::Merge(_) | Self::Salvage(_) | Self::Expire | Self::Create { .. } => true,
             Self::ChangeOwnership(step) => matches!(
@@ -276,7 +260,7 @@ impl RegisterOp {
 }
 
 impl RegisterOutcome {
-    /// Tells whether an order that ended so may have changed the object.
+    /// Returns whether an operation with this outcome may have changed the object.
     pub fn may_have_changed(&self) -> bool {
         matches!(self, Self::Written { .. } | Self::Done | Self::Unknown | Self::Ownership(_))
     }

@@ -1,12 +1,14 @@
-//! What a value remembers of the writes before it. So a proposer that was overtaken learns whether its write was decided, and
-//! a request that comes twice is carried out once (rule 6).
+//! The history stored with each value. It tells a preempted proposer whether its write was decided,
+//! and makes retried requests idempotent (rule 6).
 //!
-//! Each decided value follows from the one before it, back to when there was no object: a line without branches. Each value
-//! carries the last effect of each proposer in its line. A proposer runs one round of an object at a time. So if an effect of
-//! its running round is in the line at all, it is the last one. `since` says how far back the memory reaches: about older
-//! rounds nothing can be concluded.
+//! Each decided value derives from the previous one, back to the absent object: a lineage without
+//! branches. A value records the ballot of each proposer's last effect in its lineage. A proposer
+//! runs one round per object at a time, so if an effect of its current round is in the lineage at
+//! all, it is that proposer's last. `since` bounds the record: nothing can be concluded about older
+//! rounds.
 //!
-//! It also has what a register remembers of other groups: so that travels with each promise and each acceptance.
+//! The history also holds the register's cross-group state, which therefore travels with every
+//! promise and accept.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,67 +18,69 @@ use crate::{
     model::{object::Version, trace::IdempotencyKey},
 };
 
-/// The most proposers whose last effects are remembered.
+/// Maximum number of proposers whose last effect is recorded.
 const LAST_MAX: usize = 8;
-/// The most requests that are remembered by the names that clients gave them.
+/// Maximum number of idempotency records.
 pub(super) const IDEMPOTENCY_RECORDS_MAX: usize = 8;
 
-/// What led to a value.
+/// A bounded summary of a value's lineage.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct History {
-    /// Nothing is known of effects under this ballot and those below it, unless they are named in `last`.
+    /// Effects at or below this ballot are unknown, unless they are in `last`.
     since: Ballot,
     /// The last effect of each proposer, lowest ballot first.
     last: Vec<Ballot>,
-    /// The last requests that clients gave a name, oldest first.
+    /// The most recent requests with an idempotency key, oldest first.
     idempotency_records: Vec<IdempotencyRecord>,
-    /// What is known of other groups.
     cross_group: CrossGroupHistory,
 }
 
-/// What a register remembers of other groups. The order is that of its encoding: an option of an ancestry came first.
+/// A register's cross-group state. Do not reorder: the first two variants must encode like an
+/// `Option` of a version vector.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 enum CrossGroupHistory {
-    /// Nothing, as with most objects.
+    /// The common case.
     #[default]
     Nothing,
-    /// What earlier groups had of the object.
+    /// The versions merged from former groups.
     FormerGroups(Box<GroupVersionVector>),
-    /// The same, and how the register stands towards other groups.
+    /// The version vector and the ownership.
     Ownership(Box<(GroupVersionVector, Ownership)>),
 }
 
-/// The effect of a request that its client gave a name.
+/// The effect of a request with an idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyRecord {
-    /// What it is called, and what it asked for.
+    /// The key, with a hash of the request.
     pub key: IdempotencyKey,
-    /// The version that it made, be it that of a tombstone; `None` = a deletion that an earlier build has noted.
+    /// The version written, also that of a tombstone; `None` = a deletion recorded by an older
+    /// build.
     pub version: Option<Version>,
-    /// Whether there was no object before.
+    /// Whether the object did not exist before.
     pub created: bool,
 }
 
 impl History {
-    /// Begins a line where there is nothing: in `epoch`, at replicas whose highest floor is `floor`. What was dropped before
-    /// was below that floor, or in an earlier epoch.
+    /// Starts the lineage of an absent value in `epoch`. `floor` is the highest floor that the
+    /// replicas reported. Anything dropped earlier was below that floor, or in an earlier epoch.
     #[must_use]
     pub fn begin(epoch: u64, floor: Ballot) -> Self {
         let since = floor.max(Ballot { epoch, ..Ballot::NONE });
         Self { since, ..Self::default() }
     }
 
-    /// Tells whether an effect under this ballot is in the line.
+    /// Returns whether the lineage records an effect under this ballot.
     pub fn has(&self, ballot: Ballot) -> bool {
         self.last.contains(&ballot)
     }
 
-    /// Tells whether an effect of a running round under this ballot would be named if it was in the line.
+    /// Returns whether an effect of a running round under this ballot would be recorded if it were
+    /// in the lineage.
     pub fn knows(&self, ballot: Ballot) -> bool {
         self.since < ballot
     }
 
-    /// Adds an effect of a proposer: its earlier ones are of rounds that have ended.
+    /// Records a proposer's effect. It replaces that proposer's earlier one, whose round has ended.
     pub(super) fn add(&mut self, ballot: Ballot) {
         self.last.retain(|last| last.node != ballot.node);
         let index = self.last.partition_point(|last| *last < ballot);
@@ -86,7 +90,7 @@ impl History {
         }
     }
 
-    /// Adds what requests did that have names.
+    /// Appends records, evicting the oldest.
     pub(super) fn add_idempotency_records(
         &mut self,
         idempotency_records: impl IntoIterator<Item = IdempotencyRecord>,
@@ -96,12 +100,11 @@ impl History {
         self.idempotency_records.drain(..excess);
     }
 
-    /// Returns what the last requests with names did.
     pub(super) fn idempotency_records(&self) -> &[IdempotencyRecord] {
         &self.idempotency_records
     }
 
-    /// Returns what a request of this name did, if that is remembered; it may have asked for something else.
+    /// Returns the record with this key's id, if any. It may be for a different request.
     pub(super) fn find(&self, key: IdempotencyKey) -> Option<IdempotencyRecord> {
         self.idempotency_records
             .iter()
@@ -109,7 +112,7 @@ impl History {
             .copied()
     }
 
-    /// Returns what earlier groups had of the object.
+    /// Returns the versions merged from former groups.
     pub fn version_vector(&self) -> &GroupVersionVector {
         match &self.cross_group {
             CrossGroupHistory::Nothing => GroupVersionVector::NONE,
@@ -118,7 +121,7 @@ impl History {
         }
     }
 
-    /// Takes in what another line has of earlier groups.
+    /// Merges another lineage's version vector.
     pub fn merge_version_vector(&mut self, version_vector: &GroupVersionVector) {
         if version_vector.is_empty() {
             return;
@@ -132,7 +135,7 @@ impl History {
         }
     }
 
-    /// Returns how the register stands towards other groups; `None` = as [`Ownership::implicit`] its value.
+    /// Returns the explicit ownership; `None` = [`Ownership::implicit`] of the value applies.
     pub fn ownership(&self) -> Option<&Ownership> {
         match &self.cross_group {
             CrossGroupHistory::Ownership(both) => Some(&both.1),
@@ -140,7 +143,7 @@ impl History {
         }
     }
 
-    /// Takes note of what has changed the value, and of how the register stands from now on towards other groups, if that is new.
+    /// Records a change of the value, and the new ownership if there is one.
     pub fn record_change(&mut self, value: &Value, ownership: Option<Ownership>) {
         match (ownership, &mut self.cross_group) {
             (Some(ownership), CrossGroupHistory::Ownership(both)) => both.1 = ownership,
@@ -154,12 +157,12 @@ impl History {
             (None, _) => {}
         }
         if *value == Value::Absent {
-            // They have gone with the object.
+            // The records have left with the object.
             self.idempotency_records.clear();
         }
     }
 
-    /// Tells whether this can be the past of a value in this epoch.
+    /// Returns whether this is a possible history in `epoch`.
     pub(super) fn is_valid(&self, epoch: u64) -> bool {
         self.last.len() <= LAST_MAX
             && self.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
@@ -170,12 +173,10 @@ impl History {
             && self.ownership().is_none_or(Ownership::is_valid)
     }
 
-    /// Tells whether nothing is remembered of other groups.
     pub fn is_single_group(&self) -> bool {
         self.cross_group == CrossGroupHistory::Nothing
     }
 
-    /// Tells whether there is nothing to be remembered.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -221,7 +222,8 @@ mod tests {
         assert!(!history.knows(ballot(7, 4)) && history.knows(ballot(8, 1)));
     }
 
-    /// What was written before registers knew of homes reads back, and an object of a group that is alone takes no byte more.
+    /// Histories stored without ownership still decode, and ownership costs a standalone group's
+    /// objects no extra byte.
     #[test]
     fn history_without_ownership_has_old_encoding() {
         let mut history = History::begin(3, Ballot::NONE);

@@ -1,5 +1,5 @@
-//! How two copies of an object become one: the newer value, with the newer position. The same copies give the same object, whoever
-//! joins them and in which order.
+//! Last-writer-wins merge of two copies of an object: the newer value with the newer position. The
+//! result is the same on every node and in any merge order.
 
 use super::{Tombstone, Value};
 use crate::model::{
@@ -8,7 +8,7 @@ use crate::model::{
 };
 
 impl Value {
-    /// Returns the version of the last change, moves included; `None` = there was none.
+    /// Returns the version of the last change, including moves; `None` = there was none.
     pub fn latest_version(&self) -> Option<Version> {
         self.version().max(self.position_version())
     }
@@ -18,12 +18,13 @@ impl Value {
         self.object().and_then(|object| object.position.as_ref()).map(|position| position.version)
     }
 
-    /// Tells whether another value of the same object has changes that this one does not have, or lacks some.
+    /// Returns whether two values of one object differ in version, kind or position version.
     pub fn differs_from(&self, other: &Self) -> bool {
         (self.rank(), self.position_version()) != (other.rank(), other.position_version())
     }
 
-    /// The order of the values of one object. What has expired is a tombstone of its own version: that one counts.
+    /// Sort key for the values of one object. An expired object's tombstone has the object's
+    /// version, and wins the tie.
     fn rank(&self) -> (Option<Version>, u8) {
         let kind = match self {
             Self::Absent => 0,
@@ -35,7 +36,8 @@ impl Value {
         (self.version(), kind)
     }
 
-    /// Joins two values of one object. A deletion ends the positions before it, and no move brings an object back.
+    /// Merges two values of one object. A deletion clears earlier positions, and a move never
+    /// resurrects an object.
     #[must_use]
     pub fn merged(self, other: Self) -> Self {
         let (newer, older) = if other.rank() > self.rank() { (other, self) } else { (self, other) };
@@ -74,14 +76,14 @@ mod tests {
         world::Position,
     };
 
-    /// Some copies of one object, as writers make them that have seen only some of the others' changes.
+    /// Generates copies of one object, from writers that each saw only some of the others' changes.
     fn copies(rng: &mut SmallRng) -> Vec<Value> {
         let id = ObjectId::parse("a").unwrap();
         let mut known = vec![Value::Absent];
         for time in 1..=8 {
             let version = Version { time, node: 1 };
             let seen = known.choose(rng).unwrap().clone();
-            // Whoever deletes or moves an object has the newest of it: such a change is made by a round.
+            // Deletes and moves go through a round, so they see the newest value.
             let all = known.iter().cloned().fold(Value::Absent, Value::merged);
             let spot = |x| Some(Spot::of(Position { x, y: 0.0 }));
             let content = Content {

@@ -1,4 +1,5 @@
-//! The messages between members about registers. Lost, doubled, late and reordered messages do no harm.
+//! CASPaxos messages between members. The protocol tolerates their loss, duplication, delay and
+//! reordering.
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
@@ -9,175 +10,140 @@ use crate::{
     model::{object::ObjectId, time::UnixMs},
 };
 
-/// Counters reach from 0 to below this one. No round comes near it.
+/// Exclusive upper bound of counters. No round comes near it.
 pub(super) const COUNTER_MAX: u64 = 1 << 62;
-/// Times of versions reach from 0 to below this one, which lies some thousand years ahead.
+/// Exclusive upper bound of version times, some thousand years ahead.
 pub(super) const VERSION_TIME_MAX: u64 = 1 << 63;
 
-/// The most bytes of the reason of a [`PaxosMessage::Declined`].
+/// Maximum length of the reason in a [`PaxosMessage::Declined`].
 pub(super) const REASON_BYTES_MAX: usize = 512;
 
-/// A message from one member to another. Who sent it is proved by the link.
+/// A message from one member to another. The link authenticates the sender.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterMessage {
-    /// The group that both belong to.
     pub group: String,
-    /// The epoch that the sender has adopted.
+    /// The sender's installed epoch.
     pub epoch: u64,
-    /// What it says.
     pub body: PaxosMessage,
 }
 
-/// What a message says.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
 pub enum PaxosMessage {
-    /// Phase 1: asks for a promise.
+    /// Phase 1a: requests a promise.
     Prepare {
-        /// The object.
         id: ObjectId,
-        /// The round.
         ballot: Ballot,
-        /// The ballot of what the sender has accepted itself, which need not be said again; or none.
+        /// The ballot of a value that the proposer already has and the promise may omit;
+        /// [`Ballot::NONE`] = none.
         held: Ballot,
     },
-    /// The promise, with what was accepted before.
+    /// Phase 1b: the promise, with the last accepted value.
     Promise {
-        /// The object.
         id: ObjectId,
-        /// The round.
         ballot: Ballot,
         /// The ballot of `value`.
         accepted: Ballot,
-        /// What was accepted.
         value: Value,
-        /// What led to it.
         history: History,
-        /// What an unknown object counts as promised at the sender.
+        /// The sender's floor: its promise for objects without a register.
         floor: Ballot,
-        /// What the sender's clock shows (rules 21 and 23).
+        /// The sender's wall clock (rules 21 and 23).
         now: UnixMs,
     },
-    /// Phase 2: asks to accept.
+    /// Phase 2a: proposes a value.
     Accept {
-        /// The object.
         id: ObjectId,
-        /// The round.
         ballot: Ballot,
-        /// The value.
         value: Value,
-        /// What led to it.
         history: History,
     },
-    /// It is accepted.
+    /// Phase 2b: the value is accepted.
     Accepted {
-        /// The object.
         id: ObjectId,
-        /// The round.
         ballot: Ballot,
     },
-    /// The sender has promised more than this round.
+    /// Rejection: the sender has promised a higher ballot.
     Conflict {
-        /// The object.
         id: ObjectId,
-        /// The round.
         ballot: Ballot,
-        /// What it has promised.
         promised: Ballot,
     },
-    /// Asks for what was accepted (rule 8).
+    /// Quorum read: requests the accepted value (rule 8).
     Query {
-        /// The object.
         id: ObjectId,
-        /// Names the question.
+        /// Identifies the query.
         query: u64,
     },
-    /// The answer.
+    /// The response to a query.
     Reading {
-        /// The object.
         id: ObjectId,
-        /// The question.
         query: u64,
         /// The ballot of `value`.
         accepted: Ballot,
-        /// What was accepted.
         value: Value,
     },
-    /// Every replica has accepted a tombstone under this ballot: it need not be kept (rule 10).
+    /// Every replica has accepted a tombstone under this ballot, so it can be dropped (rule 10).
     Drop {
-        /// The object.
         id: ObjectId,
-        /// The ballot.
         ballot: Ballot,
     },
-    /// The sender's store does not take something (rule 4). A member that does not know this kind of message drops it.
+    /// The sender's store refuses a write (rule 4). A member that does not know this message kind
+    /// drops it.
     Declined {
-        /// The object.
         id: ObjectId,
-        /// The round.
         ballot: Ballot,
-        /// What it does not take.
         what: Declined,
-        /// Why, for people.
+        /// Human-readable.
         reason: String,
     },
-    /// The answer to a question about an object that does not live in this group. A member that does not know this kind of message
-    /// drops it.
+    /// The response to a query for an object whose home is not this group. A member that does not
+    /// know this message kind drops it.
     NotHome {
-        /// The object.
         id: ObjectId,
-        /// The question.
         query: u64,
-        /// The ballot of what is known of it.
+        /// The register's accepted ballot.
         accepted: Ballot,
-        /// How the register stands.
         ownership: Ownership,
     },
-    /// Phase 2 of a move: asks to accept what was accepted under another ballot, with a new position (rule 24).
+    /// Phase 2a of a move: proposes the value accepted under `base`, with a new position (rule 24).
     Move {
-        /// The object.
         id: ObjectId,
-        /// The round.
         ballot: Ballot,
-        /// The ballot of what it builds on.
+        /// The ballot of the base value.
         base: Ballot,
-        /// What changes.
         step: PositionDelta,
     },
-    /// The sender has not accepted what a move builds on: it needs all of it.
+    /// The sender has not accepted a move's base, and needs the full value.
     MissingBase {
-        /// The object.
         id: ObjectId,
-        /// The round.
         ballot: Ballot,
     },
-    /// A promise of who has accepted the same as the one that asks (rule 24).
+    /// A promise without the value, from a replica that has accepted the same one as the proposer
+    /// (rule 24).
     PromiseSameValue {
-        /// The object.
         id: ObjectId,
-        /// The round.
         ballot: Ballot,
-        /// As in a promise.
+        /// As in [`Promise`](Self::Promise).
         floor: Ballot,
-        /// As in a promise.
+        /// As in [`Promise`](Self::Promise).
         now: UnixMs,
     },
 }
 
-/// What a replica does not take, because its store is full or fails.
+/// The kind of write that a replica refuses because its store is full or failing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Declined {
-    /// An object; it would take a tombstone. Said along with a promise.
+    /// Objects, but not tombstones. A warning sent with a promise.
     Objects,
-    /// Anything. Said along with a promise.
+    /// All writes. A warning sent with a promise.
     Writes,
-    /// The promise: it would have to be written.
+    /// This promise, which would need a write.
     Promise,
-    /// The value of this round, for good.
+    /// This round's value, permanently.
     Value,
 }
 
 impl PaxosMessage {
-    /// Returns the object that it is about.
     pub fn object(&self) -> &ObjectId {
         match self {
             Self::Prepare { id, .. }
@@ -196,7 +162,6 @@ impl PaxosMessage {
         }
     }
 
-    /// Returns the value that it carries.
     fn value(&self) -> Option<&Value> {
         match self {
             Self::Promise { value, .. } | Self::Accept { value, .. } => Some(value),
@@ -205,12 +170,11 @@ impl PaxosMessage {
         }
     }
 
-    /// Returns the bytes of the value that it carries.
     pub fn value_bytes(&self) -> usize {
         self.value().map_or(0, Value::len_bytes)
     }
 
-    /// Tells whether the value that it carries is the one that was written, as far as its checksum says.
+    /// Returns whether the payload matches its checksum.
     pub(super) fn is_intact(&self) -> bool {
         match self {
             Self::Move { id, step, .. } => step.is_valid_for(id),
@@ -218,7 +182,7 @@ impl PaxosMessage {
         }
     }
 
-    /// Returns the bytes of value of a request that may wait; `None` = the message is no such request.
+    /// Returns the value size of a request, for buffer limits; `None` = the message is a response.
     pub(super) fn request_bytes(&self) -> Option<usize> {
         match self {
             Self::Prepare { .. } | Self::Query { .. } | Self::Drop { .. } | Self::Move { .. } => {
@@ -231,7 +195,7 @@ impl PaxosMessage {
 }
 
 impl Value {
-    /// Tells whether this can be the value of an object.
+    /// Returns whether this is a possible value of object `id`.
     pub(super) fn is_valid_for(&self, id: &ObjectId) -> bool {
         let is_its_own = !matches!(self, Self::Live(object) if object.id != *id);
         is_its_own && self.latest_version().is_none_or(|version| version.time < VERSION_TIME_MAX)

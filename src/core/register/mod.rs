@@ -1,16 +1,26 @@
-//! The replicated registers: every object is a small register of its own, kept by its replica set and changed by
+//! Replicated registers: each object is its own register, stored by its replica set and changed by
 //! single-decree rounds (CASPaxos, Rystsov 2018).
 //!
-//! Invariants: a reply that depends on a state leaves only after that state is durable; nothing here reads a clock or a disk.
-//! The rules that comments call "rule N" are those of the protocol below.
+//! Invariants: a response is sent only after the state that it depends on is durable; nothing here
+//! reads a clock or a disk. "Rule N" in comments refers to the protocol below.
 //!
-//! Where to look: `acceptor` answers the rounds of all members, `proposer` runs the rounds of this node, `evaluation` applies an
-//! order to a value, `past` tells an overtaken write whether it was decided, `ancestry` whether two groups have both changed an
-//! object, `promises` knows what is promised without a disk
-//! write, `homes` whether the object lives in this group, `reading` asks a quorum, `reconfiguration` follows the group's configurations, `rescan` takes objects from one to the next,
-//! `joining` makes one of two copies, `moving` sends moves without their values,
-//! `pending_writes` holds back what is not durable yet, `declining` is about stores that are full or fail, `boot_acks` about members that
-//! were started anew.
+//! | module | job |
+//! |---|---|
+//! | `acceptor` | serves the rounds of all members |
+//! | `proposer` | runs this node's rounds |
+//! | `change_function` | applies an operation to a value |
+//! | `quorum_read` | linearizable reads |
+//! | `history` | tells a preempted write whether it was decided |
+//! | `version_vector` | detects concurrent changes in two groups |
+//! | `merge` | last-writer-wins merge of two copies |
+//! | `promises` | promises without a disk write |
+//! | `pending_writes` | holds back responses until their state is durable |
+//! | `store_refusal` | handles full or failing stores |
+//! | `reconfiguration` | installs the group's configurations in order |
+//! | `rescan` | re-replicates objects for the next configuration |
+//! | `eligibility` | boot acknowledgements and the lease |
+//! | `ownership` | decides whether this group is the object's home |
+//! | `position_delta` | sends moves without their values |
 //!
 #![doc = include_str!("protocol.md")]
 
@@ -78,24 +88,27 @@ use reconfiguration::Reconfiguration;
 use rescan::ShardRescan;
 use round::{ObjectQueue, PendingOp};
 
-/// Into how many shards a node divides its registers. Each has a worker of its own. On disk and for ever.
+/// Number of register shards per node, each with its own worker. Part of the disk format: it must
+/// never change.
 pub const SHARDS: u8 = 8;
 
-/// Returns the shard that an object belongs to on every node: XXH3 (64 bits, seed 0) of its id, modulo [`SHARDS`].
+/// Returns an object's shard, which is the same on every node: XXH3 (64 bits, seed 0) of its id,
+/// modulo [`SHARDS`].
 pub fn shard_of(id: &ObjectId) -> u8 {
     (xxh3_64(id.as_str().as_bytes()) % u64::from(SHARDS)) as u8
 }
 
-/// The registers of one shard at one node: its proposer and its acceptor.
+/// The state machine of one shard on one node: its proposer and its acceptor.
 #[derive(Debug)]
 pub struct Registers {
     owner: ShardOwner,
     options: RegisterOptions,
-    /// What was handed over to be kept last; `None` = no configuration has been adopted.
+    /// The latest shard state, durable or not; `None` = no configuration is installed.
     state: Option<ShardState>,
-    /// Whether `state` has to be kept with what this step writes.
+    /// Whether `state` must be persisted with this step's writes.
     is_state_dirty: bool,
-    /// Whether the store has refused `state`: it is kept with the next write, or when something depends on it.
+    /// Whether the store refused `state`. It is retried with the next write, or when something
+    /// depends on it.
     is_state_refused: bool,
     counters: ReservedCounters,
     promises: Promises,
@@ -105,38 +118,38 @@ pub struct Registers {
     lease: Lease,
     rescan: Option<ShardRescan>,
     queues: BTreeMap<ObjectId, ObjectQueue>,
-    /// The running requests, and the object of each.
+    /// Local operations in flight.
     pending_ops: BTreeMap<OpId, PendingOp>,
     timers: BTreeSet<(MonotonicUs, Timer)>,
     prepared: PreparedCache,
-    /// The members whose stores did not take something, and until when that is remembered.
+    /// Members whose stores recently refused a write, and when each entry expires.
     unwritable: BTreeMap<NodeId, MonotonicUs>,
     thrifty_reads: thrifty::ThriftyQuorum,
     thrifty_prepares: thrifty::ThriftyQuorum,
     counts: ShardStats,
-    /// The random numbers of this step.
+    /// Random seed of this step.
     entropy: u64,
-    /// What the local replica answers to this node's own rounds, in this step.
+    /// The local acceptor's responses to this node's own rounds, handled within the step.
     local_responses: VecDeque<PaxosMessage>,
-    /// Some objects that the store has nothing of. Nobody else writes there.
+    /// Negative cache: objects absent from the store. It stays valid because this shard is the only
+    /// writer.
     unknown: BTreeSet<ObjectId>,
-    /// The objects for which something may begin, in this step.
+    /// Objects whose queues may be able to advance in this step.
     runnable: BTreeSet<ObjectId>,
     out: Vec<RegisterEffect>,
 }
 
-/// What a time is waited for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// A request is given up.
+    /// An operation's deadline.
     Deadline(OpId),
-    /// A round sends again, or begins again.
+    /// A round's resend or restart.
     Round(ObjectId),
-    /// A read does.
+    /// A query's resend or fallback.
     Query(ObjectId),
 }
 
-/// What every part of a step needs.
+/// The inputs shared by all parts of a step.
 #[derive(Clone, Copy)]
 struct StepContext<'a> {
     now: Now,

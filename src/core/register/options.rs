@@ -1,58 +1,58 @@
-//! The options of a shard of registers: its node, its limits and its timing.
+//! Options of a register shard: owner, limits, timing and fault flags.
 
 use crate::model::node_id::NodeId;
 
-/// Whose registers they are.
+/// The member that a shard's registers belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardOwner {
-    /// This node.
     pub node: NodeId,
-    /// The group that it is a member of.
     pub group: String,
-    /// The claim under which it is.
     pub incarnation: u64,
 }
 
-/// The limits and the pace of one shard. Times are microseconds.
+/// Limits and timing of one shard. Times are in microseconds.
 #[derive(Debug, Clone)]
 pub struct RegisterOptions {
-    /// The most requests of this node at a time; more are refused as busy.
+    /// Maximum number of local operations in flight; more are refused as busy.
     pub in_flight_max: usize,
-    /// The most requests that wait for their turn on one object; more are refused as busy.
+    /// Maximum number of operations queued on one object; more are refused as busy.
     pub queue_max: usize,
-    /// The most changes of one object that are decided in one round.
+    /// Maximum number of changes batched into one round.
     pub batch_max: usize,
-    /// The most bytes of values in such a round, unless one alone has more.
+    /// Maximum value bytes in a batch. A single change may exceed it.
     pub batch_bytes_max: usize,
-    /// The most objects with something that is not durable yet; requests of other nodes beyond that are dropped, and come
-    /// again.
+    /// Maximum number of objects with writes that are not durable yet. Above it, peers' requests
+    /// are dropped; they resend them.
     pub dirty_max: usize,
-    /// The most bytes of values that are not durable yet, as above.
+    /// The same limit in value bytes.
     pub dirty_bytes_max: usize,
-    /// The most objects whose next round needs no first phase (rule 11).
+    /// Maximum number of prepared objects, whose next round skips phase 1 (rule 11).
     pub prepared_max: usize,
-    /// The most bytes of their values.
+    /// Maximum value bytes of prepared objects.
     pub prepared_bytes_max: usize,
-    /// The most objects that are rescanned at a time.
+    /// Maximum number of objects rescanned concurrently.
     pub rescans_max: usize,
-    /// The most messages that wait while a configuration is adopted; more are dropped, and come again.
+    /// Maximum number of messages buffered during a reconfiguration. More are dropped; their
+    /// senders resend them.
     pub buffered_max: usize,
-    /// The most bytes of values in them.
+    /// Maximum value bytes of buffered messages.
     pub buffered_bytes_max: usize,
-    /// After how long a message without an answer is sent again for the first time.
+    /// Initial resend timeout.
     pub resend_us: u64,
-    /// The longest time between two times of sending.
+    /// Maximum resend timeout.
     pub resend_max_us: u64,
-    /// How long a read waits for the last replicas when a quorum has answered and does not agree, and a read or a create for those that it has asked
-    /// first before it asks the others.
+    /// How long a read waits for the remaining replicas when a quorum has responded but disagrees.
+    /// Also how long a read or a create waits for its thrifty quorum before it asks the other
+    /// replicas.
     pub hedge_delay_us: u64,
-    /// How long what is for all replicas, such as a repair, waits for the last ones when a quorum has it.
+    /// How long a round that targets all replicas, such as a repair, waits for stragglers once it
+    /// has a quorum.
     pub straggler_timeout_us: u64,
-    /// The mean wait before a round that met another one begins again, the first time.
+    /// Mean backoff after a round's first conflict.
     pub backoff_us: u64,
-    /// The longest such wait.
+    /// Maximum backoff.
     pub backoff_max_us: u64,
-    /// Mistakes put in on purpose.
+    /// Planted bugs.
     #[cfg(test)]
     pub faults: RegisterFaults,
 }
@@ -85,7 +85,7 @@ impl Default for RegisterOptions {
 }
 
 impl RegisterOptions {
-    /// Returns the mistakes that a test has put in; elsewhere there are none.
+    /// Returns the fault flags; all are off outside tests.
     pub(super) const fn faults(&self) -> RegisterFaults {
         #[cfg(test)]
         return self.faults;
@@ -94,104 +94,105 @@ impl RegisterOptions {
     }
 }
 
-/// Mistakes that the simulation must catch. Each breaks one rule. Only tests can switch them on: in other builds the compiler
-/// sees that all are off, and leaves the wrong branches out.
+/// Fault flags: planted bugs that the simulation must catch. Each breaks one rule. Only tests can
+/// set them; in other builds they are constant, and the compiler removes the faulty branches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RegisterFaults {
-    /// Rule 1: ballots do not carry the epoch.
+    /// Rule 1: ballots omit the epoch.
     pub ballot_without_epoch: bool,
     /// Rule 1: the counter is not durable.
     pub volatile_counter: bool,
-    /// Rule 2: replies leave before what they depend on is durable.
+    /// Rule 2: responses are sent before the state that they depend on is durable.
     pub reply_before_durable: bool,
-    /// Rule 2: what was promised without a write is forgotten in a restart.
+    /// Rule 2: a restart forgets in-memory promises.
     pub volatile_promise: bool,
-    /// Rule 3: the newest configuration is adopted, and those before it are skipped.
+    /// Rule 3: the newest configuration is installed, skipping those before it.
     pub skip_configurations: bool,
-    /// Rule 4: messages of a lower epoch are taken part in.
+    /// Rule 4: messages of a lower epoch are processed.
     pub no_epoch_check: bool,
-    /// Rule 4: a value that has changed on its way is taken.
+    /// Rule 4: a value corrupted in transit is accepted.
     pub unchecked_value: bool,
-    /// Rule 4: whose store does not take a value may still accept another copy of it.
+    /// Rule 4: a replica that declined a value may still accept a duplicate of it.
     pub declined_is_not_final: bool,
-    /// Rule 4: what some replicas decline counts as not done, whatever the others do.
+    /// Rule 4: a proposal that only some replicas declined is reported as not applied.
     pub declined_by_some: bool,
-    /// Rule 4: with a write that the store has refused, the promise before it is forgotten.
+    /// Rule 4: a write that the store refused also loses the preceding promise.
     pub undone_promise_is_lost: bool,
-    /// A joint quorum is one of the new set.
+    /// A joint quorum needs only the new set.
     pub joint_quorum_of_new: bool,
-    /// A joint quorum is one of the old set.
+    /// A joint quorum needs only the old set.
     pub joint_quorum_of_old: bool,
-    /// Rule 6: a change is evaluated again after its second phase began.
+    /// Rule 6: a change is evaluated again after it was proposed.
     pub evaluate_again: bool,
-    /// Rule 6: ballots under which a value was offered are forgotten once it seems that none was taken.
+    /// Rule 6: a round forgets its proposals once none appears to be decided.
     pub forget_proposals: bool,
-    /// Rule 6: where nothing is, nothing was in earlier epochs either.
+    /// Rule 6: an absent value is assumed to have been absent in earlier epochs too.
     pub proposals_of_any_epoch: bool,
-    /// Rule 6: what a value does not remember is taken for never done.
+    /// Rule 6: an effect missing from the history is assumed never to have happened.
     pub history_assumed_complete: bool,
-    /// Rule 6: the past of a value that others have written is not passed on.
+    /// Rule 6: the history of a value written by another proposer is not passed on.
     pub history_is_lost: bool,
     /// Rule 7: a refusal is not confirmed.
     pub unconfirmed_refusal: bool,
-    /// Rule 7: the shortcut of a refusal is taken although an own value may be on its way.
+    /// Rule 7: a refusal skips phase 2 although the round has an outstanding proposal.
     pub refuse_with_proposals: bool,
-    /// Rule 8: a read returns the highest of a quorum's answers.
+    /// Rule 8: a read returns the value with the highest ballot in a quorum.
     pub read_highest: bool,
     /// Rule 9: there is no rescan.
     pub no_rescan: bool,
-    /// Rule 9: the rescan is reported when it begins.
+    /// Rule 9: the rescan is reported as finished when it starts.
     pub rescanned_at_once: bool,
     /// Rule 10: a tombstone is dropped when a majority has it.
     pub drop_by_majority: bool,
-    /// Rule 10: dropping sets no floor.
+    /// Rule 10: dropping a tombstone does not raise the floor.
     pub no_floor: bool,
-    /// Rule 10: the floor is what was accepted, not what was promised.
+    /// Rule 10: the floor is raised to the accepted ballot instead of the promised one.
     pub floor_is_accepted: bool,
     /// Rule 10: the floor is not durable.
     pub volatile_floor: bool,
-    /// Rule 11: what is promised along with an acceptance is used in the next epoch.
+    /// Rule 11: a piggybacked promise is used in a later epoch.
     pub piggyback_across_epochs: bool,
-    /// Rule 11: acceptors do not promise what the proposer counts on.
+    /// Rule 11: acceptors omit the piggybacked promise that the proposer relies on.
     pub piggyback_without_promise: bool,
     /// Rule 12: the tombstone of an expired object is newer than every write.
     pub expire_as_newest: bool,
-    /// Rule 13: a replica whose copy does not read back says that it has accepted nothing.
+    /// Rule 13: a replica with a corrupt copy reports that it has accepted nothing.
     pub damage_is_absence: bool,
-    /// Rule 13: what a replica says whose copy does not read back counts as any other answer.
+    /// Rule 13: the response of a replica with a corrupt copy counts like any other.
     pub damage_counts: bool,
-    /// Rule 14: of an object that has lost its old majority, a majority of the new set is heard.
+    /// Rule 14: a forced object needs responses from only a majority of the new set.
     pub forced_needs_only_majority: bool,
-    /// Rule 14: a member takes part for ever.
+    /// Rule 14: leases never expire.
     pub lease_has_no_end: bool,
-    /// Rule 18: a new start takes part at once.
+    /// Rule 18: a new boot is eligible without acknowledgements.
     pub eligible_at_once: bool,
-    /// Rule 18: it does so once a majority of the replicas knows of it, the node itself included.
+    /// Rule 18: a new boot is eligible once a majority that includes the node itself knows it.
     pub eligible_by_majority: bool,
-    /// Rule 21: the proposer's clock alone ends an object.
+    /// Rule 21: the proposer's clock alone expires an object.
     pub local_clock_expires: bool,
-    /// Rule 22: any clock sets deadlines.
+    /// Rule 22: an unconfirmed clock may set expiry times.
     pub any_deadline: bool,
-    /// Rule 23: versions from the future are taken.
+    /// Rule 23: future versions are accepted.
     pub versions_of_any_time: bool,
-    /// Rule 24: a move is applied to whatever was accepted.
+    /// Rule 24: a move is applied to any accepted value, regardless of its base.
     pub moves_any_base: bool,
-    /// Rule 24: a replica says that it has the same as the proposer without looking.
+    /// Rule 24: a replica reports the same value as the proposer's without comparing ballots.
     pub same_value_unchecked: bool,
-    /// Home rule 4: what is sealed is read and changed.
+    /// Home rule 4: a sealed object is still read and changed.
     pub sealed_serves: bool,
-    /// Home rule 3: an object arrives, or is born, whatever the register has had before.
+    /// Home rule 3: an object arrives or is created regardless of the register's earlier home
+    /// epochs.
     pub arrives_any_time: bool,
-    /// Home rule 6: what is refused is not written.
+    /// Home rule 6: the refusal of a home epoch is not persisted.
     pub refusal_is_not_written: bool,
-    /// Home rule 9: what was forgotten counts as never been.
+    /// Home rule 9: a purged register counts as never having existed.
     pub no_home_floor: bool,
-    /// Home rule 9: a register is forgotten however low the floor is.
+    /// Home rule 9: a register is purged regardless of the home floor.
     pub forgets_homes: bool,
 }
 
 impl RegisterFaults {
-    /// No mistake.
+    /// All flags off.
     pub const NONE: Self = Self {
         ballot_without_epoch: false,
         volatile_counter: false,

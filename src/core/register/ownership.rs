@@ -1,6 +1,8 @@
-//! Whether an object lives in this group, and the steps between the groups (home rules 3 to 9).
+//! Ownership checks, and the ownership changes that transfer an object between groups (home rules 3
+//! to 9).
 //!
-//! Invariant: what a register holds of which this group is not the home is neither read nor changed, but by such a step.
+//! Invariant: if this group is not an object's home, only an ownership change reads or changes its
+//! register.
 
 use super::{
     History, OpId, RegisterOutcome, Registers, Value,
@@ -13,15 +15,17 @@ use crate::{
 };
 
 impl Registers {
-    /// Returns how a register stands towards other groups, as it says itself.
+    /// Returns the ownership recorded in the register.
     fn stored_ownership(value: &Value, history: &History) -> Ownership {
         history.ownership().cloned().unwrap_or_else(|| Ownership::implicit(value))
     }
 
-    /// Returns the same as it counts here: of a register without a value the group may have forgotten what it was (home rule 9).
+    /// Returns the ownership that applies. For an absent value it includes the home floor, because
+    /// the register may have been purged (home rule 9).
     ///
-    /// That a number is used up is final only once it is written: a birth that a minority of the replicas has taken before the floor was
-    /// raised may still be found by another round, and be decided. So a step writes what it tells.
+    /// A home epoch is finally used up only once that is written: a create that a minority accepted
+    /// before the floor rose can still be found and decided by another round. So an ownership
+    /// change writes what it reports.
     fn effective_ownership(&self, (value, history): (&Value, &History)) -> Ownership {
         let mut ownership = Self::stored_ownership(value, history);
         if *value == Value::Absent && !self.options.faults().no_home_floor {
@@ -34,15 +38,15 @@ impl Registers {
         self.state.as_ref().map_or(HomeEpoch::NONE, |state| state.configuration.home_floor())
     }
 
-    /// Returns how a register stands of an object that does not live here, and for which it cannot begin to under the number of
-    /// `create_epoch`. In a group that is alone it begins to without one.
+    /// Returns the ownership if this group is not the object's home and cannot become it under
+    /// `create_epoch`. A standalone group needs no home epoch to become the home.
     pub(super) fn ownership_if_not_home(
         &self,
         id: &ObjectId,
         (value, history): (&Value, &History),
         create_epoch: Option<HomeEpoch>,
     ) -> Option<Ownership> {
-        // What a group keeps for itself never leaves it.
+        // Hidden objects never leave their group.
         let is_federated = !id.is_hidden()
             && self.state.as_ref().is_some_and(|state| state.configuration.is_federated());
         let is_here = match history.ownership() {
@@ -60,12 +64,13 @@ impl Registers {
         (!is_created).then_some(ownership)
     }
 
-    /// Returns the number under which an object may be born here for a request.
+    /// Returns the home epoch under which an operation may create its object here.
     pub(super) fn create_epoch(&self, op: OpId) -> Option<HomeEpoch> {
         self.pending_ops.get(&op).and_then(|PendingOp { create_epoch, .. }| *create_epoch)
     }
 
-    /// Returns how the register stands once an object is born in it; `None` = there was one, or nobody had to be asked.
+    /// Returns the ownership after a create; `None` = the object already existed, or no home epoch
+    /// was needed.
     pub(super) fn ownership_on_create(
         &self,
         (found, history): (&Value, &History),
@@ -75,7 +80,7 @@ impl Registers {
         Some(self.effective_ownership((found, history)).as_home(epoch))
     }
 
-    /// Says what reads find in a register.
+    /// Returns the response that reads get for a register.
     pub(super) fn read_response(
         &self,
         id: &ObjectId,
@@ -87,8 +92,8 @@ impl Registers {
         }
     }
 
-    /// Tells whether a register without an object may be forgotten: nobody has to hear anything of it any more, and the floor of the
-    /// group is above all that it has refused (home rule 9).
+    /// Returns whether a register without an object may be purged: no other group still needs its
+    /// state, and the home floor covers all home epochs that it has refused (home rule 9).
     pub(super) fn may_purge(&self, history: &History) -> bool {
         let forgets_all = self.options.faults().forgets_homes;
         let ownership = history.ownership().filter(|_| !forgets_all);
@@ -97,7 +102,7 @@ impl Registers {
         })
     }
 
-    /// Takes a step towards another group, or from one.
+    /// Applies an ownership change.
     pub(super) fn evaluate_ownership_change(
         &self,
         op: OpId,

@@ -1,4 +1,4 @@
-//! The requests of this node, from their start to their end. Each ends once.
+//! Deadlines and completion of local operations. Each operation completes exactly once.
 
 use super::{
     OpId, RegisterEffect, RegisterOutcome, Registers, ReplicaMask, Ticket, Timer,
@@ -8,14 +8,14 @@ use super::{
 use crate::model::object::ObjectId;
 
 impl Registers {
-    /// Ends a request, unless it has ended.
+    /// Completes an operation, if it is still pending.
     pub(super) fn end(&mut self, op: OpId, ended: RegisterOutcome) {
         let Some(waiter) = self.pending_ops.remove(&op) else { return };
         self.timers.remove(&(waiter.deadline, Timer::Deadline(op)));
         self.emit_end(op, ended);
     }
 
-    /// Says that a request has ended.
+    /// Counts and emits an outcome.
     pub(super) fn emit_end(&mut self, op: OpId, ended: RegisterOutcome) {
         match &ended {
             RegisterOutcome::Unknown => self.counts.unknown += 1,
@@ -27,12 +27,12 @@ impl Registers {
         self.out.push(RegisterEffect::End { op, ended });
     }
 
-    /// Ends a request once `ticket` is durable.
+    /// Completes an operation once `ticket` is durable.
     pub(super) fn end_after(&mut self, ticket: Option<Ticket>, op: OpId, ended: RegisterOutcome) {
         self.when_durable(ticket, OnDurable::End { op, ended });
     }
 
-    /// Ends several requests alike.
+    /// Completes several operations with the same outcome.
     pub(super) fn end_each(
         &mut self,
         ops: impl IntoIterator<Item = OpId>,
@@ -43,7 +43,7 @@ impl Registers {
         }
     }
 
-    /// From now on the requests of this round may have taken effect.
+    /// Marks the round's operations as proposed: from now on they may take effect.
     pub(super) fn mark_proposed(&mut self, round: &Round) {
         for op in round.ops() {
             if let Some(waiter) = self.pending_ops.get_mut(&op) {
@@ -52,19 +52,19 @@ impl Registers {
         }
     }
 
-    /// Tells whether a request may have taken effect.
+    /// Returns whether an operation may have taken effect.
     pub fn is_proposed(&self, op: OpId) -> bool {
         self.pending_ops.get(&op).is_none_or(|waiter| waiter.is_proposed)
     }
 
-    /// Ends a round whose outcome is unknown. Its reads go on with the next one.
+    /// Ends a round with an unknown outcome. Its reads pass to the next round.
     pub(super) fn give_up(&mut self, id: &ObjectId, mut round: Box<Round>) {
         let queue = self.queues.entry(id.clone()).or_default();
         queue.round_readers.append(&mut round.readers);
         self.fail(id, &round);
     }
 
-    /// Ends a round that cannot go on, with all who wait for it.
+    /// Ends a round that cannot proceed, and fails all its operations.
     pub(super) fn fail(&mut self, id: &ObjectId, round: &Round) {
         self.cancel_timer(id, round);
         let no_quorum = no_quorum(round);
@@ -75,7 +75,7 @@ impl Registers {
         self.runnable.insert(id.clone());
     }
 
-    /// A request's time is over.
+    /// Fails an operation whose deadline has passed.
     pub(super) fn on_deadline(&mut self, op: OpId) {
         let Some(PendingOp { id, is_proposed, .. }) = self.pending_ops.get(&op) else { return };
         let (id, is_proposed) = (id.clone(), *is_proposed);
@@ -88,7 +88,7 @@ impl Registers {
         self.forget(op, &id);
     }
 
-    /// The caller does not wait for a request any more.
+    /// Drops an operation whose caller no longer waits.
     pub(super) fn on_abandon(&mut self, op: OpId) {
         let Some(waiter) = self.pending_ops.remove(&op) else { return };
         self.timers.remove(&(waiter.deadline, Timer::Deadline(op)));
@@ -109,7 +109,7 @@ impl Registers {
         self.runnable.insert(id.clone());
     }
 
-    /// Says how many replicas have answered to what runs for an object.
+    /// Returns `NoQuorum` with the response count of the object's current round or query.
     fn no_quorum_outcome(&self, id: &ObjectId) -> RegisterOutcome {
         let queue = self.queues.get(id);
         let round = queue.and_then(|queue| queue.round.as_ref());
@@ -124,7 +124,7 @@ impl Registers {
         }
     }
 
-    /// Ends everything: this node is no member any more.
+    /// Fails all operations, because this node is no longer a member.
     pub(super) fn end_all(&mut self) {
         let ops: Vec<_> =
             self.pending_ops.iter().map(|(op, waiter)| (*op, waiter.is_proposed)).collect();
@@ -140,14 +140,14 @@ impl Registers {
     }
 }
 
-/// Says how many replicas have answered to a round.
+/// Returns `NoQuorum` with the round's response count.
 fn no_quorum(round: &Round) -> RegisterOutcome {
     let (responded, needed) = round.set.shortage(round.responses().0);
     RegisterOutcome::NoQuorum { responded, needed }
 }
 
 impl Round {
-    /// Returns the requests that it decides about.
+    /// Returns the operations that this round decides.
     pub fn ops(&self) -> Vec<OpId> {
         match &self.task {
             RoundTask::Changes(changes) => changes.iter().map(|(op, _)| *op).collect(),

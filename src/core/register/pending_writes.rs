@@ -1,6 +1,8 @@
-//! What is being written to the disk: the newest state of each object that is not durable yet, and everything that waits for it.
+//! Writes that are not durable yet: the newest state of each such object, and the actions that wait
+//! for them.
 //!
-//! Invariant: what depends on a ticket leaves only after that ticket and all earlier ones are durable (rule 2).
+//! Invariant: an action that depends on a ticket runs only after that ticket and all earlier ones
+//! are durable (rule 2).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,18 +12,18 @@ use super::{
 };
 use crate::model::{node_id::NodeId, object::ObjectId, trace::TraceContext};
 
-/// What is done once something is durable.
+/// An action deferred until a ticket is durable.
 #[derive(Debug)]
 pub(super) enum OnDurable {
-    /// Another node is told.
+    /// Send a message to another node.
     Send { to: NodeId, message: RegisterMessage, trace: TraceContext },
-    /// The local replica answers to this node's own round.
+    /// Deliver the local acceptor's response to this node's own round.
     Reply(PaxosMessage),
-    /// A request ends.
+    /// Complete an operation.
     End { op: OpId, ended: RegisterOutcome },
 }
 
-/// The state of an object that is not durable yet.
+/// An object's state that is not durable yet.
 #[derive(Debug)]
 struct DirtyRegister {
     /// `None` = deleted.
@@ -29,65 +31,65 @@ struct DirtyRegister {
     ticket: Ticket,
 }
 
-/// What one ticket stands for.
+/// The writes and deferred actions of one ticket.
 #[derive(Debug, Default)]
 pub(super) struct PendingBatch {
     ids: Vec<ObjectId>,
     pub on_durable: Vec<OnDurable>,
-    /// The limits of the counter, of the versions and of the promises that it makes durable.
+    /// The counter limit, version limit and promise ceiling that this batch persists.
     pub limits: Option<(u64, u64, Ballot)>,
-    /// Why the store has refused it, if so.
+    /// The reason, if the store refused the batch.
     refused: Option<String>,
 }
 
-/// What the store has refused to keep.
+/// A batch that the store refused.
 #[derive(Debug)]
 pub(super) struct RefusedBatch {
-    /// What has waited for it.
+    /// The actions that waited for it.
     pub on_durable: Vec<OnDurable>,
-    /// The objects that are again as they were kept before, each with what was promised of it; `None` = it was deleted.
+    /// The objects that revert to their last persisted state, each with the promise in the refused
+    /// write; `None` = the write was a deletion.
     pub objects: Vec<(ObjectId, Option<Ballot>)>,
-    /// Whether the state of the shard was in it.
+    /// Whether the batch included the shard state.
     pub had_state: bool,
-    /// Why it was refused.
     pub reason: String,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct PendingWrites {
-    /// The tickets that are not durable, in order.
+    /// The batches that are not durable yet, in ticket order.
     outstanding: VecDeque<PendingBatch>,
-    /// How many were before.
+    /// Number of completed tickets.
     done: u64,
     dirty: BTreeMap<ObjectId, DirtyRegister>,
     bytes: usize,
-    /// What this step writes.
+    /// The batch of the current step.
     staged: PendingBatch,
     last_with_state: Ticket,
 }
 
 impl PendingWrites {
-    /// Returns the ticket of what this step writes.
+    /// Returns the ticket of the current step's batch.
     pub fn ticket(&self) -> Ticket {
         Ticket(self.done + self.outstanding.len() as u64 + 1)
     }
 
-    /// Returns the ticket that a state of the shard was kept with last; 0 = none.
+    /// Returns the last ticket that included the shard state; 0 = none.
     pub fn last_with_state(&self) -> Ticket {
         self.last_with_state
     }
 
-    /// Tells whether everything is durable.
+    /// Returns whether all issued batches have completed.
     pub fn is_idle(&self) -> bool {
         self.outstanding.is_empty()
     }
 
-    /// Tells whether this step writes an object.
+    /// Returns whether the current step writes an object.
     pub fn has_staged(&self) -> bool {
         !self.staged.ids.is_empty()
     }
 
-    /// Returns how many objects are not durable, and the bytes of their values.
+    /// Returns the number of dirty objects and their value bytes.
     pub fn dirty(&self) -> (usize, usize) {
         (self.dirty.len(), self.bytes)
     }
@@ -97,12 +99,12 @@ impl PendingWrites {
         self.dirty.get(id).map(|dirty| (dirty.register.as_ref(), dirty.ticket))
     }
 
-    /// Returns the ticket after which what is known of an object is durable; `None` = it is.
+    /// Returns the ticket that makes an object's state durable; `None` = it already is.
     pub fn pending(&self, id: &ObjectId) -> Option<Ticket> {
         self.dirty.get(id).map(|dirty| dirty.ticket)
     }
 
-    /// Writes an object in this step; `None` deletes it.
+    /// Stages a register write in this step; `None` deletes the register.
     pub fn write(&mut self, id: &ObjectId, register: Option<Register>) -> Ticket {
         let ticket = self.ticket();
         self.bytes += len_bytes(register.as_ref());
@@ -114,7 +116,7 @@ impl PendingWrites {
         ticket
     }
 
-    /// Gives `after` back if nothing has to be waited for.
+    /// Defers `after` until `ticket` is durable. Returns it if it can run now.
     pub fn defer(&mut self, ticket: Option<Ticket>, after: OnDurable) -> Option<OnDurable> {
         let Some(index) = ticket.and_then(|ticket| ticket.0.checked_sub(self.done + 1)) else {
             return Some(after);
@@ -124,7 +126,7 @@ impl PendingWrites {
         None
     }
 
-    /// Ends a step: returns what it wants kept. `state` is the shard's, if it has changed.
+    /// Ends a step and returns its write batch, if any. `state` is the shard state, if it changed.
     pub fn flush(&mut self, state: Option<ShardState>) -> Option<RegisterEffect> {
         if self.staged.ids.is_empty() && state.is_none() {
             return None;
@@ -146,7 +148,7 @@ impl PendingWrites {
         Some(RegisterEffect::Persist { ticket, state, writes, ends })
     }
 
-    /// Takes the next ticket, up to `ticket`, as durable.
+    /// Pops the oldest outstanding batch as durable, unless `ticket` has already completed.
     pub fn pop_persisted(&mut self, ticket: Ticket) -> Option<PendingBatch> {
         if self.done >= ticket.0 {
             return None;
@@ -164,8 +166,8 @@ impl PendingWrites {
 }
 
 impl PendingWrites {
-    /// Notes that the store has refused a ticket. The answers to earlier ones may still come: until they have, what is durable in
-    /// the end is not known.
+    /// Marks a ticket as refused. The rollback waits for the completions of earlier tickets,
+    /// because the durable state is unknown until then.
     pub fn mark_refused(&mut self, ticket: Ticket, reason: &str) {
         let index = ticket.0.checked_sub(self.done + 1);
         if let Some(slot) = index.and_then(|index| self.outstanding.get_mut(index as usize)) {
@@ -173,7 +175,7 @@ impl PendingWrites {
         }
     }
 
-    /// Returns the next ticket that writes an object. What an earlier one was to write is in it.
+    /// Returns the next ticket that writes this object. That write subsumes earlier refused ones.
     pub fn next_write_ticket(&self, id: &ObjectId) -> Option<Ticket> {
         self.dirty.get(id)?;
         let writes = |batch: &PendingBatch| batch.ids.contains(id);
@@ -181,7 +183,8 @@ impl PendingWrites {
         Some(Ticket(self.done + 1 + index as u64))
     }
 
-    /// Takes back the next ticket if the store has refused it. What a later ticket writes again is not undone: it has all of it.
+    /// Rolls back the oldest outstanding batch if the store refused it. Objects that a later ticket
+    /// writes again are not rolled back: that write subsumes this one.
     pub fn pop_refused(&mut self) -> Option<RefusedBatch> {
         let next = self.outstanding.pop_front_if(|next| next.refused.is_some())?;
         self.done += 1;

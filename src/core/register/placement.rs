@@ -1,5 +1,5 @@
-//! Which members keep an object, and how many of them are a quorum. This is the same on every node and must never change: by
-//! another rule, objects would not be found.
+//! Replica placement and quorums. Placement is the same on every node and must never change, or
+//! existing objects would not be found.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +11,9 @@ use crate::{
     model::{node_id::NodeId, object::ObjectId},
 };
 
-/// Returns the members that keep an object, best first: rendezvous hashing (Thaler and Ravishankar, 1998) with XXH3 (64
-/// bits, seed 0) over the 32 bytes of the member's key and then those of the id. The highest come first, and of two that are equal
-/// the lesser [`NodeId`].
+/// Returns an object's replicas in rank order, by rendezvous hashing (Thaler and Ravishankar,
+/// 1998). The score is XXH3 (64 bits, seed 0) over the 32 bytes of the member's key followed by the
+/// id. Higher scores come first; the lesser [`NodeId`] wins a tie.
 pub fn replicas(id: &ObjectId, members: &BTreeSet<NodeId>, replication_factor: u32) -> Vec<NodeId> {
     let mut input = Vec::with_capacity(32 + id.as_str().len());
     let mut ranked: Vec<_> = members
@@ -30,21 +30,22 @@ pub fn replicas(id: &ObjectId, members: &BTreeSet<NodeId>, replication_factor: u
     ranked.into_iter().map(|(_, node)| node).collect()
 }
 
-/// Tells whether a node keeps an object under a configuration: if not, and the configuration is stable, it deletes its copy
-/// when it adopts it (rule 3).
+/// Returns whether a node is a replica of an object. If not, it deletes its copy when it installs
+/// the configuration, provided that is stable (rule 3).
 pub fn is_replica(node: NodeId, id: &ObjectId, configuration: &Configuration) -> bool {
     ReplicaSet::of(id, configuration).index_of(node).is_some()
 }
 
-/// Tells whether an object that was accepted takes part in the rescan of a configuration (rule 9): it does if its replica
-/// set changes. An object with a lost replica always does: the new set has nobody who is lost.
+/// Returns whether an accepted object must be rescanned (rule 9), which is when its replica set
+/// changes. That always holds for an object with a lost replica, since the new set excludes lost
+/// members.
 pub fn is_rescanned(id: &ObjectId, configuration: &Configuration) -> bool {
     let set = ReplicaSet::of(id, configuration);
     set.old.is_some_and(|old| old.surviving != set.new || old.surviving.count() < old.count)
 }
 
-/// Puts the objects of a rescan into the order in which a node takes them: first those whose first replica it is. Members begin with
-/// different ones then, and find the others settled when they come to them.
+/// Sorts the objects of a rescan by this node's rank in their replica sets. Members then start with
+/// different objects, and find the others already replicated when they reach them.
 pub fn rescan_order(
     node: NodeId,
     mut ids: Vec<ObjectId>,
@@ -54,23 +55,21 @@ pub fn rescan_order(
     ids
 }
 
-/// Tells whether an object has lost the majority of its old replicas (rule 14).
+/// Returns whether an object has lost the majority of its old replicas (rule 14).
 pub fn is_forced(id: &ObjectId, configuration: &Configuration) -> bool {
     configuration.is_forced() && ReplicaSet::of(id, configuration).is_forced()
 }
 
-/// What a configuration means for a register that a node has.
+/// The effect of installing a configuration on a local register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegisterFate {
-    /// Nothing.
     Stays,
-    /// It is not the node's any more (rule 3).
+    /// Deleted: the node is no longer a replica (rule 3).
     Gone,
-    /// It takes part in the rescan (rule 9).
+    /// Included in the rescan (rule 9).
     Rescanned,
 }
 
-/// Decides what a configuration that a node adopts means for one of its registers.
 pub fn fate(
     id: &ObjectId,
     is_accepted: bool,
@@ -84,13 +83,14 @@ pub fn fate(
     }
 }
 
-/// Tells whether a node takes part in a configuration, as an old member or as a new one.
+/// Returns whether a node is a new member, or an old member that is not lost.
 pub(super) fn is_participant(configuration: &Configuration, node: NodeId) -> bool {
     let is_old = |old: &OldConfiguration| old.members.contains(&node) && !old.lost.contains(&node);
     configuration.members.contains(&node) || configuration.old.as_ref().is_some_and(is_old)
 }
 
-/// Tells whether enough of the others have taken note of a node's start for whatever object there may be (rule 18).
+/// Returns whether enough members have acknowledged a node's boot for every possible object (rule
+/// 18).
 pub(super) fn is_acked_for_all(
     configuration: &Configuration,
     node: NodeId,
@@ -103,7 +103,7 @@ pub(super) fn is_acked_for_all(
         if missing == 0 || !lost.is_empty() {
             return missing == 0;
         }
-        // In the worst case all of these keep the object, with this node or without it.
+        // Worst case: all missing members are replicas of one object, with or without this node.
         let those = [replicas.saturating_sub(1), replicas];
         let has = |others: usize| others.saturating_sub(missing) >= acks_needed(replicas, others);
         those.into_iter().all(has)
@@ -116,40 +116,36 @@ pub(super) fn is_acked_for_all(
         })
 }
 
-/// Some of the nodes of a [`ReplicaSet`], by their places in it.
+/// A subset of a [`ReplicaSet`], as a bit set of replica indices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReplicaMask(u128);
 
 impl ReplicaMask {
-    /// Returns the same with one more.
+    /// Returns the mask with `index` added.
     #[must_use]
     pub fn with(self, index: u32) -> Self {
         Self(self.0 | 1 << index)
     }
 
-    /// Tells whether a place is among them.
     pub fn contains(self, index: u32) -> bool {
         self.0 >> index & 1 == 1
     }
 
-    /// Returns those that are not in `other`.
+    /// Returns the set difference.
     #[must_use]
     pub fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
 
-    /// Returns those of both.
     #[must_use]
     pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Tells whether there are none.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Returns how many they are.
     pub fn count(self) -> u32 {
         self.0.count_ones()
     }
@@ -163,7 +159,7 @@ impl ReplicaMask {
     }
 }
 
-/// The nodes that keep one object under one configuration. Under a joint one that is two sets.
+/// The replicas of one object in one configuration. A joint configuration has an old and a new set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaSet {
     nodes: Vec<NodeId>,
@@ -171,17 +167,17 @@ pub struct ReplicaSet {
     old: Option<OldReplicas>,
 }
 
-/// The replicas that an object comes from.
+/// The old set of a joint configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct OldReplicas {
-    /// Those that are not lost.
+    /// The replicas that are not lost.
     surviving: ReplicaMask,
-    /// How many there were.
+    /// Size of the old set, including lost replicas.
     count: u32,
 }
 
 impl OldReplicas {
-    /// Tells whether those that are left are no majority (rule 14).
+    /// Returns whether the survivors fall short of a majority (rule 14).
     fn is_forced(self) -> bool {
         self.surviving.count() <= self.count / 2
     }
@@ -192,10 +188,9 @@ impl OldReplicas {
 }
 
 impl ReplicaSet {
-    /// The most nodes that it can have: two full sets.
+    /// Capacity: two full sets.
     const NODES_MAX: usize = 128;
 
-    /// Finds the nodes that keep an object.
     pub fn of(id: &ObjectId, configuration: &Configuration) -> Self {
         let Configuration { members, replication_factor, .. } = configuration;
         let mut set = Self { nodes: Vec::new(), new: ReplicaMask(0), old: None };
@@ -225,14 +220,14 @@ impl ReplicaSet {
         mask
     }
 
-    /// Returns the same with the new set alone: a mistake, for tests.
+    /// Drops the old set. A planted bug, for tests.
     pub(super) fn new_only(mut self) -> Self {
         self.old = None;
         self.nodes.truncate(self.new.count() as usize);
         self
     }
 
-    /// Returns the same with the old set alone: a mistake, for tests.
+    /// Drops the new set. A planted bug, for tests.
     pub(super) fn old_only(self) -> Self {
         let Some(old) = self.old else { return self };
         let of_old = self
@@ -245,50 +240,51 @@ impl ReplicaSet {
         Self { nodes, new, old: None }
     }
 
-    /// Returns the nodes, each once, with their places.
+    /// Returns each node once, with its replica index.
     pub fn nodes(&self) -> impl Iterator<Item = (u32, NodeId)> {
         self.nodes.iter().enumerate().map(|(index, node)| (index as u32, *node))
     }
 
-    /// Returns the place of a node; `None` = it does not keep the object.
+    /// Returns a node's replica index; `None` = it is not a replica.
     pub fn index_of(&self, node: NodeId) -> Option<u32> {
         self.nodes.iter().position(|held| *held == node).map(|index| index as u32)
     }
 
-    /// Returns all places.
+    /// Returns the mask of all replicas.
     pub fn all(&self) -> ReplicaMask {
         self.old.map_or(self.new, |old| self.new.union(old.surviving))
     }
 
-    /// Tells whether these are all.
+    /// Returns whether `those` includes every replica.
     pub fn has_all(&self, those: ReplicaMask) -> bool {
         self.all().without(those).is_empty()
     }
 
-    /// Tells whether one node alone keeps the object, and no change is under way.
+    /// Returns whether `node` is the only replica and the configuration is stable.
     pub fn is_sole_replica(&self, node: NodeId) -> bool {
         self.old.is_none() && self.nodes == [node]
     }
 
-    /// Tells whether the object has lost the majority of its old replicas (rule 14).
+    /// Returns whether the object has lost the majority of its old replicas (rule 14).
     pub fn is_forced(&self) -> bool {
         self.old.is_some_and(OldReplicas::is_forced)
     }
 
-    /// Tells whether a value is decided once `those` have accepted it. No old majority is wanted where there is none.
+    /// Returns whether a value is decided once `those` have accepted it. A forced object needs no
+    /// old majority.
     pub fn is_write_quorum(&self, those: ReplicaMask) -> bool {
         let is_enough = |old: OldReplicas| old.is_forced() || old.has_majority(those);
         those.is_majority_of(self.new) && self.old.is_none_or(is_enough)
     }
 
-    /// Tells whether the answers of `those` are enough to see everything that was decided. Where the old majority is lost (rule
-    /// 14) all of them are needed: what it had kept may be on one of them alone.
+    /// Returns whether responses from `those` reveal every decided value. A forced object (rule 14)
+    /// needs all replicas, because a decided value may survive on only one of them.
     pub fn is_read_quorum(&self, those: ReplicaMask) -> bool {
         if self.is_forced() { self.has_all(those) } else { self.is_write_quorum(those) }
     }
 
-    /// Tells whether enough of the others in each set have taken note of a node's start (rule 18). `by_majority`: a mistake, for
-    /// tests.
+    /// Returns whether enough other replicas in each set have acknowledged a node's boot (rule 18).
+    /// `by_majority` is a planted bug, for tests.
     pub(super) fn is_boot_acked(
         &self,
         node: NodeId,
@@ -310,9 +306,10 @@ impl ReplicaSet {
             && self.old.is_none_or(|old| is_enough(old.surviving, old.count))
     }
 
-    /// Tells whether something may have been decided in which none of `those` took part. Who is lost may have. While there is an old
-    /// set, nothing is decided without a majority of it. `is_recent`: only what this configuration has decided is asked for, which took a
-    /// majority of the new set too.
+    /// Returns whether a quorum disjoint from `those` may have decided a value. Lost replicas may
+    /// have been in it. While there is an old set, every decision needs its majority. With
+    /// `is_recent`, only decisions of this configuration count, which also needed a majority of the
+    /// new set.
     pub fn may_have_decided_without(&self, those: ReplicaMask, is_recent: bool) -> bool {
         let is_majority_of_old = |old: OldReplicas| {
             let rest = old.count - those.intersection(old.surviving).count();
@@ -327,7 +324,7 @@ impl ReplicaSet {
         })
     }
 
-    /// Returns how many of `those` there are, and how many are needed, in the set that is short of them.
+    /// Returns how many of `those` are in the set that lacks a quorum, and how many it needs.
     pub fn shortage(&self, those: ReplicaMask) -> (u32, u32) {
         match self.old {
             Some(old) if old.is_forced() => (those.count(), self.all().count()),
@@ -356,7 +353,8 @@ mod tests {
         ObjectId::parse(text).unwrap()
     }
 
-    /// The vectors were made with another implementation: python-xxhash 4.1.0, `xxh3_64_intdigest(key + id)`.
+    /// The vectors come from an independent implementation: python-xxhash 4.1.0,
+    /// `xxh3_64_intdigest(key + id)`.
     #[test]
     fn placement_matches_test_vectors() {
         let long = "x".repeat(300);
@@ -380,7 +378,7 @@ mod tests {
         assert_eq!((hash(1), hash(2)), (0x8f87_3bc0_0fb5_74de, 0x7693_976f_c68a_5bd8));
     }
 
-    /// When any member leaves, no other member loses an object by it.
+    /// When a member leaves, every other replica keeps its objects.
     #[test]
     fn member_removal_leaves_other_replicas_unchanged() {
         for n in 0..200 {
@@ -426,7 +424,7 @@ mod tests {
         assert_eq!(set.shortage(mask(&[4, 5])), (0, 2));
         assert_eq!(set.shortage(mask(&[1, 2, 4])), (1, 2));
 
-        // One of three is lost: the other two are still the majority that they were, and nothing is forced.
+        // One of three is lost: the other two are still a majority, and the object is not forced.
         joint.members = nodes(2..=5);
         let set_with_lost = |lost: &[u8], joint: &mut Configuration| {
             joint.old.as_mut().unwrap().lost = nodes(lost.iter().copied());
@@ -442,7 +440,7 @@ mod tests {
             !one.is_read_quorum(among(&one, &[2, 4, 5]))
                 && one.is_read_quorum(among(&one, &[2, 3, 4, 5]))
         );
-        // Two are lost: the third is heard, and so is everybody else.
+        // Two are lost: a read quorum needs the third and every other replica.
         let two = set_with_lost(&[1, 2], &mut joint);
         assert!(two.is_forced() && is_forced(&id, &joint) && is_rescanned(&id, &joint));
         let new: Vec<u8> = (3..=5).filter(|n| two.index_of(node(*n)).is_some()).collect();

@@ -1,5 +1,6 @@
-//! Moves in few bytes (rule 24): what a replica has that the proposer has too is not sent. The first phase says that it is the same; the second
-//! one says which value it builds on and where the object goes. Who does not have that value asks for all of it.
+//! Delta encoding of moves (rule 24): a value that both proposer and replica have is not sent. In
+//! phase 1 the replica reports that it has the same value. Phase 2 sends the base ballot and the
+//! new position. A replica without the base requests the full value.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,16 +17,16 @@ use crate::model::{
     position::ObjectPosition,
 };
 
-/// What a move changes in a register.
+/// The changes that a move makes to a register.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PositionDelta {
-    /// Where the object stands from now on.
+    /// The new position.
     position: Box<ObjectPosition>,
-    /// The requests with names that have moved it.
+    /// Records of the moves that have an idempotency key.
     idempotency_records: Vec<IdempotencyRecord>,
 }
 
-/// A value that was accepted under a ballot, with what led to it.
+/// An accepted value, with its ballot and history.
 #[derive(Debug, Clone)]
 pub(super) struct Base {
     pub ballot: Ballot,
@@ -34,7 +35,8 @@ pub(super) struct Base {
 }
 
 impl PositionDelta {
-    /// Finds the step that leads from a base to what a round has made of it under a ballot; `None` = more than a position has changed.
+    /// Returns the delta from `base` to the value proposed under `ballot`; `None` = the change is
+    /// not purely one of position.
     fn between(base: &Base, (value, history): (&Value, &History), ballot: Ballot) -> Option<Self> {
         let (Value::Live(before), Value::Live(after)) = (&base.value, value) else { return None };
         let position = after.position.clone().filter(|_| before.position != after.position)?;
@@ -43,7 +45,7 @@ impl PositionDelta {
                 !base.history.idempotency_records().contains(*idempotency_records)
             });
         let step = Self { position, idempotency_records: idempotency_records.copied().collect() };
-        // The bytes are those of the base, in the same place.
+        // Compare by pointer: a move shares the base's buffer.
         let is_same = before.value.as_ptr_range() == after.value.as_ptr_range();
         let (Value::Live(moved), next_history) = step.apply((&base.value, &base.history), ballot)
         else {
@@ -53,7 +55,7 @@ impl PositionDelta {
         (is_same && next_history == *history && bare(moved) == bare(after.clone())).then_some(step)
     }
 
-    /// Takes the step from what was accepted.
+    /// Applies the delta to an accepted value.
     fn apply(&self, (value, history): (&Value, &History), ballot: Ballot) -> (Value, History) {
         let (mut value, mut history) = (value.clone(), history.clone());
         if let Value::Live(object) = &mut value {
@@ -65,22 +67,22 @@ impl PositionDelta {
         (value, history)
     }
 
-    /// Tells whether another member may have sent this of an object.
+    /// Validates a delta received from another member.
     pub(super) fn is_valid_for(&self, id: &ObjectId) -> bool {
         self.position.is_intact(id) && self.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
     }
 }
 
 impl Registers {
-    /// Returns what a round may build on without being told: what this node has accepted itself.
+    /// Returns the locally accepted value as a base, so that replicas need not send it.
     pub(super) fn local_base(held: Option<Register>) -> Option<Base> {
         let Register { accepted: ballot, value, history, .. } = held?;
-        // What was kept without a register has one ballot for all values.
+        // Objects stored without a register all share one ballot, which identifies no value.
         let is_known = ballot.epoch > 0 && matches!(value, Value::Live(_));
         is_known.then_some(Base { ballot, value, history })
     }
 
-    /// Leaves out of a promise what the proposer has said that it has.
+    /// Omits the value from a promise if the proposer already has it.
     pub(super) fn elide_known_value(&self, held: Ballot, response: PaxosMessage) -> PaxosMessage {
         match response {
             PaxosMessage::Promise {
@@ -100,7 +102,7 @@ impl Registers {
         }
     }
 
-    /// A replica has promised, and has accepted the same as this node.
+    /// Handles a promise from a replica that has accepted the round's base.
     pub(super) fn on_promise_same_value(
         &mut self,
         step: StepContext<'_>,
@@ -122,16 +124,16 @@ impl Registers {
         );
     }
 
-    /// Returns the message for the second phase of a round that only moves its object.
+    /// Returns the phase 2 message for a round that only moves its object.
     pub(super) fn delta_accept(&self, id: &ObjectId, round: &Round) -> Option<PaxosMessage> {
         let RoundPhase::Accept { value, history, .. } = &round.phase else { return None };
-        // What was kept without a register has one ballot for all values.
+        // Objects stored without a register all share one ballot, which identifies no value.
         let base = round.base.as_ref().filter(|base| base.ballot.epoch > 0)?;
         let step = PositionDelta::between(base, (value, history), round.ballot)?;
         Some(PaxosMessage::Move { id: id.clone(), ballot: round.ballot, base: base.ballot, step })
     }
 
-    /// Accepts a move if what it builds on is what was accepted here last.
+    /// Accepts a move if its base is the last value accepted here.
     pub(super) fn serve_move(
         &mut self,
         step: StepContext<'_>,
@@ -151,7 +153,7 @@ impl Registers {
         Some((PaxosMessage::MissingBase { id, ballot }, None))
     }
 
-    /// A replica does not have what a move builds on: it gets all of it, once for each time of sending.
+    /// Sends the full value to a replica that lacks the base, at most once per transmission.
     pub(super) fn on_missing_base(&mut self, from: NodeId, id: &ObjectId, ballot: Ballot) {
         let Some((mut round, index)) = self.take_matching_round(id, from, ballot) else { return };
         if let RoundPhase::Accept { value, history, .. } = &round.phase

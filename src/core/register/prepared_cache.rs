@@ -1,5 +1,5 @@
-//! The objects whose next round needs no phase 1, since the last acceptance included a promise (rule 11). The number is limited:
-//! the oldest is dropped.
+//! Cache of prepared objects: their next round skips phase 1, because the last accept piggybacked a
+//! promise (rule 11). It is bounded and evicts the oldest entry.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use crate::model::object::ObjectId;
 
 #[derive(Debug, Default)]
 pub(super) struct PreparedCache {
-    /// By the hash of the id: to compare ids costs more than all else here. Of two objects with one hash the later one stays.
+    /// Keyed by a hash of the id, because comparing ids would dominate the cost. On a collision the
+    /// later object wins.
     entries: BTreeMap<u64, Box<PreparedEntry>>,
     /// The hashes by age.
     ages: BTreeMap<u64, u64>,
@@ -22,9 +23,9 @@ pub(super) struct PreparedCache {
 struct PreparedEntry {
     id: ObjectId,
     age: u64,
-    /// What is promised.
+    /// The promised ballot.
     ballot: Ballot,
-    /// What a quorum has accepted right before.
+    /// The value that a quorum last accepted.
     value: Value,
     history: History,
 }
@@ -34,7 +35,7 @@ fn id_hash(id: &ObjectId) -> u64 {
 }
 
 impl PreparedCache {
-    /// Takes note of what an object's next round may build on.
+    /// Records the ballot and value that an object's next round may build on.
     pub fn put(
         &mut self,
         options: &RegisterOptions,
@@ -61,7 +62,7 @@ impl PreparedCache {
         }
     }
 
-    /// Takes what an object's next round may build on. It is good for one.
+    /// Removes and returns an object's entry. It is valid for one round.
     pub fn take(&mut self, id: &ObjectId) -> Option<(Ballot, Value, History)> {
         let entry = self.remove(id_hash(id)).filter(|entry| entry.id == *id)?;
         Some((entry.ballot, entry.value, entry.history))
@@ -74,7 +75,6 @@ impl PreparedCache {
         Some(entry)
     }
 
-    /// Forgets everything.
     pub fn clear(&mut self) {
         let next_age = self.next_age;
         *self = Self { next_age, ..Self::default() };

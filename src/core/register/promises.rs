@@ -1,25 +1,26 @@
-//! What an acceptor has promised without writing it down.
+//! In-memory promises of an acceptor.
 //!
-//! A promise forbids lower ballots, and forbidding more than was promised does no harm. So a shard keeps one ceiling that is
-//! durable ahead of its use, as counters are reserved, and promises of ballots below it cost no write. After a restart all
-//! objects count as promised up to that ceiling (rule 2).
+//! A promise forbids lower ballots, and forbidding more than was promised is safe. So a shard
+//! persists one ceiling ahead of the ballots in use, as it reserves counters, and promises below
+//! the ceiling need no write. After a restart, all objects count as promised up to the ceiling
+//! (rule 2).
 
 use std::collections::BTreeMap;
 
 use super::{Ballot, ShardState, options::RegisterFaults};
 use crate::model::object::ObjectId;
 
-/// How far above the counters in use the ceiling is set.
+/// Lead of the ceiling over the counters in use.
 const CEILING_LEAD: u64 = 1 << 20;
-/// The most promises that are held one by one.
+/// Maximum number of per-object promises.
 const HELD_MAX: usize = 65_536;
 
 #[derive(Debug, Default)]
 pub(super) struct Promises {
     held: BTreeMap<ObjectId, Ballot>,
-    /// What every object counts as promised at least.
+    /// A lower bound of every object's promise.
     blanket: Ballot,
-    /// Promises below this are kept by the durable ceiling.
+    /// The durable ceiling, which covers all promises below it.
     ceiling: Ballot,
 }
 
@@ -30,23 +31,24 @@ impl Promises {
         Self { held: BTreeMap::new(), blanket, ceiling }
     }
 
-    /// Returns what is promised of an object here, beside what its register says.
+    /// Returns an object's in-memory promise. Its register may hold a higher one.
     pub fn get(&self, id: &ObjectId) -> Ballot {
         self.held(id).max(self.blanket)
     }
 
-    /// Returns what was promised of an object by its name.
+    /// Returns the per-object promise, ignoring the blanket promise.
     pub fn held(&self, id: &ObjectId) -> Ballot {
         self.held.get(id).copied().unwrap_or_default()
     }
 
-    /// Promises a ballot that is above all promised before, if that needs no write.
+    /// Promises a ballot in memory. It must be above all earlier promises. Returns `false` if the
+    /// promise needs a write.
     pub fn try_promise(&mut self, id: &ObjectId, ballot: Ballot) -> bool {
         if ballot >= self.ceiling {
             return false;
         }
         if self.held.len() >= HELD_MAX {
-            // Promising all of them of every object forbids more than was promised, never less.
+            // Collapse them into the blanket promise, which forbids more, never less.
             let greatest = std::mem::take(&mut self.held).into_values().max();
             self.blanket = self.blanket.max(greatest.unwrap_or_default());
             if ballot <= self.blanket {
@@ -57,7 +59,7 @@ impl Promises {
         true
     }
 
-    /// Goes on promising what a write would have kept that the store has refused.
+    /// Retains in memory the promise of a write that the store refused.
     pub fn hold(&mut self, id: &ObjectId, ballot: Ballot) {
         let ballot = ballot.max(self.get(id));
         if !self.try_promise(id, ballot) {
@@ -65,35 +67,36 @@ impl Promises {
         }
     }
 
-    /// Tells whether a promise that is held of an object holds across a restart.
+    /// Returns whether an in-memory promise of this ballot survives a restart.
     pub fn is_durable(&self, ballot: Ballot) -> bool {
         ballot < self.ceiling
     }
 
-    /// Forgets a promise that the object's register, or the floor, now has.
+    /// Drops a promise that the object's register or the floor now covers.
     pub fn forget(&mut self, id: &ObjectId) {
         self.held.remove(id);
     }
 
-    /// Takes note of a ceiling that has become durable.
+    /// Records a ceiling that has become durable.
     pub fn on_persisted(&mut self, ceiling: Ballot) {
         self.ceiling = self.ceiling.max(ceiling);
     }
 
-    /// Another epoch has begun: all its ballots are above those promised.
+    /// Drops the per-object promises: every ballot of the new epoch is above them.
     pub fn enter_epoch(&mut self) {
         self.held.clear();
     }
 }
 
-/// Returns the ceiling to be kept when a round of this ballot comes by; `None` = the present one will do for a while.
+/// Returns the new ceiling to persist if `ballot` is near the current one; `None` = the current one
+/// suffices.
 pub(super) fn raised_ceiling(ceiling: Ballot, ballot: Ballot) -> Option<Ballot> {
     let is_near =
         ceiling.epoch < ballot.epoch || ceiling.counter < ballot.counter + CEILING_LEAD / 2;
     is_near.then(|| ceiling_above(ceiling, Ballot { counter: ballot.counter, ..ballot }))
 }
 
-/// Returns a ceiling above a ballot, and not below another ceiling.
+/// Returns a ceiling above `ballot` and no lower than `ceiling`.
 pub(super) fn ceiling_above(ceiling: Ballot, ballot: Ballot) -> Ballot {
     let next =
         Ballot { counter: ballot.counter.saturating_add(CEILING_LEAD), node: u64::MAX, ..ballot };

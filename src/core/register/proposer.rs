@@ -1,4 +1,4 @@
-//! Runs this node's rounds (rules 5 to 7, 10 and 11): one at a time for each object.
+//! The proposer: runs this node's rounds, one at a time per object (rules 5 to 7, 10 and 11).
 
 use super::{
     Ballot, History, OpId, PaxosMessage, Register, RegisterOutcome, Registers, StepContext, Timer,
@@ -18,13 +18,13 @@ use crate::{
     },
 };
 
-/// How often the messages of one ballot are sent again before a new round begins, or a clean-up is given up.
+/// Maximum number of resends under one ballot before the round restarts, or a cleanup is given up.
 const RESENDS_MAX: u32 = 8;
-/// How many ballots one round may offer its value under. Then its outcome is unknown.
+/// Maximum number of proposals per round. After that its outcome is unknown.
 const PROPOSALS_MAX: usize = 64;
 
 impl Registers {
-    /// Returns who keeps an object in the configuration adopted now.
+    /// Returns an object's replica set in the installed configuration.
     pub(super) fn replica_set(&self, id: &ObjectId) -> ReplicaSet {
         let configuration =
             self.state.as_ref().map_or(Configuration::empty(), |state| &state.configuration);
@@ -37,7 +37,7 @@ impl Registers {
         }
     }
 
-    /// Takes the round of an object out of its line, to be put back or ended.
+    /// Takes an object's round out of its queue. The caller must put it back or end it.
     pub(super) fn take_round(&mut self, id: &ObjectId) -> Option<Box<Round>> {
         self.queues.get_mut(id)?.round.take()
     }
@@ -51,14 +51,13 @@ impl Registers {
         self.queues.entry(id.clone()).or_default().round = Some(round);
     }
 
-    /// Stops waiting for a round's time.
     pub(super) fn cancel_timer(&mut self, id: &ObjectId, round: &Round) {
         if let Some(timed) = round.timer_at {
             self.timers.remove(&(timed, Timer::Round(id.clone())));
         }
     }
 
-    /// Begins what waits for an object, as far as it can begin.
+    /// Starts whatever queued work of an object can start.
     pub(super) fn advance(&mut self, step: StepContext<'_>, id: &ObjectId) {
         let Some(queue) = self.queues.get(id) else { return };
         if queue.is_idle() {
@@ -89,8 +88,8 @@ impl Registers {
         }
     }
 
-    /// A request wants the object: gives up what has to reach all replicas. A repair does not wait for those that lag behind, and a
-    /// clean-up is done another time.
+    /// Makes way for a queued operation. A repair or rescan stops waiting for lagging replicas, and
+    /// a tombstone purge is abandoned until later.
     fn preempt(&mut self, step: StepContext<'_>, id: &ObjectId) {
         let queue = self.queues.get_mut(id);
         let may_preempt = |round: &mut Box<Round>| {
@@ -138,23 +137,23 @@ impl Registers {
         self.begin(step, id, round);
     }
 
-    /// Begins a round: with its second phase if the first one was done along with the last acceptance (rule 11).
+    /// Starts a round. It skips phase 1 if the last accept piggybacked a promise (rule 11).
     fn begin(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
         let prepared = match &round.task {
             RoundTask::Rescan => None,
-            // With its first phase it needs no write.
+            // Phase 1 can serve a query without a write.
             RoundTask::ChangeOwnership(_, step) if step.is_query() => None,
             _ => self.prepared.take(id),
         };
         let Some((ballot, value, mut history)) = prepared else {
             return self.prepare(step, id, round);
         };
-        // It was accepted right before what is promised.
+        // The value was accepted under the ballot just below the promised one.
         let base = Ballot { counter: ballot.counter.saturating_sub(1), ..ballot };
         round.base = Some(Base { ballot: base, value: value.clone(), history: history.clone() });
         let is_here = round.set.index_of(self.owner.node).is_some();
-        // What was overtaken, or may find no quorum, is not offered: as long as nothing is, a failure is no unknown outcome. Only
-        // a replica hears what others do.
+        // Do not propose if the promise is superseded or no quorum is reachable: without a
+        // proposal, a failure has a known outcome. Only a replica sees other proposers' rounds.
         let is_non_replica = !is_here && !self.options.faults().piggyback_across_epochs;
         let is_overtaken = is_non_replica || (is_here && self.local_promise(step, id) > ballot);
         if is_overtaken
@@ -182,9 +181,12 @@ impl Registers {
         }
     }
 
-    /// Tells whether a round has to ask the clocks of a quorum, which its first phase does: the object seems to have expired, or what
-    /// the round itself writes, before its next change (rule 21); a fast write seems to be from the future, or this clock, which may be wrong, gives a version or has given that of a fast
-    /// write (rule 23).
+    /// Returns whether a round needs a quorum's clocks, and therefore phase 1:
+    ///
+    /// - the object, or a value that this batch writes, appears expired (rule 21);
+    /// - a fast write appears to be from the future (rule 23);
+    /// - the local clock is unconfirmed and issues a version, or has issued the fast write's (rule
+    ///   23).
     fn needs_quorum_clocks(&self, step: StepContext<'_>, task: &RoundTask, value: &Value) -> bool {
         let faults = self.options.faults();
         let is_late = |(_, change): &(OpId, Change)| {
@@ -199,7 +201,7 @@ impl Registers {
             || self.is_future_merge(step, task, value)
     }
 
-    /// Tells whether what is to be merged is from the future by this clock.
+    /// Returns whether the value to be merged is from the future by the local clock.
     fn is_future_merge(&self, step: StepContext<'_>, task: &RoundTask, value: &Value) -> bool {
         let RoundTask::Merge(_, merged) = task else { return false };
         self.is_future_version(
@@ -210,7 +212,7 @@ impl Registers {
         )
     }
 
-    /// Tells whether there is a way to a quorum.
+    /// Returns whether a write quorum is reachable and writable.
     fn is_quorum_reachable(&self, step: StepContext<'_>, set: &ReplicaSet) -> bool {
         let is_reachable = |node| {
             self.is_writable(step, node) && (node == self.owner.node || step.env.is_reachable(node))
@@ -221,7 +223,7 @@ impl Registers {
         )
     }
 
-    /// Begins the first phase under a new ballot.
+    /// Starts phase 1 under a new ballot.
     pub(super) fn prepare(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
         if !self.is_eligible(id) {
             round.park();
@@ -252,12 +254,13 @@ impl Registers {
         };
         round.ballot = ballot;
         let (now, this) = (step.now.monotonic, self.owner.node);
-        // Seldom does the write of an object that this replica has never heard of meet another round.
+        // A write to an object that is new to this replica rarely conflicts, so a thrifty quorum
+        // suffices.
         let is_new = matches!(round.task, RoundTask::Changes(_) | RoundTask::Merge(..))
             && matches!(held, Some(None))
             && self.promises.held(id) == Ballot::NONE
             && round.set.index_of(this).is_some();
-        // Who keeps no copy knows what it has written last.
+        // A non-replica uses the value that it last wrote.
         round.base = Self::local_base(held.flatten()).or(round.base.take());
         round.phase = RoundPhase::Prepare(PrepareTally::default());
         round.due = self.resend_at(step, 0);
@@ -278,7 +281,8 @@ impl Registers {
         self.put_round(id, round);
     }
 
-    /// Those who were asked first have not all promised in time: asks the others.
+    /// Sends the prepare to the skipped replicas, because the thrifty quorum did not promise in
+    /// time.
     fn prepare_skipped(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
         self.thrifty_prepares.clear();
         let asked = round.set.all().without(std::mem::take(&mut round.skipped));
@@ -287,7 +291,8 @@ impl Registers {
         self.put_round(id, round);
     }
 
-    /// Returns a ballot above all that this node knows, for an object of which this is promised here; `None` = there is no higher one.
+    /// Returns a ballot above `promised` and all ballots known to this node; `None` = there is no
+    /// higher one.
     fn ballot_above(&mut self, promised: Ballot) -> Option<Ballot> {
         let epoch = self.epoch()?;
         let faults = self.options.faults();
@@ -303,7 +308,8 @@ impl Registers {
         Some(Ballot { epoch, counter, node: self.owner.node.tag() })
     }
 
-    /// Sends a request of a round to all its replicas but those at `except`; the local one is asked in this step.
+    /// Sends a request to all replicas not in `except`. The local replica serves it within this
+    /// step.
     pub(super) fn send_to_replicas(
         &mut self,
         step: StepContext<'_>,
@@ -326,7 +332,7 @@ impl Registers {
         }
     }
 
-    /// A replica has promised.
+    /// Handles a promise.
     pub(super) fn on_promise(&mut self, step: StepContext<'_>, from: NodeId, body: PaxosMessage) {
         let PaxosMessage::Promise { id, ballot, accepted, value, history, floor, now } = body
         else {
@@ -370,7 +376,8 @@ impl Registers {
         self.put_round(&id, round);
     }
 
-    /// Takes the round out that an answer is about.
+    /// Takes out the round that a response belongs to, and returns it with the sender's replica
+    /// index.
     pub(super) fn take_matching_round(
         &mut self,
         id: &ObjectId,
@@ -383,7 +390,8 @@ impl Registers {
         Some((self.take_round(id)?, index))
     }
 
-    /// Tells whether a round that a quorum has answered waits for the other replicas: what is for all of them does.
+    /// Returns whether a round with a quorum still waits for the other replicas, because it targets
+    /// all of them.
     fn waits_for_all(
         &self,
         step: StepContext<'_>,
@@ -398,8 +406,9 @@ impl Registers {
         !(matches!(round.task, RoundTask::Repair) && self.has_waiting_ops(id))
     }
 
-    /// Tells whether a rescan that a quorum has answered waits a little for replicas that it reaches. Who has nothing of the object yet
-    /// gets it then: else the old replicas would find that they agree, and leave the new one to a later repair.
+    /// Returns whether a rescan with a quorum briefly waits for reachable replicas, so that a new
+    /// replica gets the object. Otherwise the old replicas would agree among themselves and leave
+    /// the new one to a later repair.
     fn waits_for_joiners(&self, step: StepContext<'_>, id: &ObjectId, round: &Round) -> bool {
         let (responded, refused) = round.responses();
         let received = responded.union(refused).union(round.declined());
@@ -409,14 +418,14 @@ impl Registers {
             && round.set.nodes().any(is_silent)
     }
 
-    /// Tells whether something waits for the round of an object to end.
+    /// Returns whether operations are queued behind the object's round.
     fn has_waiting_ops(&self, id: &ObjectId) -> bool {
         self.queues
             .get(id)
             .is_some_and(|queue| !queue.tasks.is_empty() || !queue.round_readers.is_empty())
     }
 
-    /// The first phase is done: decides what the second one offers (rules 6 and 7).
+    /// Ends phase 1 and decides what phase 2 proposes (rules 6 and 7).
     fn finish_prepare(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
         let RoundPhase::Prepare(mut found) =
             std::mem::replace(&mut round.phase, RoundPhase::Parked)
@@ -427,7 +436,7 @@ impl Registers {
         let is_unrecoverable =
             found.may_miss_decided(&round.set, round.ballot.epoch) && !faults.damage_counts;
         let (highest, value, mut history) = if is_unrecoverable {
-            // All replicas have answered, and none has it.
+            // All replicas have responded, and none has a readable copy of the newest value.
             let (highest, version, history) = std::mem::take(&mut found.highest_damaged);
             (highest, Value::Unrecoverable(version), history)
         } else {
@@ -447,7 +456,8 @@ impl Registers {
             if let Some(proposal) =
                 round.proposals.iter().find(|proposal| history.has(proposal.ballot))
             {
-                // The value descends from an own offer: it is finished, with what that one meant.
+                // The value descends from one of this round's proposals: finish it, with that
+                // proposal's results.
                 let results = proposal.results.clone();
                 return self.accept(step, id, round, (value, history), results, false);
             }
@@ -457,7 +467,7 @@ impl Registers {
             if !round.proposals.iter().all(is_known) {
                 return self.give_up(id, round);
             }
-            // None was decided so far. Another proposer may still take one up, so they stay in mind.
+            // None is decided so far. Another proposer may still complete one, so remember them.
             if faults.forget_proposals {
                 round.proposals.clear();
             }
@@ -476,12 +486,13 @@ impl Registers {
             )
             && self.ownership_if_not_home(id, (&value, &history), self.create_epoch(*op)).is_none()
         {
-            // It is not offered before its time: whoever gave it may give it another version until then (rule 23).
+            // Do not propose a future version. Its outbox may give it a new version in the meantime
+            // (rule 23).
             self.counts.future_versions += 1;
             let was_proposed =
                 |op: &OpId| self.pending_ops.get(op).is_some_and(|waiter| waiter.is_proposed);
             let ended = match round.ops.iter().any(was_proposed) {
-                // That was before a clock was set back.
+                // It was proposed before a clock was set back.
                 true => RegisterOutcome::Unknown,
                 false => RegisterOutcome::FutureVersion { here: value.latest_version() },
             };
@@ -494,7 +505,7 @@ impl Registers {
         let is_here = self.ownership_if_not_home(id, (&value, &history), None).is_none();
         let tombstone =
             self.expiry_tombstone(step, &value, earliest).filter(|_| may_end && is_here);
-        // Others would not take the version of a clock that is far ahead of all theirs.
+        // Cap the clock: replicas would reject a version that is far ahead of all their clocks.
         let elsewhere = found.latest_remote.map(|latest| step.now.skew.after(latest, 1));
         let now = elsewhere.map_or(own, |most| own.min(most));
         let time = TaskTime { now, skew: step.now.skew, earliest };
@@ -504,11 +515,12 @@ impl Registers {
         let changed = evaluation.value.take();
         let is_expiry = matches!(round.task, RoundTask::Expire);
         if let Some(changed) = changed.or_else(|| tombstone.clone().filter(|_| is_expiry)) {
-            // What is here already needs no room: objects can leave a group whose disks are full.
+            // An already stored value needs no space, so objects can leave a group whose disks are
+            // full.
             let is_stored = value.object().is_some() && changed.version() == value.version();
             let unwritable = found.unwritable(if is_stored { &Value::Absent } else { &changed });
             if !round.set.is_write_quorum(round.set.all().without(unwritable)) {
-                // Nothing is offered that no quorum would accept: so it is known that nothing is done.
+                // Do not propose what no quorum would accept, so that the outcome stays known.
                 return if round.proposals.is_empty() {
                     self.decline(id, round)
                 } else {
@@ -524,13 +536,14 @@ impl Registers {
             return self.accept(step, id, round, (changed, history), results, true);
         }
         if let Some(tombstone) = tombstone.filter(|_| !faults.refuse_with_proposals) {
-            // Else the next quorum may find the object alive, or take up an offer of this round.
+            // Write the tombstone, or the next quorum may find the object alive or complete a
+            // proposal of this round.
             history.record_change(&tombstone, None);
             return self.accept(step, id, round, (tombstone, history), results, false);
         }
         round.is_expiry_checked = may_end;
         let is_agreed = if is_unrecoverable {
-            // Only where the replicas change, the new ones have to be told.
+            // Only a rescan has to write this to the new replicas.
             !matches!(round.task, RoundTask::Rescan)
         } else {
             !found.is_mixed
@@ -546,14 +559,14 @@ impl Registers {
         let is_unconfirmed = faults.unconfirmed_refusal
             && matches!(round.task, RoundTask::Changes(_) | RoundTask::Identity);
         if is_agreed || is_unconfirmed {
-            // Nothing was written: there is nothing that the next round could build on.
+            // Nothing was written, so the next round has nothing to build on.
             round.ballot = Ballot::NONE;
             return self.complete(step, id, round, (&value, &history), results);
         }
         self.accept(step, id, round, (value, history), results, false);
     }
 
-    /// Begins the second phase.
+    /// Starts phase 2.
     fn accept(
         &mut self,
         step: StepContext<'_>,
@@ -567,7 +580,7 @@ impl Registers {
             return self.give_up(id, round);
         }
         self.counts.accepts += 1;
-        // The acceptance promises the next counter too: it is never used for anything else.
+        // The accept also promises the next counter, so reserve it.
         self.counters.observe_counter(round.ballot.counter + 1);
         if is_effect {
             self.mark_proposed(&round);
@@ -605,7 +618,7 @@ impl Registers {
         self.put_round(id, round);
     }
 
-    /// A replica has accepted.
+    /// Handles an acceptance.
     pub(super) fn on_accepted(
         &mut self,
         step: StepContext<'_>,
@@ -629,7 +642,7 @@ impl Registers {
         self.put_round(id, round);
     }
 
-    /// The second phase is done.
+    /// Ends phase 2.
     fn finish_accept(&mut self, step: StepContext<'_>, id: &ObjectId, mut round: Box<Round>) {
         let RoundPhase::Accept { value, history, results, .. } =
             std::mem::replace(&mut round.phase, RoundPhase::Parked)
@@ -637,7 +650,8 @@ impl Registers {
             return self.put_round(id, round);
         };
         if matches!(round.task, RoundTask::PurgeTombstone(_)) {
-            // The floors rise, each to a height of its own: any replica may refuse the next new object.
+            // Each replica raises its floor to a different height, so any of them may reject the
+            // next create.
             self.thrifty_prepares.clear();
             let body = PaxosMessage::Drop { id: id.clone(), ballot: round.ballot };
             self.send_to_replicas(step, &round.set, &body, ReplicaMask::default(), round.trace);
@@ -651,7 +665,7 @@ impl Registers {
         self.complete(step, id, round, (&value, &history), results);
     }
 
-    /// Ends a round whose outcome is known, and lets the next one begin.
+    /// Ends a round with a known outcome, and lets the next one start.
     fn complete(
         &mut self,
         step: StepContext<'_>,
@@ -682,7 +696,7 @@ impl Registers {
         self.runnable.insert(id.clone());
     }
 
-    /// Tells those who wait what a round has ended with.
+    /// Completes the reads that waited for a round.
     fn finish_round_reads(
         &mut self,
         step: StepContext<'_>,
@@ -702,14 +716,15 @@ impl Registers {
             Some(tombstone) if self.options.faults().local_clock_expires => {
                 self.complete_reads(readers, &ReadResponse::Here(tombstone));
             }
-            // It has expired since it was written, or this round was about something else: the next one asks the clocks (rule 21).
+            // The object expired after it was written, or this round did not check expiry. The next
+            // round consults a quorum's clocks (rule 21).
             Some(_) => {
                 self.queues.entry(id.clone()).or_default().round_readers.append(&mut readers)
             }
         }
     }
 
-    /// A replica has promised more to another round (rule 5).
+    /// Handles a rejection from a replica that has promised a higher ballot (rule 5).
     pub(super) fn on_conflict(
         &mut self,
         step: StepContext<'_>,
@@ -734,11 +749,12 @@ impl Registers {
                 !round.set.is_read_quorum(all.without(found.refused).without(found.declined))
                     || round.needs_all_replicas()
             }
-            // An own promise is no conflict: a first phase that came twice was answered after the second one. Only if the
-            // second one stays without an answer too, the promise came from another object by way of the floor.
+            // This round's own promise is not a conflict: a duplicate prepare arrived after the
+            // accept. If the accept gets no response either, the promise came from another object
+            // through the floor.
             RoundPhase::Accept { refused, declined, .. } => {
                 *refused = refused.with(index);
-                // A replica that has promised more accepts under a higher ballot.
+                // A replica that has promised more only accepts a higher ballot.
                 let rest = all.without(*refused).without(*declined);
                 !is_own && (!round.set.is_write_quorum(rest) || round.needs_all_replicas())
             }
@@ -756,8 +772,9 @@ impl Registers {
         self.counts.conflicts += 1;
         round.park();
         let Self { options, .. } = self;
-        // What meets another round twice goes on to meet it if it waits for less than a round takes. Reads can wait so long: what they ask
-        // then needs no round any more. A change that has been offered has to come to its end in time.
+        // A round that has conflicted twice keeps conflicting if its backoff is shorter than a
+        // round. Reads can wait that long, and then need no round any more. A proposed change has
+        // to finish before its deadline.
         let waits = round.tries > 1 && matches!(round.task, RoundTask::Identity);
         let took = step.now.monotonic.since(round.started_at).min(options.backoff_max_us);
         let took = if waits { took } else { 0 };
@@ -767,7 +784,8 @@ impl Registers {
         self.put_round(id, round);
     }
 
-    /// The time of a round has come: it sends again what had no answer, or begins again.
+    /// Handles a round's timer: resends to the replicas that have not responded, or restarts the
+    /// round.
     pub(super) fn on_round_due(&mut self, step: StepContext<'_>, id: &ObjectId) {
         let Some(mut round) = self.take_round(id) else { return };
         round.timer_at = None;
@@ -790,7 +808,7 @@ impl Registers {
         }
         let body = match &round.phase {
             RoundPhase::Parked if matches!(round.task, RoundTask::Identity) => {
-                // Whatever this round has met may have settled what the reads want to know.
+                // The competing round may have decided the value, so retry the reads as a query.
                 let queue = self.queues.entry(id.clone()).or_default();
                 queue.read_conflicts = round.tries;
                 queue.readers.append(&mut round.readers);
@@ -817,7 +835,7 @@ impl Registers {
                         self.options.faults().damage_counts,
                     ) =>
             {
-                // The last ones were waited for long enough.
+                // Stop waiting for the remaining replicas.
                 return self.finish_prepare(step, id, round);
             }
             _ if is_stuck => return self.back_off(step, id, round),
@@ -838,10 +856,11 @@ impl Registers {
         self.put_round(id, round);
     }
 
-    /// A quorum has answered what is for all replicas, and the rest is not waited for any longer.
+    /// Ends a round that targets all replicas, after a quorum has responded and the stragglers have
+    /// timed out.
     fn end_without_stragglers(&mut self, id: &ObjectId, round: Box<Round>) {
         let ended = if matches!(round.task, RoundTask::PurgeTombstone(_)) {
-            // Not all have it: it stays, and nothing was changed.
+            // Some replica lacks the tombstone, so it stays. Nothing changed.
             let (responded, needed) = (round.responses().0.count(), round.set.all().count());
             RegisterOutcome::NoQuorum { responded, needed }
         } else {
@@ -866,12 +885,13 @@ impl Registers {
     pub(super) fn resend_at(&mut self, step: StepContext<'_>, resends: u32) -> MonotonicUs {
         let Self { options, .. } = self;
         let wait = backoff::exponential(options.resend_us, resends, options.resend_max_us);
-        // Spread by a quarter, so that what was lost together does not come together.
+        // Add up to 25% jitter, so that messages lost together are not resent together.
         let spread = self.next_random() % (wait / 4).max(1);
         step.now.monotonic.plus_us(wait + spread)
     }
 
-    /// Serves everything that waits for an object which this node alone keeps: both phases are one write.
+    /// Serves an object's whole queue when this node is its only replica. Both phases collapse into
+    /// one write.
     fn serve_as_sole_replica(&mut self, step: StepContext<'_>, id: &ObjectId) {
         while let Some(queue) = self.queues.get_mut(id) {
             let mut readers = std::mem::take(&mut queue.readers);
@@ -882,7 +902,7 @@ impl Registers {
             }
             let (task, ops) = next.unwrap_or((RoundTask::Identity, Vec::new()));
             let Ok(held) = self.register(step, id) else {
-                // It does not read now, and nobody else has it.
+                // The store is unreadable, and there is no other replica.
                 let mut round = Round::new(task, ops, self.replica_set(id));
                 round.readers = readers;
                 self.fail(id, &round);
@@ -914,7 +934,8 @@ impl Registers {
         (task, ops): (RoundTask, Vec<OpId>),
         (found, mut history, promised): (Value, History, Ballot),
     ) {
-        // Where there are others to compare it with: else the own clock counts, whatever it shows.
+        // Check only if the clock was compared with others. Otherwise the local clock is
+        // authoritative.
         if step.now.clock.knows_time() && self.is_future_merge(step, &task, &found) {
             self.counts.future_versions += 1;
             return self
@@ -937,7 +958,8 @@ impl Registers {
             };
             self.counters.observe_counter(ballot.counter + 1);
             self.reserve();
-            // No other proposer is there, and the round ends here: its ballot is of no use to anybody.
+            // There is no other proposer and the round ends here, so the history does not need its
+            // ballot.
             let value = value.unwrap_or(found);
             evaluation.record_in(&mut history, &value);
             let register = self.accepted_register(ballot, value, history);

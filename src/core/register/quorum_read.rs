@@ -1,9 +1,10 @@
-//! Reads: asks the replicas and returns what a quorum agrees on; if none does, a round settles it (rule 8).
+//! Linearizable quorum reads: return the value that a quorum agrees on, or fall back to a round
+//! (rule 8).
 //!
-//! All reads of an object that came before a query has begun are answered by it; those that come while it runs wait for the
-//! next one. So a busy object costs one query at a time, however many read it.
+//! One query serves all reads of an object that arrived before it started; later reads wait for the
+//! next query. So a hot object has one query in flight, however many clients read it.
 //!
-//! The question may go to one quorum first (`thrifty.rs`).
+//! A query may go to a thrifty quorum first (`thrifty.rs`).
 
 use super::{
     Ballot, OpId, PaxosMessage, RegisterOutcome, Registers, StepContext, Ticket, Timer, Value,
@@ -13,7 +14,7 @@ use super::{
 use crate::model::{node_id::NodeId, object::ObjectId};
 
 impl Registers {
-    /// Begins the next query of an object if there are reads for it.
+    /// Starts an object's next query if reads are waiting.
     pub(super) fn begin_query(&mut self, step: StepContext<'_>, id: &ObjectId, set: ReplicaSet) {
         let Some(queue) = self.queues.get_mut(id) else { return };
         if queue.query.is_some() || queue.readers.is_empty() {
@@ -22,7 +23,8 @@ impl Registers {
         let readers = std::mem::take(&mut queue.readers);
         let first = readers.first().and_then(|op| self.pending_ops.get(op));
         let trace = first.map(|waiter| waiter.trace).unwrap_or_default();
-        // Its number comes from the durable counter: an answer to a question of an earlier run is never taken for one to this.
+        // The number comes from the durable counter, so a response to a query from before a restart
+        // never matches.
         let number = self.counters.counter() + 1;
         self.counters.observe_counter(number);
         let skipped = self.thrifty_reads.skipped(step.now.monotonic, self.owner.node, &set);
@@ -45,7 +47,7 @@ impl Registers {
         self.put_query(id, query);
     }
 
-    /// Those who were asked first differ, or are late: asks the others.
+    /// Queries the skipped replicas, because the thrifty quorum disagrees or is late.
     fn query_skipped(&mut self, step: StepContext<'_>, id: &ObjectId, mut query: Query) {
         self.thrifty_reads.clear();
         let asked = query.set.all().without(std::mem::take(&mut query.skipped));
@@ -79,7 +81,7 @@ impl Registers {
         Some(query)
     }
 
-    /// A replica has said what it holds.
+    /// Handles a replica's response to a query.
     pub(super) fn on_reading(&mut self, step: StepContext<'_>, from: NodeId, body: PaxosMessage) {
         let (id, number, accepted, found) = match body {
             PaxosMessage::Reading { id, query, accepted, value } => {
@@ -108,7 +110,7 @@ impl Registers {
                 && let Some(tombstone) = self.expiry_tombstone(step, value, step.now.wall)
             {
                 if !faults.local_clock_expires {
-                    // It looks expired from here. A round asks the clocks of a quorum (rule 21).
+                    // Expired by the local clock. A round consults a quorum's clocks (rule 21).
                     return self.fall_back_to_round(id, query);
                 }
                 found = ReadResponse::Here(tombstone);
@@ -135,7 +137,7 @@ impl Registers {
         }
     }
 
-    /// The time of a query has come.
+    /// Handles a query's timer.
     pub(super) fn on_query_due(&mut self, step: StepContext<'_>, id: &ObjectId) {
         let Some(mut query) = self.take_query(id) else { return };
         if query.readers.is_empty() {
@@ -153,18 +155,17 @@ impl Registers {
         }
     }
 
-    /// No quorum agrees: the next round of the object settles what it is.
+    /// Passes the reads to the object's next round, which decides the value.
     fn fall_back_to_round(&mut self, id: ObjectId, query: Query) {
         self.queues.entry(id.clone()).or_default().round_readers.extend(query.readers);
         self.runnable.insert(id);
     }
 
-    /// Ends reads with what was found.
     pub(super) fn complete_reads(&mut self, readers: Vec<OpId>, found: &ReadResponse) {
         self.complete_reads_after(None, readers, found);
     }
 
-    /// Ends reads with what was found, once that is durable.
+    /// Completes reads once `ticket` is durable.
     pub(super) fn complete_reads_after(
         &mut self,
         ticket: Option<Ticket>,
@@ -204,7 +205,8 @@ impl Query {
             Some((_, held, mask)) => {
                 *mask = mask.with(index);
                 if held.is_damaged() {
-                    // One ballot stands for one value: whoever has it speaks for the others.
+                    // One ballot identifies one value, so an intact copy stands in for a corrupt
+                    // one.
                     *held = found;
                 }
             }
@@ -212,7 +214,7 @@ impl Query {
         }
     }
 
-    /// Returns what a quorum has under one ballot.
+    /// Returns the value that a quorum has accepted under one ballot.
     fn agreed(&self, takes_highest: bool) -> Option<ReadResponse> {
         if takes_highest && self.set.is_read_quorum(self.responded) {
             let highest = self.responses.iter().max_by_key(|(ballot, ..)| *ballot);
@@ -225,7 +227,7 @@ impl Query {
         agreed.map(|(_, found, _)| found.clone())
     }
 
-    /// Tells whether no quorum can agree any more, with any answers from the others.
+    /// Returns whether no quorum can agree, whatever the remaining replicas respond.
     fn is_split(&self) -> bool {
         let rest = self.set.all().without(self.responded);
         let none_can = |mask: ReplicaMask| !self.set.is_read_quorum(mask.union(rest));

@@ -1,8 +1,10 @@
-//! Follows the group's configurations: strictly in order, none skipped, one at a time (rules 3 and 4). They come from the group's
-//! table alone, which this node has from the group's own log. What other members say never changes them.
+//! Installs the group's configurations strictly in order, one at a time (rules 3 and 4). They come
+//! only from the group table, through the group's own Raft log. Register messages from peers never
+//! change them.
 //!
-//! A configuration is adopted in two stages. First nothing new is begun, until all that was to be kept is durable. Then the
-//! configuration itself is made durable. What other nodes ask meanwhile waits, within limits.
+//! Installation has two stages. First the shard quiesces: nothing new starts until all pending
+//! writes are durable. Then the configuration itself is persisted. Peers' requests are buffered
+//! meanwhile, up to a limit.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +19,7 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub(super) struct Reconfiguration {
-    /// The configurations known, with no gap from the adopted one on.
+    /// The known configurations, without gaps from the installed one on.
     known: BTreeMap<u64, Configuration>,
     stage: Stage,
     buffered: VecDeque<BufferedMessage>,
@@ -26,20 +28,19 @@ pub(super) struct Reconfiguration {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Stage {
-    /// Rounds run, or could if a configuration had been adopted.
+    /// Rounds may run, provided that a configuration is installed.
     #[default]
     Open,
-    /// What was adopted before a restart has to be adopted again.
+    /// The configuration from before a restart must be installed again.
     Resuming,
-    /// The next configuration is adopted as soon as all is durable.
+    /// The next configuration is installed once all writes are durable.
     Quiescing,
-    /// It is being made durable.
+    /// The configuration is being persisted.
     Installing,
-    /// The next configuration is not to be had any more.
+    /// The next configuration is no longer available.
     LeftBehind,
 }
 
-/// A message that waits.
 #[derive(Debug)]
 struct BufferedMessage {
     from: NodeId,
@@ -50,23 +51,22 @@ struct BufferedMessage {
 impl Reconfiguration {
     pub fn new(state: Option<&ShardState>) -> Self {
         let known = state.map(|state| (state.configuration.epoch, state.configuration.clone()));
-        // A change that was under way needs its rescan again (rule 9).
+        // An unfinished membership change needs its rescan again (rule 9).
         let is_joint = state.is_some_and(|state| state.configuration.is_joint());
         let stage = if is_joint { Stage::Resuming } else { Stage::Open };
         Self { known: known.into_iter().collect(), stage, ..Self::default() }
     }
 
-    /// Tells whether rounds may run.
+    /// Returns whether rounds may run.
     pub fn is_open(&self) -> bool {
         self.stage == Stage::Open
     }
 
-    /// Tells whether this node takes part no more.
     pub fn is_left_behind(&self) -> bool {
         self.stage == Stage::LeftBehind
     }
 
-    /// Tells whether there is something to be done without an event.
+    /// Returns whether the shard needs a step without an event.
     pub fn is_resuming(&self) -> bool {
         self.stage == Stage::Resuming
     }
@@ -82,7 +82,7 @@ impl Reconfiguration {
 }
 
 impl Registers {
-    /// Takes configurations from the group's table.
+    /// Records configurations from the group table.
     pub(super) fn on_configured(&mut self, chain: Vec<Configuration>) {
         let Some(epoch) = self.epoch() else { return self.install_first(chain) };
         for next in chain {
@@ -93,7 +93,8 @@ impl Registers {
         self.reconfiguration.trim(epoch);
     }
 
-    /// A node without a past starts with the newest configuration: until then it has kept nothing, as if it had heard nothing.
+    /// Starts a node without state at the newest configuration. It has persisted nothing, as if all
+    /// earlier messages had been lost.
     fn install_first(&mut self, chain: Vec<Configuration>) {
         let node = self.owner.node;
         let Some(configuration) = chain.last().filter(|last| is_participant(last, node)).cloned()
@@ -113,7 +114,7 @@ impl Registers {
         self.install(state);
     }
 
-    /// Keeps a request until the next configuration is adopted, within limits.
+    /// Buffers a request until the next configuration is installed, up to a limit.
     pub(super) fn buffer_message(
         &mut self,
         from: NodeId,
@@ -132,7 +133,7 @@ impl Registers {
         reconfiguration.buffered.push_back(BufferedMessage { from, message, trace });
     }
 
-    /// Goes on with the adoption as far as possible. A step does this last, before it decides what it keeps.
+    /// Advances the reconfiguration as far as possible. Runs last in a step, before the flush.
     pub(super) fn advance_reconfiguration(&mut self) {
         let Some(state) = &self.state else { return };
         match self.reconfiguration.stage {
@@ -150,7 +151,7 @@ impl Registers {
                     self.reconfiguration.stage = Stage::Quiescing;
                     self.park_all();
                 }
-                // What is kept in this step is flushed first, and has to be durable too.
+                // This step's writes are flushed first, and must be durable too.
                 if self.pending_writes.is_idle() && !self.has_staged() {
                     self.install(next);
                 }
@@ -169,7 +170,8 @@ impl Registers {
         next.cloned()
     }
 
-    /// Ends this node's part if what follows its epoch is not to be had any more.
+    /// Stops this node from taking part if the configuration after its epoch is no longer
+    /// available.
     fn check_gap(&mut self, epoch: u64) {
         let Some((oldest, _)) = self.reconfiguration.known.range(epoch + 1..).next() else {
             return;
@@ -195,7 +197,7 @@ impl Registers {
         self.out.push(RegisterEffect::InstallConfiguration { state });
     }
 
-    /// The configuration is durable.
+    /// Handles a configuration that has become durable.
     pub(super) fn on_installed(
         &mut self,
         step: StepContext<'_>,
@@ -214,7 +216,7 @@ impl Registers {
         self.check_boot_acks();
         let is_last = !self.reconfiguration.known.contains_key(&(epoch + 1));
         if !is_last {
-            // The next one follows at once: nothing is begun, and a rescan would be of no use any more.
+            // The next one follows at once, so start nothing. A rescan would be obsolete.
             return;
         }
         if is_joint {
@@ -228,7 +230,7 @@ impl Registers {
         }
     }
 
-    /// Stops every round and read, on the way to another configuration.
+    /// Parks every round and query before a reconfiguration.
     fn park_all(&mut self) {
         let ids: Vec<_> = self.queues.keys().cloned().collect();
         for id in ids {
@@ -257,7 +259,7 @@ impl Registers {
         }
     }
 
-    /// Continues everything that waits, under the configuration that is adopted now.
+    /// Restarts all parked work in the newly installed configuration.
     fn restart_all(&mut self, step: StepContext<'_>) {
         if !self.is_self_member() {
             return self.end_all();

@@ -1,5 +1,6 @@
-//! The rescan of a joint epoch (rule 9): every object that this node has accepted, and whose replica set changes, is settled at
-//! a quorum of both sets. Until the rescan is reported, quorums of the old set are needed as well.
+//! The rescan of a joint epoch (rule 9): an identity round, at a quorum of both sets, for every
+//! locally accepted object whose replica set changes. Quorums of the old set remain necessary until
+//! the rescan is reported.
 
 use std::collections::BTreeSet;
 
@@ -9,29 +10,28 @@ use super::{
 };
 use crate::model::object::ObjectId;
 
-/// How often a replica that is reached and says nothing is asked again.
+/// Maximum number of resends to a reachable replica that does not respond.
 const JOINER_RESENDS_MAX: u32 = 2;
 
 #[derive(Debug)]
 pub(super) struct ShardRescan {
     epoch: u64,
-    /// What has not been begun, in reverse order.
+    /// Objects not started yet, in reverse order.
     remaining: Vec<ObjectId>,
     running: BTreeSet<ObjectId>,
     is_done: bool,
-    /// Whether every replica that was asked again has answered in the end.
+    /// Whether every replica that got a resend has eventually responded.
     waits_for_joiners: bool,
 }
 
 impl ShardRescan {
-    /// Returns how many objects are not settled.
+    /// Returns the number of unfinished objects.
     pub fn remaining(&self) -> usize {
         self.remaining.len() + self.running.len()
     }
 }
 
 impl Registers {
-    /// Begins the rescan of these objects.
     pub(super) fn begin_rescan(&mut self, epoch: u64, ids: Vec<ObjectId>) {
         let faults = self.options.faults();
         let mut remaining = if faults.no_rescan { Vec::new() } else { ids };
@@ -59,7 +59,7 @@ impl Registers {
                 continue;
             }
             self.counts.rescans += 1;
-            // Before what clients want, which may never end on a busy object.
+            // Go ahead of client operations, which may never end on a hot object.
             let queue = self.queues.entry(id.clone()).or_default();
             queue.tasks.push_front(QueuedTask { op: None, task: RoundTask::Rescan });
             self.runnable.insert(id);
@@ -71,15 +71,15 @@ impl Registers {
         }
     }
 
-    /// Decides whether a round of the rescan asks once more. A new member hears nothing until it has its first configuration, a moment after
-    /// the others. If it stays silent, no later round waits so long.
+    /// Decides whether a rescan round resends once more. A new member ignores messages until it has
+    /// its first configuration, shortly after the others. If it stays silent, later rounds do not
+    /// wait that long.
     pub(super) fn should_resend_to_joiners(&mut self, resends: u32) -> bool {
         let Some(rescan) = &mut self.rescan else { return false };
         rescan.waits_for_joiners &= resends < JOINER_RESENDS_MAX;
         rescan.waits_for_joiners
     }
 
-    /// An object is settled.
     pub(super) fn on_object_rescanned(&mut self, id: &ObjectId) {
         if let Some(rescan) = &mut self.rescan {
             rescan.running.remove(id);

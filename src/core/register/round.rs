@@ -1,4 +1,4 @@
-//! The queue of one object at this node: the round that runs, the rounds behind it, and reads.
+//! Rounds, their tallies, and the per-object queue of rounds and reads.
 
 use std::collections::VecDeque;
 
@@ -17,43 +17,43 @@ use crate::{
     },
 };
 
-/// A request in hand.
+/// A local operation in flight.
 #[derive(Debug)]
 pub(super) struct PendingOp {
     pub id: ObjectId,
     pub deadline: MonotonicUs,
     pub trace: TraceContext,
-    /// Whether it may have taken effect: then its outcome is unknown when it is given up.
+    /// Whether it may have taken effect. If so, a timeout has an unknown outcome.
     pub is_proposed: bool,
-    /// The number under which the object may be born here for it.
+    /// The home epoch under which it may create the object here.
     pub create_epoch: Option<HomeEpoch>,
 }
 
-/// What a round does to the value that it finds.
+/// The change function of a round.
 #[derive(Debug)]
 pub(super) enum RoundTask {
-    /// Changes of clients, one after the other.
+    /// A batch of client changes, applied in order.
     Changes(Vec<(OpId, Change)>),
-    /// Nothing: reads wait for it.
+    /// No change; serves waiting reads.
     Identity,
-    /// Keeps the newer of the two.
+    /// A last-writer-wins merge.
     Merge(OpId, Value),
-    /// The same with what an earlier group had, unless both have changed it.
+    /// A merge of a former group's value, unless both sides changed it.
     Salvage(OpId, Box<SalvagedValue>),
-    /// Takes a step towards another group, or from one.
+    /// A step of a cross-group operation.
     ChangeOwnership(OpId, Box<OwnershipChange>),
-    /// Makes an expired object a tombstone.
+    /// Replaces an expired object with a tombstone.
     Expire,
-    /// Nothing, at all replicas; then it is dropped.
+    /// An identity round at all replicas, after which the tombstone is dropped.
     PurgeTombstone(Version),
-    /// Nothing, at all replicas that answer.
+    /// An identity round at all replicas that respond.
     Repair,
-    /// Nothing, at a quorum of both sets.
+    /// An identity round at a quorum of both sets.
     Rescan,
 }
 
 impl RoundTask {
-    /// Says how those end who have ordered it, once its round has found or made this value.
+    /// Returns the outcome for this task's operations, given the round's final value.
     pub fn outcome(&self, value: &Value) -> RegisterOutcome {
         match (self, value) {
             (Self::Repair, Value::Unrecoverable(_)) => RegisterOutcome::Unrecoverable,
@@ -62,166 +62,162 @@ impl RoundTask {
     }
 }
 
-/// A task that waits for its turn.
 #[derive(Debug)]
 pub(super) struct QueuedTask {
-    /// `None` for a task of this node's own.
+    /// `None` for an internal task.
     pub op: Option<OpId>,
     pub task: RoundTask,
 }
 
-/// A round.
 #[derive(Debug)]
 pub(super) struct Round {
     pub task: RoundTask,
-    /// Who waits for it, but for [`RoundTask::Changes`], which name them.
+    /// The waiting operations. [`RoundTask::Changes`] holds its own.
     pub ops: Vec<OpId>,
-    /// The reads that began before it did: what it ends with is what they find.
+    /// Reads that arrived before the round started. They return its final value.
     pub readers: Vec<OpId>,
     pub ballot: Ballot,
     pub set: ReplicaSet,
     pub phase: RoundPhase,
-    /// What the value of its second phase was made from, if that was accepted under a ballot.
+    /// The accepted value that the proposal derives from, if any.
     pub base: Option<Base>,
-    /// The replicas that were not asked for their promise yet.
+    /// Replicas outside the thrifty quorum, which have not been sent the prepare.
     pub skipped: ReplicaMask,
-    /// The replicas that got all of a move since it was sent last (rule 24).
+    /// Replicas that got a move's full value since the last transmission (rule 24).
     pub sent_full_value: ReplicaMask,
-    /// Every ballot under which an effect was offered (rule 6).
+    /// Every ballot under which this round has proposed a change (rule 6).
     pub proposals: Vec<Proposal>,
-    /// Whether the clocks of a quorum hold the value that it writes back alive (rule 21).
+    /// Whether a quorum's clocks have shown that the value written back is not expired (rule 21).
     pub is_expiry_checked: bool,
-    /// Since when a quorum has answered. What is for all replicas waits for the others, for a while.
+    /// When a quorum was reached. A round that targets all replicas waits for the rest for a
+    /// limited time from then.
     pub quorum_since: Option<MonotonicUs>,
-    /// How often it has begun.
+    /// Number of attempts.
     pub tries: u32,
-    /// When it did so last.
+    /// Start of the last attempt.
     pub started_at: MonotonicUs,
-    /// How often its messages were sent again.
+    /// Number of resends in the current phase.
     pub resends: u32,
-    /// When that is due, or the next beginning.
+    /// Time of the next resend or attempt.
     pub due: MonotonicUs,
-    /// The time that it is waited for.
+    /// The time registered in the timer set.
     pub timer_at: Option<MonotonicUs>,
     pub trace: TraceContext,
-    /// Why the last replica has declined something.
+    /// The reason in the last decline.
     pub decline_reason: String,
 }
 
-/// Where a round stands.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a round is boxed as a whole")]
 pub(super) enum RoundPhase {
-    /// It begins (again) later.
+    /// Waiting to start or restart.
     Parked,
-    /// The first one.
+    /// Phase 1.
     Prepare(PrepareTally),
-    /// The second one.
+    /// Phase 2.
     Accept {
         value: Value,
         history: History,
         results: Vec<(OpId, RegisterOutcome)>,
         accepted: ReplicaMask,
         refused: ReplicaMask,
-        /// Those that will never accept it: their stores do not take it.
+        /// Replicas whose stores refused the value, and that will never accept it.
         declined: ReplicaMask,
     },
 }
 
-/// What the first phase has found.
+/// The tally of phase 1.
 #[derive(Debug, Default)]
 pub(super) struct PrepareTally {
     pub promised: ReplicaMask,
     pub refused: ReplicaMask,
-    /// Those whose stores do not take the promise, an object, or anything.
+    /// Replicas whose stores refuse the promise, objects, or all writes, respectively.
     pub declined: ReplicaMask,
     pub no_objects: ReplicaMask,
     pub no_writes: ReplicaMask,
-    /// The highest ballot that was accepted, its value, and what led to that: of what reads back.
+    /// The highest accepted ballot among the intact copies, with its value and history.
     pub highest: (Ballot, Value, History),
-    /// The replicas whose copies do not read back, each with the ballot under which it has accepted at most.
+    /// Replicas with a corrupt copy, each with an upper bound of its accepted ballot.
     pub damaged: Vec<(u32, Ballot)>,
-    /// The highest of these, its version, and what led to it.
+    /// The highest of those ballots, with its version and history.
     pub highest_damaged: (Ballot, Version, History),
     pub floor: Ballot,
-    /// Whether all have reported that one.
+    /// Whether the replicas reported different ballots or a corrupt copy.
     pub is_mixed: bool,
-    /// What the clocks showed of those that have promised, this node's own included, and the latest of the others.
+    /// The earliest clock among the promises, including the local one, and the latest remote clock.
     pub earliest: Option<UnixMs>,
     pub latest_remote: Option<UnixMs>,
-    /// Promises with values from the future (rule 23). They do not count, unless there is no quorum without them: so many clocks are
-    /// not wrong.
+    /// Promises with future versions (rule 23). They count only if no quorum is possible without
+    /// them, since that many clocks are assumed not to be wrong.
     pub deferred: Vec<PromiseReport>,
     pub counts_all: bool,
 }
 
-/// What one replica has promised, and reported with it.
+/// The contents of one replica's promise.
 #[derive(Debug)]
 pub(super) struct PromiseReport {
     pub index: u32,
     pub is_local: bool,
-    /// What it had accepted.
+    /// Its last accepted ballot, value and history.
     pub accepted: (Ballot, Value, History),
     pub floor: Ballot,
-    /// What its clock showed.
+    /// Its wall clock.
     pub now: UnixMs,
 }
 
-/// A value that was offered under a ballot, by what it means for those who wait.
+/// A proposed ballot, and the operations' outcomes if it is decided.
 #[derive(Debug, Clone)]
 pub(super) struct Proposal {
     pub ballot: Ballot,
     pub results: Vec<(OpId, RegisterOutcome)>,
 }
 
-/// What a replica has accepted, as it says to a read.
+/// A replica's response to a read.
 #[derive(Debug, Clone)]
 pub(super) enum ReadResponse {
-    /// A value.
+    /// The accepted value.
     Here(Value),
-    /// What the register remembers of an object that does not live in this group.
+    /// The ownership of an object whose home is not this group.
     NotHome(Ownership),
 }
 
-/// A read that asks a quorum (rule 8).
+/// A quorum read in flight (rule 8).
 #[derive(Debug)]
 pub(super) struct Query {
     pub number: u64,
     pub readers: Vec<OpId>,
     pub set: ReplicaSet,
-    /// The replicas that were not asked yet.
+    /// Replicas outside the thrifty quorum, which have not been queried.
     pub skipped: ReplicaMask,
     pub responded: ReplicaMask,
-    /// The answers, by their ballots.
+    /// The responses, grouped by ballot.
     pub responses: Vec<(Ballot, ReadResponse, ReplicaMask)>,
     pub resends: u32,
     pub due: MonotonicUs,
     pub trace: TraceContext,
 }
 
-/// All that waits for one object.
+/// All pending work for one object.
 #[derive(Debug, Default)]
 pub(super) struct ObjectQueue {
     pub round: Option<Box<Round>>,
     pub tasks: VecDeque<QueuedTask>,
     pub query: Option<Query>,
-    /// Reads that came after the running query had begun: the next one answers them.
+    /// Reads that arrived after the current query started. The next query serves them.
     pub readers: Vec<OpId>,
-    /// Reads for which no quorum agreed: the next round answers them.
+    /// Reads for which no quorum agreed. The next round serves them.
     pub round_readers: Vec<OpId>,
-    /// How often the rounds of these reads have met others.
+    /// Number of conflicts that the rounds for these reads have had.
     pub read_conflicts: u32,
 }
 
 impl PendingOp {
-    /// Returns the name that the client gave the request.
     pub fn idempotency_key(&self) -> Option<IdempotencyKey> {
         self.trace.idempotency_key
     }
 }
 
 impl ObjectQueue {
-    /// Tells whether nothing waits.
     pub fn is_idle(&self) -> bool {
         self.round.is_none()
             && self.tasks.is_empty()
@@ -230,7 +226,7 @@ impl ObjectQueue {
             && self.round_readers.is_empty()
     }
 
-    /// Takes the next task, and with a change those that follow it, within limits.
+    /// Pops the next task. Consecutive changes are batched, up to the limits.
     pub fn next_task(
         &mut self,
         count_max: usize,
@@ -244,7 +240,7 @@ impl ObjectQueue {
         Some((task, op.into_iter().collect()))
     }
 
-    /// Adds the changes that are next in the queue.
+    /// Appends the changes at the head of the queue to a batch.
     pub fn add_changes(
         &mut self,
         changes: &mut Vec<(OpId, Change)>,
@@ -263,7 +259,7 @@ impl ObjectQueue {
         }
     }
 
-    /// Forgets a request that has ended.
+    /// Removes an operation that has ended.
     pub fn forget(&mut self, op: OpId) {
         self.tasks.retain_mut(|waiting| match &mut waiting.task {
             RoundTask::Changes(changes) => {
@@ -284,7 +280,7 @@ impl ObjectQueue {
 }
 
 impl Round {
-    /// Makes a round that has not begun.
+    /// Creates a parked round.
     pub fn new(task: RoundTask, ops: Vec<OpId>, set: ReplicaSet) -> Self {
         Self {
             task,
@@ -309,38 +305,38 @@ impl Round {
         }
     }
 
-    /// Returns what its first phase asks.
+    /// Returns the phase 1 request.
     pub fn prepare_request(&self, id: &ObjectId) -> PaxosMessage {
         let held = self.base.as_ref().map_or(Ballot::NONE, |base| base.ballot);
         PaxosMessage::Prepare { id: id.clone(), ballot: self.ballot, held }
     }
 
-    /// Stops it until it begins again. What was offered stays in mind.
+    /// Parks the round until it restarts. It remembers its proposals.
     pub fn park(&mut self) {
         self.phase = RoundPhase::Parked;
         self.base = None;
     }
 
-    /// Stops it for this epoch. It begins again in the next one.
+    /// Parks the round until the next epoch.
     pub fn leave_epoch(&mut self) {
         self.park();
         self.timer_at = None;
         self.quorum_since = None;
     }
 
-    /// Adds its effect to the past of its value.
+    /// Records this round's ballot in its value's history.
     pub fn record_effect(&self, history: &mut History) {
         if matches!(self.task, RoundTask::Changes(_)) {
             history.add(self.ballot);
         }
     }
 
-    /// Tells whether it is for all replicas rather than for a quorum.
+    /// Returns whether the round targets all replicas rather than a quorum.
     pub fn needs_all_replicas(&self) -> bool {
         matches!(self.task, RoundTask::PurgeTombstone(_) | RoundTask::Repair)
     }
 
-    /// Tells whether anybody still waits for it.
+    /// Returns whether anything still waits for the round.
     pub fn is_wanted(&self) -> bool {
         match &self.task {
             RoundTask::Rescan => true,
@@ -357,7 +353,8 @@ impl Round {
         self.readers.retain(|held| *held != op);
     }
 
-    /// Returns the places that have answered, and those that have refused.
+    /// Returns the replicas that have promised or accepted, and those that have rejected the
+    /// ballot.
     pub fn responses(&self) -> (ReplicaMask, ReplicaMask) {
         match &self.phase {
             RoundPhase::Parked => (ReplicaMask::default(), ReplicaMask::default()),
@@ -368,7 +365,7 @@ impl Round {
 }
 
 impl PrepareTally {
-    /// Returns the replicas that are known to have nothing newer than what was found.
+    /// Returns the replicas known to have nothing newer than the value found.
     fn seen(&self) -> ReplicaMask {
         let is_newer = |(_, accepted): &&(u32, Ballot)| *accepted > self.highest.0;
         let newer = self.damaged.iter().filter(is_newer);
@@ -376,21 +373,21 @@ impl PrepareTally {
         self.promised.without(newer)
     }
 
-    /// Tells whether something may have been decided that is newer than what was found: it was on copies that do not read back, and
-    /// on replicas that have not answered (rule 13). `epoch` is that of the round.
+    /// Returns whether a newer value than the one found may have been decided by replicas that are
+    /// corrupt or have not responded (rule 13). `epoch` is the round's.
     pub fn may_miss_decided(&self, set: &ReplicaSet, epoch: u64) -> bool {
         let (highest, ..) = &self.highest;
         let is_recent = *highest != Ballot::NONE && highest.epoch == epoch;
         !self.damaged.is_empty() && set.may_have_decided_without(self.seen(), is_recent)
     }
 
-    /// Tells whether the first phase has heard enough. Once all have answered, nobody is left to wait for.
+    /// Returns whether phase 1 has enough promises. Promises from all replicas always suffice.
     pub fn has_quorum(&self, set: &ReplicaSet, epoch: u64, damage_counts: bool) -> bool {
         set.is_read_quorum(self.promised)
             && (damage_counts || !self.may_miss_decided(set, epoch) || set.has_all(self.promised))
     }
 
-    /// Returns the places whose stores would not take a value.
+    /// Returns the replicas whose stores would refuse `value`.
     pub fn unwritable(&self, value: &Value) -> ReplicaMask {
         match value {
             Value::Live(_) => self.no_objects.union(self.no_writes),
@@ -398,13 +395,14 @@ impl PrepareTally {
         }
     }
 
-    /// Tells whether a replica's report is here.
+    /// Returns whether a replica's promise has arrived.
     pub fn has(&self, index: u32) -> bool {
         self.promised.contains(index)
             || self.deferred.iter().any(|promised| promised.index == index)
     }
 
-    /// Puts a report from the future aside, or takes it with all others if there is no quorum without them.
+    /// Defers a promise with a future version. If no quorum is possible without the deferred
+    /// promises, counts them all.
     pub fn defer(&mut self, promised: PromiseReport, set: &ReplicaSet) {
         self.deferred.push(promised);
         let mask = self.deferred.iter();
@@ -416,7 +414,7 @@ impl PrepareTally {
         }
     }
 
-    /// Takes one replica's report.
+    /// Counts one replica's promise.
     pub fn add(&mut self, promised: PromiseReport) {
         let PromiseReport { index, is_local, accepted: (accepted, value, history), floor, now } =
             promised;
@@ -426,7 +424,7 @@ impl PrepareTally {
         self.promised = self.promised.with(index);
         self.floor = self.floor.max(floor);
         if let Value::Damaged(version) = value {
-            // Whatever the round finds is written back to it.
+            // Force a write-back, which repairs this copy.
             self.is_mixed = true;
             self.damaged.push((index, accepted));
             if accepted > self.highest_damaged.0 {

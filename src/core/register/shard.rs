@@ -1,4 +1,4 @@
-//! One step of a shard: handles an event, and returns the effects.
+//! The shard's step function: dispatches an event and returns the effects.
 
 use super::{
     Ballot, Now, OpId, PaxosMessage, RegisterEffect, RegisterEnv, RegisterEvent, RegisterMessage,
@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 impl StateMachine for Registers {
     type Event = RegisterEvent;
     type Effect = RegisterEffect;
-    /// What the shard has kept, and whom it reaches.
+    /// Stored registers and reachability.
     type Env<'a> = dyn RegisterEnv + 'a;
 
     fn step(
@@ -88,8 +88,9 @@ impl StateMachine for Registers {
 }
 
 impl Registers {
-    /// Starts a shard with what it has kept. A state of another group or claim is not its own and counts as none; its registers
-    /// have to be wiped before. `latest_version` is the greatest version that this node is known to have given.
+    /// Creates a shard from its persisted state. State of another group or incarnation is ignored;
+    /// the caller must have wiped its registers. `latest_version` is the highest version that this
+    /// node is known to have issued.
     pub fn new(
         owner: ShardOwner,
         state: Option<ShardState>,
@@ -136,17 +137,17 @@ impl Registers {
         }
     }
 
-    /// Returns a version that no version is above which this shard has given.
+    /// Returns an upper bound of the versions issued by this shard.
     pub fn last_version(&self) -> Version {
         self.counters.last_version()
     }
 
-    /// Returns the epoch adopted last, or being adopted.
+    /// Returns the epoch that is installed, or being installed.
     pub fn epoch(&self) -> Option<u64> {
         self.state.as_ref().map(|state| state.configuration.epoch)
     }
 
-    /// Returns what has happened since the start.
+    /// Returns the counters since the shard started.
     pub fn counts(&self) -> &ShardStats {
         &self.counts
     }
@@ -173,7 +174,7 @@ impl Registers {
             RegisterOp::PurgeTombstone(version) => RoundTask::PurgeTombstone(version),
             RegisterOp::Repair => RoundTask::Repair,
             RegisterOp::ChangeOwnership(step) => RoundTask::ChangeOwnership(op, Box::new(step)),
-            // It was taken out of another one already.
+            // Only a nested `Create` gets here: `step` has unwrapped the outer one.
             RegisterOp::Create { .. } => RoundTask::Identity,
         };
         queue.tasks.push_back(QueuedTask { op: Some(op), task });
@@ -195,7 +196,7 @@ impl Registers {
         } += 1;
     }
 
-    /// Ends a request that is refused at once.
+    /// Returns the outcome of an operation that ends without a round.
     fn refusal(
         &self,
         now: Now,
@@ -209,7 +210,7 @@ impl Registers {
             return Some(RegisterOutcome::Done);
         }
         if !is_valid_for(operation, &waiter.id) {
-            let reason = "what another group asks for is not about this object".to_owned();
+            let reason = "another group's request is invalid for this object".to_owned();
             return Some(RegisterOutcome::Declined { reason });
         }
         if let RegisterOp::Change(change) = operation
@@ -217,7 +218,7 @@ impl Registers {
             && !now.clock.is_confirmed()
             && !self.options.faults().any_deadline
         {
-            let reason = "it has a ttl, and this node's clock is not confirmed".to_owned();
+            let reason = "the write has a ttl, and this node's clock is not confirmed".to_owned();
             return Some(RegisterOutcome::Declined { reason });
         }
         if waiter.deadline <= now.monotonic {
@@ -232,7 +233,7 @@ impl Registers {
             .then_some(RegisterOutcome::Busy)
     }
 
-    /// A message has come.
+    /// Handles a message: serves, buffers or drops it, depending on its epoch and sender.
     pub(super) fn on_received(
         &mut self,
         step: StepContext<'_>,
@@ -251,7 +252,7 @@ impl Registers {
         let is_member = self.is_member(from);
         let is_late = message.epoch < epoch && !self.options.faults().no_epoch_check;
         if message.epoch > epoch {
-            // This node's table is behind. What the log brings next says more.
+            // This node's table is behind. Wait for the log to deliver the next configuration.
             if is_member {
                 self.buffer_message(from, message, trace);
             }
@@ -262,7 +263,7 @@ impl Registers {
         }
     }
 
-    /// A member of this epoch says something about a register.
+    /// Handles a message from a member of the current epoch.
     fn on_member_message(
         &mut self,
         step: StepContext<'_>,
@@ -275,7 +276,7 @@ impl Registers {
             return;
         }
         if !self.options.faults().unchecked_value && !message.body.is_intact() {
-            // As if it had been lost: it is sent again.
+            // Treat the message as lost; the sender resends it.
             self.counts.checksum_failures += 1;
             return;
         }
@@ -293,7 +294,7 @@ impl Registers {
         }
     }
 
-    /// A replica answers to a round or a read of this node.
+    /// Handles a replica's response to a local round or query.
     fn on_response(&mut self, step: StepContext<'_>, from: NodeId, body: PaxosMessage) {
         match body {
             PaxosMessage::Promise { .. } => self.on_promise(step, from, body),
@@ -327,7 +328,7 @@ impl Registers {
         }
     }
 
-    /// Does what the clock says.
+    /// Fires the timers that are due.
     fn on_due(&mut self, step: StepContext<'_>) {
         while let Some((due, _)) = self.timers.first() {
             if *due > step.now.monotonic {
@@ -342,7 +343,7 @@ impl Registers {
         }
     }
 
-    /// Does what has come up within this step, until nothing is left.
+    /// Handles local responses and runnable objects until none remain.
     fn run_local_work(&mut self, step: StepContext<'_>) {
         loop {
             if let Some(body) = self.local_responses.pop_front() {
@@ -368,12 +369,13 @@ impl Registers {
         self.out.extend(persist);
     }
 
-    /// Tells whether this step has something to keep.
+    /// Returns whether this step has anything to persist.
     pub(super) fn has_staged(&self) -> bool {
         self.is_state_dirty || self.pending_writes.has_staged()
     }
 
-    /// Reserves the numbers in use. Returns what has to be durable before they leave.
+    /// Reserves the counters and versions in use. Returns the ticket that must be durable before
+    /// they are sent.
     pub(super) fn reserve(&mut self) -> Option<Ticket> {
         let state = self.state.as_mut()?;
         if self.options.faults().volatile_counter {
@@ -389,34 +391,34 @@ impl Registers {
         is_uncovered.then_some(ticket)
     }
 
-    /// Tells whether this node is a member in the configuration adopted.
+    /// Returns whether this node is a member of the installed configuration.
     pub(super) fn is_self_member(&self) -> bool {
         self.is_member(self.owner.node)
     }
 
-    /// Tells whether the members are changing.
+    /// Returns whether a membership change is in progress.
     pub(super) fn is_joint(&self) -> bool {
         self.state.as_ref().is_some_and(|state| state.configuration.is_joint())
     }
 
-    /// Tells whether a node is a member in the configuration adopted.
+    /// Returns whether a node is a member of the installed configuration.
     pub(super) fn is_member(&self, node: NodeId) -> bool {
         self.state.as_ref().is_some_and(|state| is_participant(&state.configuration, node))
     }
 
-    /// Makes a message of this epoch.
+    /// Wraps `body` with this group and epoch.
     pub(super) fn message(&self, body: PaxosMessage) -> RegisterMessage {
         let epoch = self.epoch().unwrap_or(0);
         RegisterMessage { group: self.owner.group.clone(), epoch, body }
     }
 
-    /// Says something that depends on nothing.
+    /// Sends a message that depends on no pending write.
     pub(super) fn send(&mut self, to: NodeId, body: PaxosMessage, trace: TraceContext) {
         let message = self.message(body);
         self.out.push(RegisterEffect::Send { to, message, trace });
     }
 
-    /// Does something once `ticket` is durable.
+    /// Runs `after` once `ticket` is durable.
     pub(super) fn when_durable(&mut self, ticket: Option<Ticket>, after: OnDurable) {
         let ticket = ticket.filter(|_| !self.options.faults().reply_before_durable);
         if let Some(after) = self.pending_writes.defer(ticket, after) {
@@ -434,16 +436,16 @@ impl Registers {
         }
     }
 
-    /// Returns a random number, which follows from the one that came with the step.
+    /// Returns a random number derived from the step's entropy.
     pub(super) fn next_random(&mut self) -> u64 {
-        // Few steps draw, and then once or twice: a generator is made where it is wanted.
+        // Few steps draw, and then only once or twice, so the generator is created on demand.
         self.entropy = SmallRng::seed_from_u64(self.entropy).next_u64();
         self.entropy
     }
 }
 
-/// Tells whether an order can be one for this object, whoever has asked for it: what it brings is that object, and nothing that a group
-/// keeps for itself goes to another one.
+/// Validates an operation from any source: its value must be a readable value of this object, and
+/// hidden objects never change groups.
 fn is_valid_for(operation: &RegisterOp, id: &ObjectId) -> bool {
     let is_its_own = |value: &Value| value.is_valid_for(id) && value.is_readable();
     match operation {

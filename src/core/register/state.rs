@@ -1,4 +1,5 @@
-//! What an acceptor keeps: for each object, and for a shard as a whole. It is durable before a reply depends on it.
+//! The acceptor's persistent state, per object and per shard. It is durable before any response
+//! depends on it.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,58 +14,59 @@ use crate::{
     },
 };
 
-/// What a register holds.
+/// The value of a register.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Value {
-    /// Nothing, ever.
+    /// No value: the initial state.
     #[default]
     Absent,
-    /// An object. Whether it has expired is the reader's to see.
+    /// An object. The reader must check its expiry.
     Live(Object),
-    /// An object was deleted.
+    /// A deleted object.
     Tombstone(Tombstone),
-    /// Something was here, and no replica has it any more. Its version; the default one = not even that is known.
+    /// No replica has a readable copy. Holds the version; the default version = that is unknown
+    /// too.
     Unrecoverable(Version),
-    /// As a replica says it of its own copy: it does not read back. Others may have it. Never accepted.
+    /// A replica's report that its own copy is corrupt. Other replicas may be intact. Never
+    /// accepted as a value.
     Damaged(Version),
 }
 
-/// What is left of a deleted object until every replica knows.
+/// Marks a deleted object until every replica knows of the deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Tombstone {
     /// The version of the deletion.
     pub version: Version,
 }
 
-/// An acceptor's state of one object. If its value is [`Value::Damaged`] and nothing was accepted, not even the ballots are known.
+/// An acceptor's state for one object. A [`Value::Damaged`] without an accepted ballot means that
+/// the ballots are unreadable too.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Register {
-    /// No ballot below this one is taken part in.
+    /// The acceptor rejects ballots below this one.
     pub promised: Ballot,
     /// The ballot under which `value` was accepted; [`Ballot::NONE`] = nothing was.
     pub accepted: Ballot,
-    /// The accepted value.
     pub value: Value,
-    /// What led to it.
     pub history: History,
 }
 
-/// What a node has promised for a whole shard of its registers.
+/// An acceptor's persistent state for a whole shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardState {
-    /// The group that the registers belong to.
     pub group: String,
-    /// The claim under which this node is its member: under another one the registers are not its own any more (rule 13).
+    /// This node's incarnation. The registers are invalid under any other (rule 13).
     pub incarnation: u64,
-    /// The configuration adopted last (rules 2 and 3).
+    /// The last installed configuration (rules 2 and 3).
     pub configuration: Configuration,
     /// Counters below this one may have been used.
     pub counter_limit: u64,
-    /// Versions with a time below this one may have been given by this node.
+    /// This node may have issued versions with a time below this one.
     pub version_limit: u64,
-    /// What an unknown object counts as promised (rule 10).
+    /// The promise for objects without a register (rule 10).
     pub floor: Ballot,
-    /// No ballot above this one was promised unless a register says so: after a restart, all objects count as promised up to it.
+    /// Upper bound of the promises not stored in a register. After a restart, all objects count as
+    /// promised up to it.
     pub ceiling: Ballot,
 }
 
@@ -77,7 +79,7 @@ impl Value {
         }
     }
 
-    /// Returns the same under another version. What was intact stays so.
+    /// Returns the value under another version. A valid checksum is recomputed.
     #[must_use]
     pub fn with_version(self, version: Version) -> Self {
         match self {
@@ -85,7 +87,7 @@ impl Value {
                 let has_checksum = object.checksum.is_some() && object.is_intact();
                 let Object { id, position, .. } = &object;
                 let position = match position {
-                    // A move that is even later is from the future too.
+                    // An even later move is from the future too.
                     Some(moved) if moved.version > version => {
                         Some(Box::new(ObjectPosition::new(id, moved.spot.clone(), version)))
                     }
@@ -107,17 +109,16 @@ impl Value {
         }
     }
 
-    /// Tells whether it is known as it was written.
     pub fn is_readable(&self) -> bool {
         !matches!(self, Self::Unrecoverable(_) | Self::Damaged(_))
     }
 
-    /// Tells whether it is a replica's word that its copy does not read back.
+    /// Returns whether this reports a corrupt local copy.
     pub fn is_damaged(&self) -> bool {
         matches!(self, Self::Damaged(_))
     }
 
-    /// Returns the bytes of value that it carries.
+    /// Returns the size of the object's value.
     pub fn len_bytes(&self) -> usize {
         match self {
             Self::Live(object) => object.value.len(),
@@ -125,7 +126,6 @@ impl Value {
         }
     }
 
-    /// Returns the checksum of the object, if it has one.
     pub fn checksum(&self) -> Option<Checksum> {
         match self {
             Self::Live(object) => object.checksum,

@@ -1,64 +1,64 @@
-//! The status of a shard of registers.
+//! Counters of a register shard.
 
-/// What has happened since the start.
+/// Counters since the shard started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ShardStats {
-    /// Requests for a change.
+    /// Change operations.
     pub changes: u64,
-    /// Requests for a read.
+    /// Read operations.
     pub reads: u64,
-    /// Requests to merge.
+    /// Merge operations.
     pub merges: u64,
-    /// Requests to make an expired object a tombstone.
+    /// Expiry operations.
     pub expiries: u64,
-    /// Requests to remove a tombstone.
+    /// Tombstone purge operations.
     pub purges: u64,
-    /// Requests to repair.
+    /// Repair operations.
     pub repairs: u64,
-    /// Requests for a step towards another group, or from one.
+    /// Ownership changes and creates under a home epoch.
     pub ownership_changes: u64,
-    /// Rescans of an object.
+    /// Objects rescanned.
     pub rescans: u64,
-    /// Copies of objects that had lost the majority of their old replicas (rule 14).
+    /// Local copies of forced objects, which lost the majority of their old replicas (rule 14).
     pub forced: u64,
-    /// First phases that were begun.
+    /// Phase 1 attempts.
     pub prepares: u64,
-    /// Second phases that were begun.
+    /// Phase 2 attempts.
     pub accepts: u64,
-    /// Second phases that needed no first one (rule 11).
+    /// Rounds that skipped phase 1 (rule 11).
     pub piggybacks: u64,
-    /// Changes that were decided along with others of the same object.
+    /// Changes decided in the same round as an earlier change of their object.
     pub batched: u64,
-    /// Reads that a quorum's agreement answered.
+    /// Queries on which a quorum agreed.
     pub agreed: u64,
-    /// Rounds that met another one and began again.
+    /// Rounds that backed off after a conflict.
     pub conflicts: u64,
-    /// Replicas that did not have what a move builds on, and got all of it (rule 24).
+    /// Full values sent to replicas that lacked a move's base (rule 24).
     pub missing_base: u64,
-    /// Messages that were sent again.
+    /// Retransmissions.
     pub resends: u64,
-    /// Requests whose outcome is unknown.
+    /// Operations with an unknown outcome.
     pub unknown: u64,
-    /// Requests that had no quorum in time.
+    /// Operations that reached no quorum in time.
     pub no_quorum: u64,
-    /// Requests that were refused because stores of replicas do not take them.
+    /// Operations declined by replicas' stores.
     pub declined: u64,
-    /// Requests that were refused as busy.
+    /// Operations refused as busy.
     pub busy: u64,
-    /// Messages of other nodes that were dropped: there were too many, or no member sends such a message.
+    /// Peer messages dropped because of overload, or as invalid.
     pub dropped: u64,
-    /// Messages of other nodes that were dropped because the value in them has changed on the way.
+    /// Peer messages dropped because their value was corrupted in transit.
     pub checksum_failures: u64,
-    /// Messages that were dropped because the store does not read now.
+    /// Messages dropped because the store was unreadable.
     pub read_failures: u64,
-    /// Times that a register was looked at and did not read back.
+    /// Register reads that found a corrupt copy.
     pub damaged: u64,
-    /// Values that were not taken because their versions are from the future (rule 23).
+    /// Values rejected for a future version (rule 23).
     pub future_versions: u64,
 }
 
 impl ShardStats {
-    /// Adds what another shard, or an earlier life of this one, has counted.
+    /// Adds the counters of another shard, or of an earlier generation of this one.
     pub fn add(&mut self, other: &Self) {
         self.changes += other.changes;
         self.reads += other.reads;

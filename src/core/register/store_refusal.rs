@@ -1,7 +1,8 @@
-//! Stores that are full or fail: what this node's own store has refused to keep, and what other replicas decline for that
-//! reason (rule 4).
+//! Full or failing stores: rolls back writes that the local store refused, and handles declines
+//! from other replicas (rule 4).
 //!
-//! Invariant: a request is said not to be done only if no replica has accepted its value, and none ever can.
+//! Invariant: an operation is reported as not applied only if no replica has accepted its value and
+//! none ever can.
 
 use super::{
     Ballot, Declined, PaxosMessage, RegisterOutcome, Registers, ReplicaMask, StepContext, Timer,
@@ -11,18 +12,19 @@ use super::{
 };
 use crate::model::{node_id::NodeId, object::ObjectId, trace::TraceContext};
 
-/// For how long it is remembered that a member's store did not take something. Rounds begin with their first phase then.
+/// How long a member's decline is remembered. Meanwhile it does not count towards the quorum that
+/// lets a round skip phase 1.
 const REFUSAL_MEMORY_US: u64 = 2_000_000;
 
 impl Registers {
-    /// Takes back what the store has refused, as far as it has answered: that is as it was before, and what depended on it is
-    /// not said.
+    /// Rolls back refused batches whose predecessors have completed. Their objects revert, and the
+    /// responses that depended on them are withheld.
     pub(super) fn undo_refused(&mut self, step: StepContext<'_>) {
         while let Some(undone) = self.pending_writes.pop_refused() {
             let RefusedBatch { on_durable, objects, had_state, reason } = undone;
             self.is_state_refused |= had_state;
             for (id, promised) in objects {
-                // Earlier answers may have promised as much, without a write.
+                // Earlier responses may already have promised this much, without a write.
                 if !self.options.faults().undone_promise_is_lost {
                     self.promises.hold(&id, promised.unwrap_or(self.floor()));
                 }
@@ -70,7 +72,7 @@ impl Registers {
         let is_local = to == self.owner.node;
         let later = self.pending_writes.next_write_ticket(body.object());
         if later.is_some() {
-            // What is written later has this in it.
+            // The later write subsumes the refused one.
             let after = if is_local {
                 OnDurable::Reply(body)
             } else {
@@ -81,8 +83,9 @@ impl Registers {
         let (id, ballot, what) = match body {
             PaxosMessage::Promise { id, ballot, .. } => (id, ballot, Declined::Promise),
             PaxosMessage::Accepted { id, ballot } => {
-                // Another copy of the request may be on its way: it must not be accepted, or it was no refusal.
-                // The promise is held here; a restart keeps it only below the durable ceiling.
+                // A duplicate of the request may be in flight, and must never be accepted after a
+                // decline. The promise is only in memory, so it survives a restart only below the
+                // durable ceiling.
                 let is_final = self.options.faults().declined_is_not_final
                     || self.promises.is_durable(ballot.piggyback());
                 if !is_final && !is_local {
@@ -115,7 +118,8 @@ impl Registers {
         }
     }
 
-    /// Says, before a promise, what the store would not take after it. A proposer that knows offers nothing in vain.
+    /// Warns the proposer, ahead of a promise, of the writes that the store would refuse, so that
+    /// it avoids a futile proposal.
     pub(super) fn warn_of_store_refusal(
         &mut self,
         step: StepContext<'_>,
@@ -128,7 +132,8 @@ impl Registers {
         }
     }
 
-    /// A request of this node was not sent: what had to be durable before was refused.
+    /// Handles a local request that was never sent, because the write that it depended on was
+    /// refused.
     fn on_unsent(&mut self, step: StepContext<'_>, to: NodeId, body: PaxosMessage, reason: &str) {
         match body {
             PaxosMessage::Prepare { id, ballot, .. } => {
@@ -136,7 +141,7 @@ impl Registers {
             }
             PaxosMessage::Accept { id, ballot, .. } | PaxosMessage::Move { id, ballot, .. } => {
                 let round = self.queues.get(&id).and_then(|queue| queue.round.as_ref());
-                // An earlier copy may have been sent.
+                // After a resend, an earlier copy may have gone out.
                 if round.is_some_and(|round| round.resends == 0) {
                     self.on_declined(step, to, &id, (ballot, Declined::Value), reason.to_owned());
                 }
@@ -158,7 +163,7 @@ impl Registers {
         }
     }
 
-    /// A replica's store does not take something.
+    /// Handles a decline from a replica.
     pub(super) fn on_declined(
         &mut self,
         step: StepContext<'_>,
@@ -206,11 +211,11 @@ impl Registers {
         }
     }
 
-    /// Tells whether it is known that nothing was done by a round that finds no quorum.
+    /// Returns whether a round without a quorum is known to have had no effect.
     fn has_no_effect(&self, round: &Round) -> bool {
         let is_first = round.proposals.iter().all(|proposal| proposal.ballot == round.ballot);
         match (&round.task, &round.phase) {
-            // It goes on until it is done.
+            // A rescan retries until it succeeds.
             (RoundTask::Rescan, _) => false,
             (RoundTask::Identity, _) => true,
             (_, RoundPhase::Accept { accepted, declined, .. }) => {
@@ -222,10 +227,10 @@ impl Registers {
         }
     }
 
-    /// Ends a round that finds no quorum whose stores take what it wants. Nothing was done.
+    /// Ends a round as declined: no quorum of stores takes its write, and it had no effect.
     pub(super) fn decline(&mut self, id: &ObjectId, mut round: Box<Round>) {
         if matches!(round.task, RoundTask::Changes(_)) {
-            // Reads need no store: they go on with the next round.
+            // Reads need no write, so they pass to the next round.
             let queue = self.queues.entry(id.clone()).or_default();
             queue.round_readers.append(&mut round.readers);
         }
@@ -236,8 +241,8 @@ impl Registers {
         self.runnable.insert(id.clone());
     }
 
-    /// Tells whether a first phase that a quorum has answered waits a little for the others: of those that have answered, too
-    /// many have stores that do not take all.
+    /// Returns whether phase 1, although it has a quorum, briefly waits for more promises because
+    /// too many of the responders' stores refuse writes.
     pub(super) fn waits_for_writable(&self, step: StepContext<'_>, round: &mut Round) -> bool {
         let RoundPhase::Prepare(found) = &round.phase else { return false };
         let writable = found.promised.without(found.unwritable_any());
@@ -250,7 +255,7 @@ impl Registers {
         true
     }
 
-    /// Tells whether nothing is known against the store of a member.
+    /// Returns whether a member's store is not known to refuse writes.
     pub(super) fn is_writable(&self, step: StepContext<'_>, node: NodeId) -> bool {
         if node == self.owner.node {
             return step.env.store_refusal().is_none();
@@ -264,14 +269,14 @@ impl PrepareTally {
         self.no_objects.union(self.no_writes)
     }
 
-    /// Tells whether the stores of some do not take all.
+    /// Returns whether any replica has warned that its store refuses writes.
     pub fn has_unwritable(&self) -> bool {
         !self.unwritable_any().is_empty()
     }
 }
 
 impl Round {
-    /// Tells whether the answers that are still to come may show that nothing was done.
+    /// Returns whether the outstanding responses could still show that the round had no effect.
     fn may_have_no_effect(&self) -> bool {
         let RoundPhase::Accept { accepted, refused, declined, .. } = &self.phase else {
             return false;
@@ -279,7 +284,7 @@ impl Round {
         accepted.is_empty() && !self.set.has_all(declined.union(*refused))
     }
 
-    /// Returns the places that have declined its value, or their promise.
+    /// Returns the replicas that declined the promise or the value.
     pub fn declined(&self) -> ReplicaMask {
         match &self.phase {
             RoundPhase::Parked => ReplicaMask::default(),

@@ -1,34 +1,33 @@
-//! Where a shard stands, as tests look at it.
+//! Shard introspection for tests.
 
 use super::{Registers, ShardStats};
 
-/// How a shard stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ShardStatus {
-    /// The configuration adopted last; `None` = none yet.
+    /// The last installed epoch; `None` = none yet.
     pub epoch: Option<u64>,
-    /// Whether it is a joint one.
+    /// Whether that configuration is joint.
     pub is_joint: bool,
-    /// Whether the next one is being adopted.
+    /// Whether the next configuration is being installed.
     pub is_reconfiguring: bool,
-    /// Rounds that run.
+    /// Rounds in flight.
     pub rounds: usize,
-    /// Reads that ask a quorum.
+    /// Quorum reads in flight.
     pub queries: usize,
-    /// Requests of this node that run, including those in rounds.
+    /// Local operations in flight, including those in rounds.
     pub in_flight: usize,
-    /// Objects with something that is not durable yet.
+    /// Objects with writes that are not durable yet.
     pub dirty: usize,
-    /// Objects that are still to be rescanned; `None` = there is no rescan.
+    /// Objects still to be rescanned; `None` = no rescan is running.
     pub rescan_left: Option<usize>,
-    /// Whether this node takes part in whatever object there may be (rule 18).
+    /// Whether this node is eligible for every possible object (rule 18).
     pub is_eligible: bool,
-    /// What has happened.
     pub counts: ShardStats,
 }
 
 impl Registers {
-    /// Returns the status of the shard. It counts what runs, so it is too slow for every step.
+    /// Returns the shard's status. It iterates over all queues, so it is too slow to call on every
+    /// step.
     pub fn status(&self) -> ShardStatus {
         ShardStatus {
             epoch: self.epoch(),

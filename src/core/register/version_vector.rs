@@ -1,9 +1,8 @@
-//! Which values of an object descend from which, across groups: so it is known whether two groups that become one have both
-//! changed it.
+//! Version vectors by group. When groups merge, they detect whether both have changed an object.
 //!
-//! Within a group each value follows from the one before it. A value that is carried into another group brings along up to which
-//! version its line has in it what each earlier group had. Of two values, neither of which has the other one in its line, both
-//! are news to the other side: one of them is lost when the newer one wins.
+//! Within a group, each value derives from the previous one. A value salvaged into another group
+//! records, for each former group, the highest version in its lineage. Two values are concurrent if
+//! neither lineage includes the other value. Last writer wins then loses one side's change.
 
 use std::sync::Arc;
 
@@ -15,26 +14,27 @@ use crate::{
     model::{object::Version, time::UnixMs},
 };
 
-/// The most groups that are remembered. Of one that is forgotten, what comes late may look as if both had changed it.
+/// Maximum number of groups recorded. A late value from an evicted group may be reported as a false
+/// conflict.
 const GROUPS_MAX: usize = 8;
-/// The longest name of a group that another node may send.
+/// Maximum length of a group name accepted from a peer.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Up to which version the line of a value has in it what other groups had of the object. Lowest version first, and of equal ones
-/// the group that was taken in first. A group's name is never used again.
+/// For each other group, the highest version that a value's lineage includes. Sorted by version;
+/// ties are in insertion order. Group names are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct GroupVersionVector(Vec<(Arc<str>, Version)>);
 
 impl GroupVersionVector {
-    /// That of a value whose line has nothing of other groups in it.
+    /// The empty vector.
     pub const NONE: &Self = &Self(Vec::new());
 
-    /// Takes in what another line has.
+    /// Takes the entrywise maximum with `other`.
     pub fn merge(&mut self, other: &Self) {
         other.0.iter().for_each(|(group, upto)| self.observe(group, *upto));
     }
 
-    /// Takes in all that a group had, up to a version.
+    /// Records that the lineage includes a group's versions up to `upto`.
     pub fn observe(&mut self, group: &str, upto: Version) {
         let upto = self.upto(group).map_or(upto, |known| known.max(upto));
         self.0.retain(|(known, _)| **known != *group);
@@ -45,8 +45,9 @@ impl GroupVersionVector {
         }
     }
 
-    /// Takes in what a member has that its own group went on without, by force (rule 14). All that was before is in the group's line.
-    /// Whether this version is, nobody knows: so it counts as another group's.
+    /// Records the copy of a member that a forced change declared lost (rule 14). The group's
+    /// lineage includes all earlier versions. Whether it includes this one is unknown, so it is
+    /// recorded under a separate group name.
     pub fn observe_lost_member(&mut self, group: &str, version: Version) {
         self.observe(group, Version { node: version.node.saturating_sub(1), ..version });
         self.observe(&format!("{group}, as a lost member had it"), version);
@@ -56,25 +57,25 @@ impl GroupVersionVector {
         self.0.iter().find(|(known, _)| **known == *group).map(|(_, upto)| *upto)
     }
 
-    /// Returns the group that was taken in last.
+    /// Returns the group of the last entry, which has the highest version.
     pub fn last(&self) -> Option<&Arc<str>> {
         self.0.last().map(|(group, _)| group)
     }
 
-    /// Tells whether this line has a value in it: one of this version, whose own line is `of`.
+    /// Returns whether this lineage includes the value with `version` and version vector `of`.
     fn includes(&self, version: Version, of: &Self) -> bool {
-        // Up to that version or a later one it had what one of those groups had: and of that group the value is.
+        // Some group had that value, and this lineage includes that group's versions at least that
+        // far.
         of.0.iter()
             .filter(|(_, upto)| version <= *upto)
             .any(|(group, _)| self.upto(group).is_some_and(|upto| version <= upto))
     }
 
-    /// Tells whether there is nothing to be remembered.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Tells whether another node may have sent this.
+    /// Validates a vector received from a peer.
     pub(super) fn is_valid(&self) -> bool {
         self.0.len() <= GROUPS_MAX
             && self.0.is_sorted_by_key(|(_, upto)| *upto)
@@ -82,33 +83,32 @@ impl GroupVersionVector {
     }
 }
 
-/// A value that an earlier group of this node had, on its way to the home that the object has now.
+/// A value from a former group of this node, to be merged at the object's current home.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvagedValue {
-    /// The value.
     pub value: Value,
-    /// What its line has in it: the group that it comes from too.
+    /// Includes the group that the value comes from.
     pub version_vector: GroupVersionVector,
-    /// The version of what was here, if it is noted already that both sides have changed the object.
+    /// The home's version, if a conflict with it has already been recorded.
     pub recorded_conflict: Option<Version>,
-    /// Whether that group was declared lost. What others have made of the object since stays then, whatever its version (home rule 14).
+    /// Whether the former group was declared lost. If so, changes made by others since then win,
+    /// regardless of version (home rule 14).
     pub from_lost_group: bool,
 }
 
-/// What becomes of a value that is carried to a register.
+/// The result of merging a salvaged value into a register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SalvageOutcome {
-    /// Both sides have changed the object, and that is not noted yet.
+    /// Both sides changed the object, and the conflict is not recorded yet.
     Concurrent,
-    /// This is the value from now on; the register's line has both in it.
+    /// The new value. The register's lineage then includes both sides.
     Merged(Value),
-    /// Nothing changes.
     Unchanged,
 }
 
 impl SalvagedValue {
-    /// Decides what a register does that has `found`, with the line `here`. `adopted`: what it has taken over from a lost group, if nothing was
-    /// changed since.
+    /// Reconciles this value with a register that holds `found`, with version vector `here`.
+    /// `adopted` describes the register's adoption from a lost group, if it is unchanged since.
     pub(crate) fn reconcile(
         &self,
         found: &Value,
@@ -117,13 +117,13 @@ impl SalvagedValue {
         now: UnixMs,
     ) -> SalvageOutcome {
         let (ours, theirs) = (self.value.version(), found.version());
-        // Nobody had a copy of it: whatever comes back is more.
+        // The object was adopted without a copy, so any returning value is better.
         let is_first = adopted.is_some_and(|taken| taken.epoch == HomeEpoch::NONE) && ours > theirs;
         if !is_first && self.is_concurrent_with(found, here, now) {
             return SalvageOutcome::Concurrent;
         }
         let is_recorded = self.recorded_conflict.is_some() && self.recorded_conflict == theirs;
-        // It may be the very one that is lost here.
+        // This may be the very value that is unrecoverable here.
         let is_newer =
             ours > theirs || (ours == theirs && matches!(found, Value::Unrecoverable(_)));
         let merged = match found {
@@ -138,25 +138,25 @@ impl SalvagedValue {
         }
     }
 
-    /// Tells whether something may be lost if a newer version stays, of whose line nothing is known.
+    /// Returns whether this value could lose a change to a newer version of unknown lineage.
     pub(crate) fn may_conflict(&self, newer: Version, now: UnixMs) -> bool {
         self.value.live(now).is_some()
             && self.value.version() != Some(newer)
             && self.recorded_conflict != Some(newer)
     }
 
-    /// Tells whether another node may have sent this of an object.
+    /// Validates a value received from a peer.
     pub(crate) fn is_valid(&self) -> bool {
         self.version_vector.is_valid()
     }
 
-    /// Tells whether something is lost if the newer one wins of this value and `found`, whose line is `here`: each side has
-    /// changed the object, and neither has seen the change of the other one.
+    /// Returns whether last writer wins would lose a change: this value and `found`, with version
+    /// vector `here`, were each changed without seeing the other's change.
     fn is_concurrent_with(&self, found: &Value, here: &GroupVersionVector, now: UnixMs) -> bool {
         let (Some(ours), Some(theirs)) = (self.value.version(), found.version()) else {
             return false;
         };
-        // Of what nobody has any more there is nothing left to lose.
+        // An unrecoverable value has nothing left to lose.
         let is_unrecoverable = matches!(found, Value::Unrecoverable(_)) && theirs <= ours;
         self.recorded_conflict != Some(theirs)
             && !is_unrecoverable
@@ -166,7 +166,7 @@ impl SalvagedValue {
     }
 }
 
-/// Tells whether nobody who reads the object sees a difference.
+/// Returns whether readers cannot tell two values apart.
 fn is_equivalent(one: &Value, other: &Value, now: UnixMs) -> bool {
     match (one.live(now), other.live(now)) {
         (None, None) => true,
@@ -190,7 +190,7 @@ mod tests {
         time::UnixSecs,
     };
 
-    /// The object as a group has it, with all versions that led to it.
+    /// A group's copy of the object, with every version in its lineage.
     #[derive(Clone)]
     struct Lineage {
         group: String,
@@ -218,7 +218,7 @@ mod tests {
     }
 
     impl Lineage {
-        /// A member of `from` brings what it has. Returns whether something would have been lost without a word.
+        /// Merges the copy of a member of `from`. Returns whether a conflict was reported.
         fn salvage(&mut self, from: &Self) -> bool {
             let mut version_vector = from.version_vector.clone();
             version_vector.observe(&from.group, version(from.version));
@@ -240,8 +240,8 @@ mod tests {
         }
     }
 
-    /// Goal: a conflict is said exactly when neither side has seen the other one's change, however groups part and unite, and
-    /// whichever members bring their copies, late ones too.
+    /// Goal: a conflict is reported exactly when neither side has seen the other's change, however
+    /// groups split and merge, and whichever copies arrive, including stale ones.
     #[test]
     fn conflict_is_reported_exactly_for_concurrent_changes() {
         for seed in 0..20_000 {
@@ -253,7 +253,7 @@ mod tests {
                 version_vector: GroupVersionVector::default(),
                 seen: BTreeSet::from([1]),
             };
-            // What members of a group have kept, and what its members have now.
+            // The copies that members have persisted, and each group's current value.
             let (mut copies, mut groups) = (vec![first.clone()], vec![first]);
             for _ in 0..rng.random_range(3..40) {
                 let at = rng.random_range(0..groups.len());
@@ -264,7 +264,7 @@ mod tests {
                         groups[at].seen.insert(clock);
                         copies.push(groups[at].clone());
                     }
-                    // Founded by somebody who comes from another group, or from nowhere.
+                    // The founder comes from another group, or has no data.
                     5 if groups.len() < GROUPS_MAX => {
                         clock += 1;
                         let group = format!("g{}", groups.len());
@@ -306,7 +306,7 @@ mod tests {
         }
     }
 
-    /// What a lost member brings is news if the group has gone on to something newer, and not if it has stood still.
+    /// A lost member's copy conflicts only if the group has moved on to a newer version.
     #[test]
     fn lost_member_value_conflicts_only_with_newer_one() {
         for (had, now, is_concurrent) in [(5, 9, true), (5, 5, false), (5, 3, false)] {
