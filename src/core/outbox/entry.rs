@@ -1,4 +1,4 @@
-//! One entry: the newest fast write of an object, and how far it has come.
+//! An outbox entry: the newest fast write of an object, and its progress.
 
 use std::collections::VecDeque;
 
@@ -7,43 +7,45 @@ use crate::{
     register::Value,
 };
 
-/// An entry of the outbox.
 #[derive(Debug)]
 pub struct OutboxEntry {
-    /// What it counts for.
+    /// Size charged against the byte limit.
     pub bytes: u64,
-    /// The version that is kept; the oldest that may be, while that is unsure. `None` = nothing is.
+    /// The persisted version; after an unknown outcome, the oldest that may be persisted. `None` =
+    /// nothing is.
     pub persisted: Option<Version>,
-    /// Whether a put has ended with an unknown outcome.
+    /// Whether a put ended with an unknown outcome.
     pub is_outcome_unknown: bool,
-    /// What may still be kept although something with a lower version takes its place: a wrong clock gave it (rule 23).
+    /// A version from a wrong clock that may still be on disk, although a lower version replaces it
+    /// (rule 23).
     pub stale: Option<Version>,
-    /// The version that no register has taken, as it is from the future, and that of what was there (rule 23).
+    /// A version that the register rejected as being in the future, and the register's own version
+    /// (rule 23).
     pub future_version: Option<(Version, Option<Version>)>,
-    /// What is being kept, oldest first.
+    /// Values being persisted, oldest first.
     pub pending: VecDeque<Value>,
-    /// The version that is being merged.
+    /// The version of the merge in flight.
     pub merging: Option<Version>,
-    /// When that merge began.
+    /// Start of that merge.
     pub merge_started_at: MonotonicUs,
-    /// Whether it is done, and about to be removed.
+    /// Whether the entry is finished and awaits removal.
     pub is_removing: bool,
-    /// Of a move: whether a write of its object's value waited here too when the merge that runs began.
+    /// Moves only: whether a write of the object's value was also in the outbox when the current
+    /// merge began.
     pub is_behind: bool,
-    /// Of a move: since when its object is not there.
+    /// Moves only: when the object was first found missing.
     pub missing_since: Option<MonotonicUs>,
-    /// The request that has written it, until a merge of it begins.
+    /// Trace context of the request that wrote the entry; consumed by the first merge.
     pub trace: Option<TraceContext>,
-    /// How many merges have failed in a row.
+    /// Consecutive failed merges.
     pub attempts: u32,
-    /// Its place among those that wait.
+    /// Its key in the merge queue.
     pub due: Option<MonotonicUs>,
-    /// Its place by its oldest version.
+    /// Its key in the index by oldest version.
     pub indexed: Option<Version>,
 }
 
 impl OutboxEntry {
-    /// Makes one that holds nothing yet.
     pub fn empty() -> Self {
         Self {
             bytes: 0,
@@ -64,17 +66,17 @@ impl OutboxEntry {
         }
     }
 
-    /// Makes one that an earlier life has kept.
+    /// Creates an entry recovered from disk.
     pub fn persisted(version: Version, bytes: u64) -> Self {
         Self { bytes, persisted: Some(version), indexed: Some(version), ..Self::empty() }
     }
 
-    /// Tells whether it has to wait for something that is not finished.
+    /// Returns whether a merge or removal is in flight.
     pub fn is_busy(&self) -> bool {
         self.merging.is_some() || self.is_removing
     }
 
-    /// Returns the oldest version of it that could still be submitted.
+    /// Returns the oldest version that could still be submitted.
     pub fn oldest(&self) -> Option<Version> {
         let pending = self.pending.front().and_then(Value::version);
         [self.persisted, self.merging, pending].into_iter().flatten().min()

@@ -1,4 +1,4 @@
-//! The events and the effects of the outbox.
+//! Events and effects of the outbox.
 
 use thiserror::Error;
 
@@ -13,104 +13,88 @@ use crate::{
     state_machine::Ticket,
 };
 
-/// What happened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OutboxEvent {
-    /// Somebody wants to write.
+    /// A fast write request.
     Put {
-        /// Names the request.
         op: OpId,
-        /// The object.
         id: ObjectId,
-        /// What is wanted.
         write: Box<FastWrite>,
-        /// The request. The first merge of the write belongs to it too.
+        /// The write's first merge also belongs to this trace.
         trace: TraceContext,
     },
-    /// What this node kept of a group that is no more is to reach the next one. If something newer is here, that is.
+    /// Queues this node's copy from a former group for the current group. If the outbox has a newer
+    /// value, that one is queued.
     Salvage {
-        /// Names the request.
         op: OpId,
-        /// The object.
         id: ObjectId,
-        /// What was kept; it has a version.
+        /// Must have a version.
         value: Box<Value>,
-        /// What its line has in it: what that group had, and earlier ones.
+        /// The value's version vector, covering the former group and earlier ones.
         version_vector: GroupVersionVector,
     },
-    /// The effect with this ticket has ended: it is durable, or the outcome is unknown.
+    /// Completion of a store effect. If it is not durable, the outcome is unknown.
     Stored {
-        /// Its ticket.
         ticket: Ticket,
-        /// Whether it is durable.
         is_durable: bool,
     },
-    /// A page of what an earlier life has kept; empty = there is no more.
+    /// A page of recovered entries; empty = no more.
     Loaded {
-        /// The entries.
         page: Vec<LoadedEntry>,
     },
-    /// It could not be read.
+    /// The entries could not be read.
     LoadFailed,
-    /// An [`OutboxEffect::Merge`] has ended.
+    /// Completion of [`OutboxEffect::Merge`].
     Merged {
-        /// The object.
         id: ObjectId,
-        /// How.
         end: MergeOutcome,
     },
-    /// A caller wants a promise: up to which version this node submits nothing any more.
+    /// Requests a watermark: a version at or below which this node will never submit a write.
     Watermark {
-        /// Names the request.
         op: OpId,
     },
-    /// Nothing up to a version may be submitted any more: others have gone on without this node (rule 12).
+    /// Drops all entries up to a version, because the group has moved on without this node (rule
+    /// 12).
     Discard {
-        /// Names the request.
         op: OpId,
-        /// The version.
         upto: Version,
     },
-    /// Merges may succeed again: none is to wait for its time.
+    /// Cancels all backoff, because merges may succeed again.
     RetryNow,
-    /// Time has passed.
     Tick,
 }
 
 /// A fast write before it has a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FastWrite {
-    /// What is wanted.
     pub change: Change,
-    /// The newest value of the object that the writer's node can read. What the outbox holds itself need not be in it.
+    /// The newest value of the object that this node can read. It need not reflect the outbox's own
+    /// entry.
     pub seen: Value,
 }
 
-/// What an earlier life has kept.
+/// An entry recovered from disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoadedEntry {
-    /// The object.
     pub id: ObjectId,
-    /// The version of the entry.
     pub version: Version,
-    /// The bytes of its value.
+    /// Size of the value.
     pub bytes: usize,
 }
 
-/// How a merge ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MergeOutcome {
-    /// A quorum has it, or something newer.
+    /// A quorum has this version or a newer one.
     Done,
-    /// No quorum answered in time; it may have happened all the same.
+    /// No quorum responded in time. The merge may still have taken effect.
     NoQuorum,
-    /// The registers have too many requests, or have lost this one.
+    /// The shard is overloaded, or has lost the request.
     Busy,
-    /// This node is no member yet.
+    /// This node is not a member yet.
     NotReady,
-    /// What was to be moved is not there.
+    /// The object to be moved does not exist.
     Missing,
-    /// Its version is from the future (rule 23). This is the version of what is there.
+    /// The version is in the future (rule 23). Holds the register's version.
     FutureVersion(Option<Version>),
 }
 
@@ -127,137 +111,122 @@ impl From<RegisterOutcome> for MergeOutcome {
     }
 }
 
-/// Why a request is refused. Nothing was changed, but for [`NotPersisted`](Self::NotKept).
+/// The reason why a request was refused. Nothing changed, except possibly with
+/// [`NotPersisted`](Self::NotPersisted).
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum OutboxRefusal {
     /// The condition does not hold.
     #[error(transparent)]
     Condition(#[from] WriteRefusal),
-    /// It has a ttl, and this node's clock is not confirmed (rule 22).
+    /// The write has a ttl, and this node's clock is not confirmed (rule 22).
     #[error(
         "a write with a ttl needs a clock that agrees with those of the other members; this node's does not"
     )]
     Clock,
-    /// There is no room.
+    /// The entry limit or the byte limit is reached.
     #[error(
-        "{entries} fast writes with {bytes} bytes wait here to be replicated; limits.outboxEntries allows {}, \
-         limits.outboxBytes {}. Try again when the group has its quorums back, or write in the mode safe",
+        "{entries} fast writes with {bytes} bytes are waiting for replication on this node; \
+         limits.outboxEntries allows {}, limits.outboxBytes {}. Try again when the group has its \
+         quorums back, or write in safe mode",
         limits.entries, limits.bytes
     )]
     Full {
-        /// How many there are.
         entries: u64,
-        /// Their bytes.
         bytes: u64,
-        /// What is allowed.
         limits: OutboxLimits,
     },
-    /// What an earlier life has kept is not known yet.
-    #[error("the fast writes kept here have not been read yet; try again in a moment")]
+    /// Recovery has not finished.
+    #[error("this node has not loaded its outbox yet; try again in a moment")]
     NotLoaded,
-    /// What is kept of the object cannot be read.
-    #[error("the fast write of this object that is kept here cannot be read: {0}")]
+    /// The object's entry cannot be read.
+    #[error("cannot read this object's outbox entry: {0}")]
     Unreadable(String),
-    /// What was to be promised could not be made durable.
-    #[error("the promise could not be made durable")]
+    /// The watermark could not be persisted.
+    #[error("the watermark could not be made durable")]
     NotPersisted,
 }
 
-/// What is to be done, in this order.
+/// Effects, to be executed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OutboxEffect {
-    /// Make this entry durable; then answer the request and say [`OutboxEvent::Stored`].
+    /// Persist this entry, then respond to the request. Completes with [`OutboxEvent::Stored`].
     Persist {
-        /// Its ticket.
         ticket: Ticket,
-        /// The request, and its answer; `None` = nobody waits.
+        /// The request and its response; `None` = no caller is waiting.
         reply: Option<(OpId, Written)>,
-        /// The object.
         id: ObjectId,
-        /// What is kept, in place of anything older.
+        /// Replaces any older value.
         value: Value,
-        /// What its line has in it of earlier groups, if it is carried on from one. It stays with the entry when a newer value takes
-        /// the place of this one.
+        /// The version vector of a salvaged value. It stays with the entry when a newer value
+        /// replaces this one.
         version_vector: GroupVersionVector,
-        /// A version that it takes the place of too, though that is a higher one.
+        /// A higher version that this value replaces nonetheless.
         replaces: Option<Version>,
     },
-    /// Remove these entries durably where they still have these versions; then say [`OutboxEvent::Stored`].
+    /// Durably remove these entries, if they still have these versions. Completes with
+    /// [`OutboxEvent::Stored`].
     Remove {
-        /// Its ticket.
         ticket: Ticket,
-        /// The entries.
         entries: Vec<(ObjectId, Version)>,
     },
-    /// Make it durable that no version up to this one is given any more; then say [`OutboxEvent::Stored`].
+    /// Durably record that no version up to `watermark` will be issued again. Completes with
+    /// [`OutboxEvent::Stored`].
     RaiseWatermark {
-        /// Its ticket.
         ticket: Ticket,
-        /// The version.
         watermark: Version,
     },
-    /// Read the entries behind this one; then say [`OutboxEvent::Loaded`] or [`OutboxEvent::LoadFailed`].
+    /// Read the next page of entries. Completes with [`OutboxEvent::Loaded`] or
+    /// [`OutboxEvent::LoadFailed`].
     Load {
-        /// The last one read.
+        /// Exclusive cursor.
         after: Option<ObjectId>,
     },
-    /// Let the object's register keep the newer version; then say [`OutboxEvent::Merged`].
+    /// Merge the value into the object's register (last writer wins). Completes with
+    /// [`OutboxEvent::Merged`].
     Merge {
-        /// The object.
         id: ObjectId,
-        /// The fast write.
         value: Value,
-        /// The request that it belongs to; `None` = it is tried again, or taken over from an earlier life.
+        /// The originating request; `None` for a retry or a recovered entry.
         trace: Option<TraceContext>,
     },
-    /// Answer a request that came to nothing.
+    /// Respond with a refusal.
     Refuse {
-        /// The request.
         op: OpId,
-        /// Why.
         refused: OutboxRefusal,
     },
-    /// Answer: every entry and every later version is above this.
+    /// Respond with a watermark: every entry and every future version is above it.
     Promised {
-        /// The request.
         op: OpId,
-        /// The version.
         watermark: Version,
     },
-    /// Answer: nothing is left of what was to be discarded.
+    /// Respond that the discard is complete.
     Discarded {
-        /// The request.
         op: OpId,
     },
 }
 
-/// What the outbox holds and has done.
+/// Outbox size and counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OutboxStats {
-    /// Entries.
     pub entries: u64,
-    /// Their bytes.
     pub bytes: u64,
     /// The oldest version that is not replicated yet.
     pub oldest: Option<Version>,
-    /// Merges under way.
+    /// Merges in flight.
     pub in_flight: u64,
     /// Merges that succeeded.
     pub drained: u64,
-    /// Merges that have to be tried again.
+    /// Merges that had to be retried.
     pub retried: u64,
-    /// Entries dropped because others had gone on without this node.
+    /// Entries dropped because the group had moved on without this node.
     pub discarded: u64,
 }
 
-/// What is kept, for the step that needs it.
+/// Read access to the store during a step.
 pub trait OutboxEnv {
     /// Reads the entry of an object.
-    ///
-    /// # Errors
-    /// Says why it cannot be read.
     fn entry(&self, id: &ObjectId) -> Result<Option<Value>, String>;
 
-    /// Returns the greatest version that this node's store knows.
+    /// Returns the highest version known to this node's store.
     fn latest_version(&self) -> Version;
 }

@@ -1,8 +1,13 @@
-//! Fast writes on their way to a quorum: kept here first, then merged into their registers, in order for each object.
+//! The outbox of fast writes: persists each write locally, then merges it into its register, in
+//! order per object.
 //!
-//! One entry per object, and one per moved object: the newest. An entry is removed only once a quorum has it or something newer. The outbox decides what
-//! is kept, when it is merged and tried again, and which versions this node will not submit any more (rule 12). Invariants: no
-//! merge begins before its entry is durable; of one object at most one merge runs; no version is given twice.
+//! Each object has at most one entry for its value and one for its position; a newer write replaces
+//! an older one. An entry is removed only once a quorum has that version or a newer one. The outbox
+//! decides what is persisted, when merges start and are retried, and the watermark at or below
+//! which this node submits nothing more (rule 12).
+//!
+//! Invariants: no merge starts before its entry is durable; at most one merge per entry is in
+//! flight; no version is issued twice.
 
 mod entry;
 mod event;
@@ -31,56 +36,56 @@ use crate::{
     state_machine::{Now, StateMachine, Ticket},
 };
 
-/// The most merges under way.
+/// Maximum number of merges in flight.
 pub const IN_FLIGHT_MAX: usize = 64;
-/// The most entries that one removal names.
+/// Maximum number of entries in one removal.
 const REMOVED_MAX: usize = 1_024;
-/// The most requests that wait for the entries to be loaded.
+/// Maximum number of requests that wait for recovery.
 const HELD_MAX: usize = 1_024;
-/// After so many times that they could not be loaded, requests are refused until they are.
+/// After more failed loads than this, requests are refused until a load succeeds.
 const LOAD_FAILURES_MAX: u32 = 3;
-/// The most writes, and the most bytes of each, that are at hand until they are merged. Others are read back.
+/// Limits on the values cached until their merge: their number, and the size of each. Other values
+/// are read from the store.
 const FRESH_MAX: usize = IN_FLIGHT_MAX;
 const FRESH_BYTES_MAX: usize = 16 << 10;
-/// How long a move waits for an object that is not there: another member may have it in its outbox, which has created it fast, or brings it
-/// along from an earlier group.
+/// How long a move waits for a missing object. The object may still be in another member's outbox,
+/// created by a fast write or salvaged from a former group.
 const MISSING_TIMEOUT_US: u64 = 60_000_000;
-/// The first and the longest pause before a merge is tried again.
+/// Initial and maximum backoff before a merge is retried.
 const BACKOFF_US: u64 = 100_000;
 const BACKOFF_MAX_US: u64 = 30_000_000;
-/// What an entry costs beside its id and its bytes.
+/// Overhead charged per entry, in addition to its id and value.
 const ENTRY_BYTES: u64 = 64;
 
-/// What an outbox may hold.
+/// Capacity of an outbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutboxLimits {
-    /// Entries.
     pub entries: u64,
-    /// Bytes of ids and values, with a little for each entry.
+    /// Bytes of ids and values, plus a fixed overhead per entry.
     pub bytes: u64,
 }
 
-/// What a ticket stands for.
+/// The store operation that a ticket stands for.
 #[derive(Debug)]
 enum OutboxTask {
-    /// What was begun before this one started is through.
+    /// A write barrier: once it completes, all writes of earlier generations have completed too.
     Barrier,
     Put(ObjectId, Version),
     Remove(Vec<(ObjectId, Version)>),
     Watermark(OpId, Version),
 }
 
-/// How far the entries of an earlier life are known.
+/// Progress of recovery.
 #[derive(Debug)]
 enum LoadPhase {
     New,
     Loading,
-    /// They could not be read; to be tried again then.
+    /// Loading failed; it is retried at this time.
     Failed(MonotonicUs),
     Ready,
 }
 
-/// The outbox of a node.
+/// The outbox state machine of one node.
 #[derive(Debug)]
 pub struct Outbox {
     limits: OutboxLimits,
@@ -89,29 +94,30 @@ pub struct Outbox {
     failed_loads: u32,
     held: Vec<OutboxEvent>,
     entries: BTreeMap<ObjectId, OutboxEntry>,
-    /// Those that wait to be merged, by when.
+    /// Entries that wait for a merge, by due time.
     due: BTreeSet<(MonotonicUs, ObjectId)>,
-    /// All, by the oldest version of each that could still be submitted.
+    /// All entries, by the oldest version that each could still submit.
     oldest: BTreeSet<(Version, ObjectId)>,
     bytes: u64,
     in_flight: usize,
-    /// When merges began last, and how long others wait then to begin together.
+    /// When merges last started. Further merges wait up to `batch_window_us` from then, to start
+    /// together.
     merges_started_at: MonotonicUs,
     batch_window_us: u64,
-    /// How long merges take, smoothed.
+    /// Moving average of the merge latency.
     merge_us: u64,
-    /// Nothing begins before this: the registers take nothing at the moment.
+    /// No merge starts before this time, because the registers are busy or not ready.
     backoff_until: MonotonicUs,
     backoffs: u32,
-    /// What is done and not yet removed.
+    /// Finished entries that await removal.
     done: Vec<(ObjectId, Version)>,
     is_removing: bool,
     tasks: BTreeMap<Ticket, OutboxTask>,
     last_ticket: Ticket,
-    /// The greatest watermark known to be durable.
+    /// The highest watermark known to be durable.
     watermark: Version,
     discarding: Option<(Version, Vec<OpId>)>,
-    /// What has become durable a moment ago: its merge need not read it back.
+    /// Recently persisted values, cached to save their merges a store read.
     fresh: BTreeMap<ObjectId, Value>,
     drained: u64,
     retried: u64,
@@ -152,7 +158,7 @@ impl StateMachine for Outbox {
 }
 
 impl Outbox {
-    /// Makes the outbox of the node with tag `node`. Its first step loads what is kept.
+    /// Creates the outbox of the node with tag `node`. Its first step starts recovery.
     pub fn new(node: u64, limits: OutboxLimits) -> Self {
         Self {
             limits,
@@ -184,14 +190,13 @@ impl Outbox {
         }
     }
 
-    /// Has merges begin together: while some are under way, others wait until those have ended, or until so long after they have
-    /// begun. Each replica can keep them with one fsync then.
+    /// Batches merges: while some are in flight, others wait until those finish or the window since
+    /// their start has passed. Each replica can then persist a batch with one fsync.
     #[must_use]
     pub fn with_batch_window(self, batch_window_us: u64) -> Self {
         Self { batch_window_us, ..self }
     }
 
-    /// Returns what the outbox holds and has done.
     pub fn stats(&self) -> OutboxStats {
         OutboxStats {
             entries: self.entries.len() as u64,
@@ -249,7 +254,6 @@ impl Outbox {
         }
     }
 
-    // ---- puts ----
 
     fn put(
         &mut self,
@@ -294,7 +298,7 @@ impl Outbox {
         ))
     }
 
-    /// Takes back what a wrong clock has left, once this one is known to be right (rule 23).
+    /// Undoes the drift left by a wrong clock, once the clock is known to be right (rule 23).
     fn correct_clock(&mut self, now: Now) {
         if now.clock.knows_time() {
             self.clock.correct_drift(now.wall, now.skew);
@@ -319,7 +323,7 @@ impl Outbox {
         OutboxEffect::Persist { ticket, reply, id, value, version_vector, replaces }
     }
 
-    /// Returns the newest value of an object: what its writer has seen, or what is here and newer.
+    /// Returns the newest value of an object: `seen` merged with the outbox's entry.
     fn newest(
         &self,
         id: &ObjectId,
@@ -372,7 +376,8 @@ impl Outbox {
         let index = entry.pending.iter().position(|value| value.version() == Some(version));
         let stored = index.and_then(|index| entry.pending.remove(index));
         if is_durable {
-            // An older one is no more what is kept, and with a newer one under way the disk may have that.
+            // Cache only the newest value: an older one is superseded, and a newer pending one may
+            // already be on disk.
             let is_newest = entry.pending.is_empty() && entry.persisted <= Some(version);
             let fresh = stored.filter(|_| is_newest && self.fresh.len() < FRESH_MAX);
             if let Some(value) = fresh.filter(|value| value.len_bytes() <= FRESH_BYTES_MAX) {
@@ -382,7 +387,7 @@ impl Outbox {
             entry.is_outcome_unknown = false;
             entry.stale = None;
         } else {
-            // Nobody knows; the next look at the entry tells.
+            // The outcome is unknown; the next read of the entry resolves it.
             entry.persisted =
                 Some(entry.persisted.map_or(version, |persisted| persisted.min(version)));
             entry.is_outcome_unknown = true;
@@ -390,7 +395,6 @@ impl Outbox {
         self.schedule_if_idle(id, self.earliest_merge_at(id, now.monotonic));
     }
 
-    // ---- merges ----
 
     fn begin_merges(&mut self, now: Now, env: &dyn OutboxEnv) {
         if !matches!(self.phase, LoadPhase::Ready) {
@@ -411,7 +415,7 @@ impl Outbox {
         }
     }
 
-    /// Returns when merges may begin.
+    /// Returns the earliest time at which merges may start.
     fn next_merge_at(&self) -> MonotonicUs {
         let batch_at = self.merges_started_at.plus_us(if self.in_flight > 0 {
             self.batch_window_us
@@ -458,8 +462,8 @@ impl Outbox {
         Some(OutboxEffect::Merge { id, value, trace })
     }
 
-    /// Gives an entry a new version, above what is there. Its old one is from when this node's clock was wrong, and no quorum takes
-    /// it (rule 23).
+    /// Gives an entry a new version above the register's. The old version came from a wrong clock,
+    /// and no quorum accepts it (rule 23).
     fn reversion(
         &mut self,
         now: Now,
@@ -486,9 +490,10 @@ impl Outbox {
         self.merge_us = (7 * self.merge_us + now.monotonic.since(entry.merge_started_at)) / 8;
         let mut at = turn;
         let end = match end {
-            // The write that creates the object comes after it.
+            // The write that creates the object is still in this outbox.
             MergeOutcome::Missing if is_behind || entry.is_behind => MergeOutcome::NoQuorum,
-            // So it does from another member. Else the object was deleted, and its moves end with it.
+            // It may be in another member's outbox. After the timeout, the object counts as deleted
+            // and the move is dropped.
             MergeOutcome::Missing => {
                 let since = *entry.missing_since.get_or_insert(now.monotonic);
                 let is_gone = now.monotonic.since(since) >= MISSING_TIMEOUT_US;
@@ -518,7 +523,7 @@ impl Outbox {
             }
             MergeOutcome::Busy | MergeOutcome::NotReady => {
                 self.retried += 1;
-                // Those under way together count once.
+                // Concurrent failures count as one backoff.
                 if self.backoff_until <= now.monotonic {
                     self.backoffs += 1;
                     self.backoff_until = at.plus_us(backoff_us(self.backoffs, now.entropy));
@@ -541,7 +546,6 @@ impl Outbox {
         }
     }
 
-    // ---- removals ----
 
     fn begin_removal(&mut self) {
         if self.is_removing || self.done.is_empty() {
@@ -570,7 +574,6 @@ impl Outbox {
         }
     }
 
-    // ---- bookkeeping ----
 
     fn ticket(&mut self, task: OutboxTask) -> Ticket {
         let ticket = self.last_ticket.issue();
@@ -578,7 +581,7 @@ impl Outbox {
         ticket
     }
 
-    /// Puts an entry into the queue for its merge, if it needs one and is not in the queue already.
+    /// Queues an entry for a merge, if it needs one and is not queued yet.
     fn schedule_if_idle(&mut self, id: &ObjectId, at: MonotonicUs) {
         let Some(entry) = self.entries.get(id) else { return };
         if entry.persisted.is_some() && !entry.is_busy() && entry.due.is_none() {
@@ -594,7 +597,7 @@ impl Outbox {
         }
     }
 
-    /// Puts an entry to its place by version, or drops it when nothing of it is left.
+    /// Updates the index by oldest version, or drops the entry if it is empty.
     fn reindex(&mut self, id: &ObjectId) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let oldest = entry.oldest();
@@ -622,12 +625,14 @@ fn entry_bytes(id: &ObjectId, value_bytes: usize) -> u64 {
     (id.as_str().len() + value_bytes) as u64 + ENTRY_BYTES
 }
 
-/// Tells whether a version is so far ahead of a clock that is known to be right that no other right one takes it.
+/// Returns whether the clock is known to be right and `version` is so far ahead of it that no node
+/// with a right clock accepts it.
 fn is_future_version(now: Now, version: Version) -> bool {
     now.clock.knows_time() && hlc::to_wall(version) > now.skew.after(now.wall, 5)
 }
 
-/// The pause before attempt `attempts` + 1: it doubles, and half of it is left to chance.
+/// Returns the delay before attempt `attempts + 1`: exponential backoff, with its upper half
+/// jittered.
 fn backoff_us(attempts: u32, entropy: u64) -> u64 {
     let whole = backoff::exponential(BACKOFF_US, attempts.saturating_sub(1), BACKOFF_MAX_US);
     whole / 2 + entropy % (whole / 2 + 1)

@@ -1,8 +1,10 @@
-//! Fast moves in the outbox. A move is an entry of its own beside the one for the object's value, under a name of its own: so it is
-//! small however large the object is, and neither waits for the other.
+//! Fast moves in the outbox. A move has its own entry under a derived id, separate from the entry
+//! for the object's value. So it stays small however large the object is, and neither entry waits
+//! for the other.
 //!
-//! Of an object that moves all the time the last position alone matters. So its moves wait a little for the next ones: the longer, the
-//! longer merges take. Where there is much to do, fewer of them are merged; where there is little, nobody sees the difference.
+//! Only the last position of a constantly moving object matters, so moves are coalesced: each waits
+//! for a time proportional to the merge latency. Under load, fewer moves are merged; without load,
+//! the delay is negligible.
 
 use bytes::Bytes;
 
@@ -17,11 +19,11 @@ use crate::{
     register::Value,
 };
 
-/// How many times as long as a merge takes a move waits before its own, and the most.
+/// A move's delay as a multiple of the merge latency, and its upper limit.
 const DELAY_FACTOR: u64 = 4;
 const DELAY_MAX_US: u64 = 500_000;
 
-/// Makes the entry of a move: an object without a value.
+/// Encodes a move as an entry: an object with an empty value.
 pub(super) fn entry(
     entry_id: &ObjectId,
     spot: Option<Spot>,
@@ -42,7 +44,7 @@ pub(super) fn entry(
     Value::Live(object.with_checksum())
 }
 
-/// Returns the object that an entry moves, and how; `None` = it is a write of a value.
+/// Decodes an entry as a move; `None` = it is a write of a value.
 pub fn as_move(entry_id: &ObjectId, value: &Value) -> Option<(ObjectId, Change)> {
     let id = entry_id.moved()?;
     let position = value.object().and_then(|object| object.position.as_ref());
@@ -51,13 +53,14 @@ pub fn as_move(entry_id: &ObjectId, value: &Value) -> Option<(ObjectId, Change)>
 }
 
 impl Outbox {
-    /// Returns when the merge of an entry may begin that is kept by now.
+    /// Returns the earliest merge time for an entry that is durable at `now`.
     pub(super) fn earliest_merge_at(&self, entry_id: &ObjectId, now: MonotonicUs) -> MonotonicUs {
         let is_move = entry_id.moved().is_some();
         now.plus_us(if is_move { (DELAY_FACTOR * self.merge_us).min(DELAY_MAX_US) } else { 0 })
     }
 
-    /// Tells whether the object that an entry moves may not be there yet because the write that creates it waits here too.
+    /// Returns whether this entry is a move whose object also has a write in the outbox, and so may
+    /// not exist yet.
     pub(super) fn is_behind_its_object(&self, entry_id: &ObjectId) -> bool {
         entry_id.moved().is_some_and(|id| self.entries.contains_key(&id))
     }

@@ -1,4 +1,5 @@
-//! How the outbox loads what an earlier run has kept. It waits until no write of that run can reach the store any more.
+//! Outbox recovery: loads the persisted entries after a restart. It first waits until no write of
+//! an earlier generation can still reach the store.
 
 use super::{
     HELD_MAX, LOAD_FAILURES_MAX, LoadPhase, LoadedEntry, Outbox, OutboxEffect, OutboxEntry,
@@ -21,7 +22,7 @@ impl Outbox {
     }
 
     pub(super) fn hold(&mut self, event: OutboxEvent) {
-        // A node that has just started may open its store a little later than its group takes it in.
+        // A node that has just started may join its group slightly before its store is open.
         let is_failed = matches!(self.phase, LoadPhase::Failed(_));
         let is_late = is_failed && self.failed_loads > LOAD_FAILURES_MAX;
         if !is_late && self.held.len() < HELD_MAX {
@@ -64,7 +65,7 @@ impl Outbox {
         if !matches!(self.phase, LoadPhase::Loading) {
             return;
         }
-        // What was loaded so far is loaded again.
+        // The next attempt starts from the beginning.
         self.entries.clear();
         self.due.clear();
         self.oldest.clear();

@@ -1,4 +1,5 @@
-//! How objects from an earlier group get into the outbox: unchanged, and with what their lines have in them.
+//! Salvage: queues the objects of a former group in the outbox, unchanged and with their version
+//! vectors.
 
 use super::{Outbox, OutboxEffect, OutboxEnv, OutboxRefusal, entry_bytes};
 use crate::{
@@ -10,7 +11,7 @@ use crate::{
 };
 
 impl Outbox {
-    /// Takes a value over. It is on this disk already, so that no limit keeps it out.
+    /// Queues a salvaged value. It is already on this disk, so the outbox limits do not apply.
     pub(super) fn salvage(
         &mut self,
         op: OpId,
@@ -19,7 +20,7 @@ impl Outbox {
         env: &dyn OutboxEnv,
     ) -> Result<OutboxEffect, OutboxRefusal> {
         let held = self.newest(&id, Value::Absent, env)?;
-        // What is here and newer was written in the same group: it goes on in its place.
+        // A newer entry was written in the same group, and supersedes the value.
         let value = held.merged(value);
         let version = value.version().ok_or(WriteRefusal::Missing)?;
         self.clock.observe(version);

@@ -1,4 +1,4 @@
-//! The watermark of fast writes (rule 12): this node submits no version up to it any more.
+//! The fast-write watermark (rule 12): this node never again submits a version at or below it.
 
 use super::{Outbox, OutboxEffect, OutboxTask};
 use crate::{
@@ -8,11 +8,11 @@ use crate::{
 };
 
 impl Outbox {
-    /// Promises durably that nothing up to some version is submitted any more, and finds out which.
+    /// Computes the watermark and reports it once it is durable.
     pub(super) fn raise_watermark(&mut self, now: Now, op: OpId) {
         self.correct_clock(now);
         let clock = Version { time: self.clock.tick(now.wall).time, node: u64::MAX };
-        // An entry may have a version from the future, which it does not keep (rule 23).
+        // Cap at the clock: an entry with a future version may later get a lower one (rule 23).
         let watermark = self.oldest.first().map_or(clock, |(oldest, _)| clock.min(below(*oldest)));
         if watermark <= self.watermark {
             self.out.push(OutboxEffect::Promised { op, watermark });
@@ -22,7 +22,7 @@ impl Outbox {
         }
     }
 
-    /// Drops what is not to be submitted any more, but for what is under way.
+    /// Drops the entries up to the discard version, except those with a merge or removal in flight.
     pub(super) fn discard(&mut self) {
         let Some((upto, _)) = &self.discarding else { return };
         let oldest = self.oldest.iter().take_while(|(version, _)| version <= upto);
@@ -53,7 +53,7 @@ impl Outbox {
     }
 }
 
-/// The greatest version below `version`, of any node.
+/// Returns a version that is below `version` and above all versions with an earlier time.
 fn below(version: Version) -> Version {
     Version { time: version.time.saturating_sub(1), node: u64::MAX }
 }
