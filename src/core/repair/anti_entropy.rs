@@ -1,6 +1,6 @@
-//! Compares the registers that this node shares with one other member: first the sums, then the buckets, then the registers of
-//! the buckets that differ, part by part. A register that differs is compared once more at the end: it may just have been
-//! written.
+//! Anti-entropy: compares the registers that this node shares with one other member. It compares
+//! root sums, then bucket sums, then the registers of the differing buckets, page by page. A
+//! differing register is rechecked before its repair, because a write may just have been in flight.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -18,16 +18,16 @@ use crate::{
     repair::digest::{BucketSet, Digest},
 };
 
-/// The most registers that differ and are not looked at again yet.
+/// Maximum number of differing registers that await a recheck.
 const CANDIDATES_MAX: usize = 1_024;
-/// How soon a comparison that was not finished is begun again, at first.
+/// Initial backoff after an interrupted comparison.
 const RETRY_US: u64 = 5_000_000;
 
-/// One side of a walk.
+/// One member's side of a walk through the differing buckets.
 #[derive(Debug, Default)]
 struct Side {
     registers: VecDeque<SharedRegister>,
-    /// Where the next part begins; `None` = there is none.
+    /// Cursor of the next page; `None` = no more pages.
     next: Option<RegisterCursor>,
     asked: Option<Ticket>,
 }
@@ -37,7 +37,7 @@ impl Side {
         Self { next: Some(RegisterCursor::default()), ..Self::default() }
     }
 
-    /// Takes the part that was asked for, if it is one.
+    /// Validates and appends the requested page.
     fn take(&mut self, part: SharedPart) -> Result<(), NoResponse> {
         let from = self.next.take().unwrap_or_default();
         if !part.is_in_order(&from) {
@@ -48,18 +48,18 @@ impl Side {
         Ok(())
     }
 
-    /// Returns where the next part begins, if it is wanted now.
+    /// Returns the cursor to request, if the next page is needed now.
     fn next_request(&self) -> Option<RegisterCursor> {
         self.next.clone().filter(|_| self.registers.is_empty() && self.asked.is_none())
     }
 
-    /// Tells whether it is known what comes next on this side, or that nothing comes.
+    /// Returns whether this side's next register, or its end, is known.
     fn is_known(&self) -> bool {
         !self.registers.is_empty() || self.next.is_none()
     }
 }
 
-/// A second look at registers that differ.
+/// A second comparison of registers that differed.
 #[derive(Debug)]
 struct Recheck {
     ids: Vec<ObjectId>,
@@ -81,8 +81,8 @@ struct Walk {
     buckets: BucketSet,
     own: Side,
     other: Side,
-    /// In an order of this node's own: when several members see the same differences, each begins with others, and finds
-    /// many repaired when it comes to them.
+    /// Ordered by a per-node hash. When several members see the same differences, each starts with
+    /// different objects and finds many of the rest already repaired.
     candidates: BTreeSet<(u64, ObjectId)>,
     seed: u64,
     recheck: Option<Recheck>,
@@ -94,7 +94,7 @@ impl Walk {
         Self { buckets, own, other, candidates: BTreeSet::new(), seed, recheck: None }
     }
 
-    /// Compares both sides as far as both are known.
+    /// Merge-joins both sides as far as both are known, collecting the differences.
     fn merge(&mut self) {
         while self.own.is_known() && self.other.is_known() && self.candidates.len() < CANDIDATES_MAX
         {
@@ -127,7 +127,7 @@ impl Walk {
     }
 }
 
-/// A comparison that is under way.
+/// A comparison in flight.
 #[derive(Debug)]
 pub(super) struct Comparison {
     pub with: NodeId,
@@ -135,7 +135,7 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// Returns how many registers are known to differ and were not looked at again yet.
+    /// Returns the number of differing registers that await a recheck.
     pub fn candidates(&self) -> usize {
         match &self.stage {
             Stage::Walking(walk) => {
@@ -146,7 +146,6 @@ impl Comparison {
     }
 }
 
-/// How a comparison has ended.
 enum ComparisonOutcome {
     Equal,
     Walked,
@@ -154,7 +153,7 @@ enum ComparisonOutcome {
 }
 
 impl Sweeper {
-    /// Begins the comparison that is due, or goes on with the one that is under way.
+    /// Advances the comparison in flight, or starts one that is due.
     pub(super) fn poll_comparison(&mut self, now: Now) {
         if self.comparison.is_some() {
             self.advance_walk(now);
@@ -285,7 +284,7 @@ impl Sweeper {
         }
     }
 
-    /// Does what can be done about a walk now.
+    /// Issues the walk's next requests, or ends it.
     fn advance_walk(&mut self, now: Now) {
         self.finish_recheck(now);
         let Some(Comparison { with, stage: Stage::Walking(walk) }) = &mut self.comparison else {
@@ -297,7 +296,7 @@ impl Sweeper {
         }
         let (with, buckets) = (*with, walk.buckets);
         let (own, other) = (walk.own.next_request(), walk.other.next_request());
-        // The look comes right before the rounds.
+        // Recheck only shortly before the rounds would run.
         let is_near = self.scheduler.count(Reason::Differs) < HEADS_MAX;
         let should_recheck =
             walk.recheck.is_none() && is_near && self.scheduler.capacity() >= HEADS_MAX;
@@ -337,7 +336,7 @@ impl Sweeper {
         }
     }
 
-    /// Wants a round for each register that still differs after a second look.
+    /// Queues a repair for each register that still differs after the recheck.
     fn finish_recheck(&mut self, now: Now) {
         let Some(Comparison { stage: Stage::Walking(walk), .. }) = &mut self.comparison else {
             return;
@@ -354,7 +353,7 @@ impl Sweeper {
                 continue;
             }
             let bytes = |seen: Option<ReplicaHead>| seen.map_or(0, |seen| seen.value_bytes);
-            // A promise and an acceptance of each other replica carry the value.
+            // Each other replica's promise and accept both include the value.
             let bytes = bytes(own).max(bytes(other)).saturating_mul(2 * others).min(1 << 32);
             self.status.differing += 1;
             let (operation, reason, since) = (RegisterOp::Repair, Reason::Differs, now.wall);
@@ -388,7 +387,7 @@ impl Sweeper {
         *due = PeerSchedule { at, failures: 0, is_requested: false, is_known: true, ..*due };
     }
 
-    /// Another member has found that this node has the same.
+    /// Records that another member's comparison with this node found no difference.
     pub(super) fn on_matched(&mut self, with: NodeId, asked: MonotonicUs) {
         if let Some(due) = self.due.get_mut(&with) {
             due.is_known |= asked >= due.since;

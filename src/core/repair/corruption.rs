@@ -1,4 +1,4 @@
-//! Has rounds write back what does not read back from this node's disk.
+//! Corruption repair: schedules rounds that rewrite this node's corrupt copies.
 
 use super::{
     NoResponse, Now, RepairEffect, Sweeper, Ticket,
@@ -9,12 +9,13 @@ use crate::{
     register::RegisterOp,
 };
 
-/// The search for objects that do not read back.
+/// The periodic scan for corrupt copies.
 #[derive(Debug)]
 pub(super) struct CorruptionScan {
     due: MonotonicUs,
     in_flight: Option<Ticket>,
-    /// How often in a row it has found some: those that no replica has any more are tried less and less often.
+    /// Consecutive scans that found some. Drives the backoff, so that unrecoverable objects are
+    /// retried less and less often.
     tries: u32,
 }
 
@@ -25,7 +26,7 @@ impl CorruptionScan {
 }
 
 impl Sweeper {
-    /// Returns when this node's store is asked for them.
+    /// Returns when the store is next asked for its corrupt copies.
     pub(super) fn corruption_scan_due(&self) -> Option<MonotonicUs> {
         let is_idle = self.corruption.in_flight.is_none() && !self.scheduler.has(Reason::Damaged);
         is_idle.then_some(self.corruption.due)

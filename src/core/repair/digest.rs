@@ -1,12 +1,14 @@
-//! Inventory digests: two nodes find out which of their objects differ, and equal ones cost a few bytes.
+//! Inventory digests: they let two nodes find the objects that differ, at a cost of a few bytes if
+//! none do.
 //!
-//! Objects fall into a fixed number of buckets by a hash of their id. Each bucket has the number of its entries and the sum
-//! (modulo 2^128) of their 128-bit fingerprints, so that an entry is added or taken out at once, in any order; the sum over all
-//! buckets is the root. Roots are compared first, then buckets, then the entries of the buckets that differ.
+//! Objects are hashed by id into a fixed number of buckets. Each bucket has an entry count and the
+//! sum (modulo 2^128) of the entries' 128-bit fingerprints, so entries can be added or removed in
+//! constant time and in any order. The sum over all buckets is the root. Nodes compare roots, then
+//! buckets, then the entries of the differing buckets.
 //!
-//! Two different sets look equal if their sums are equal: by chance in one comparison of 2^128. XXH3 is not cryptographic, so a
-//! member could forge a digest, as it could send any other wrong answer. A difference that is not found stays until the bucket
-//! changes next. No guarantee depends on a digest.
+//! Two different sets have equal sums by chance in one of 2^128 comparisons. XXH3 is not
+//! cryptographic, so a member could forge a digest, as it could any other response. An undetected
+//! difference stays until the bucket next changes. No guarantee depends on a digest.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
@@ -16,30 +18,31 @@ use crate::{
     register::{Ballot, SHARDS},
 };
 
-/// Into how many buckets objects fall. Nodes that compare digests agree about it.
+/// Number of buckets. Nodes that compare digests must agree on it.
 pub const BUCKETS: u16 = 1_024;
 
-/// How many buckets belong to one shard.
 pub const BUCKETS_PER_SHARD: u16 = BUCKETS / SHARDS as u16;
 
-/// Returns the bucket of an id: the buckets of a shard stand together, and within it the upper bits of the hash decide.
+/// Returns the bucket of an id. A shard's buckets are contiguous; the upper bits of the hash select
+/// among them.
 pub fn bucket_of(id: &str) -> u16 {
     let hash = xxh3_64(id.as_bytes());
     let shard = (hash % u64::from(SHARDS)) as u16;
     shard * BUCKETS_PER_SHARD + (hash >> 57) as u16 % BUCKETS_PER_SHARD
 }
 
-/// Stands for one entry in a sum.
+/// The hash of one entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fingerprint(u128);
 
 impl Fingerprint {
-    /// An object that is held at a version.
+    /// Hashes an object's id and version.
     pub fn from_version(id: &str, version: Version) -> Self {
         Self::of(id, [1, version.time, version.node, 0])
     }
 
-    /// A register whose value was accepted under a ballot. Two that hold different bytes under one ballot differ.
+    /// Hashes a register's id, accepted ballot and checksum. The checksum exposes different bytes
+    /// under one ballot.
     pub fn from_register(id: &str, ballot: Ballot, checksum: Option<Checksum>) -> Self {
         let Ballot { epoch, counter, node } = ballot;
         match checksum {
@@ -59,23 +62,21 @@ impl Fingerprint {
     }
 }
 
-/// What is known of a set of entries, whatever their order.
+/// An order-independent summary of a set of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Sum {
-    /// How many there are.
     pub count: u64,
-    /// The sum of their fingerprints, modulo 2^128.
+    /// The sum of the fingerprints, modulo 2^128.
     pub sum: u128,
 }
 
 impl Sum {
-    /// Puts an entry in.
     pub fn add(&mut self, entry: Fingerprint) {
         self.count = self.count.wrapping_add(1);
         self.sum = self.sum.wrapping_add(entry.0);
     }
 
-    /// Takes an entry out that was put in before.
+    /// Removes an entry, which must have been added before.
     pub fn remove(&mut self, entry: Fingerprint) {
         self.count = self.count.wrapping_sub(1);
         self.sum = self.sum.wrapping_sub(entry.0);
@@ -96,7 +97,6 @@ impl Default for Digest {
 }
 
 impl Digest {
-    /// Puts an entry in.
     pub fn add(&mut self, bucket: u16, entry: Fingerprint) {
         if let Some(sum) = self.buckets.get_mut(usize::from(bucket)) {
             sum.add(entry);
@@ -104,7 +104,7 @@ impl Digest {
         }
     }
 
-    /// Takes an entry out that was put in before.
+    /// Removes an entry, which must have been added before.
     pub fn remove(&mut self, bucket: u16, entry: Fingerprint) {
         if let Some(sum) = self.buckets.get_mut(usize::from(bucket)) {
             sum.remove(entry);
@@ -112,17 +112,17 @@ impl Digest {
         }
     }
 
-    /// Returns the sum of everything.
     pub fn root(&self) -> Sum {
         self.root
     }
 
-    /// Returns the sums of the buckets, in order.
+    /// Returns the bucket sums, in order.
     pub fn buckets(&self) -> &[Sum] {
         &self.buckets
     }
 
-    /// Returns the buckets that differ from another inventory's. `None` when those are not as many as they must be.
+    /// Returns the buckets that differ from another inventory's; `None` if `other` has the wrong
+    /// length.
     pub fn differing(&self, other: &[Sum]) -> Option<BucketSet> {
         if other.len() != self.buckets.len() {
             return None;
@@ -134,39 +134,34 @@ impl Digest {
     }
 }
 
-/// A set of buckets, as it travels.
+/// A bit set of buckets, in its wire form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BucketSet([u64; BUCKETS as usize / 64]);
 
 impl BucketSet {
-    /// Returns the set of all buckets.
     pub fn all() -> Self {
         Self([u64::MAX; BUCKETS as usize / 64])
     }
 
-    /// Puts a bucket in.
     pub fn insert(&mut self, bucket: u16) {
         if let Some(limb) = self.0.get_mut(usize::from(bucket) / 64) {
             *limb |= 1 << (bucket % 64);
         }
     }
 
-    /// Tells whether a bucket is in.
     pub fn contains(&self, bucket: u16) -> bool {
         self.0.get(usize::from(bucket) / 64).is_some_and(|limb| limb >> (bucket % 64) & 1 == 1)
     }
 
-    /// Tells whether none is in.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|limb| *limb == 0)
     }
 
-    /// Returns how many are in.
     pub fn len(&self) -> usize {
         self.0.iter().map(|limb| limb.count_ones() as usize).sum()
     }
 
-    /// Returns the first bucket at `from` or behind.
+    /// Returns the first bucket at or after `from`.
     pub fn next(&self, from: u16) -> Option<u16> {
         (from..BUCKETS).find(|bucket| self.contains(*bucket))
     }
@@ -223,7 +218,8 @@ mod tests {
         }
     }
 
-    /// Digests of nodes that run different builds are compared: these must stay as they are. Made with Python's xxhash.
+    /// Nodes that run different builds compare digests, so these values must never change.
+    /// Generated with Python's xxhash.
     #[test]
     fn buckets_and_fingerprints_match_test_vectors() {
         let version = Version { time: 1, node: 2 };
@@ -269,7 +265,8 @@ mod tests {
     }
 
     proptest! {
-        /// However two inventories came about, they differ in exactly the buckets of the objects that differ.
+        /// Two digests differ in exactly the buckets of the differing objects, however they were
+        /// built.
         #[test]
         fn digests_differ_where_inventories_do(
             steps in prop::collection::vec((0u8..60, prop::option::of(0u64..4)), 0..120),

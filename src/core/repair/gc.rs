@@ -1,5 +1,6 @@
-//! Cleans up: a round makes a tombstone of an expired object (rule 10), and a round removes a tombstone once every member has
-//! promised to submit nothing older (rule 12). While a member does not answer, the tombstones stay.
+//! Expiry and tombstone garbage collection. One round replaces an expired object with a tombstone
+//! (rule 10). Another purges the tombstone once every member's watermark has passed it (rule 12).
+//! Tombstones stay while any member is unreachable.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +14,12 @@ use crate::{
     register::RegisterOp,
 };
 
-/// The most expired objects that are looked at, at a time.
+/// Maximum number of expired objects handled per page.
 pub const EXPIRED_MAX: usize = 512;
-/// After so many seconds any replica makes an expired object a tombstone, not only the one that should.
+/// This long after an expiry, any replica writes the tombstone, not only the responsible one.
 const ANY_REPLICA_AFTER_S: u64 = 600;
 
-/// The search for expired objects.
+/// The periodic scan for expired objects.
 #[derive(Debug)]
 pub(super) struct ExpiryScan {
     due: MonotonicUs,
@@ -44,7 +45,7 @@ impl ExpiryScan {
     }
 }
 
-/// The removal of tombstones.
+/// State of tombstone garbage collection.
 #[derive(Debug)]
 pub(super) struct TombstoneGc {
     due: MonotonicUs,
@@ -55,7 +56,7 @@ pub(super) struct TombstoneGc {
 enum Stage {
     Idle,
     Scanning(Ticket),
-    /// Whose promises are awaited, by ticket; and what was promised so far.
+    /// Waiting for members' watermarks. `watermark` is the minimum so far.
     AwaitingWatermarks {
         waiting: BTreeMap<Ticket, NodeId>,
         watermark: Version,
@@ -83,9 +84,8 @@ impl TombstoneGc {
 }
 
 impl Sweeper {
-    // ---- expired objects ----
 
-    /// Returns when expired objects are looked for. What was found last comes first.
+    /// Returns when the next expiry scan is due. The previous scan's rounds finish first.
     pub(super) fn expire_due(&self) -> Option<MonotonicUs> {
         self.expiry.next_due().filter(|_| !self.scheduler.has(Reason::Expired))
     }
@@ -95,7 +95,7 @@ impl Sweeper {
             return;
         }
         if !now.clock.is_confirmed() {
-            // Nobody ends objects who does not know what time it is (rule 22).
+            // A node with an unconfirmed clock expires nothing (rule 22).
             self.expiry.due = now.monotonic.plus_us(self.options.expiry_interval_us);
             return;
         }
@@ -139,9 +139,8 @@ impl Sweeper {
         self.expiry.due = now.monotonic.plus_us(delay_us);
     }
 
-    // ---- tombstones ----
 
-    /// Returns when tombstones are looked for. What was found last comes first.
+    /// Returns when the next tombstone scan is due. The previous scan's rounds finish first.
     pub(super) fn gc_due(&self) -> Option<MonotonicUs> {
         self.gc.next_due().filter(|_| !self.scheduler.has(Reason::Tombstone))
     }
@@ -154,7 +153,7 @@ impl Sweeper {
         self.out.push(RepairEffect::Scan { ticket, scope, alive: self.alive.clone() });
     }
 
-    /// Takes a survey that was for burials. Gives it back if it was not.
+    /// Consumes a scan that garbage collection requested. Returns any other scan to the caller.
     pub(super) fn on_gc_scan(
         &mut self,
         now: Now,
@@ -211,7 +210,7 @@ impl Sweeper {
         self.on_watermark(now, ticket, watermark.map(RepairResponse::Watermark));
     }
 
-    /// Takes a member's promise. Returns the answer if no such promise was expected.
+    /// Consumes a member's watermark. Returns any other response to the caller.
     pub(super) fn on_watermark(
         &mut self,
         now: Now,
@@ -223,7 +222,7 @@ impl Sweeper {
         };
         let Some(node) = waiting.remove(&ticket) else { return Some(response) };
         let Ok(RepairResponse::Watermark(promised)) = response else {
-            // It may hold any older write: nothing is cleared away before it has promised.
+            // The member may hold any older write, so purge nothing without its watermark.
             self.status.gc_blocked_by = Some(node);
             self.gc = TombstoneGc::new(now.monotonic.plus_us(self.options.gc_interval_us));
             return None;

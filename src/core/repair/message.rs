@@ -1,4 +1,5 @@
-//! The messages with which members find out which of their replicas differ. Numbers and ids only: values are sent by rounds alone.
+//! Anti-entropy messages between members. They contain only ids and metadata; values travel only in
+//! rounds.
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
@@ -12,49 +13,46 @@ use crate::{
     repair::digest::{BucketSet, Sum},
 };
 
-/// The most registers of one part.
+/// Maximum number of registers in one page.
 pub const PART_MAX: usize = 1_000;
-/// The most registers that are looked at one by one at a time.
+/// Maximum number of registers in one recheck.
 pub const HEADS_MAX: usize = 64;
 
-/// A place in the order of all registers: by shard, then by id.
+/// A position in the order of all registers: by shard, then by id.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RegisterCursor {
-    /// The shard.
     pub shard: u8,
-    /// The last register that was passed; `None` = none of the shard.
+    /// The last register visited; `None` = the start of the shard.
     pub after: Option<ObjectId>,
 }
 
 impl RegisterCursor {
-    /// Returns the place of a register.
+    /// Returns the cursor at a register.
     pub fn of(id: &ObjectId) -> Self {
         Self { shard: shard_of(id), after: Some(id.clone()) }
     }
 }
 
-/// A register that two members share.
+/// A register of which two members are both replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedRegister {
-    /// The object.
     pub id: ObjectId,
-    /// Under which ballot its value was accepted.
+    /// The accepted ballot.
     pub accepted: Ballot,
-    /// The checksum of the value.
     pub checksum: Option<Checksum>,
 }
 
-/// A part of the registers that two members share.
+/// A page of the registers that two members share.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedPart {
-    /// The registers, in their order.
+    /// In cursor order.
     pub registers: Vec<SharedRegister>,
-    /// Where to go on; `None` = this was the last part. A part may be empty and not the last.
+    /// Cursor of the next page; `None` = last page. A page may be empty without being the last.
     pub next: Option<RegisterCursor>,
 }
 
 impl SharedPart {
-    /// Checks what another node gave: in order, behind `from`, and going on.
+    /// Validates a peer's page: sorted, after `from`, and advancing the cursor.
     pub fn is_in_order(&self, from: &RegisterCursor) -> bool {
         let mut last = from.clone();
         for shared in &self.registers {
@@ -69,60 +67,50 @@ impl SharedPart {
     }
 }
 
-/// What a member has of one object.
+/// Metadata of one member's copy of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaHead {
-    /// Under which ballot its value was accepted.
+    /// The accepted ballot.
     pub accepted: Ballot,
-    /// The checksum of the value.
     pub checksum: Option<Checksum>,
-    /// The bytes of the value.
+    /// Size of the value.
     pub value_bytes: u64,
 }
 
-/// A question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
 pub enum RepairRequest {
-    /// Compare what both share.
+    /// Compares the root sums of the shared registers.
     Compare {
-        /// The group.
         group: String,
-        /// The stable epoch whose replica sets are meant.
+        /// The stable epoch that defines the replica sets.
         epoch: u64,
-        /// The asker's sum.
+        /// The requester's root sum.
         root: Sum,
     },
-    /// What both share in these buckets.
+    /// Requests a page of the shared registers in these buckets.
     Walk {
-        /// The group.
         group: String,
-        /// The epoch.
         epoch: u64,
-        /// The buckets.
         buckets: BucketSet,
-        /// Behind which place.
+        /// Exclusive cursor.
         from: RegisterCursor,
     },
-    /// What the member has of these objects by now.
+    /// Requests the current metadata of these objects.
     Heads {
-        /// The group.
         group: String,
-        /// The epoch.
         epoch: u64,
-        /// The objects, at most [`HEADS_MAX`].
+        /// At most [`HEADS_MAX`].
         ids: Vec<ObjectId>,
     },
-    /// Up to which version the member will never submit a fast write again (rule 12).
+    /// Requests the member's watermark: it will never again submit a fast write at or below that
+    /// version (rule 12).
     Watermark {
-        /// The group.
         group: String,
-        /// The epoch.
         epoch: u64,
     },
 }
 
 impl RepairRequest {
-    /// Returns the group and the epoch that it is about.
     pub fn group_and_epoch(&self) -> (&str, u64) {
         match self {
             Self::Compare { group, epoch, .. }
@@ -132,27 +120,25 @@ impl RepairRequest {
         }
     }
 
-    /// Names its kind.
     pub fn kind(&self) -> &'static str {
         self.into()
     }
 }
 
-/// An answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairResponse {
-    /// Both have the same.
+    /// The root sums match.
     Equal,
-    /// They differ. These are the sums of the buckets, in order.
+    /// The root sums differ. Holds the bucket sums, in order.
     Buckets(Vec<Sum>),
-    /// What is in the buckets.
+    /// A page of the requested buckets.
     Part(SharedPart),
-    /// What the member has, in the order of the question; `None` = nothing.
+    /// The metadata in request order; `None` = no register.
     Heads(Vec<Option<ReplicaHead>>),
-    /// The version. Its promise is durable.
+    /// The member's durable watermark.
     Watermark(Version),
-    /// The member is in another group or epoch, or in the middle of a change.
+    /// The member is in another group or epoch, or in a joint configuration.
     WrongScope,
-    /// The member has too many requests, or cannot read its store. Ask again later.
+    /// The member is overloaded or cannot read its store. Retry later.
     Busy,
 }

@@ -1,13 +1,14 @@
-//! Repair: finds replicas that lag behind, objects that have expired, and tombstones that can be removed, and starts rounds for
-//! them.
+//! Background repair: finds lagging replicas, expired objects and collectable tombstones, and
+//! schedules rounds for them.
 //!
-//! Quorums alone leave laggards (rule 12). So each member compares a digest of its registers with each other member: now and
-//! then, and soon after a change of the group. A round writes back what differs. If two members are equal, they exchange only a
-//! sum. The same pass over the registers finds tombstones. A tombstone is removed once every replica has it and every member has
-//! promised to submit nothing older (rules 10 and 12).
+//! Quorum writes leave some replicas behind (rule 12). So each member runs anti-entropy with every
+//! other member, periodically and soon after a membership change. A round writes back each object
+//! that differs. Members without differences exchange only a root sum. The same scan of the
+//! registers finds tombstones. A tombstone is purged once every replica has it and every member's
+//! watermark has passed it (rules 10 and 12).
 //!
-//! [`Sweeper`] decides; [`survey`] reads the registers for it. All work is limited: the rounds at a time, the bytes per second,
-//! and the memory.
+//! [`Sweeper`] is the state machine; [`scan`] reads the registers for it. Concurrent rounds, bytes
+//! per second and memory are all bounded.
 
 mod anti_entropy;
 mod corruption;

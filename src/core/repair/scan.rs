@@ -1,4 +1,5 @@
-//! One pass over the registers of a node: what it shares with each other member, and what can be cleared away.
+//! A scan of a node's registers: computes the digest shared with each other member, and finds
+//! garbage collection candidates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,37 +16,32 @@ use crate::{
     repair::digest::{BucketSet, Digest, Fingerprint, bucket_of},
 };
 
-/// The most registers that one survey names for clearing.
+/// Maximum number of garbage collection candidates per scan.
 pub const GC_CANDIDATES_MAX: usize = 4_096;
 
-/// The most objects that one survey names of which other groups have still to hear. Fewer are moved at a time.
+/// Maximum number of pending transfers per scan. Fewer than this are in progress at a time.
 const PENDING_TRANSFERS_MAX: usize = 4_096;
 
-/// The most registers that are read at a time.
+/// Maximum number of registers per store read.
 const READ_MAX: usize = 1_000;
-/// The most registers that one part of a walk looks at.
+/// Maximum number of registers visited for one page of a walk.
 const VISITS_MAX: usize = 20_000;
 
-/// The stable configuration that replica sets are taken from, seen from one member.
+/// The stable configuration that defines the replica sets, from one member's point of view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepairScope {
-    /// This node.
     pub this: NodeId,
-    /// The group.
     pub group: String,
-    /// The epoch.
     pub epoch: u64,
-    /// The members.
     pub members: BTreeSet<NodeId>,
-    /// How many of them keep each object.
     pub replication_factor: u32,
-    /// Up to which number registers may be forgotten (home rule 9).
+    /// Registers whose home epochs are at or below this may be purged (home rule 9).
     pub home_floor: HomeEpoch,
 }
 
 impl RepairScope {
-    /// Reads it from a view, with the members that answer. `None` without a group and while one changes: the rescan of the
-    /// change does what a repair would do.
+    /// Returns the scope and the live members. `None` without a group, and in a joint
+    /// configuration, where the rescan does the work of a repair.
     pub fn from_view(view: &View) -> Option<(Self, BTreeSet<NodeId>)> {
         let table = view.group()?;
         let configuration = table.configuration();
@@ -66,19 +62,19 @@ impl RepairScope {
         Some((scope, alive))
     }
 
-    /// Returns the members that keep an object, best first.
+    /// Returns an object's replicas in rank order.
     pub fn replicas(&self, id: &ObjectId) -> Vec<NodeId> {
         replicas(id, &self.members, self.replication_factor)
     }
 
-    /// Tells whether this node and another one both keep an object.
+    /// Returns whether this node and `other` are both replicas of an object.
     pub fn shares(&self, id: &ObjectId, other: NodeId) -> bool {
         let replicas = self.replicas(id);
         replicas.contains(&self.this) && replicas.contains(&other)
     }
 
-    /// Tells whether this node is the one to look after an object: the first replica that answers. Two members may both
-    /// take it on for a moment; that costs a round and does no harm.
+    /// Returns whether this node is the object's first live replica. Two members may briefly both
+    /// think so, which is harmless and costs one round.
     pub fn is_responsible_for(&self, id: &ObjectId, alive: &BTreeSet<NodeId>) -> bool {
         let replicas = self.replicas(id);
         let first = replicas.iter().find(|node| **node == self.this || alive.contains(node));
@@ -86,55 +82,50 @@ impl RepairScope {
     }
 }
 
-/// What a survey looks at of one register.
+/// The register metadata that a scan reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScanHead {
-    /// The object.
     pub id: ObjectId,
-    /// Under which ballot its value was accepted.
+    /// The accepted ballot.
     pub accepted: Ballot,
-    /// The version of the value; `None` = there never was one.
+    /// `None` = the value is absent.
     pub version: Option<Version>,
-    /// Its checksum.
     pub checksum: Option<Checksum>,
-    /// Whether it is an object, and no tombstone.
+    /// Whether the value is an object rather than a tombstone.
     pub is_live: bool,
-    /// The least floor at which it may be forgotten when it is none; `None` = at none.
+    /// The lowest home floor at which the register may be purged, if it is not live; `None` =
+    /// never.
     pub forgotten_from: Option<HomeEpoch>,
-    /// Whether other groups have still to hear of it.
+    /// Whether a cross-group operation on the object is unfinished.
     pub has_pending_transfer: bool,
 }
 
-/// A register that can go once every replica has the same.
+/// A register that can be purged once every replica has the same value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GcCandidate {
-    /// The object.
     pub id: ObjectId,
-    /// The version of the tombstone; [`Version::default`] = there never was an object.
+    /// The tombstone's version; [`Version::default`] = the object never existed.
     pub version: Version,
 }
 
-/// What a pass has found.
+/// The result of a scan.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RegisterScan {
-    /// For each other member the digest of what both share.
+    /// For each other member, the digest of the registers shared with it.
     pub shared: BTreeMap<NodeId, Digest>,
-    /// Registers that this node should clear away, at most [`GC_CANDIDATES_MAX`].
+    /// The registers that this node should purge, at most [`GC_CANDIDATES_MAX`].
     pub gc_candidates: Vec<GcCandidate>,
-    /// Whether there are more of those.
+    /// Whether that list was truncated.
     pub has_more_gc_candidates: bool,
-    /// Objects of which other groups have still to hear, and that this node looks after.
+    /// Objects with an unfinished cross-group operation, for which this node is responsible.
     pub pending_transfers: Vec<ObjectId>,
-    /// How many registers there are.
+    /// Number of registers scanned.
     pub registers: u64,
 }
 
 impl RegisterScan {
-    /// Passes over all registers. `read` returns those of a shard behind an id, sorted, at most so many; none = there are no
-    /// more.
-    ///
-    /// # Errors
-    /// As `read`.
+    /// Scans all registers. `read(shard, after, limit)` returns a shard's next registers sorted by
+    /// id; an empty page ends the shard.
     pub fn run<E>(
         scope: &RepairScope,
         alive: &BTreeSet<NodeId>,
@@ -189,11 +180,8 @@ impl RegisterScan {
     }
 }
 
-/// Reads a part of the registers that this node and another one share, in these buckets and behind a place. `read` is as for
-/// [`RegisterScan::run`].
-///
-/// # Errors
-/// As `read`.
+/// Reads the page after `from` of the registers in `buckets` that this node shares with `other`.
+/// `read` is as for [`RegisterScan::run`].
 pub fn walk<E>(
     scope: &RepairScope,
     other: NodeId,

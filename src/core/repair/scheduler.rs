@@ -1,4 +1,4 @@
-//! The rounds that repair wants: a few at a time, and no more bytes per second than the limit for repair.
+//! The queue of repair rounds, with a concurrency limit and a byte rate limit.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,58 +13,57 @@ use crate::{
     register::{RegisterOp, RegisterOutcome},
 };
 
-/// The most rounds that wait.
+/// Maximum number of queued rounds.
 const QUEUE_MAX: usize = 4_096;
-/// How often a round is tried before the next comparison has to find the object again.
+/// Maximum attempts per round. After that, the next comparison has to find the object again.
 const TRIES_MAX: u32 = 3;
-/// How soon a round is tried again that did not succeed.
+/// Base backoff after a failed round.
 const RETRY_US: u64 = 1_000_000;
-/// What a round costs beside the values.
+/// Overhead charged per round, in addition to its values.
 const ROUND_BYTES: u64 = 256;
 
-/// What the sweeper has done since it was started, and what it is at.
+/// The sweeper's counters since it started, and its current work.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RepairStatus {
-    /// Whether this node is known to have what the others have: all of them answer, each was compared with since it last did not,
-    /// and no difference is left.
+    /// Whether this node is known to be up to date: all members are alive, each has been compared
+    /// with since it was last unreachable, and no difference remains.
     pub is_current: bool,
-    /// Since when it is at work; `None` = there is nothing to do.
+    /// Start of the current busy period; `None` = idle.
     pub running_since: Option<UnixMs>,
-    /// The member that it is comparing with.
+    /// The peer of the comparison in flight.
     pub comparing: Option<NodeId>,
-    /// The members that somebody wants compared with and that were not yet.
+    /// Members with an explicitly requested comparison that has not finished.
     pub requested: u64,
-    /// Comparisons that were finished.
+    /// Comparisons finished.
     pub compared: u64,
-    /// Those that found no difference.
+    /// Comparisons that found no difference.
     pub equal: u64,
-    /// Comparisons that were not finished.
+    /// Comparisons interrupted.
     pub interrupted: u64,
-    /// When the last one was finished.
+    /// When the last comparison finished.
     pub last_compared: Option<UnixMs>,
     /// Objects whose replicas differed.
     pub differing: u64,
-    /// Those of them that were repaired.
+    /// Objects repaired.
     pub repaired: u64,
-    /// Bytes that repairs have moved, by estimate.
+    /// Estimated bytes transferred by repairs.
     pub repaired_bytes: u64,
-    /// Expired objects that were made tombstones.
+    /// Expired objects replaced with tombstones.
     pub expired: u64,
-    /// Tombstones that were cleared away.
+    /// Tombstones purged.
     pub purged: u64,
-    /// Tombstones that were looked at last and have to stay for now.
+    /// Tombstones that the last scan found and could not purge yet.
     pub retained_tombstones: u64,
-    /// The member for whose promise they stay, if it is one.
+    /// The member whose missing watermark blocks garbage collection, if any.
     pub gc_blocked_by: Option<NodeId>,
-    /// Rounds that were given up; the next pass finds their objects again.
+    /// Rounds given up; the next scan finds their objects again.
     pub failed: u64,
-    /// Objects that wait for a round, or are in one.
+    /// Objects that wait for a round or are in one.
     pub left: u64,
-    /// Since when the oldest of them waits.
+    /// When the oldest of them was queued.
     pub oldest: Option<UnixMs>,
 }
 
-/// Why a round is run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
     Damaged,
@@ -73,29 +72,29 @@ pub(super) enum Reason {
     Tombstone,
 }
 
-/// A round that is wanted.
+/// A queued round.
 #[derive(Debug, Clone)]
 pub(super) struct RepairTask {
     pub id: ObjectId,
     pub operation: RegisterOp,
     pub reason: Reason,
-    /// The bytes that it will move.
+    /// Estimated bytes to transfer.
     pub bytes: u64,
-    /// The only epoch in which it may be run; `None` = any.
+    /// The only epoch in which it may run; `None` = any.
     pub epoch: Option<u64>,
     pub since: UnixMs,
     pub tries: u32,
 }
 
-/// The rounds.
+/// Rounds that are queued, backing off or in flight.
 #[derive(Debug)]
 pub(super) struct RepairScheduler {
     options: RepairOptions,
     queue: VecDeque<RepairTask>,
     retries: BTreeMap<(MonotonicUs, Ticket), RepairTask>,
     in_flight: BTreeMap<Ticket, RepairTask>,
-    counts: BTreeMap<Reason, usize>, // invariant: how many tasks of each reason the three above have
-    /// How many bytes may be spent; below 0 = too many were.
+    counts: BTreeMap<Reason, usize>, // invariant: tasks per reason in the three fields above
+    /// Token bucket, in bytes; negative = overdrawn.
     budget: i64,
     last_refill: MonotonicUs,
 }
@@ -113,7 +112,7 @@ impl RepairScheduler {
         }
     }
 
-    /// Returns how many more rounds may be wanted.
+    /// Returns how many more rounds can be queued.
     pub fn capacity(&self) -> usize {
         QUEUE_MAX.saturating_sub(self.left())
     }
@@ -122,12 +121,11 @@ impl RepairScheduler {
         self.queue.len() + self.retries.len() + self.in_flight.len()
     }
 
-    /// Returns how many rounds for this reason are wanted or under way.
+    /// Returns the number of unfinished rounds with this reason.
     pub fn count(&self, reason: Reason) -> usize {
         self.counts.get(&reason).copied().unwrap_or_default()
     }
 
-    /// Tells whether there are any.
     pub fn has(&self, reason: Reason) -> bool {
         self.count(reason) > 0
     }
@@ -151,7 +149,7 @@ impl RepairScheduler {
         self.queue.push_back(task);
     }
 
-    /// Drops what may only be run in another epoch, if it has not begun.
+    /// Drops the tasks that are bound to another epoch, unless they are in flight.
     pub fn retain_epoch(&mut self, epoch: Option<u64>) {
         let fits = |task: &RepairTask| task.epoch.is_none() || task.epoch == epoch;
         self.queue.retain(fits);
@@ -217,7 +215,7 @@ impl RepairScheduler {
         retries.into_iter().chain(refilled_at).min()
     }
 
-    /// Begins what may be begun.
+    /// Starts as many rounds as the limits allow.
     pub fn run(&mut self, now: Now, last: &mut Ticket, effects: &mut Vec<RepairEffect>) {
         self.refill(now.monotonic);
         while let Some(entry) = self.retries.first_entry() {

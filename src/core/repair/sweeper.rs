@@ -1,4 +1,4 @@
-//! Decides what is read, compared and repaired, and when.
+//! The repair state machine: schedules scans, comparisons and repair rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,149 +21,131 @@ use crate::{
     state_machine::{NoResponse, Now, StateMachine, Ticket},
 };
 
-/// How much later the second of two members compares, so that they do not repair the same at the same time.
+/// Extra delay for the second member of a pair, so that both do not repair the same objects at
+/// once.
 const STAGGER_US: u64 = 30_000_000;
 
-/// How much, and how often.
+/// Intervals and limits of repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RepairOptions {
-    /// How often each other member is compared with.
+    /// Interval between comparisons with each other member.
     pub interval_us: u64,
-    /// How soon after a change of the group, or after a member is back.
+    /// Delay of the first comparison after a membership change, or after a member returns.
     pub soon_us: u64,
-    /// How often expired objects are looked for.
+    /// Interval between expiry scans.
     pub expiry_interval_us: u64,
-    /// How often tombstones are.
+    /// Interval between tombstone scans.
     pub gc_interval_us: u64,
-    /// The most rounds at a time.
+    /// Maximum number of rounds in flight.
     pub rounds_max: usize,
-    /// The most bytes of values that repairs move in a second.
+    /// Rate limit for the value bytes that repairs transfer.
     pub bytes_per_s: u64,
 }
 
-/// An object of the group whose time has come, and that only a round may make a tombstone.
+/// An expired replicated object. Only a round may replace it with a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expired {
-    /// The object.
     pub id: ObjectId,
-    /// Its version.
     pub version: Version,
-    /// Since when it is absent.
     pub expires_at: UnixSecs,
 }
 
-/// What happened.
 #[derive(Debug, Clone, PartialEq)]
 pub enum RepairEvent {
-    /// The group, and which of its members answer; `None` = there is none, or it changes.
+    /// The scope and its live members; `None` = no group, or a joint configuration.
     ViewChanged(Option<(RepairScope, BTreeSet<NodeId>)>),
-    /// A pass over this node's registers has ended.
+    /// Completion of [`RepairEffect::Scan`].
     Scanned(Ticket, Result<RegisterScan, NoResponse>),
-    /// What a question has brought.
+    /// Completion of [`RepairEffect::Ask`].
     Response(Ticket, Result<RepairResponse, NoResponse>),
-    /// Another member has compared itself with this node, and both have the same. It asked at this time.
+    /// Another member's comparison with this node found no difference. Holds the time of its
+    /// request.
     Matched(NodeId, MonotonicUs),
-    /// A part of what this node shares with another one.
+    /// Completion of [`RepairEffect::Walk`].
     Walked(Ticket, Result<SharedPart, NoResponse>),
-    /// What this node has of some objects.
+    /// Completion of [`RepairEffect::ReadHeads`].
     HeadsRead(Ticket, Result<Vec<Option<ReplicaHead>>, NoResponse>),
-    /// Objects that have expired, oldest first.
+    /// Completion of [`RepairEffect::ListExpired`], oldest first.
     ExpiredListed(Ticket, Result<Vec<Expired>, NoResponse>),
-    /// Objects that do not read back from this node's store.
+    /// Completion of [`RepairEffect::ListDamaged`].
     DamagedListed(Ticket, Result<Vec<ObjectId>, NoResponse>),
-    /// Up to which version this node will submit nothing any more.
+    /// Completion of [`RepairEffect::Watermark`].
     Watermark(Ticket, Result<Version, NoResponse>),
-    /// A round has ended.
+    /// Completion of [`RepairEffect::Run`].
     Ended(Ticket, RegisterOutcome),
-    /// Time has passed.
     Tick,
 }
 
-/// What is to be done. Each with a ticket has one event as its answer, unless it is about a comparison that was given up meanwhile.
+/// Effects of the sweeper. Each one with a ticket completes with one event, unless its comparison
+/// was abandoned meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepairEffect {
-    /// Pass over this node's registers.
+    /// Scan this node's registers.
     Scan {
-        /// Names it.
         ticket: Ticket,
-        /// The replica sets.
         scope: RepairScope,
-        /// Which members answer.
+        /// The live members.
         alive: BTreeSet<NodeId>,
     },
-    /// Ask another member.
+    /// Send a request to another member.
     Ask {
-        /// Names it.
         ticket: Ticket,
-        /// Whom.
         to: NodeId,
-        /// What.
         request: RepairRequest,
     },
-    /// Read a part of what this node shares with another one.
+    /// Read a page of the registers shared with another member.
     Walk {
-        /// Names it.
         ticket: Ticket,
-        /// The replica sets.
         scope: RepairScope,
-        /// The other one.
         other: NodeId,
-        /// In which buckets.
         buckets: BucketSet,
-        /// Behind which place.
+        /// Exclusive cursor.
         from: RegisterCursor,
     },
-    /// Look at some registers of this node.
+    /// Read the metadata of some local registers.
     ReadHeads {
-        /// Names it.
         ticket: Ticket,
-        /// The objects.
         ids: Vec<ObjectId>,
     },
-    /// List objects that have expired.
+    /// List expired objects.
     ListExpired {
-        /// Names it.
         ticket: Ticket,
-        /// Behind which one.
+        /// Exclusive cursor.
         after: Option<Expired>,
     },
-    /// List the objects that do not read back.
+    /// List the corrupt local copies.
     ListDamaged {
-        /// Names it.
         ticket: Ticket,
     },
-    /// Have this node promise to submit nothing old any more.
+    /// Get the local outbox's watermark.
     Watermark {
-        /// Names it.
         ticket: Ticket,
     },
-    /// See to these objects: other groups have still to hear of them, and whoever was to tell them may be gone.
+    /// Resume the unfinished cross-group operations on these objects. The node that ran them may be
+    /// gone.
     ResumeTransfers(Vec<ObjectId>),
     /// Run a round.
     Run {
-        /// Names it.
         ticket: Ticket,
-        /// The object.
         id: ObjectId,
-        /// What.
         operation: RegisterOp,
     },
 }
 
-/// When a member is compared with next.
+/// The comparison schedule for one member.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PeerSchedule {
     pub at: MonotonicUs,
     pub failures: u32,
-    /// Whether somebody waits for it.
+    /// Whether a caller has requested the comparison.
     pub is_requested: bool,
-    /// Whether it was compared with since it last did not answer.
+    /// Whether the member has been compared with since it was last unreachable.
     pub is_known: bool,
-    /// Since when it answers, and the replica sets are as they are.
+    /// Since when the member has been alive in the current scope.
     pub since: MonotonicUs,
 }
 
-/// The sweeper of one node.
+/// The repair state machine of one node.
 #[derive(Debug)]
 pub struct Sweeper {
     pub(super) options: RepairOptions,
@@ -218,7 +200,7 @@ impl StateMachine for Sweeper {
 }
 
 impl Sweeper {
-    /// Starts the sweeper of a node that has no group yet. `before` is what earlier ones of the node have done.
+    /// Creates a sweeper without a group. `before` holds the counters of earlier generations.
     pub fn new(options: RepairOptions, now: MonotonicUs, before: RepairStatus) -> Self {
         Self {
             options,
@@ -236,7 +218,6 @@ impl Sweeper {
         }
     }
 
-    /// Returns what has been done and what is left.
     pub fn status(&self) -> RepairStatus {
         let left = self.scheduler.left();
         let found = self.comparison.as_ref().map_or(0, Comparison::candidates);
@@ -260,7 +241,7 @@ impl Sweeper {
         self.last_ticket.issue()
     }
 
-    /// Compares with everybody that answers and looks for what can be cleared away, now.
+    /// Makes the comparisons with all live members, the expiry scan and the tombstone scan due now.
     pub fn expedite(&mut self, now: MonotonicUs) {
         for (node, due) in &mut self.due {
             *due = PeerSchedule {
@@ -283,7 +264,7 @@ impl Sweeper {
         let soon =
             PeerSchedule { at: soon, failures: 0, is_requested: false, is_known: false, since };
         if scope != self.scope {
-            // What was under way is about other replica sets, or other members.
+            // Work in flight refers to other replica sets or other members.
             self.comparison = None;
             self.gc.reset(now.monotonic.plus_us(self.options.soon_us));
             self.expiry.reset(now.monotonic.plus_us(self.options.soon_us));
@@ -298,12 +279,12 @@ impl Sweeper {
         }
         let this = self.scope.as_ref().map(|scope| scope.this);
         if !self.alive.is_subset(&alive) {
-            // Who has gone may have been about to move objects.
+            // The member that failed may have had transfers in progress.
             self.gc.expedite(soon.at);
         }
         for node in alive.difference(&self.alive) {
             if let Some(due) = self.due.get_mut(node) {
-                // One of the two repairs both. The other one looks a little later whether it has.
+                // One member of the pair repairs both. The other verifies that a little later.
                 let is_second = this.is_some_and(|this| this > *node);
                 let later =
                     if is_second { STAGGER_US.min(self.options.interval_us / 2) } else { 0 };

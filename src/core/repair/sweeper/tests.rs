@@ -1,5 +1,5 @@
-//! Several sweepers over plain maps as registers. A round is played: it takes the highest ballot that it finds, and writes it
-//! everywhere it can.
+//! Simulates several sweepers, with plain maps as registers. A fake round takes the value with the
+//! highest ballot and writes it to every reachable replica.
 
 use std::collections::VecDeque;
 
@@ -73,7 +73,7 @@ fn read(
 struct Member {
     sweeper: Sweeper,
     store: Store,
-    /// The versions of fast writes that it has still to submit.
+    /// The versions of its fast writes that are not merged yet.
     outbox: BTreeSet<Version>,
 }
 
@@ -82,18 +82,18 @@ struct Net {
     rng: SmallRng,
     epoch: u64,
     members: BTreeMap<NodeId, Member>,
-    /// Those that nobody reaches, and that reach nobody.
+    /// Members that are cut off in both directions.
     down: BTreeSet<NodeId>,
     events: VecDeque<(u64, NodeId, RepairEvent)>,
     counter: u64,
-    /// The bytes of questions and answers, as they would travel.
+    /// Encoded bytes of all requests and responses.
     sent: usize,
     rounds: u64,
     in_flight: u64,
     in_flight_max: u64,
     purged: BTreeMap<ObjectId, Version>,
     injects_failures: bool,
-    /// Who was to see to an object that moves.
+    /// Each resumed transfer, with the member that resumed it.
     resumed_transfers: Vec<(NodeId, ObjectId)>,
     steps: u64,
 }
@@ -132,7 +132,7 @@ impl Net {
         RepairScope { this, group, epoch, members, replication_factor: 3, home_floor }
     }
 
-    /// Tells all who live how the group looks.
+    /// Delivers the current view to all live members.
     fn view(&mut self) {
         let nodes: Vec<_> = self.members.keys().copied().collect();
         let alive: BTreeSet<_> =
@@ -258,7 +258,7 @@ impl Net {
         }
     }
 
-    /// The clock, or right below the oldest fast write.
+    /// Returns the clock, or the version just below the oldest fast write.
     fn watermark(&self, node: NodeId) -> Version {
         let clock = Version { time: self.counter, node: u64::MAX };
         let oldest = self.members.get(&node).unwrap().outbox.first();
@@ -289,7 +289,7 @@ impl Net {
                     let older = member.outbox.iter().find(|held| **held <= version);
                     assert_eq!(
                         older, None,
-                        "{id} of {version:?} cleared before a fast write at {node}"
+                        "{id} of {version:?} purged before a fast write at {node}"
                     );
                 }
                 self.purged.insert(id.clone(), version);
@@ -317,7 +317,7 @@ impl Net {
         RegisterOutcome::Done
     }
 
-    /// Writes at all replicas of an object, or only at those that are up and lucky.
+    /// Writes to an object's live replicas. With a `luck` below 1, some of them may miss the write.
     fn write(&mut self, text: &str, is_live: bool, expires_at: Option<u64>, luck: f64) {
         let id = id(text);
         let scope = self.scope(node(1));
@@ -361,7 +361,7 @@ impl Net {
                 }
                 (_, Some((_, node))) => {
                     self.step(node, RepairEvent::Tick);
-                    // A tick at its time does something, or the sweeper would spin.
+                    // A due tick must make progress, or the sweeper would spin.
                     let next = self.members.get(&node).unwrap().sweeper.next_due();
                     assert!(next.is_none_or(|next| next > self.now.monotonic), "{node} {next:?}");
                 }
@@ -385,7 +385,7 @@ impl Net {
         self.members.values().map(|member| of(&member.sweeper.status())).sum()
     }
 
-    /// Checks that all replicas of each object have the same.
+    /// Checks that the replicas of each object are equal.
     fn check_equal(&self, why: &str) {
         let ids: BTreeSet<_> =
             self.members.values().flat_map(|member| member.store.keys()).collect();
@@ -439,7 +439,7 @@ fn only_differing_objects_are_repaired() {
     }
     net.run(40 * S);
     net.check_equal("after the first comparisons");
-    // Two replicas that know better may see a difference at the same moment.
+    // Two up-to-date replicas may detect the same difference at once.
     assert!((40..60).contains(&net.rounds), "{}", net.rounds);
     assert_eq!(net.total(|status| status.repaired), net.rounds);
     let before = net.rounds;
@@ -457,7 +457,7 @@ fn returning_member_catches_up_promptly() {
         net.write(&format!("o{n}"), true, None, 1.0);
     }
     net.run(30 * S);
-    assert_eq!(net.rounds, 0, "nobody is there to compare with");
+    assert_eq!(net.rounds, 0, "the lagging member is unreachable");
     net.down.clear();
     net.view();
     net.run(40 * S);
@@ -478,11 +478,11 @@ fn transfer_resumes_when_responsible_member_fails() {
     assert_eq!(
         net.resumed_transfers,
         [(replicas[1], id("moves:1"))],
-        "the next replica looks after it"
+        "the next replica takes over"
     );
     net.run(options().gc_interval_us);
     let by_next = net.resumed_transfers.iter().filter(|(by, _)| *by == replicas[1]);
-    assert_eq!(by_next.count(), 2, "again, as long as it is on its way");
+    assert_eq!(by_next.count(), 2, "resumed again while the transfer is pending");
 }
 
 #[test]
@@ -507,7 +507,7 @@ fn repairs_respect_byte_rate_limit() {
         status.running_since.is_some() && status.oldest.is_some() && status.left > 0,
         "{status:?}"
     );
-    // 456 bytes each: two replicas, 100 bytes there and back, and what a round costs.
+    // 456 bytes each: two replicas, 100 bytes each way, plus the round overhead.
     assert!((70..=90).contains(&early), "{early}");
     net.run(20 * S);
     net.check_equal("in the end");
@@ -533,7 +533,7 @@ fn expired_objects_are_purged_after_all_watermarks_pass() {
             .count()
             <= 1)
     );
-    // One member still has something old to submit.
+    // One member still has an old fast write to submit.
     let old = Version { time: 1, node: 9 };
     net.members.get_mut(&node(3)).unwrap().outbox.insert(old);
     net.run(130 * S);
@@ -567,7 +567,7 @@ fn unreachable_member_blocks_tombstone_gc() {
 #[test]
 fn status_reports_whether_replicas_are_current() {
     let mut net = Net::new(9, 3);
-    assert!(!net.status(1).is_current, "nobody was compared with");
+    assert!(!net.status(1).is_current, "no comparison has run");
     net.run(60 * S);
     let are_current = |net: &Net| [1, 3].map(|n| net.status(n).is_current);
     assert_eq!(are_current(&net), [true; 2]);
@@ -577,7 +577,7 @@ fn status_reports_whether_replicas_are_current() {
     net.write("o", true, None, 1.0);
     net.down.clear();
     net.view();
-    assert_eq!(are_current(&net), [false; 2], "not all of what was written meanwhile may be here");
+    assert_eq!(are_current(&net), [false; 2], "writes from the outage may be missing");
     net.run(60 * S);
     assert_eq!(are_current(&net), [true; 2]);
 }
@@ -586,8 +586,8 @@ fn status_reports_whether_replicas_are_current() {
 fn one_comparison_makes_both_members_current() {
     let mut net = Net::new(9, 3);
     net.run(options().soon_us + S);
-    assert!((1..=3).all(|n| net.status(n).is_current), "node 3 looks by itself much later");
-    // What was found out before a member was away says nothing of the time since.
+    assert!((1..=3).all(|n| net.status(n).is_current), "node 3's own comparisons come much later");
+    // A comparison from before a member's outage says nothing about the time since.
     let asked = net.now.monotonic;
     net.run(S);
     net.down.insert(node(2));
@@ -641,7 +641,7 @@ fn epoch_change_cancels_queued_purges() {
         };
         effects.iter().filter(clear).count()
     };
-    // As many as may run at a time; then comes another epoch.
+    // The concurrency limit is reached; then the epoch changes.
     assert_eq!(clears(&effects), 8);
     sweeper.step(
         later,
@@ -725,8 +725,9 @@ fn invalid_responses_only_interrupt_comparison() {
     }
 }
 
-/// Goal: whatever happens, replicas end equal, nothing is cleared that an older fast write could bring back, and the sweepers
-/// come to rest. Method: random writes, losses of replicas, members that go and come, epochs, failures, from a seed.
+/// Goal: replicas converge, no tombstone is purged while an older fast write could resurrect its
+/// object, and the sweepers go idle. Method: seeded random writes, missed replicas, member outages,
+/// epoch changes and failures.
 #[test]
 fn replicas_converge_under_random_faults() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
