@@ -1,20 +1,21 @@
-//! One object in the ledger, kept small: who holds it, each at which version.
+//! Compact ledger entry: the members that hold one object, and their versions.
 //!
-//! Nearly always all holders have one version, so that an entry is that version and a few numbers of members; other versions,
-//! and more members than fit, cost an allocation. An object with up to six holders takes 64 bytes and its id.
+//! Nearly always all replicas have the same version, so an entry is that version and a few member
+//! slots. Further versions, or more members than fit inline, cost an allocation. An object with up
+//! to six replicas takes 64 bytes plus its id.
 
 use crate::model::{
     object::{ObjectId, Version},
     time::UnixSecs,
 };
 
-/// The number of a member in a ledger. Members are numbered because their names are 32 bytes long.
+/// A member's index in a ledger. It stands in for the 32-byte node id.
 pub(super) type LedgerSlot = u16;
 
-/// A few numbers of members, in no order.
+/// A small unordered set of member slots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Slots {
-    Few(u8, [LedgerSlot; 6]), // invariant: the first are used, as many as the number says
+    Few(u8, [LedgerSlot; 6]), // invariant: the first field counts the used slots
     #[expect(clippy::box_collection, reason = "a pointer is a third of a vector, and this is rare")]
     Many(Box<Vec<LedgerSlot>>),
 }
@@ -47,7 +48,7 @@ impl Slots {
         }
     }
 
-    /// Takes a slot out. Returns whether it was in.
+    /// Removes a slot. Returns whether it was present.
     fn remove(&mut self, slot: LedgerSlot) -> bool {
         let Some(at) = self.as_slice().iter().position(|held| *held == slot) else { return false };
         match self {
@@ -63,50 +64,45 @@ impl Slots {
     }
 }
 
-/// One version of an object, and who holds it.
+/// One version of an object, and the members that hold it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Holding {
-    /// The version.
     pub version: Version,
-    /// When the object expires; 0 = never.
+    /// Expiry in Unix seconds; 0 = never.
     expires_at: u64,
     by: Slots, // invariant: not empty
 }
 
 impl Holding {
     fn new(slot: LedgerSlot, version: Version, expires_at: Option<UnixSecs>) -> Self {
-        // An expiry at 0 is long past, as one at 1 is.
+        // 0 means never, so an expiry of 0 is stored as 1. Both are long past.
         let expires_at = expires_at.map_or(0, |at| at.0.max(1));
         Self { version, expires_at, by: Slots::one(slot) }
     }
 
-    /// Returns when the object expires.
     pub fn expires_at(&self) -> Option<UnixSecs> {
         (self.expires_at != 0).then_some(UnixSecs(self.expires_at))
     }
 
-    /// Tells whether the object has expired at `now`.
     pub fn is_expired(&self, now: UnixSecs) -> bool {
         self.expires_at != 0 && self.expires_at <= now.0
     }
 
-    /// Returns who holds it.
     pub fn by(&self) -> &[LedgerSlot] {
         self.by.as_slice()
     }
 }
 
-/// One object.
+/// The ledger entry of one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LedgerObject {
-    /// Its id.
     pub id: ObjectId,
     first: Holding,
     #[expect(
         clippy::box_collection,
         reason = "a pointer is a third of a vector, and this is rare"
     )]
-    more: Option<Box<Vec<Holding>>>, // invariant: not empty, all versions differ, each slot stands once
+    more: Option<Box<Vec<Holding>>>, // invariant: not empty, all versions differ, each slot occurs once
 }
 
 impl LedgerObject {
@@ -119,17 +115,17 @@ impl LedgerObject {
         Self { id, first: Holding::new(slot, version, expires_at), more: None }
     }
 
-    /// Returns all versions that are held, in no order.
+    /// Returns all held versions, unordered.
     pub fn holdings(&self) -> impl Iterator<Item = &Holding> {
         std::iter::once(&self.first).chain(self.more.iter().flat_map(|more| more.iter()))
     }
 
-    /// Returns what a member holds.
+    /// Returns the holding that includes this member.
     pub fn held_by(&self, slot: LedgerSlot) -> Option<&Holding> {
         self.holdings().find(|holding| holding.by().contains(&slot))
     }
 
-    /// Says what a member holds from now on. Returns the version that it held before.
+    /// Sets the version that a member holds. Returns its previous version.
     pub fn set(
         &mut self,
         slot: LedgerSlot,
@@ -153,13 +149,13 @@ impl LedgerObject {
         old
     }
 
-    /// Tells whether nobody else holds anything.
+    /// Returns whether this member is the only replica.
     fn is_sole_replica(&self, slot: LedgerSlot) -> bool {
         self.more.is_none() && *self.first.by() == [slot]
     }
 
-    /// Takes a member out. Returns the version that it held, and whether nobody holds anything any more: then the entry is
-    /// to be removed.
+    /// Removes a member. Returns its version, and whether it was the last replica. In that case the
+    /// caller must remove the entry.
     pub fn remove(&mut self, slot: LedgerSlot) -> (Option<Version>, bool) {
         let Some(old) = self.held_by(slot).map(|held| held.version) else { return (None, false) };
         let is_last = self.is_sole_replica(slot);
@@ -183,7 +179,7 @@ impl LedgerObject {
         self.more.get_or_insert_default().push(new);
     }
 
-    /// Takes a slot out of the holding of a version, which is not the only one.
+    /// Removes a slot from the holding of `version`. The entry must have another replica.
     fn remove_from_holding(&mut self, slot: LedgerSlot, version: Version) {
         if self.first.version == version {
             self.first.by.remove(slot);
@@ -219,7 +215,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against a plain map from members to versions.
+        /// Checks against a plain map from members to versions.
         #[test]
         fn entry_matches_reference_model(
             steps in prop::collection::vec((0u16..9, prop::option::of(0u64..3)), 1..60),

@@ -1,4 +1,5 @@
-//! The messages between members about who holds what. Each speaks of itself only; a digest shows what was lost.
+//! Ledger messages between members. Each member reports only its own objects; digests detect lost
+//! notifications.
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
@@ -10,20 +11,20 @@ use crate::{
     repair::digest::{BucketSet, Sum},
 };
 
-/// The most changes of one notice, entries of one page and objects of one inventory.
+/// Maximum number of entries in one notification, page or inventory.
 pub const ENTRIES_MAX: usize = 1_000;
 
-/// A change of what a member holds.
+/// A change in a member's inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LedgerChange {
-    /// It holds an object at this version from now on.
+    /// The member now holds the object at this version.
     Held(HeldObject),
-    /// It holds an object no more.
+    /// The member no longer holds the object.
     Dropped(ObjectId),
 }
 
 impl LedgerChange {
-    /// Says what a member holds of an object once its register has this value; `None` = the register is gone.
+    /// Returns the change for a register's new value; `None` = the register was deleted.
     pub fn of(id: &ObjectId, value: Option<&Value>) -> Self {
         match value {
             Some(Value::Live(object)) => {
@@ -34,7 +35,6 @@ impl LedgerChange {
         }
     }
 
-    /// Returns the object.
     pub fn id(&self) -> &ObjectId {
         match self {
             Self::Held(held) => &held.id,
@@ -43,87 +43,70 @@ impl LedgerChange {
     }
 }
 
-/// A notice.
+/// A one-way ledger message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LedgerNotification {
-    /// What has changed at the sender, oldest first.
+    /// Changes at the sender, oldest first.
     Changed {
-        /// The group.
         group: String,
-        /// Names the run of the sender's ledger.
+        /// Identifies one run of the sender's ledger.
         generation: u64,
-        /// The number of the notice in that run; one without its predecessor says that something was lost.
+        /// Sequence number within the generation. A gap means that a notification was lost.
         seq: u64,
-        /// The changes, at most [`ENTRIES_MAX`].
+        /// At most [`ENTRIES_MAX`].
         changes: Vec<LedgerChange>,
     },
-    /// The super-peer was told that a member that does not answer holds nothing any more.
+    /// From the super-peer: drop the entries of an unreachable member.
     Forget {
-        /// The group.
         group: String,
-        /// The member.
         member: NodeId,
     },
 }
 
-/// A question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
 pub enum LedgerRequest {
-    /// The sum of all that the member holds.
+    /// Requests the root sum of the member's digest.
     Root {
-        /// The group.
         group: String,
     },
-    /// The sums of its buckets.
+    /// Requests the bucket sums of the member's digest.
     Buckets {
-        /// The group.
         group: String,
     },
-    /// What it holds in these buckets.
+    /// Requests the member's objects in these buckets.
     Inventory {
-        /// The group.
         group: String,
-        /// The buckets.
         buckets: BucketSet,
-        /// The object behind which to go on.
+        /// Exclusive cursor.
         after: Option<ObjectId>,
     },
-    /// Whether the member holds an object.
+    /// Asks whether the member holds an object.
     Holds {
-        /// The group.
         group: String,
-        /// The object.
         id: ObjectId,
     },
-    /// A part of the whole ledger, of a super-peer.
+    /// Requests a page of the full ledger from a super-peer.
     Pages {
-        /// The group.
         group: String,
-        /// Behind which id to go on.
+        /// Exclusive cursor.
         after: Option<String>,
-        /// The most holders.
+        /// Maximum number of replicas in the page.
         limit: u32,
     },
-    /// Enter that a member holds an object, at a super-peer.
+    /// Asks a super-peer to record that a member holds an object.
     Refer {
-        /// The group.
         group: String,
-        /// The object.
         id: ObjectId,
-        /// The member.
         member: NodeId,
     },
-    /// Forget all that a member holds, at the super-peer.
+    /// Asks the super-peer to drop all entries of a member.
     Forget {
-        /// The group.
         group: String,
-        /// The member.
         member: NodeId,
     },
 }
 
 impl LedgerRequest {
-    /// Returns the group that it is about.
     pub fn group(&self) -> &str {
         match self {
             Self::Root { group }
@@ -136,47 +119,41 @@ impl LedgerRequest {
         }
     }
 
-    /// Names its kind.
     pub fn kind(&self) -> &'static str {
         self.into()
     }
 }
 
-/// An answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LedgerResponse {
-    /// The sum of all, as it was after this notice.
+    /// The root sum as of notification `seq` of `generation`.
     Root {
-        /// The run of the sender's ledger.
         generation: u64,
-        /// The last notice of it.
         seq: u64,
-        /// The sum.
         root: Sum,
     },
-    /// The sums of the buckets, as they were after this notice.
+    /// The bucket sums as of notification `seq` of `generation`.
     Buckets {
-        /// The run of the sender's ledger.
         generation: u64,
-        /// The last notice of it.
         seq: u64,
-        /// The sums, in order.
+        /// In bucket order.
         buckets: Vec<Sum>,
     },
-    /// A part of what the member holds.
+    /// A page of the member's inventory.
     Inventory(Inventory),
-    /// What the member holds of an object.
+    /// The member's copy of the object, if any.
     Holds(Option<HeldObject>),
-    /// A part of the ledger.
+    /// A page of the ledger.
     Page(LedgerPage),
-    /// Whether something was changed. Not if it was so already, or if the member is not known.
+    /// Whether the ledger changed. `false` if it was already up to date, or the member is unknown.
     Done(bool),
     /// The member does not hold the object.
     NotHeld,
-    /// The member is alive, and stays.
+    /// The member is alive, so its entries stay.
     Alive,
-    /// The member does not know yet what it holds. Ask again in a moment.
+    /// The member is still scanning its store. Retry shortly.
     NotYet,
-    /// The receiver is in another group, knows the sender not as a member, or keeps no ledger.
+    /// The receiver is in another group, does not know the sender as a member, or has no full
+    /// ledger.
     WrongScope,
 }

@@ -1,9 +1,10 @@
-//! The ledger: which member holds which object, at which version, until when. Never needed for correctness: reads and writes
-//! use the placement of replicas and quorums. The ledger is for clients and operators.
+//! The ledger: which member holds which object, at which version, until when. It serves clients and
+//! operators only. Correctness never depends on it: reads and writes use replica placement and
+//! quorums.
 //!
-//! [`Ledger`] is the data. Every member keeps what it holds itself; super-peers, redundant ones included, keep the entries of all
-//! members. [`LedgerSync`] decides how they learn it: changes are sent at once, in batches, and inventory digests find now and
-//! then what was lost.
+//! [`Ledger`] is the data. Every member tracks its own objects; super-peers, including redundant
+//! ones, track those of all members. [`LedgerSync`] synchronizes them: changes are pushed promptly
+//! in batches, and periodic digest comparisons repair lost notifications.
 
 mod entry;
 mod message;

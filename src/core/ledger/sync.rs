@@ -1,9 +1,10 @@
-//! Decides how nodes learn who holds what: what this node reports, what it accepts from others, and which members it asks
-//! again because a notice may be lost.
+//! Ledger synchronization: reports this node's changes, applies those of other members, and
+//! reconciles with members whose notifications may have been lost.
 //!
-//! A member numbers its notices. A node that has all notices up to a number has the same digest as the member had then. So a
-//! comparison finds what was lost and nothing else, also while objects change all the time. A node reads what it holds itself
-//! from its store once, and then follows the changes of its registers.
+//! Each member numbers its notifications. A node that has applied all of them up to some number has
+//! the digest that the member had at that point. So a comparison finds exactly the lost changes,
+//! even under continuous writes. A node scans its own store once, and then follows the changes of
+//! its registers.
 
 mod local_inventory;
 mod reconcile;
@@ -29,43 +30,42 @@ use crate::{
     state_machine::{NoResponse, Now, StateMachine, Ticket},
 };
 
-/// How long a change may wait for others to go with it in one notice.
+/// How long a change may wait to be batched into a notification.
 const NOTIFICATION_DELAY_US: u64 = 200_000;
-/// The most objects of one member that are kept; more of a single one would be more than a node holds.
+/// Maximum number of objects tracked per member; more than any node can hold.
 const HELD_MAX: u64 = 10_000_000;
-/// How many buckets a chore takes at a time.
+/// Buckets processed per maintenance step.
 const MAINTENANCE_BUCKETS: u16 = 32;
-/// How often the objects are counted, when something has changed.
+/// Interval between object counts while the ledger is changing.
 const COUNT_INTERVAL_US: u64 = 2_000_000;
-/// A write is on its way to its replicas for so long before it counts as missing there.
+/// Time that a write has to reach its replicas before it counts as under-replicated.
 const REPLICATION_GRACE_MS: u64 = 5_000;
-/// For so long a member that does not look alive may still say what it holds, before it counts as holding nothing: when a node
-/// has just started, all look so.
+/// Time that a member which does not appear alive has to report its inventory, before it counts as
+/// holding nothing. Right after a start, no member appears alive.
 const SILENCE_GRACE_US: u64 = 30_000_000;
-/// Expired entries are not shown. They are removed when the members say so, and in any case after this time.
+/// Expired entries are hidden. They are removed when their members report it, or at the latest
+/// after this time.
 const EXPIRED_RETENTION_S: u64 = 600;
-/// The most objects that are named as under-replicated.
+/// Maximum number of under-replicated objects listed in the status.
 const LISTED_MAX: usize = 16;
 
-/// A node's group, as its view says.
+/// The parts of the view that the ledger depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LedgerScope {
-    /// Its name.
     pub group: String,
-    /// Its members, this node included.
+    /// Includes this node.
     pub members: BTreeSet<NodeId>,
-    /// Those that keep a ledger of all: the super-peer, and the redundant ones.
+    /// The members that maintain the full ledger: the super-peer and the redundant super-peers.
     pub full_ledger_nodes: BTreeSet<NodeId>,
-    /// The super-peer.
     pub super_peer: Option<NodeId>,
-    /// The members that answer.
+    /// The members that the failure detector considers alive.
     pub alive: BTreeSet<NodeId>,
-    /// How many members hold each object.
+    /// Number of replicas per object.
     pub replicas: usize,
 }
 
 impl LedgerScope {
-    /// Reads it from a view; `None` without a group.
+    /// Returns `None` if the node has no group.
     pub fn from_view(view: &View) -> Option<Self> {
         let table = view.group()?;
         let members: BTreeSet<_> = table.entries.keys().copied().collect();
@@ -83,44 +83,34 @@ impl LedgerScope {
     }
 }
 
-/// What happened.
 #[derive(Debug, Clone, PartialEq)]
 pub enum LedgerEvent {
-    /// The view has changed.
     ViewChanged(Option<LedgerScope>),
-    /// What this node holds has changed, durably; oldest first.
+    /// Durable changes to this node's objects, oldest first.
     Changed(Vec<LedgerChange>),
-    /// What this node holds is to be read from its store again.
+    /// Requests a new scan of the local store.
     Recount,
-    /// A part of the store was read, as [`LedgerEffect::Scan`] wanted it.
+    /// Completion of [`LedgerEffect::Scan`].
     Scanned {
-        /// Names the effect.
         ticket: Ticket,
-        /// The live objects, sorted by id, and up to which id they were read; `None` = to the end of the shard. Or it failed.
+        /// The live objects sorted by id, and the last id scanned; `None` = the end of the shard.
         part: Result<(Vec<HeldObject>, Option<ObjectId>), NoResponse>,
     },
-    /// Another member says something.
+    /// A notification from another member.
     Notification {
-        /// Who.
         from: NodeId,
-        /// What.
         notification: LedgerNotification,
     },
-    /// What a question has brought.
+    /// Completion of [`LedgerEffect::Ask`].
     Response {
-        /// Names the question.
         ticket: Ticket,
-        /// The answer.
         response: Result<LedgerResponse, NoResponse>,
     },
-    /// A member has said that it holds an object, when asked because a caller says so.
+    /// A member has confirmed a client's referral: it holds this object.
     Referred {
-        /// The member.
         member: NodeId,
-        /// What it holds.
         held: HeldObject,
     },
-    /// Time has passed.
     Tick,
 }
 
@@ -133,92 +123,84 @@ impl Traceable for LedgerEvent {
     }
 }
 
-/// What is to be done, in this order.
+/// Effects, to be executed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LedgerEffect {
-    /// Tell another member.
+    /// Send a notification.
     Tell {
-        /// Whom.
         to: NodeId,
-        /// What.
         notification: LedgerNotification,
     },
-    /// Ask another member; then say [`LedgerEvent::Response`].
+    /// Send a request. Completes with [`LedgerEvent::Response`].
     Ask {
-        /// Names the question.
         ticket: Ticket,
-        /// Whom.
         to: NodeId,
-        /// What.
         request: LedgerRequest,
     },
-    /// Read the store, from a thread that may wait; then say [`LedgerEvent::Scanned`].
+    /// Read a page of the store on a blocking thread. Completes with [`LedgerEvent::Scanned`].
     Scan {
-        /// Names it.
         ticket: Ticket,
-        /// The shard.
         shard: u8,
-        /// Behind which object.
+        /// Exclusive cursor.
         after: Option<ObjectId>,
     },
 }
 
-/// Where a part of the ledger is to be had.
+/// The node that can serve the full ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LedgerLocation {
-    /// Here.
     Here,
-    /// At another member, over a link.
+    /// Another member, reached over a link.
     At(NodeId),
-    /// Nowhere at the moment: the group elects a super-peer.
+    /// None at the moment: the group is electing a super-peer.
     Nowhere,
 }
 
-/// How the group's objects stand, as the ledger has it.
+/// Replication status of the group's objects, according to the ledger.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LedgerSyncStatus {
-    /// Whether this node keeps the ledger of its group. If not, the rest is of this node alone.
+    /// Whether this node maintains the full ledger. If not, the other fields cover this node only.
     pub has_full_ledger: bool,
-    /// Whether it has heard of all members what they hold.
+    /// Whether the inventories of all members are known.
     pub complete: bool,
-    /// The members that it is kept of.
+    /// Number of members tracked.
     pub members: usize,
-    /// How many objects there are.
     pub objects: u64,
-    /// How many replicas of them.
+    /// Number of replicas over all objects.
     pub holdings: u64,
-    /// The last count, on a node that keeps the ledger of the group.
+    /// Result of the last count; only on a node with the full ledger.
     pub totals: Option<LedgerTotals>,
-    /// Some of the objects that were under-replicated then.
+    /// A sample of the objects that were under-replicated in that count.
     pub under_replicated: Vec<ObjectId>,
-    /// Since when each count has found some; `None` = the last one has not.
+    /// Start of the current run of counts that found under-replicated objects; `None` = the last
+    /// count found none.
     pub under_replicated_since: Option<UnixMs>,
-    /// Notices that were taken.
+    /// Notifications applied.
     pub notifications: u64,
-    /// Times that a notice was missing.
+    /// Gaps detected in notification sequences.
     pub gaps: u64,
-    /// Objects of other members that a comparison of digests has corrected.
+    /// Entries of other members corrected by digest comparisons.
     pub corrected: u64,
 }
 
-/// What is known of another member's notices.
+/// Synchronization state for one other member.
 #[derive(Debug, Default)]
 struct LedgerPeer {
-    /// Since when the ledger is kept of it.
+    /// When tracking of this member began.
     since: MonotonicUs,
     generation: Option<u64>,
     seq: u64,
-    /// When its digest is to be compared.
+    /// When its digest is compared next.
     due: MonotonicUs,
-    /// How often a comparison came at the wrong moment.
+    /// Comparisons postponed in a row.
     tries: u32,
-    /// By how much the pause between comparisons is longer, because they go on finding differences.
+    /// Multiplier of the comparison interval. It grows while comparisons keep finding differences.
     backoff_factor: u32,
-    /// Whether all that it holds was taken once.
+    /// Whether its full inventory has been received at least once.
     complete: bool,
 }
 
-/// A pass over all buckets that is under way.
+/// An incremental pass over all buckets.
 struct BucketPass {
     next: u16,
     begun: MonotonicUs,
@@ -227,7 +209,7 @@ struct BucketPass {
     found: Vec<ObjectId>,
 }
 
-/// The bookkeeper of one node.
+/// The ledger state machine of one node.
 pub struct LedgerSync {
     this: NodeId,
     generation: u64,
@@ -296,8 +278,9 @@ impl StateMachine for LedgerSync {
 }
 
 impl LedgerSync {
-    /// Starts the ledger of a node, which begins with reading its store. `generation` is drawn anew each time; digests are compared
-    /// and expired entries removed every `cleanup_us`.
+    /// Creates the state machine, which begins by scanning the local store. `generation` must be
+    /// drawn anew for each instance. Digests are compared and expired entries removed every
+    /// `cleanup_us`.
     pub fn new(this: NodeId, generation: u64, cleanup_us: u64, now: MonotonicUs) -> Self {
         let mut ledger = Ledger::default();
         ledger.set_members(&BTreeSet::from([this]));
@@ -324,17 +307,15 @@ impl LedgerSync {
         }
     }
 
-    /// Returns what else is to be done after an answer, in order.
+    /// Returns the effects that handling a request has produced, in order.
     pub fn take_effects(&mut self) -> Vec<LedgerEffect> {
         std::mem::take(&mut self.out)
     }
 
-    /// Returns the group.
     pub fn scope(&self) -> Option<&LedgerScope> {
         self.scope.as_ref()
     }
 
-    /// Returns how the objects stand.
     pub fn status(&self) -> LedgerSyncStatus {
         LedgerSyncStatus {
             has_full_ledger: self.has_full_ledger(),
@@ -346,7 +327,7 @@ impl LedgerSync {
         }
     }
 
-    /// Tells whether this node keeps the ledger of its group.
+    /// Returns whether this node maintains the full ledger of its group.
     pub fn has_full_ledger(&self) -> bool {
         self.scope.as_ref().is_some_and(|scope| scope.full_ledger_nodes.contains(&self.this))
     }
@@ -355,7 +336,8 @@ impl LedgerSync {
         self.scan.is_complete() && self.peers.values().all(|peer| peer.complete)
     }
 
-    /// Tells whether it is still to be heard what some member holds. Until then its objects look as if replicas were missing.
+    /// Returns whether some member's inventory is still outstanding. Until it arrives, that
+    /// member's objects appear under-replicated.
     fn lacks_members(&self, now: MonotonicUs) -> bool {
         let is_alive =
             |node: &NodeId| self.scope.as_ref().is_some_and(|scope| scope.alive.contains(node));
@@ -375,7 +357,7 @@ impl LedgerSync {
         }
         let group = |scope: &Option<LedgerScope>| scope.as_ref().map(|scope| scope.group.clone());
         if group(&scope) != group(&self.scope) {
-            // What members of another group held is nothing to this one.
+            // Entries of another group's members are irrelevant here.
             self.ledger.set_members(&BTreeSet::from([self.this]));
             self.peers.clear();
             self.reconciliation = None;
@@ -439,7 +421,7 @@ impl LedgerSync {
         }
     }
 
-    /// Takes what a member says of itself.
+    /// Applies a change that a member reported about itself.
     fn apply_change(&mut self, node: NodeId, change: LedgerChange) {
         match change {
             LedgerChange::Held(held) => {
@@ -454,7 +436,7 @@ impl LedgerSync {
         }
     }
 
-    /// Forgets what a member holds, until it says something again.
+    /// Drops a member's entries until it reports again.
     fn forget(&mut self, now: Now, member: NodeId) -> bool {
         let there_was = self.ledger.forget(member);
         self.purges |= there_was;
@@ -465,7 +447,6 @@ impl LedgerSync {
         there_was
     }
 
-    // ---- what time brings ----
 
     fn on_tick(&mut self, now: Now) {
         if self.flush_due.is_some_and(|due| now.monotonic >= due) {
@@ -482,7 +463,7 @@ impl LedgerSync {
         wants.then(|| self.counted_at.plus_us(COUNT_INTERVAL_US))
     }
 
-    /// Does a part of what has to be done with all entries now and then.
+    /// Runs one step of periodic maintenance: purge, expiry sweep or count.
     fn run_maintenance(&mut self, now: Now) {
         if self.purges {
             self.purges = self.ledger.purge(MAINTENANCE_BUCKETS);
@@ -521,7 +502,7 @@ impl LedgerSync {
         }
         self.counted_at = pass.begun;
         if self.lacks_members(now.monotonic) {
-            // It is counted again.
+            // Schedule another count.
             self.changed_at = now.monotonic;
         } else if self.has_full_ledger() {
             let since = self.status.under_replicated_since.or(Some(now.wall));

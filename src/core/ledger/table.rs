@@ -1,7 +1,8 @@
-//! The ledger's data: entries by bucket and id, and for each member the digest of what it holds.
+//! The ledger's data: entries by bucket and id, and one digest per member.
 //!
-//! A million objects with three holders each take about 120 MB with ids of 20 bytes (see the test of the size). What could take
-//! long, like forgetting a member that held a million objects, is done a few buckets at a time.
+//! A million objects with three replicas each and 20-byte ids take about 120 MB (see
+//! `size_of_a_million_objects_is_bounded`). Long operations, such as forgetting a member with a
+//! million objects, proceed a few buckets at a time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,92 +22,84 @@ use crate::{
     repair::digest::{BUCKETS, BucketSet, Digest, Fingerprint, bucket_of},
 };
 
-/// What a member holds of one object.
+/// One member's copy of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldObject {
-    /// The object.
     pub id: ObjectId,
-    /// Its version there.
     pub version: Version,
-    /// From when on it is absent; `None` = never.
+    /// `None` = never.
     pub expires_at: Option<UnixSecs>,
 }
 
-/// The result of a report about a member.
+/// The result of [`Ledger::add`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AddOutcome {
-    /// It was not known.
+    /// The entry was unknown.
     New,
-    /// An older version was known.
+    /// It replaced an older version.
     Newer,
-    /// It was known: nothing has changed.
+    /// The same version was known; nothing changed.
     Duplicate,
-    /// A newer version is known: nothing has changed.
+    /// A newer version is known; nothing changed.
     Older,
-    /// The ledger is not kept of that member: nothing has changed.
+    /// The member is not tracked; nothing changed.
     UnknownMember,
 }
 
-/// A member that holds an object.
+/// One replica of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerReplica {
-    /// The member.
     pub node: NodeId,
-    /// The version that it holds.
     pub version: Version,
-    /// From when on the object is absent; `None` = never.
+    /// `None` = never.
     pub expires_at: Option<UnixSecs>,
 }
 
-/// An object and who holds it.
+/// An object and its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectReplicas {
-    /// The object.
     pub id: ObjectId,
-    /// Who holds it; not empty, sorted by node.
+    /// Not empty; sorted by node.
     pub replicas: Vec<LedgerReplica>,
 }
 
-/// A part of the ledger, in its own order.
+/// A page of the ledger, ordered by bucket and then by id.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerPage {
-    /// The objects.
     pub items: Vec<ObjectReplicas>,
-    /// Behind which id to go on; `None` = this was the last part. A part may be short, or empty, and not the last.
+    /// Exclusive cursor of the next page; `None` = last page. A page may be short or empty without
+    /// being the last.
     pub next: Option<String>,
 }
 
-/// A part of what one member holds, in the ledger's order.
+/// A page of one member's objects, in ledger order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    /// What it holds.
     pub entries: Vec<HeldObject>,
-    /// Behind which id to go on; `None` = this was the last part.
+    /// Exclusive cursor of the next page; `None` = last page.
     pub next: Option<ObjectId>,
 }
 
-/// How well objects are replicated.
+/// Replication totals.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LedgerTotals {
-    /// How many objects there are.
     pub objects: u64,
-    /// How many of them have their newest version on fewer members than they should.
+    /// Objects whose newest version has too few replicas.
     pub under_replicated: u64,
 }
 
-/// A member of which the ledger is kept, or a number that is free again.
+/// A slot: a tracked member, or free.
 #[derive(Debug, Default)]
 struct LedgerMember {
     node: Option<NodeId>,
     digest: Digest,
-    /// Of a member that was forgotten: the bucket from which on its entries are still to be taken out.
+    /// For a forgotten member: the next bucket to purge.
     purged_to: Option<u16>,
 }
 
-/// The most entries that one part of the ledger looks at.
+/// Maximum number of entries visited for one page.
 const VISITS_MAX: usize = 20_000;
 
-/// The ledger.
 #[derive(Debug)]
 pub struct Ledger {
     buckets: Vec<Vec<LedgerObject>>, // invariant: BUCKETS of them, each sorted by id
@@ -116,15 +109,16 @@ pub struct Ledger {
     hints: Hints,
 }
 
-/// Where in their buckets objects were found last, by a hash of their ids. Each replica reports each write, and a search has to fetch an id
-/// from memory at each step. A hint may be wrong.
+/// Cache of each object's last position in its bucket, keyed by a hash of the id. Every replica
+/// reports every write, and each binary search step has to fetch an id from memory. A hint may be
+/// wrong.
 #[derive(Debug)]
 struct Hints(Vec<u16>);
 
 impl Hints {
     const COUNT: usize = 1 << 16;
 
-    /// The same as [`find`].
+    /// Like [`find`], but tries the hint first.
     fn find(&mut self, entries: &[LedgerObject], id: &str) -> Result<usize, usize> {
         let index = xxh3_64(id.as_bytes()) as usize % Self::COUNT;
         let Some(hint) = self.0.get_mut(index) else { return find(entries, id) };
@@ -151,9 +145,8 @@ fn find(entries: &[LedgerObject], id: &str) -> Result<usize, usize> {
 }
 
 impl Ledger {
-    // ---- members ----
 
-    /// Keeps the ledger of exactly these members. What others hold is forgotten at once, and taken out of memory by
+    /// Tracks exactly these members. Entries of others are hidden at once, and freed by
     /// [`purge`](Self::purge).
     pub fn set_members(&mut self, members: &BTreeSet<NodeId>) {
         let gone: Vec<_> =
@@ -168,12 +161,12 @@ impl Ledger {
         }
     }
 
-    /// Returns the members that the ledger is kept of.
+    /// Returns the tracked members.
     pub fn members(&self) -> impl Iterator<Item = &NodeId> {
         self.slot_by_node.keys()
     }
 
-    /// Forgets all that a member holds, and goes on keeping the ledger of it. Returns whether there was something.
+    /// Drops a member's entries but continues to track it. Returns whether it had any.
     pub fn forget(&mut self, node: NodeId) -> bool {
         let Some(slot) = self.slot_by_node.get(&node).copied() else { return false };
         let held =
@@ -205,7 +198,8 @@ impl Ledger {
         self.slot_by_node.insert(node, slot);
     }
 
-    /// Takes entries of forgotten members out of memory, in at most `buckets` buckets. Returns whether more are left.
+    /// Frees the entries of forgotten members in at most `buckets` buckets. Returns whether more
+    /// remain.
     pub fn purge(&mut self, buckets: u16) -> bool {
         let Some(slot) = self.slots.iter().position(|member| member.purged_to.is_some()) else {
             return false;
@@ -226,9 +220,9 @@ impl Ledger {
         self.slots.iter().any(|member| member.purged_to.is_some())
     }
 
-    // ---- entries ----
 
-    /// Takes a report about a member from any node: only what is new, or newer, changes something.
+    /// Applies any node's report about a member. Only a new object or a newer version has an
+    /// effect.
     pub fn add(&mut self, node: NodeId, held: HeldObject) -> AddOutcome {
         if !self.slot_by_node.contains_key(&node) {
             return AddOutcome::UnknownMember;
@@ -245,8 +239,8 @@ impl Ledger {
         added
     }
 
-    /// Takes a report of a member about itself. Its version may also be older than before: a value that only a minority had
-    /// accepted is replaced by the one that was decided. Returns whether something has changed.
+    /// Applies a member's report about itself. The version may go backwards, when the decided value
+    /// replaces one that only a minority had accepted. Returns whether the ledger changed.
     pub fn set(&mut self, node: NodeId, held: HeldObject) -> bool {
         let Some(slot) = self.slot_by_node.get(&node).copied() else { return false };
         let HeldObject { id, version, expires_at } = held;
@@ -282,7 +276,8 @@ impl Ledger {
         true
     }
 
-    /// Takes a member's own report that it does not hold an object any more. Returns whether something has changed.
+    /// Applies a member's report that it no longer holds an object. Returns whether the ledger
+    /// changed.
     pub fn remove(&mut self, node: NodeId, id: &str) -> bool {
         let Some(slot) = self.slot_by_node.get(&node).copied() else { return false };
         let bucket = bucket_of(id);
@@ -303,8 +298,8 @@ impl Ledger {
         true
     }
 
-    /// Makes what a member holds in these buckets, behind `after` and up to and with `until`, exactly this. Returns how many
-    /// objects have changed.
+    /// Replaces a member's entries in these buckets, in the id range `(after, until]`, with
+    /// `entries`. Returns the number of changed objects.
     pub fn reconcile(
         &mut self,
         node: NodeId,
@@ -336,7 +331,7 @@ impl Ledger {
         changed
     }
 
-    /// Takes out what has expired at `now`, in these buckets. Returns how many entries of members there were.
+    /// Removes the replicas in these buckets that have expired at `now`. Returns their number.
     pub fn sweep(&mut self, buckets: Range<u16>, now: UnixSecs) -> usize {
         let mut swept = Vec::new();
         for bucket in buckets {
@@ -351,9 +346,8 @@ impl Ledger {
         swept.iter().filter(|(node, id)| self.remove(*node, id.as_str())).count()
     }
 
-    // ---- reading ----
 
-    /// Returns what a member holds of an object, also when that has expired.
+    /// Returns a member's copy of an object, even if expired.
     pub fn held(&self, node: NodeId, id: &ObjectId) -> Option<HeldObject> {
         let slot = *self.slot_by_node.get(&node)?;
         let entries = self.buckets.get(usize::from(bucket_of(id.as_str())))?;
@@ -374,8 +368,8 @@ impl Ledger {
         replicas
     }
 
-    /// Returns a part of the ledger behind an id, without what has expired at `now`: at most `limit` holders, unless a single
-    /// object has more.
+    /// Returns the page after an id, without replicas that have expired at `now`. It has at most
+    /// `limit` replicas, unless a single object has more.
     pub fn page(&self, after: Option<&str>, limit: usize, now: UnixSecs) -> LedgerPage {
         let (mut page, mut replicas) = (LedgerPage::default(), 0);
         let mut last = None;
@@ -395,7 +389,7 @@ impl Ledger {
         page
     }
 
-    /// Returns a part of what a member holds in these buckets, expired objects included: at most `limit` of them.
+    /// Returns at most `limit` of a member's objects in these buckets, including expired ones.
     pub fn inventory(
         &self,
         node: NodeId,
@@ -421,7 +415,7 @@ impl Ledger {
         part
     }
 
-    /// Goes through the entries of these buckets, or of all, behind an id.
+    /// Iterates over the entries after an id, in these buckets or in all.
     fn entries<'a>(
         &'a self,
         after: Option<&str>,
@@ -441,9 +435,9 @@ impl Ledger {
         })
     }
 
-    /// Counts the objects of these buckets that have not expired at `now`, and those whose newest version, if it is not
-    /// newer than `cutoff`, is held by fewer than `wanted` members; the first of those are added to `found`, up to
-    /// `found_max` in all.
+    /// Counts the objects in these buckets that have not expired at `now`, and the under-replicated
+    /// ones: those whose newest version is at most `cutoff` and has fewer than `wanted` replicas.
+    /// Appends under-replicated ids to `found`, up to a length of `found_max`.
     pub fn count_objects(
         &self,
         buckets: Range<u16>,
@@ -477,18 +471,18 @@ impl Ledger {
         totals
     }
 
-    /// Returns the digest of what a member holds; `None` when the ledger is not kept of it.
+    /// Returns a member's digest; `None` if the member is not tracked.
     pub fn digest(&self, node: &NodeId) -> Option<&Digest> {
         let slot = self.slot_by_node.get(node)?;
         Some(&self.slots.get(usize::from(*slot))?.digest)
     }
 
-    /// Returns how many objects there are, those of forgotten members that are not purged yet included.
+    /// Returns the number of objects, including those of forgotten members that are not purged yet.
     pub fn objects(&self) -> u64 {
         self.objects
     }
 
-    /// Returns how many objects all members hold together, each counted for each of them.
+    /// Returns the number of replicas over all members.
     pub fn holdings(&self) -> u64 {
         let slots = self.slots.iter().filter(|member| member.node.is_some());
         slots.map(|member| member.digest.root().count).sum()

@@ -1,4 +1,5 @@
-//! What this node holds itself: read from its store in parts, and kept up to date by the reports of its workers.
+//! This node's own inventory: scanned from its store page by page, then updated from its shards'
+//! change reports.
 
 use super::{LedgerEffect, LedgerSync, NOTIFICATION_DELAY_US, NoResponse, Now, Ticket};
 use crate::{
@@ -8,25 +9,25 @@ use crate::{
     repair::digest::BUCKETS_PER_SHARD,
 };
 
-/// How soon a read of the store that failed is tried again.
+/// Delay before a failed store read is retried.
 const RETRY_US: u64 = 200_000;
-/// The most changes that are kept while a part of the store is read; with more it is read again.
+/// Maximum number of changes buffered while a page is read. With more, the page is read again.
 const CONCURRENT_CHANGES_MAX: usize = 50_000;
 
-/// The reading of the store.
+/// State of the store scan.
 #[derive(Debug)]
 pub(super) struct Scan {
-    /// Where it stands; `None` = it is over.
+    /// Shard and cursor; `None` = finished.
     at: Option<(u8, Option<ObjectId>)>,
-    /// The part that is being read.
+    /// The page read in flight.
     reading: Option<Ticket>,
-    /// When the next part is to be read.
+    /// When the next page is read.
     due: MonotonicUs,
-    /// What has changed since the reading of the part began: the part may be older, or newer.
+    /// Changes since the page read began. The page may or may not include them.
     concurrent_changes: Vec<LedgerChange>,
-    /// Whether the store was read once.
+    /// Whether a scan has ever finished.
     completed_once: bool,
-    /// Whether this reading has found anything that was not known.
+    /// Whether this scan has changed the ledger.
     has_changes: bool,
 }
 
@@ -43,7 +44,6 @@ impl Scan {
         }
     }
 
-    /// Begins from the start.
     pub fn restart(&mut self, now: MonotonicUs) {
         *self = Self { completed_once: self.completed_once, ..Self::new(now) };
     }
@@ -52,14 +52,14 @@ impl Scan {
         (self.at.is_some() && self.reading.is_none()).then_some(self.due)
     }
 
-    /// Tells whether what the node holds is known.
+    /// Returns whether the local inventory is known.
     pub fn is_complete(&self) -> bool {
         self.completed_once
     }
 }
 
 impl LedgerSync {
-    /// Asks for the next part of the store.
+    /// Requests the next page if it is due.
     pub(super) fn poll_scan(&mut self, now: MonotonicUs) {
         if self.scan.due().is_none_or(|due| now < due) {
             return;
@@ -109,7 +109,7 @@ impl LedgerSync {
         }
     }
 
-    /// Has the other ledgers compare soon what they know of this node, by leaving out a number.
+    /// Skips a sequence number, so that the other ledgers soon reconcile with this node.
     fn request_reconciliation(&mut self) {
         self.flush();
         self.seq += 1;
@@ -145,14 +145,14 @@ impl LedgerSync {
         }
     }
 
-    /// Returns the members that keep a ledger beside this node.
+    /// Returns the other members that maintain the full ledger.
     fn listeners(&self) -> impl Iterator<Item = super::NodeId> {
         let full_ledger_nodes =
             self.scope.iter().flat_map(|scope| &scope.full_ledger_nodes).copied();
         full_ledger_nodes.filter(|node| *node != self.this)
     }
 
-    /// Tells what has changed since the last notice.
+    /// Sends the changes since the last notification.
     pub(super) fn flush(&mut self) {
         self.flush_due = None;
         let changes = std::mem::take(&mut self.pending);

@@ -1,4 +1,5 @@
-//! Compares what the ledger has about a member with what the member says, and corrects the differences. One member at a time.
+//! Ledger reconciliation: compares a member's digest with the ledger's and corrects the
+//! differences, one member at a time.
 
 use super::{HELD_MAX, LedgerEffect, LedgerPeer, LedgerSync, NoResponse, Now, Ticket};
 use crate::{
@@ -7,16 +8,16 @@ use crate::{
     repair::digest::{BUCKETS, BucketSet, Sum, bucket_of},
 };
 
-/// How soon a comparison is tried again that came at the wrong moment.
+/// Base delay before a postponed comparison is retried.
 const RETRY_US: u64 = 300_000;
-/// How soon a member is asked again that has not answered.
+/// Delay before retrying a member that did not respond.
 const FAILURE_RETRY_US: u64 = 5_000_000;
-/// How often a comparison waits for notices that are missing, before it takes them for lost.
+/// How often a comparison waits for missing notifications before it treats them as lost.
 const TRIES_MAX: u32 = 3;
-/// The longest pause between comparisons, as a multiple of the usual one.
+/// Maximum comparison interval, as a multiple of the normal one.
 const BACKOFF_FACTOR_MAX: u32 = 16;
 
-/// A comparison that is under way.
+/// A comparison in flight.
 #[derive(Debug)]
 pub(super) struct Reconciliation {
     pub member: NodeId,
@@ -31,20 +32,18 @@ enum Stage {
     Inventory { buckets: BucketSet, after: Option<ObjectId> },
 }
 
-/// How a comparison has ended.
 enum ReconcileOutcome {
-    /// There was no difference.
     Equal,
-    /// What differed was put right.
+    /// The differences were corrected.
     Corrected,
-    /// Notices are under way, or the member does not know yet.
+    /// Notifications are in flight, or the member is still scanning its store.
     RetryLater,
-    /// There was no answer, or a wrong one.
+    /// The response was missing or invalid.
     Failed,
 }
 
 impl LedgerSync {
-    /// Begins the comparison that is due.
+    /// Starts the next comparison if one is due.
     pub(super) fn poll_reconciliation(&mut self, now: MonotonicUs) {
         if self.reconciliation.is_some() {
             return;
@@ -170,7 +169,8 @@ impl LedgerSync {
     }
 }
 
-/// Checks what another node gave: within the buckets, in the ledger's order, and going on.
+/// Validates a peer's inventory page: within the requested buckets, in ledger order, and advancing
+/// the cursor.
 fn is_in_order(part: &Inventory, buckets: &BucketSet, after: Option<&ObjectId>) -> bool {
     let sort_key = |id: &ObjectId| (bucket_of(id.as_str()), id.clone());
     let mut last = after.map(sort_key);
@@ -192,8 +192,8 @@ fn is_in_order(part: &Inventory, buckets: &BucketSet, after: Option<&ObjectId>) 
 }
 
 impl LedgerPeer {
-    /// Tells whether all notices up to this one have been taken, and no later one: then the digests can be compared. Those
-    /// that do not come are taken for lost.
+    /// Returns whether exactly the notifications up to `seq` have been applied, so that the digests
+    /// are comparable. Notifications that are still missing after `TRIES_MAX` tries count as lost.
     fn sync_sequence(&mut self, generation: u64, seq: u64) -> bool {
         if self.generation == Some(generation) && self.seq != seq && self.tries < TRIES_MAX {
             return false;

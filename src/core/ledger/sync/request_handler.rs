@@ -1,4 +1,4 @@
-//! What a node answers about the ledger: to other members, and to its own clients.
+//! Handles ledger requests from other members and from this node's clients.
 
 use super::{LedgerEffect, LedgerLocation, LedgerSync, Now};
 use crate::{
@@ -6,25 +6,25 @@ use crate::{
     model::{node_id::NodeId, object::ObjectId},
 };
 
-/// The longest cursor that another node may name: that of the longest id.
+/// Maximum cursor length accepted from a peer: that of the longest id.
 const AFTER_BYTES_MAX: usize = ObjectId::BYTES_MAX;
 
-/// What to do when a caller says that a member holds an object.
+/// Verdict on a client's referral, which asserts that a member holds an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReferralVerdict {
-    /// The ledger has it already.
+    /// The ledger already has the entry.
     Known,
-    /// It is not so.
+    /// The referral is false.
     Untrue,
-    /// The member itself knows.
+    /// Only the member itself can confirm it.
     AskMember,
-    /// It is this node, which is still reading its store.
+    /// The member is this node, which is still scanning its store.
     NotYet,
 }
 
 impl LedgerSync {
-    /// Answers another member, at once. A [`LedgerRequest::Refer`] whose answer only the named member knows is not answered here:
-    /// see [`refer`](Self::refer).
+    /// Handles another member's request synchronously. A [`LedgerRequest::Refer`] that only the
+    /// referred member can confirm must be resolved by the caller: see [`refer`](Self::refer).
     pub fn handle_request(
         &mut self,
         now: Now,
@@ -46,7 +46,7 @@ impl LedgerSync {
                 LedgerResponse::NotYet
             }
             LedgerRequest::Root { .. } => {
-                // What the asker has taken of this node's notices is then all there is.
+                // Flush first, so that the digest matches the notifications sent so far.
                 self.flush();
                 let digest = self.ledger.digest(&self.this);
                 let root = digest.map(|digest| digest.root()).unwrap_or_default();
@@ -84,7 +84,7 @@ impl LedgerSync {
                 ReferralVerdict::Untrue | ReferralVerdict::AskMember => LedgerResponse::NotHeld,
             },
             LedgerRequest::Forget { member, .. } => {
-                // The others take the word of the super-peer alone.
+                // The other ledgers accept this only from the super-peer.
                 let leads =
                     self.scope.as_ref().and_then(|scope| scope.super_peer) == Some(self.this);
                 match leads {
@@ -95,7 +95,7 @@ impl LedgerSync {
         }
     }
 
-    /// Says where the ledger of the group is to be had for a client of this node.
+    /// Returns the node that serves the full ledger to this node's clients.
     pub fn locate(&self) -> LedgerLocation {
         let Some(scope) = &self.scope else { return LedgerLocation::Nowhere };
         let other = scope.super_peer.filter(|node| *node != self.this);
@@ -110,12 +110,12 @@ impl LedgerSync {
         }
     }
 
-    /// Returns a part of the ledger.
+    /// Returns a page of the ledger.
     pub fn page(&self, now: Now, after: Option<&str>, limit: usize) -> LedgerPage {
         self.ledger.page(after, limit.clamp(1, ENTRIES_MAX), now.wall.secs())
     }
 
-    /// Decides what to do when a caller says that a member holds an object. The ledger believes only the member itself.
+    /// Checks a client's referral. The ledger trusts only the member itself.
     pub fn refer(&self, member: NodeId, id: &ObjectId) -> ReferralVerdict {
         match (self.ledger.held(member, id), member == self.this) {
             (Some(_), _) => ReferralVerdict::Known,
@@ -125,8 +125,8 @@ impl LedgerSync {
         }
     }
 
-    /// Forgets what a member holds, if the member does not answer, and tells the other ledgers of the group. A member that was
-    /// removed has left the ledger already.
+    /// Drops the entries of an unreachable member and notifies the group's other ledgers. A removed
+    /// member has already left the ledger.
     pub fn forget_if_gone(&mut self, now: Now, member: NodeId) -> LedgerResponse {
         let Some(scope) = self.scope.clone() else { return LedgerResponse::WrongScope };
         if member == self.this || scope.alive.contains(&member) {

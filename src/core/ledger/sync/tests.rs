@@ -1,4 +1,5 @@
-//! Several bookkeepers, over a network that loses, delays and disorders; the truth is a map per node.
+//! Simulates several ledgers on a network that loses, delays and reorders messages. The ground
+//! truth is one map per node.
 
 use std::collections::VecDeque;
 
@@ -23,7 +24,7 @@ fn held(text: &str, time: u64) -> HeldObject {
     HeldObject { id: ObjectId::parse(text).unwrap(), version, expires_at: None }
 }
 
-/// What goes over the network.
+/// A message on the simulated network.
 #[derive(Clone)]
 enum Sent {
     Notification(LedgerNotification),
@@ -31,13 +32,13 @@ enum Sent {
     Response(Ticket, Result<LedgerResponse, NoResponse>),
 }
 
-/// What a member holds, a page of it, and where the next one begins.
+/// A page of a member's objects, and the next cursor.
 type ReadPage = (Vec<HeldObject>, Option<ObjectId>);
 
 struct Member {
     sync: LedgerSync,
     store: BTreeMap<ObjectId, HeldObject>,
-    /// Reads of the store that are under way: each is answered with the store as it was at some moment after it was asked for.
+    /// Store reads in flight. Each returns the store as it was at some time after the request.
     reads: VecDeque<(Ticket, Result<ReadPage, NoResponse>)>,
 }
 
@@ -126,7 +127,7 @@ impl Net {
 
     fn send(&mut self, from: NodeId, to: NodeId, sent: Sent) {
         if self.rng.random_bool(self.loss) {
-            // Whoever asks hears in the end that there is no answer.
+            // The requester eventually times out.
             let asker = match sent {
                 Sent::Request(ticket, _) => Some((ticket, from, to)),
                 Sent::Response(ticket, _) => Some((ticket, to, from)),
@@ -142,7 +143,7 @@ impl Net {
         self.in_flight.push((at, from, to, sent));
     }
 
-    /// Lets time pass, in small pieces.
+    /// Advances time in small steps.
     fn run(&mut self, us: u64) {
         let end = self.now.monotonic.0 + us;
         while self.now.monotonic.0 < end {
@@ -214,7 +215,7 @@ impl Net {
         self.step(node, LedgerEvent::Changed(vec![change]));
     }
 
-    /// Checks the ledgers of these keepers against what all members have in their stores.
+    /// Checks these nodes' full ledgers against the stores of all members.
     fn check(&self, full_ledger_nodes: &[NodeId], why: &str) {
         for sync in full_ledger_nodes {
             let sync = &self.members.get(sync).unwrap().sync;
@@ -238,8 +239,9 @@ impl Net {
     }
 }
 
-/// Goal: whatever is lost, in the end every ledger is what the members hold. Method: random changes of objects, members,
-/// keepers and lives from a seed, then quiet, then the comparison with the truth.
+/// Goal: despite lost messages, every ledger converges to the members' stores. Method: seeded
+/// random changes of objects, members and full-ledger nodes, and restarts; then a quiet period and
+/// a comparison with the ground truth.
 #[test]
 fn ledgers_converge_under_random_faults() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
@@ -258,7 +260,7 @@ fn ledgers_converge_under_random_faults() {
             match net.rng.random_range(0..100) {
                 0..70 => {
                     let name = format!("o{}", net.rng.random_range(0..40));
-                    // Also back to an older version, and without one.
+                    // Versions may also go backwards, and objects may be dropped.
                     let time = clock - net.rng.random_range(0..clock.min(3));
                     let change = match net.rng.random_bool(0.3) {
                         true => LedgerChange::Dropped(held(&name, 0).id),
@@ -309,7 +311,8 @@ fn two_nodes(seed: u64) -> Net {
     net
 }
 
-/// Goal: after a restart nothing counts as missing that was not asked for yet, and a member that is gone does count.
+/// Goal: after a restart, replicas of members that have not reported yet do not count as missing,
+/// but those of a dead member do.
 #[test]
 fn restarted_ledger_reports_no_false_under_replication() {
     let mut net = Net::new(12);
@@ -323,7 +326,7 @@ fn restarted_ledger_reports_no_false_under_replication() {
     net.run(10 * CLEANUP_US);
     let counted = |net: &Net| net.members.get(&node(1)).unwrap().sync.status().totals;
     assert_eq!(counted(&net), Some(LedgerTotals { objects: 40, under_replicated: 0 }));
-    // Its links are not up yet, and the others are slow to answer.
+    // The node's links are not up yet, and the others respond slowly.
     net.start(node(1));
     let mut unlinked = net.scope(&full_ledger_nodes);
     unlinked.alive = BTreeSet::from([node(1)]);
@@ -340,7 +343,8 @@ fn restarted_ledger_reports_no_false_under_replication() {
     net.loss = 0.0;
     net.run(20 * CLEANUP_US);
     assert_eq!(counted(&net), Some(LedgerTotals { objects: 40, under_replicated: 0 }));
-    // Begun again while the third member is gone, it knows in the end that a replica of each is missing.
+    // Restarted while the third member is gone, the node eventually reports every object as
+    // under-replicated.
     let mut without = net.scope(&full_ledger_nodes);
     without.alive.remove(&node(3));
     net.members.remove(&node(3));
@@ -350,7 +354,8 @@ fn restarted_ledger_reports_no_false_under_replication() {
     assert_eq!(counted(&net), Some(LedgerTotals { objects: 40, under_replicated: 40 }));
 }
 
-/// Goal: equal ledgers cost a few bytes, however many objects there are, and also while objects change.
+/// Goal: comparing equal ledgers costs a few bytes, regardless of the number of objects and of
+/// concurrent writes.
 #[test]
 fn lossless_sync_needs_no_corrections() {
     let mut net = two_nodes(7);
@@ -409,7 +414,7 @@ fn foreign_oversized_and_late_notifications_are_ignored() {
     };
     net.step(node(1), received);
     assert!(holds(&net, 2) && !holds(&net, 1));
-    // A late notice changes nothing.
+    // A late notification changes nothing.
     let late = vec![LedgerChange::Dropped(held("a", 1).id)];
     net.step(
         node(1),
@@ -459,7 +464,7 @@ fn non_member_requests_and_invalid_inventories_are_rejected() {
     else {
         panic!("{next:?}")
     };
-    // The same place again and again would never end.
+    // A cursor that does not advance would loop for ever.
     let entries = vec![held("b", 1), held("b", 1)];
     let part = super::super::Inventory { entries, next: None };
     sync.step(
@@ -468,7 +473,7 @@ fn non_member_requests_and_invalid_inventories_are_rejected() {
         &(),
     );
     assert_eq!(sync.ledger.holdings(), 1);
-    // It is tried again later, and not at once for ever.
+    // The retry is delayed: no busy loop.
     for _ in 0..BUCKETS {
         let next = sync.step(later, LedgerEvent::Tick, &());
         assert!(next.iter().all(|effect| !matches!(effect, LedgerEffect::Ask { .. })), "{next:?}");
@@ -526,7 +531,7 @@ fn node_without_full_ledger_locates_one() {
     scope.alive.remove(&node(1));
     net.step(node(3), LedgerEvent::ViewChanged(Some(scope)));
     assert_eq!(locate(&net, 3), LedgerLocation::At(node(2)));
-    // A new super-peer asks nobody, also before it knows all.
+    // A new super-peer serves the ledger itself, even while it is incomplete.
     net.start(node(2));
     net.view(&[node(2)]);
     assert_eq!(locate(&net, 2), LedgerLocation::Here);

@@ -63,7 +63,7 @@ fn add_ignores_duplicate_and_older_reports() {
     assert_eq!(ledger.add(node(2), held("a", 6)), AddOutcome::UnknownMember);
     assert_eq!(replicas(&ledger, "a", 0), [(node(1), 6)]);
     assert_eq!((ledger.objects(), ledger.holdings()), (1, 1));
-    // The member's own word counts, whatever it is.
+    // A member's own report always applies.
     assert!(ledger.set(node(1), held("a", 2)) && !ledger.set(node(1), held("a", 2)));
     assert_eq!(replicas(&ledger, "a", 0), [(node(1), 2)]);
     assert!(ledger.remove(node(1), "a") && !ledger.remove(node(1), "a"));
@@ -80,7 +80,7 @@ fn forgotten_member_is_hidden_then_purged_incrementally() {
     assert!(ledger.forget(node(1)) && !ledger.forget(node(1)));
     assert_eq!(all(&ledger, 10, 0), BTreeMap::from([("o0".into(), vec![node(2)])]));
     assert_eq!((ledger.objects(), ledger.holdings()), (100, 1));
-    // It says again what it holds before the old entries are gone.
+    // The member reports again before its old entries are purged.
     ledger.set(node(1), held("o7", 2));
     ledger.set_members(&[node(1), node(3)].into());
     let mut steps = 0;
@@ -89,7 +89,7 @@ fn forgotten_member_is_hidden_then_purged_incrementally() {
     }
     assert_eq!((steps > 10, ledger.objects(), ledger.holdings()), (true, 1, 1));
     assert_eq!(replicas(&ledger, "o7", 0), [(node(1), 2)]);
-    // Numbers are used again.
+    // Slots are reused.
     ledger.set_members(&[node(4), node(5), node(1)].into());
     while ledger.purge(BUCKETS) {}
     assert!(ledger.slots.len() <= 4, "{}", ledger.slots.len());
@@ -134,15 +134,15 @@ fn under_replicated_objects_are_counted_and_listed() {
     let (counts, found) = totals(&ledger, 60, 10);
     assert_eq!((counts, found.len()), (few(3, 2), 1));
     assert_eq!(totals(&ledger, 0, 9).0, few(4, 0));
-    // What only a forgotten member has is no object any more.
+    // An object held only by a forgotten member no longer counts.
     ledger.set_members(&[node(2), node(3)].into());
     assert_eq!(totals(&ledger, 60, 10).0, few(3, 3));
     ledger.set_members(&[node(4)].into());
     assert_eq!(totals(&ledger, 60, 10).0, few(0, 0));
 }
 
-/// Figures for the reader: `cargo test --lib size_of_a_million -- --nocapture`. The bound is on what the entries take; the
-/// allocator adds to it.
+/// To print the sizes: `cargo test --lib size_of_a_million -- --nocapture`. The bound covers the
+/// entries, without allocator overhead.
 #[test]
 fn size_of_a_million_objects_is_bounded() {
     let mut ledger = ledger_with_members([1, 2, 3, 4, 5]);
@@ -153,10 +153,10 @@ fn size_of_a_million_objects_is_bounded() {
         }
     }
     let capacity: usize = ledger.buckets.iter().map(Vec::capacity).sum();
-    // The id: its bytes, two counters, rounded up as allocators do.
+    // Per id: its bytes and two reference counts, rounded up to an allocator size class.
     let bytes = capacity * size_of::<LedgerObject>() + count as usize * 48;
     let each = bytes as f64 / count as f64;
-    eprintln!("{count} objects, 3 holders each: {each:.0} bytes per object, {capacity} places");
+    eprintln!("{count} objects, 3 replicas each: {each:.0} bytes per object, {capacity} slots");
     assert_eq!((ledger.objects(), ledger.holdings()), (count, 3 * count));
     assert!(each < 130.0, "{each}");
 }
@@ -188,12 +188,13 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Against plain maps, whatever is done in which order: both directions, digests, pages, inventories, counts.
+    /// Checks arbitrary operation sequences against plain maps: lookups by member and by object,
+    /// digests, pages, inventories and counts.
     #[test]
     fn ledger_matches_reference_model(steps in prop::collection::vec(step(), 1..80), limit in 1usize..9) {
         let mut ledger = ledger_with_members(1..6);
         let mut plain: BTreeMap<NodeId, BTreeMap<String, u64>> = (1..6).map(|key| (node(key), BTreeMap::new())).collect();
-        // Even times never expire; an odd one is its expiry.
+        // An even time never expires; an odd time is also the expiry.
         let held = |object: &str, time: u64| HeldObject { expires_at: (time % 2 == 1).then_some(UnixSecs(time)), ..held(object, time) };
         for step in steps {
             match step {
