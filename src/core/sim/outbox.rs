@@ -1,4 +1,4 @@
-//! Tests the outbox with a store that loses what is not durable, and with registers that keep the newest value.
+//! Tests the outbox against a store that loses non-durable writes, and last-writer-wins registers.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,13 +21,13 @@ use crate::{
 use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-/// The first and the longest pause before a merge is tried again.
+/// Initial and maximum backoff before a merge is retried.
 const BACKOFF_US: u64 = 100_000;
 const BACKOFF_MAX_US: u64 = 30_000_000;
 const LIMITS: OutboxLimits = OutboxLimits { entries: 100, bytes: 100_000 };
 const TAG: u64 = 7;
 
-/// A store: what is durable, and the jobs that are not durable yet.
+/// A store: its durable state, and the jobs that are not durable yet.
 #[derive(Default)]
 struct Disk {
     entries: BTreeMap<ObjectId, Value>,
@@ -79,7 +79,7 @@ impl OutboxEnv for Disk {
     }
 }
 
-/// A node with its outbox, and the answers that it gave.
+/// A node with its outbox and the responses that it gave.
 struct Node {
     outbox: Outbox,
     disk: Disk,
@@ -112,7 +112,7 @@ impl Node {
         }
     }
 
-    /// A node whose outbox is loaded.
+    /// Creates a node that has finished recovery.
     fn ready() -> Self {
         let mut node = Self::new();
         node.step(OutboxEvent::Tick);
@@ -149,7 +149,7 @@ impl Node {
                 }
                 OutboxEffect::Merge { id, value, .. } => {
                     let again = self.merges.insert(id.clone(), value);
-                    assert!(again.is_none(), "{id} is merged twice at a time");
+                    assert!(again.is_none(), "{id} has two merges in flight");
                     assert!(self.merges.len() <= IN_FLIGHT_MAX);
                 }
                 OutboxEffect::Refuse { op, refused } => self.respond(op, Err(refused)),
@@ -160,7 +160,7 @@ impl Node {
     }
 
     fn respond(&mut self, op: OpId, response: Result<Written, OutboxRefusal>) {
-        assert!(self.responses.insert(op, response).is_none(), "{op} is answered twice");
+        assert!(self.responses.insert(op, response).is_none(), "{op} got two responses");
     }
 
     fn op(&mut self) -> OpId {
@@ -176,7 +176,7 @@ impl Node {
         op
     }
 
-    /// Lets the disk do its next job; answers it.
+    /// Completes the disk's next job.
     fn store(&mut self, is_durable: bool) {
         let Some((ticket, job)) = self.disk.jobs.pop_front() else { return };
         if is_durable {
@@ -210,7 +210,7 @@ impl Node {
         value
     }
 
-    /// Lets time pass until an object is merged again.
+    /// Advances time until the object's next merge starts.
     fn wait_for(&mut self, id: &str) {
         while !self.merges.contains_key(&object(id)) {
             self.advance(BACKOFF_US);
@@ -233,7 +233,8 @@ impl Node {
         self.step(OutboxEvent::Tick);
     }
 
-    /// Kills the process and starts it again. Volatile state is gone; the first `done` jobs are durable, the others are lost.
+    /// Kills and restarts the process. The first `done` jobs are durable; the others and all
+    /// volatile state are lost.
     fn crash(&mut self, done: usize) {
         for _ in 0..done.min(self.disk.jobs.len()) {
             let (_, job) = self.disk.jobs.pop_front().unwrap();
@@ -289,7 +290,7 @@ fn put_is_merged_when_durable_then_removed() {
     let oldest = node.outbox.stats().oldest.unwrap();
     assert_eq!(node.now.wall.0 - (oldest.time >> 16), 1_500);
     node.end("a", MergeOutcome::Done);
-    // Until the removal is durable it counts.
+    // The entry counts until its removal is durable.
     assert_eq!(node.outbox.stats().entries, 1);
     node.store(true);
     let stats = node.outbox.stats();
@@ -315,7 +316,7 @@ fn newer_write_replaces_queued_and_follows_in_flight() {
     assert_eq!(node.outbox.stats().bytes, 0);
 }
 
-/// Of two creates at once on one node one wins, though neither can read the other yet.
+/// Of two concurrent creates on one node exactly one wins, although neither is readable yet.
 #[test]
 fn conditions_check_pending_and_seen_values() {
     let mut node = Node::ready();
@@ -327,7 +328,7 @@ fn conditions_check_pending_and_seen_values() {
     ));
     node.store_all();
     let Ok(Written::Stored { version, .. }) = node.responses[&first] else { panic!("refused") };
-    // What is kept here is newer than what the writer saw, and the other way round.
+    // First the outbox's entry is newer than the writer's value, then the other way round.
     let seen = live("a", Version { time: 1, node: 1 }, None);
     let stale = Condition::Version(seen.version().unwrap());
     let third = node.begin("a", write("3", stale), seen);
@@ -374,7 +375,7 @@ fn full_outbox_refuses_growth_and_names_limit() {
     let large = "x".repeat(LIMITS.bytes as usize);
     let full = node.begin("k7", write(&large, Condition::Any), Value::Absent);
     assert!(matches!(node.responses[&full], Err(OutboxRefusal::Full { entries: 100, .. })));
-    // A change that makes it smaller is accepted.
+    // A change that shrinks the entry is accepted.
     let delete = Change::Delete { condition: Condition::Any };
     let deleted = node.begin("k7", delete, Value::Absent);
     node.store_all();
@@ -401,7 +402,7 @@ fn backoff_doubles_to_cap_and_resets_on_retry_now() {
         node.advance(1);
         assert_eq!(node.merges.len(), 1);
     }
-    // Chance is 0 here: half of each pause.
+    // With zero jitter, each delay is half of the backoff.
     let expected = [50, 100, 200, 400, 800, 1_600, 3_200, 6_400, 12_800, 15_000, 15_000, 15_000];
     assert_eq!(backoffs_ms, expected);
     node.now.entropy = u64::MAX;
@@ -439,7 +440,7 @@ fn merges_are_batched_within_window() {
     node.outbox =
         std::mem::replace(&mut node.outbox, Outbox::new(TAG, LIMITS)).with_batch_window(5_000);
     let versions: Vec<_> = ["a", "b", "c"].map(|id| node.put(id, "x")).into();
-    // Nothing is under way: the first one begins at once.
+    // No merge is in flight, so the first one starts at once.
     assert_eq!(node.merges.len(), 1);
     node.end("a", MergeOutcome::Done);
     assert_eq!(node.merges.len(), 2, "the others begin together once it has ended");
@@ -454,7 +455,8 @@ fn merges_are_batched_within_window() {
     assert_eq!(node.merges.len(), 2);
 }
 
-/// An object moves each 50 ms, and a merge takes 100 ms: some of its positions are never merged, the last one is.
+/// An object moves every 50 ms and a merge takes 100 ms. Some positions are never merged, but the
+/// last one is.
 #[test]
 fn slow_merges_coalesce_moves() {
     let mut node = Node::ready();
@@ -481,8 +483,8 @@ fn slow_merges_coalesce_moves() {
     assert_eq!((merged.last(), node.outbox.stats().entries), (Some(&last), 0));
 }
 
-/// Another member has created the object fast, and its register does not know it yet. Or the group has ended long after the move, and other
-/// members bring the object along.
+/// The object may be missing because another member's fast create is not merged yet. Or the group
+/// ended long after the move, and other members are still salvaging the object.
 #[test]
 fn move_of_missing_object_expires_after_a_minute() {
     let mut node = Node::ready();
@@ -531,7 +533,7 @@ fn acknowledged_writes_survive_crash() {
 fn failed_load_is_retried_and_refuses_requests() {
     let mut node = Node::new();
     let op = node.begin("a", write("1", Condition::Any), Value::Absent);
-    // A store that is opened a little late costs nobody an answer.
+    // A store that opens slightly late fails no request.
     for _ in 0..3 {
         node.store(false);
         assert!(!node.responses.contains_key(&op));
@@ -554,7 +556,7 @@ fn failed_load_is_retried_and_refuses_requests() {
     node.put("a", "1");
 }
 
-/// A write of unknown outcome is sent if it is on the disk, and forgotten if not.
+/// A write with an unknown outcome is merged if it reached the disk, and forgotten otherwise.
 #[test]
 fn unknown_outcome_is_resolved_by_next_read() {
     for (first, is_on_disk) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -596,7 +598,7 @@ fn watermark_is_durable_and_below_pending_versions() {
     node.step(OutboxEvent::Watermark { op });
     node.store_all();
     let (_, watermark) = node.promised.pop().unwrap();
-    // The first version is still under way.
+    // The first version is still in flight.
     assert!(idle <= watermark && watermark < first);
     node.end("a", MergeOutcome::Done);
     node.end("a", MergeOutcome::Done);
@@ -618,7 +620,8 @@ fn watermark_is_durable_and_below_pending_versions() {
     assert!(node.put("c", "1") > watermark);
 }
 
-/// Its clock was an hour ahead when it took them. The register has not let them in, and never will have to.
+/// The clock was an hour ahead when the node took the writes. The register rejects their versions,
+/// and never has to accept them.
 #[test]
 fn future_version_is_replaced_after_clock_correction() {
     const HOUR_MS: u64 = 3_600_000;
@@ -636,12 +639,12 @@ fn future_version_is_replaced_after_clock_correction() {
             node.load_all();
         }
         node.now.clock = ClockStatus::InSync;
-        // Nobody has said yet that it is not there.
+        // No round has confirmed yet that the register lacks this version.
         node.end("b", MergeOutcome::NoQuorum);
         node.wait_for("b");
         assert_eq!(node.end("b", MergeOutcome::FutureVersion(None)).version(), Some(other));
         assert_eq!(node.end("a", MergeOutcome::FutureVersion(None)).version(), Some(early));
-        // A write that comes now follows on the early one, and gets a new version in its turn.
+        // A new write builds on the future version, and gets a new version in turn.
         node.put("a", "2");
         node.wait_for("a");
         assert!(node.end("a", MergeOutcome::FutureVersion(None)).version() > Some(early));
@@ -671,7 +674,7 @@ fn discard_drops_entries_up_to_version() {
     let op = node.op();
     node.step(OutboxEvent::Discard { op, upto: old[3] });
     node.store_all();
-    assert!(node.discarded.is_empty(), "what is under way has to end first");
+    assert!(node.discarded.is_empty(), "merges in flight must finish first");
     for id in ["k1", "k2", "k3"] {
         node.end(id, MergeOutcome::NoQuorum);
     }
@@ -687,7 +690,8 @@ fn discard_drops_entries_up_to_version() {
     assert!(node.put("k4", "y") > future);
 }
 
-/// Goal: no order of failures loses an acknowledged write or sends one below a promise, and in the end the outbox is empty.
+/// Goal: no sequence of failures loses an acknowledged write or submits one below the watermark,
+/// and the outbox eventually drains.
 #[test]
 fn acknowledged_writes_survive_random_faults() {
     let seeds = match std::env::var("NOMAD_SEED") {
@@ -703,7 +707,7 @@ struct Run {
     seed: u64,
     rng: SmallRng,
     node: Node,
-    /// The registers: the newest version merged.
+    /// The registers: the newest merged version of each object.
     registers: BTreeMap<ObjectId, Version>,
     acknowledged: BTreeMap<ObjectId, Version>,
     ops: BTreeMap<OpId, ObjectId>,
@@ -816,7 +820,7 @@ impl Run {
         self.ops.insert(op, object(&id));
     }
 
-    /// The disk fails: the job may have been done or not.
+    /// Fails the next disk job, which may or may not have been applied.
     fn fail_store(&mut self) {
         if let Some((_, job)) = self.node.disk.jobs.front().cloned()
             && self.rng.random()
@@ -834,7 +838,7 @@ impl Run {
             "NOMAD_SEED={seed}: {id} {version} after {}",
             self.watermark
         );
-        // It may have been merged although this node does not know it.
+        // A merge reported as failed may still have taken effect.
         if end == MergeOutcome::Done || self.rng.random() {
             let merged = self.registers.entry(id.clone()).or_default();
             *merged = version.max(*merged);
@@ -853,10 +857,10 @@ impl Run {
             }
         }
         for (_, watermark) in std::mem::take(&mut self.node.promised) {
-            assert!(watermark >= self.watermark, "NOMAD_SEED={}: a promise taken back", self.seed);
+            assert!(watermark >= self.watermark, "NOMAD_SEED={}: the watermark went backwards", self.seed);
             self.watermark = watermark;
         }
-        // What was on its way when the promise was given is above it too.
+        // Writes in flight when the watermark was issued are above it too.
         for value in self.node.merges.values().chain(self.node.disk.entries.values()) {
             assert!(value.version() > Some(self.watermark), "NOMAD_SEED={}", self.seed);
         }

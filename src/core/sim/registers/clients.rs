@@ -1,4 +1,4 @@
-//! The requests of clients and of the nodes' own clean-ups.
+//! The workload: client requests and the nodes' own cleanup operations.
 
 use crate::{
     model::{
@@ -15,10 +15,10 @@ use rand::Rng;
 use super::{MS, S, World, below, host::PendingRequest, object};
 use crate::sim::linearizability::{Action, Condition as ModelCondition, Token};
 
-/// Objects for safe operations; those of the second kind expire.
+/// Numbers of objects for safe operations, without and with expiry.
 pub const SAFE: usize = 3;
 pub const EXPIRING: usize = 1;
-/// Objects for fast writes alone, and for both.
+/// Numbers of objects for fast writes only, and for both modes.
 pub const FAST: usize = 2;
 pub const MIXED: usize = 1;
 
@@ -59,7 +59,7 @@ impl World {
         [20 * MS, 200 * MS, 2 * S, 5 * S][self.rng.random_range(0..4)]
     }
 
-    /// A client sends a safe operation; now and then several at once.
+    /// Sends a safe operation, sometimes several at once.
     pub fn client(&mut self) {
         let Some(n) = self.random_running_node() else { return };
         let objects = safe_objects();
@@ -98,7 +98,7 @@ impl World {
         Action::Write { token, condition }
     }
 
-    /// One of the last writes that clients know.
+    /// Picks one of the last writes that clients have observed.
     fn draw_known(&mut self, id: &ObjectId) -> Option<Token> {
         let observed = self.oracle.observed.get(id)?;
         let back = self.rng.random_range(0..observed.len().min(4));
@@ -114,7 +114,7 @@ impl World {
             (can_expire(id) && self.rng.random_bool(0.7)).then(|| self.rng.random_range(1..4));
         let expires_at = ttl_s.map(|ttl_s| Expiry { secs: wall_s + ttl_s, ms: 0 });
         if let (Action::Write { token, .. }, Some(ttl_s)) = (action, ttl_s) {
-            // What its client means, whatever the clock of this machine shows (rule 22).
+            // The expiry that the client intends, regardless of this machine's clock (rule 22).
             let now_s = if self.has_wrong_clock(n) { self.wall_bounds().1 } else { wall_s };
             self.oracle.histories.get_mut(id).unwrap().expiries.insert(token, now_s + ttl_s);
         }
@@ -157,7 +157,7 @@ impl World {
         observed.iter().find(|(_, of)| *of == token).map(|(version, _)| *version).unwrap()
     }
 
-    /// A client writes fast: to this machine's outbox.
+    /// Puts a fast write into a random machine's outbox.
     pub fn write_fast(&mut self) {
         let Some(n) = self.random_running_node() else { return };
         let objects = fast_objects();
@@ -201,7 +201,8 @@ impl World {
         }
     }
 
-    /// What a client finds here before it writes, or else at the first replica that runs.
+    /// Returns the version that a client sees before it writes: the local one, or else that of the
+    /// first running replica.
     fn seen(&self, n: usize, id: &ObjectId) -> Option<Version> {
         let now = self.table.configuration();
         let others = replicas(id, &now.members, now.replication_factor);
@@ -211,7 +212,7 @@ impl World {
         std::iter::once(n).chain(others).filter(is_up).find_map(held)
     }
 
-    /// A fast write leaves the outbox for its replicas.
+    /// Starts a merge for each entry in a machine's outbox.
     pub fn drain(&mut self, n: usize) {
         let entries: Vec<_> =
             self.machines[n].outbox.iter().map(|(id, v)| (id.clone(), v.clone())).collect();
@@ -223,7 +224,7 @@ impl World {
         }
     }
 
-    /// A machine promises to send no fast write of an old version any more.
+    /// Raises a machine's watermark as far as its outbox allows.
     pub fn raise_watermark(&mut self, n: usize) {
         let wall = self.clocks(n).wall;
         let machine = &mut self.machines[n];
@@ -233,7 +234,7 @@ impl World {
         machine.watermark = machine.watermark.max(watermark);
     }
 
-    /// Cleans up one object: an expired one, a tombstone, or an empty register that rounds have left.
+    /// Cleans up one object: an expired one, a tombstone, or an empty register left by rounds.
     pub fn sweep(&mut self, n: usize) {
         let mut objects = fast_objects();
         if !self.bugs.needs_fast_writes() {
@@ -267,7 +268,7 @@ impl World {
         }
     }
 
-    /// A safe operation on an object that is written fast too.
+    /// Sends a safe operation on an object that also gets fast writes.
     pub fn client_operation_on_mixed(&mut self) {
         let Some(n) = self.random_running_node() else { return };
         let id = object('x', 0);

@@ -1,4 +1,4 @@
-//! Schedules with clocks that are wrong (rules 21 to 23).
+//! Schedules with wrong clocks (rules 21 to 23).
 
 use super::{
     S,
@@ -34,7 +34,7 @@ fn write(expires_at: Option<u64>) -> RegisterOp {
     RegisterOp::Change(Change::Write { content, condition: Condition::Absent })
 }
 
-/// A fast write that was given its version at this second.
+/// Returns a fast write whose version was issued at second `at_s`.
 fn fast(scenario: &Scenario, text: &'static str, at_s: u64) -> Value {
     Value::Live(Object {
         id: scenario.id.clone(),
@@ -64,7 +64,8 @@ impl Scenario {
     }
 }
 
-/// The clock of one member is an hour ahead: it ends nothing, whatever it is asked. When the time has come, all agree, and go on doing so.
+/// A member whose clock is an hour ahead expires nothing, whatever the operation. Once the object
+/// really expires, all members agree, permanently.
 #[test]
 fn object_expires_only_by_quorum_clocks() {
     let mut scenario = scenario();
@@ -84,12 +85,13 @@ fn object_expires_only_by_quorum_clocks() {
     assert_eq!(scenario.read_object(1), None);
     let is_over = |value: Option<&Value>| matches!(value, Some(Value::Tombstone(_)));
     assert!(ALL.into_iter().filter(|n| is_over(scenario.held(*n))).count() >= 2, "for good");
-    // Clocks that are set back do not bring it back.
+    // Setting the clocks back does not resurrect it.
     scenario.wall_s = 1_000;
     assert_eq!(scenario.read_object(2), None);
 }
 
-/// Changes that have waited share a round. What one of them writes is there for the next one, unless a quorum holds it expired.
+/// Queued changes share a round. Each sees the previous one's write, unless a quorum's clocks
+/// consider it expired.
 #[test]
 fn batched_write_expires_only_by_quorum_clocks() {
     for local_clock_expires in [false, true] {
@@ -107,7 +109,7 @@ fn batched_write_expires_only_by_quorum_clocks() {
         assert_eq!(
             is_written(second),
             local_clock_expires,
-            "one clock has ended what was just created"
+            "a single clock expired the new object"
         );
     }
 }
@@ -130,7 +132,8 @@ fn skewed_clock_rejects_only_ttl_writes() {
     }
 }
 
-/// A fast write from an hour ahead waits, and wins over nothing. A member that sends one all the same is not heard.
+/// A fast write from an hour ahead waits and overwrites nothing. A member that proposes one anyway
+/// is ignored.
 #[test]
 fn future_version_is_ignored() {
     let mut scenario = scenario();
@@ -143,25 +146,25 @@ fn future_version_is_ignored() {
     let now = fast(&scenario, "now", 1_000);
     assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(now.clone())), RegisterOutcome::Done);
     assert_eq!(scenario.read_object(2).map(Value::Live), Some(now));
-    // By hand, up to the greatest version that there is.
+    // Hand-built proposals, up to the highest possible version.
     for time in [(1_000_000 + 7_000) << 16, (1 << 63) - 1] {
         let version = Version { time, node: 7 };
         let ballot = Ballot { epoch: 1, counter: 1 << 40, node: node(1).tag() };
         let value = Value::Tombstone(Tombstone { version });
         let (id, history) = (scenario.id.clone(), History::default());
         scenario.send(1, 2, 1, PaxosMessage::Accept { id, ballot, value, history });
-        assert!(scenario.net.is_empty(), "no answer");
+        assert!(scenario.net.is_empty(), "no response");
         assert!(matches!(scenario.held(2), Some(Value::Live(_))));
-        assert!(scenario.actors[2].registers.last_version() < version, "it lifts no clock");
+        assert!(scenario.actors[2].registers.last_version() < version, "the clock must not advance");
     }
     assert_eq!(scenario.actors[2].registers.status().counts.future_versions, 2);
-    // When its time has come it is a version as any other.
+    // Once the clocks reach it, the version is valid like any other.
     (scenario.wall_s, scenario.ahead_s) = (1_000 + HOUR as u64, [].into());
     assert_eq!(scenario.run_to_outcome(1, RegisterOp::Merge(early.clone())), RegisterOutcome::Done);
     assert_eq!(scenario.read_object(2).map(Value::Live), Some(early));
 }
 
-/// Without the rule, a fast write of a clock that is ahead wins over one that comes later.
+/// Without the rule, a fast write from a clock that is ahead wins over a later write.
 #[test]
 fn detects_accepted_future_versions() {
     for (versions_of_any_time, last) in [(false, "now"), (true, "early")] {
@@ -175,8 +178,9 @@ fn detects_accepted_future_versions() {
     }
 }
 
-/// A node that alone keeps an object goes by its own clock. What it has kept from the future stays as it is, also when its clock is set
-/// right before its outbox hears of it, and when others come in. Anything else from there is refused.
+/// A sole replica trusts its own clock. A future version that it has accepted stays, even if the
+/// clock is corrected before the outbox learns of the merge, and when other members join. Other
+/// future versions are refused.
 #[test]
 fn sole_replica_retains_accepted_future_version() {
     let mut scenario = Scenario::new(3, &[0], RegisterFaults::NONE);
@@ -198,7 +202,8 @@ fn sole_replica_retains_accepted_future_version() {
     assert_eq!(scenario.read_object(2).map(Value::Live), Some(early));
 }
 
-/// One replica has taken what no other has, since its clock was ahead too. The others go on without it.
+/// One replica accepted a future value because its clock was ahead too. The others proceed without
+/// it.
 #[test]
 fn future_value_on_one_replica_is_ignored() {
     let mut scenario = scenario();
@@ -214,7 +219,8 @@ fn future_value_on_one_replica_is_ignored() {
     assert!(scenario.read_object(2).is_some_and(|object| object.value == "x"));
 }
 
-/// All clocks were an hour ahead and are set right: what was written is there, can be changed, and moves to new members.
+/// All clocks were far ahead and are corrected. Existing objects stay readable and writable, and
+/// replicate to new members.
 #[test]
 fn group_progresses_after_all_clocks_step_back() {
     let mut scenario = Scenario::new(5, &ALL, RegisterFaults::NONE);

@@ -1,5 +1,5 @@
-//! Schedules in which state is used again (rules 16 to 20), for what random ones seldom reach, and what the registers do when
-//! they are told of starts.
+//! Schedules for rollbacks and clones (rules 16 to 20) that random runs rarely reach, and tests of
+//! the registers' handling of boot events.
 
 use crate::{
     model::object::ObjectId,
@@ -22,14 +22,14 @@ use super::{
 };
 use crate::sim::linearizability::{Action, Condition as ModelCondition};
 
-/// Four members that have all taken note of each other, and say nothing more by themselves.
+/// Four members that have acknowledged each other's boots and send no heartbeats.
 struct CloneScenario {
     world: World,
     id: ObjectId,
-    /// The object's replicas, and the member that is none.
+    /// The object's replicas; `other` is the remaining member.
     replicas: [usize; 3],
     other: usize,
-    /// The disk of the first replica, before there was an object.
+    /// The first replica's disk from before the object existed.
     old: Disk,
 }
 
@@ -62,7 +62,7 @@ impl CloneScenario {
         Self { world, id, replicas: set.try_into().unwrap(), other, old }
     }
 
-    /// From now on these pairs alone have links.
+    /// Cuts all links except those between these pairs.
     fn link(&mut self, pairs: &[(usize, usize)]) {
         let count = self.world.machines.len();
         let all = (0..count).flat_map(|a| (a + 1..count).map(move |b| (a, b)));
@@ -79,7 +79,7 @@ impl CloneScenario {
         self.world.run_until(self.world.now + S);
     }
 
-    /// A client creates the object at a node, while these have links.
+    /// Creates the object at node `by`, with only these links up.
     fn create(&mut self, by: usize, links: &[(usize, usize)]) {
         self.link(links);
         let token = self.world.oracle.token();
@@ -91,7 +91,7 @@ impl CloneScenario {
         self.world.run_until(self.world.now + 2 * S);
     }
 
-    /// The first replica ends, and its old disk is put back.
+    /// Crashes the first replica and restarts it from its old disk.
     fn restore_disk(&mut self) {
         let first = self.replicas[0];
         self.world.crash(first);
@@ -104,7 +104,8 @@ impl CloneScenario {
     }
 }
 
-/// All stop after one has heard how far the first one was, and has written something. Then the old disk is put back.
+/// All nodes stop after one has observed and persisted the first replica's durable sequence number.
+/// Then the old disk is restored.
 fn restore_after_full_stop(bugs: PlantedBugs) -> Result<(), String> {
     let mut scenario = CloneScenario::new(bugs);
     let ([a, b, c], p) = (scenario.replicas, scenario.other);
@@ -123,7 +124,8 @@ fn restore_after_full_stop(bugs: PlantedBugs) -> Result<(), String> {
     scenario.verdict()
 }
 
-/// The one that has acknowledged with it is down when the old disk comes, and those that are up were away before.
+/// The other member of the write quorum is down when the old disk is restored, and the running
+/// members missed the write.
 fn restore_while_informed_peer_is_down(bugs: PlantedBugs) -> Result<(), String> {
     let mut scenario = CloneScenario::new(bugs);
     let ([a, b, c], p) = (scenario.replicas, scenario.other);
@@ -136,7 +138,8 @@ fn restore_while_informed_peer_is_down(bugs: PlantedBugs) -> Result<(), String> 
     scenario.verdict()
 }
 
-/// One that was away takes note of the old state, and tells another that knows better.
+/// A member that missed the write acknowledges the rolled-back boot, and gossips it to one that
+/// knows better.
 fn stale_peer_spreads_old_boot(bugs: PlantedBugs) -> Result<(), String> {
     let mut scenario = CloneScenario::new(bugs);
     let [a, b, c] = scenario.replicas;
@@ -148,7 +151,8 @@ fn stale_peer_spreads_old_boot(bugs: PlantedBugs) -> Result<(), String> {
     scenario.verdict()
 }
 
-/// A copy is started while the original runs, and has told nobody but a proposer that is no replica.
+/// A clone starts while the original runs. Only a non-replica proposer has seen the original's
+/// latest state.
 fn clone_beside_running_original(bugs: PlantedBugs) -> Result<(), String> {
     let mut scenario = CloneScenario::new(bugs);
     let ([a, b, c], p) = (scenario.replicas, scenario.other);
@@ -161,7 +165,8 @@ fn clone_beside_running_original(bugs: PlantedBugs) -> Result<(), String> {
     scenario.verdict()
 }
 
-/// The original stands still while its copy comes in, and wakes. A proposer has heard of nothing.
+/// The original is frozen while its clone becomes eligible, and then resumes. One proposer knows
+/// nothing of the clone.
 fn proposer_unaware_of_clone(bugs: PlantedBugs) -> Result<(), String> {
     let mut scenario = CloneScenario::new(bugs);
     let ([a, b, c], p) = (scenario.replicas, scenario.other);
@@ -240,7 +245,7 @@ fn new_boot_is_eligible_after_enough_acks() {
     let read = scenario.read(1);
     let asked = scenario.net.len();
     scenario.deliver(1, 0, Query);
-    assert_eq!(scenario.net.len(), asked - 1, "it answers nothing");
+    assert_eq!(scenario.net.len(), asked - 1, "it sends no response");
     scenario.advance(0, 2_000);
     assert_eq!(scenario.ended[&(0, late)], RegisterOutcome::NotReady);
     scenario.step(0, RegisterEvent::BootAcknowledged { nodes: nodes(&[1, 2]) });

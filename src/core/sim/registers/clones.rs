@@ -1,8 +1,9 @@
-//! State that is used again (rules 16 to 20): disks that are put back from an older copy, and copies that run beside their original
-//! or in its place. Between the links and the registers stands what a node knows of starts, as in the program.
+//! Rollback and clone faults (rules 16 to 20): disks restored from an older copy, and clones that
+//! run beside their original or instead of it. As in a real node, a boot registry sits between the
+//! links and the registers.
 //!
-//! Only such faults are put in that the rules promise to find: enough of the others have heard of a later state. They draw from
-//! numbers of their own.
+//! Only faults that the rules promise to detect are injected: enough other members must have
+//! observed a later state. These faults use their own random number generator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,22 +24,22 @@ use super::{
     host::{Disk, Machine},
 };
 
-/// Mistakes between the links and the registers.
+/// Planted bugs in the layer between the links and the registers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct BootBugs {
-    /// Rule 16: whoever has the key is the member.
+    /// Rule 16: any process with the key counts as the member.
     pub boots_are_not_compared: bool,
-    /// Rule 16: a later start is one with a greater number and greater marks.
+    /// Rule 16: a boot counts as later if its boot count and durable sequence numbers are higher.
     pub counts_without_history: bool,
-    /// Rule 17: how far a start got is not looked at.
+    /// Rule 17: durable sequence numbers are not compared.
     pub durable_seq_is_not_compared: bool,
-    /// Rule 17: the marks of others are forgotten in a restart.
+    /// Rule 17: a restart forgets other members' durable sequence numbers.
     pub durable_seq_is_volatile: bool,
-    /// Rule 19: nobody says which starts of others it has on record.
+    /// Rule 19: members do not share their boot records.
     pub boots_are_not_shared: bool,
-    /// Rule 19: what others say takes the place of what a node remembers.
+    /// Rule 19: peers' reports overwrite a node's own records.
     pub gossip_overwrites_records: bool,
-    /// Rule 20: a later start is noted while the one on record runs.
+    /// Rule 20: a later boot is acknowledged while the recorded one still runs.
     pub acked_while_original_runs: bool,
 }
 
@@ -54,18 +55,18 @@ impl BootBugs {
     };
 }
 
-/// What a machine keeps of starts on its disk.
+/// The boot records on a machine's disk.
 #[derive(Clone)]
 pub struct BootRecords {
     pub own: BootHistory,
     /// The number of the last durable batch.
     pub store_seq: u64,
     pub known: BTreeMap<NodeId, BootRecord>,
-    /// The same without mistakes: it decides which faults are put in.
+    /// `known` as it would be without planted bugs. It decides which faults are injected.
     ideal: BTreeMap<NodeId, BootRecord>,
 }
 
-/// What a message says of its sender.
+/// The sender's boot information, attached to each message.
 #[derive(Clone)]
 pub struct Stamp {
     pub node: NodeId,
@@ -73,18 +74,19 @@ pub struct Stamp {
     known: Vec<BootRecord>,
 }
 
-/// What a run knows of starts.
+/// State of the rollback and clone faults in a run.
 pub struct DiskClones {
     rng: SmallRng,
-    /// Nobody says by itself how far it is.
+    /// Disables heartbeats.
     pub is_silent: bool,
     /// Earlier states of the machines' disks.
     copies: Vec<Vec<Disk>>,
-    /// The machine that the last one is a copy of.
+    /// The original of the last machine, if that is a clone.
     pub clone_of: Option<usize>,
-    /// A machine with a state that may be an old one, until it takes part or is refused. There is one at a time.
+    /// A machine whose state may be stale, until it becomes eligible or is refused. There is at
+    /// most one.
     unsure: Option<usize>,
-    /// A machine that stands still: what happens to it waits.
+    /// A frozen machine, whose events are held back.
     pub frozen: Option<usize>,
     next_boot_id: u64,
     pub rolled_back: u64,
@@ -117,7 +119,7 @@ impl DiskClones {
 }
 
 impl BootRecords {
-    /// A batch is durable, with what was heard meanwhile.
+    /// Records a durable batch, which includes the registry's latest observations.
     pub fn on_batch_persisted(&mut self, registry: Option<&BootRegistry>, bugs: BootBugs) {
         self.store_seq += 1;
         let Some(registry) = registry else { return };
@@ -136,19 +138,20 @@ fn durable_seq(store_seq: u64) -> DurableSeq {
 }
 
 impl World {
-    /// A run with copies of disks. Fast writes that only a copy has are lost by intent, so there are none.
+    /// Creates a run with disk copies. It has no fast writes, because those that only a copy holds
+    /// are lost by design.
     pub fn with_clones(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut plan = super::Plan::draw(&mut rng, bugs);
         plan.clone_seed = Some(seed);
         plan.wipe = 0;
-        // What one node alone keeps, nobody else can know of.
+        // No other node can detect the rollback of a sole replica.
         plan.factor = 0;
         plan.replication_factor = plan.replication_factor.max(2);
         Self::with_plan(rng, plan, bugs)
     }
 
-    /// Decides under which start a machine's process runs.
+    /// Chooses the boot under which a machine's process runs.
     pub fn begin_boot(&mut self, n: usize) -> Option<BootRegistry> {
         let clones = self.clones.as_mut()?;
         let Machine { id, incarnation, disk, has_boot_marker, .. } = &mut self.machines[n];
@@ -174,14 +177,14 @@ impl World {
         Some(boots)
     }
 
-    /// Says to the registers who has taken note of their node's start.
+    /// Reports the acknowledgements of a node's boot to its registers.
     pub fn report_boot_acks(&mut self, n: usize) {
         if let Some(nodes) = self.boots(n).and_then(BootRegistry::acknowledgers).cloned() {
             self.step(n, RegisterEvent::BootAcknowledged { nodes });
         }
     }
 
-    /// The machine, or the copy of it that runs too.
+    /// Returns the machine or, at random, its running clone.
     pub fn original_or_clone(&mut self, n: usize) -> usize {
         let last = self.machines.len() - 1;
         let clone = self.clones.as_mut().filter(|clones| clones.clone_of == Some(n));
@@ -192,7 +195,8 @@ impl World {
         self.machines.get(n)?.process.as_ref()?.boots.as_ref()
     }
 
-    /// What leaves a machine says this of it. How far others are is said in a beat alone.
+    /// Returns the stamp for an outgoing message. Only heartbeats include other members' durable
+    /// sequence numbers.
     pub fn stamp(&self, n: usize, is_heartbeat: bool) -> Option<Box<Stamp>> {
         let boots = self.boots(n)?;
         let store_seq = self.machines[n].disk.boots.as_ref()?.store_seq;
@@ -209,13 +213,14 @@ impl World {
         }))
     }
 
-    /// Tells whether two machines have a link now.
+    /// Returns whether two machines currently have a link.
     fn is_linked(&self, a: usize, b: usize) -> bool {
         let is_up = |n: usize| self.machines[n].process.is_some() && !self.is_frozen(n);
         is_up(a) && is_up(b) && !self.cut.contains(&(a.min(b), a.max(b)))
     }
 
-    /// Tells whether a machine is the one of two that the super-peer does not know, or not any more: it takes no word of it.
+    /// Returns whether a machine is the one of a cloned pair that the super-peer does not
+    /// recognize, and therefore ignores.
     pub fn is_unrecognized_clone(&self, n: usize) -> bool {
         let has_two = self.clones.as_ref().is_some_and(|clones| clones.clone_of.is_some());
         has_two && n + 1 == self.machines.len()
@@ -225,7 +230,7 @@ impl World {
         self.clones.as_ref().is_some_and(|clones| clones.frozen == Some(n))
     }
 
-    /// Looks at the other end of a link: true = what it says counts.
+    /// Verifies the sender's boot. Returns whether its message counts.
     pub fn check_stamp(&mut self, to: usize, from: NodeId, stamp: &Stamp) -> bool {
         let bugs = self.bugs.boots;
         let Some(boots) = self.boots(to) else { return false };
@@ -246,8 +251,8 @@ impl World {
         };
         let speaker = runs(introduction.boot);
         let verdict = match on_record {
-            // To note each of two that run in its turn would be another mistake: whatever is counted then begins anew with every
-            // message, and sends more of them, without an end.
+            // Acknowledging two running boots in turn would be a different bug: every message would
+            // restart all rounds and cause more messages, without end.
             Some(known)
                 if bugs.boots_are_not_compared && known.incarnation == introduction.incarnation =>
             {
@@ -271,7 +276,7 @@ impl World {
         match verdict {
             BootVerdict::Same => {}
             BootVerdict::Overtaken => return false,
-            // Nobody is asked to take note of a process that has ended.
+            // A process that has ended requests no acknowledgement.
             BootVerdict::Later(_) if speaker.is_none() => return false,
             BootVerdict::Later(Some(known)) if is_copy(&known) => {
                 self.refuse(speaker);
@@ -288,7 +293,7 @@ impl World {
     }
 
     fn acknowledge_boot(&mut self, n: usize, from: NodeId, introduction: &BootIntroduction) {
-        self.print_trace(n, || format!("notes start {} of {from}", introduction.boot));
+        self.print_trace(n, || format!("acknowledges boot {} of {from}", introduction.boot));
         let bugs = self.bugs.boots;
         let machine = &mut self.machines[n];
         let Some(boots) = machine.process.as_mut().and_then(|process| process.boots.as_mut())
@@ -324,7 +329,7 @@ impl World {
         }
     }
 
-    /// A process has been told that it is not the one that others have gone on with.
+    /// Fences a process whose boot was refused.
     fn refuse(&mut self, speaker: Option<usize>) {
         if let Some(n) = speaker {
             self.fence(n);
@@ -368,7 +373,7 @@ impl World {
         self.thaw();
     }
 
-    /// A copy takes the place of its original.
+    /// Swaps the clone with its original.
     fn swap_with_clone(&mut self) {
         let last = self.machines.len() - 1;
         let Some(of) = self.clones.as_ref().and_then(|clones| clones.clone_of) else { return };
@@ -385,7 +390,8 @@ impl World {
         if let Some(clones) = &mut self.clones {
             clones.frozen = clones.frozen.map(other);
         }
-        // The super-peer took no word of it so far. A member says it until the table shows it.
+        // The super-peer has ignored this machine so far. A member repeats its rescan report until
+        // the table shows it.
         let status = self.machines[of].process.as_ref().map(|process| process.registers.status());
         if let Some(status) = status.filter(|status| status.is_eligible)
             && let (Some(epoch), Some(0)) = (status.epoch, status.rescan_left)
@@ -395,7 +401,7 @@ impl World {
         }
     }
 
-    /// Machines say over their links how far they are, and those that have no link yet make one.
+    /// Exchanges durable sequence numbers with the other machines, establishing links where needed.
     pub fn heartbeat(&mut self, n: usize) {
         let Some(clones) = &mut self.clones else { return };
         let delay_us = clones.rng.random_range(50 * MS..300 * MS);
@@ -416,7 +422,7 @@ impl World {
         }
     }
 
-    /// Ends the words of those that a machine has no link to.
+    /// Expires the boot reports of members to which this machine has no link.
     fn expire_boot_reports(&mut self, n: usize) {
         let linked = (0..self.machines.len()).filter(|m| *m != n && self.is_linked(n, *m));
         let linked: BTreeSet<_> = linked.map(|m| self.machines[m].id).collect();
@@ -458,7 +464,7 @@ impl World {
         self.report_boot_acks(n);
     }
 
-    /// Those that are gone for good count as having taken note.
+    /// Counts permanently lost members as having acknowledged every boot.
     pub fn give_up_lost(&mut self) {
         let lost = self.machines.iter().filter(|machine| machine.is_lost);
         let lost: Vec<_> = lost.map(|machine| machine.id).collect();
@@ -472,7 +478,8 @@ impl World {
         }
     }
 
-    /// Would whoever is asked find out that a disk is an old one? At least one of any that are enough knows better.
+    /// Returns whether a rollback to `disk` is always detected: every sufficient set of
+    /// acknowledgers includes a member that knows a later state.
     fn is_rollback_detectable(&self, n: usize, disk: &Disk) -> bool {
         let (Some(records), Some(state)) = (&disk.boots, &disk.state) else { return false };
         let this = self.machines[n].id;
@@ -504,7 +511,8 @@ impl World {
         self.table.chain.iter().filter(|now| now.epoch >= state.configuration.epoch).all(is_found)
     }
 
-    /// Whether somebody has taken note of a copy of this machine. It is refused when they meet, and what it knows goes with its disk.
+    /// Returns whether some member has acknowledged a clone of this machine. The machine is then
+    /// refused when they meet, and its records are wiped with its disk.
     fn will_be_refused(&self, machine: &Machine) -> bool {
         let Some(BootRecords { own, .. }) = &machine.disk.boots else { return false };
         let is_own = |boot| own.boot == boot || own.history.iter().any(|it| it.boot == boot);
@@ -513,7 +521,7 @@ impl World {
         known.any(|known| known.incarnation == own.incarnation && !is_own(known.boot))
     }
 
-    /// Whether nothing else of this kind is under way.
+    /// Returns whether no other rollback, clone, disk loss or membership change is in progress.
     fn is_quiet(&self) -> bool {
         let is_whole = !self.machines.iter().any(|machine| machine.is_lost);
         let is_in = |n: usize| {
@@ -528,7 +536,7 @@ impl World {
         is_whole && is_sure && !now.is_joint() && now.members.len() > 1
     }
 
-    /// One of the faults of this kind, now and then.
+    /// Occasionally injects a rollback or clone fault.
     pub fn inject_clone_fault(&mut self) {
         let Some(clones) = &mut self.clones else { return };
         let (kind, n) =
@@ -559,13 +567,13 @@ impl World {
         self.is_rollback_detectable(n, &disk).then_some(disk)
     }
 
-    /// The disk of a machine is put back from an older copy.
+    /// Restores a machine's disk from an older copy.
     fn roll_back(&mut self, n: usize) {
         let Some(disk) = self.draw_copy(n) else { return };
         self.crash(n);
         self.restore_disk(n, disk);
         let machine = &mut self.machines[n];
-        // It may be started some times before it meets anybody.
+        // It may boot several times before it meets another member.
         if let (Some(clones), Some(records)) = (&mut self.clones, &mut machine.disk.boots) {
             clones.rolled_back += 1;
             clones.unsure = Some(n);
@@ -582,13 +590,13 @@ impl World {
     }
 
     pub fn restore_disk(&mut self, n: usize, disk: Disk) {
-        self.print_trace(n, || "has its disk put back".into());
+        self.print_trace(n, || "has its disk restored".into());
         let machine = &mut self.machines[n];
         machine.disk = disk;
         machine.has_boot_marker = false;
     }
 
-    /// A copy of a disk is started, while the original runs or stands still.
+    /// Starts a clone while the original runs or is frozen.
     fn copy(&mut self, n: usize) {
         let is_old = self.clones.as_mut().is_some_and(|clones| clones.rng.random_bool(0.4));
         let old = if is_old { self.draw_copy(n) } else { None };
@@ -605,7 +613,7 @@ impl World {
         clones.clone_of = Some(n);
         clones.frozen = freezes_original.then_some(n);
         let count = clones.clones_started;
-        self.print_trace(n, || format!("is copied; it stands still: {freezes_original}"));
+        self.print_trace(n, || format!("is cloned; frozen: {freezes_original}"));
         let original = &self.machines[n];
         let mut clone = Machine::new(original.id, 0);
         clone.incarnation = original.incarnation;
@@ -618,7 +626,7 @@ impl World {
         self.start(self.machines.len() - 1);
     }
 
-    /// A copy that has come in takes the place; its original wakes some time later.
+    /// Lets an eligible clone replace its original, which resumes some time later.
     fn advance_clone(&mut self) {
         let Some(clones) = &mut self.clones else { return };
         let last = self.machines.len() - 1;
@@ -626,7 +634,7 @@ impl World {
             (Some(of), Some(frozen)) if frozen == of => {
                 let copy = self.machines[last].process.as_ref();
                 if copy.is_some_and(|copy| copy.registers.status().is_eligible) {
-                    self.print_trace(of, || "is replaced by its copy".into());
+                    self.print_trace(of, || "is replaced by its clone".into());
                     if let Some(clones) = &mut self.clones {
                         clones.replaced += 1;
                     }
@@ -642,7 +650,7 @@ impl World {
         }
     }
 
-    /// A machine keeps something, and with it what it has heard.
+    /// Persists a batch on a machine, together with its boot observations.
     pub fn write_batch(&mut self, n: usize) {
         let bugs = self.bugs.boots;
         let Machine { process, disk, .. } = &mut self.machines[n];
@@ -652,7 +660,7 @@ impl World {
         }
     }
 
-    /// Ends what is under way of this kind, so that the run can end.
+    /// Resolves any remaining clone, so that the run can end.
     pub fn resolve_clone(&mut self) {
         let Some((of, frozen)) = self.clones.as_ref().and_then(|l| Some((l.clone_of?, l.frozen)))
         else {

@@ -1,4 +1,4 @@
-//! What the callers of the registers rely on. One schedule each.
+//! The registers' guarantees to their callers, with one schedule each.
 
 use crate::{
     model::{
@@ -65,7 +65,7 @@ impl Scenario {
         self.receive(from, to, RegisterMessage { group: GROUP.into(), epoch, body });
     }
 
-    /// Lets a node try again until nothing waits.
+    /// Lets a node retry until it is idle.
     fn retry_until_idle(&mut self, n: usize) {
         for _ in 0..10 {
             self.advance(n, 2 * S);
@@ -78,7 +78,8 @@ impl Scenario {
     }
 }
 
-/// A safe write costs a prepare and an accept for each other replica, the next one of the same node only the accept.
+/// A safe write costs one prepare and one accept per other replica. The same node's next write
+/// costs only the accept.
 #[test]
 fn consecutive_safe_write_skips_prepare() {
     let mut scenario = scenario();
@@ -90,12 +91,12 @@ fn consecutive_safe_write_skips_prepare() {
         assert!(
             matches!(scenario.outcome(0, op), RegisterOutcome::Written { created: c, .. } if *c == created)
         );
-        // As many answers as questions.
+        // One response per request.
         assert_eq!(scenario.sent - before, 2 * 2 * messages, "write {token}");
     }
     let counts = scenario.counts(0);
     assert_eq!((counts.prepares, counts.accepts, counts.piggybacks), (1, 3, 2));
-    // A write of another node ends that advantage.
+    // Another node's write invalidates the piggybacked promise.
     scenario.client(1, put(4));
     scenario.deliver_all();
     let before = scenario.sent;
@@ -105,7 +106,8 @@ fn consecutive_safe_write_skips_prepare() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// A move of a large object costs as much as that of a small one. Who has missed the object's value gets all of it (rule 24).
+/// Moving a large object costs as much as moving a small one. A replica that missed the value gets
+/// it in full (rule 24).
 #[test]
 fn move_sends_no_value() {
     let mut scenario = scenario();
@@ -143,7 +145,7 @@ fn move_sends_no_value() {
     scenario.deliver_all();
     assert_eq!(scenario.counts(0).missing_base, 1);
     assert!(ALL.iter().all(|n| scenario.held(*n) == scenario.held(0)));
-    // Another node has to ask for promises first: nobody sends back what that node has too.
+    // Another node has to run phase 1, but the promises omit the value that it already has.
     let op = scenario.submit(1, to(2.5));
     let (mut same_value, mut moved) = (0, 0);
     while let Some((from, to, message)) = scenario.net.pop_front() {
@@ -156,7 +158,7 @@ fn move_sends_no_value() {
     assert!(matches!(scenario.outcome(1, op), RegisterOutcome::Written { created: false, .. }));
 }
 
-/// A node that keeps no copy of a large object gets its value once, and moves it in few bytes from then on.
+/// A non-replica fetches a large object's value once, and then moves it with small messages.
 #[test]
 fn move_from_non_replica_sends_no_value() {
     let members = [0, 1, 2, 3];
@@ -180,7 +182,7 @@ fn move_from_non_replica_sends_no_value() {
                 assert!(to == 3 && is_first || len_bytes <= 300, "{len_bytes} from {from} to {to}");
                 scenario.receive(from, to, message);
             }
-            // The first time others have promised more to the writer of the value.
+            // The first attempt conflicts with the promises made to the value's writer.
             if scenario.is_pending(3, op) {
                 scenario.retry(3);
             }
@@ -190,13 +192,14 @@ fn move_from_non_replica_sends_no_value() {
     assert!(ALL.iter().all(|n| scenario.held(*n) == scenario.held(0)));
 }
 
-/// A node that does not know that others have written offers too low, is refused, and learns what became of its offer.
+/// A node that missed other writes proposes under too low a ballot, is rejected, and learns the
+/// outcome of its proposal.
 #[test]
 fn preempted_write_learns_its_outcome() {
     let mut scenario = scenario();
     scenario.client(0, put(1));
     scenario.deliver_all();
-    // No other replica has accepted it, and another write was decided first: it is offered again.
+    // No other replica accepted it, and another write was decided first, so it is proposed again.
     let late = scenario.client(0, put(2));
     scenario.lose_all();
     scenario.client(1, put(3));
@@ -205,7 +208,8 @@ fn preempted_write_learns_its_outcome() {
     scenario.retry_until_idle(0);
     assert!(scenario.counts(0).conflicts > 0);
     assert!(matches!(scenario.outcome(0, late), RegisterOutcome::Written { created: false, .. }));
-    // One replica has accepted it, and another node has completed it: it was decided before the other node's write.
+    // One replica accepted it and another node completed it, so it was decided before that node's
+    // write.
     let seen = scenario.client(0, put(4));
     scenario.deliver(0, 1, Accept);
     scenario.lose_all();
@@ -218,8 +222,8 @@ fn preempted_write_learns_its_outcome() {
     let last = scenario.read(1);
     scenario.deliver_all();
     let RegisterOutcome::Read(Some(object)) = scenario.outcome(1, last) else { panic!() };
-    assert_eq!(token_of(&object.value), 5, "it is not written over what came after it");
-    // A condition that does not hold any more is a refusal, not an unknown outcome.
+    assert_eq!(token_of(&object.value), 5, "the later write must not be overwritten");
+    // A condition that no longer holds gives a refusal, not an unknown outcome.
     let create = Action::Write { token: 6, condition: ModelCondition::Absent };
     scenario.client(0, Action::Delete { condition: ModelCondition::Any });
     scenario.deliver_all();
@@ -238,8 +242,8 @@ fn preempted_write_learns_its_outcome() {
 
 const IDEMPOTENCY_KEY: &str = "0123456789abcdef0123456789abcdef";
 
-/// A request that its client has named is carried out once, whichever member it comes to the second time. Another one under its
-/// name is refused, and told when the first one came.
+/// A request with an idempotency key is applied once, whichever member gets the retry. A different
+/// request with the same key is refused, with the time of the first one.
 #[test]
 fn idempotent_write_is_applied_once() {
     let mut scenario = scenario();
@@ -277,7 +281,7 @@ fn idempotent_write_is_applied_once() {
     ));
 }
 
-/// Without a way to a quorum nothing is offered: a write that fails then has certainly not happened.
+/// Without a reachable quorum nothing is proposed, so a failed write has certainly not happened.
 #[test]
 fn unreachable_quorum_gets_no_proposal() {
     let mut scenario = scenario();
@@ -291,7 +295,7 @@ fn unreachable_quorum_gets_no_proposal() {
     assert_eq!(*scenario.outcome(0, op), RegisterOutcome::NoQuorum { responded: 1, needed: 2 });
 }
 
-/// A group of one keeps everything with one write each and no message, and reads what it writes.
+/// A group of one needs one disk write per change and no messages, and reads its own writes.
 #[test]
 fn sole_replica_sends_no_messages() {
     let mut scenario = Scenario::new(1, &[0], RegisterFaults::NONE);
@@ -305,12 +309,12 @@ fn sole_replica_sends_no_messages() {
     let op = scenario.submit(0, RegisterOp::PurgeTombstone(version));
     assert_eq!(*scenario.outcome(0, op), RegisterOutcome::Done);
     assert_eq!((scenario.held(0), scenario.sent), (None, 0));
-    // What was removed is not written by anything that was promised before.
+    // The floor prevents earlier ballots from rewriting the purged object.
     assert!(scenario.actors[0].state.as_ref().unwrap().floor > Ballot::NONE);
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// Many requests for one object at once share rounds.
+/// Concurrent requests for one object share rounds.
 #[test]
 fn hot_object_requests_share_rounds() {
     let mut scenario = scenario();
@@ -327,7 +331,7 @@ fn hot_object_requests_share_rounds() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// A read of what all agree on asks once and writes nothing.
+/// A read on which all replicas agree takes one round trip and no write.
 #[test]
 fn agreed_read_takes_one_round_trip() {
     let mut scenario = scenario();
@@ -341,7 +345,7 @@ fn agreed_read_takes_one_round_trip() {
     assert_eq!(scenario.counts(1).agreed, 1);
 }
 
-/// A member that keeps no copy writes and reads like any other.
+/// A non-replica serves reads and writes like any other member.
 #[test]
 fn non_replica_serves_reads_and_writes() {
     let members = [0, 1, 2, 3];
@@ -356,7 +360,8 @@ fn non_replica_serves_reads_and_writes() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// Before anything was offered a request that is given up did not happen. After that nobody knows.
+/// A request that times out before its proposal did not happen. After the proposal, its outcome is
+/// unknown.
 #[test]
 fn timeout_is_unknown_only_after_proposal() {
     let mut scenario = scenario();
@@ -380,7 +385,7 @@ fn timeout_is_unknown_only_after_proposal() {
     scenario.round_trip(0, 1, Prepare);
     scenario.advance(0, 150 * MS);
     assert_eq!(*scenario.outcome(0, late), RegisterOutcome::Unknown);
-    // Nothing is left behind, and nothing is sent any more.
+    // No state remains, and nothing more is sent.
     assert_eq!(scenario.actors[0].registers.status().in_flight, 0);
     assert_eq!(scenario.actors[0].registers.next_due(), None);
     let missed = scenario.submit_with_timeout(0, change(4), 0);
@@ -388,7 +393,7 @@ fn timeout_is_unknown_only_after_proposal() {
     assert_eq!((scenario.counts(0).no_quorum, scenario.counts(0).unknown), (3, 1));
 }
 
-/// A lost message is sent again under the same ballot.
+/// A lost message is resent under the same ballot.
 #[test]
 fn lost_messages_are_resent() {
     let mut scenario = scenario();
@@ -396,7 +401,7 @@ fn lost_messages_are_resent() {
     scenario.lose_all();
     scenario.advance(0, 300 * MS);
     scenario.round_trip(0, 1, Prepare);
-    // The promise is lost this time, and the acceptor gives it again.
+    // This time the promise is lost, and the acceptor repeats it.
     scenario.lose_all();
     scenario.advance(0, 600 * MS);
     scenario.deliver_all();
@@ -411,7 +416,7 @@ fn lost_messages_are_resent() {
     assert!(scenario.counts(0).resends > 0);
 }
 
-/// The client has gone: its request is removed from the queue.
+/// A request whose client has gone is removed from the queue.
 #[test]
 fn abandoned_request_is_dequeued() {
     let mut scenario = scenario();
@@ -437,16 +442,16 @@ fn full_object_queue_returns_busy() {
     assert_eq!(scenario.counts(0).busy, busy as u64);
 }
 
-/// A node that is no member, or has heard of no configuration, takes nothing in hand.
+/// A node that is not a member, or has no configuration, admits no operation.
 #[test]
 fn unconfigured_node_returns_not_ready() {
     let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
     let op = scenario.submit(3, RegisterOp::Read);
     assert_eq!(*scenario.outcome(3, op), RegisterOutcome::NotReady);
-    // A chain that does not name it is not its own.
+    // It ignores a chain that does not include it.
     scenario.configure(3);
     assert_eq!(scenario.actors[3].registers.epoch(), None);
-    // One that leaves ends what it has begun.
+    // A node that leaves fails its pending operations.
     let op = scenario.submit(2, RegisterOp::Read);
     scenario.enter_joint(&[0, 1, 3]);
     scenario.leave_joint();
@@ -454,7 +459,7 @@ fn unconfigured_node_returns_not_ready() {
     assert_eq!(*scenario.outcome(2, op), RegisterOutcome::NotReady);
 }
 
-/// After a restart no ballot comes twice, and rounds go on.
+/// After a restart no ballot is reused, and rounds still succeed.
 #[test]
 fn restarted_node_never_reuses_counter() {
     let mut scenario = scenario();
@@ -469,7 +474,7 @@ fn restarted_node_never_reuses_counter() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// A store that does not read now: the node takes no part, and the others go on without it.
+/// A node whose store is unreadable takes no part, and the others proceed without it.
 #[test]
 fn node_with_unreadable_store_does_not_respond() {
     struct Closed;
@@ -500,7 +505,7 @@ fn node_with_unreadable_store_does_not_respond() {
 }
 
 impl Scenario {
-    /// What a node has on its disk does not read back any more: its value, or nothing of it at all.
+    /// Corrupts a node's copy: only the value or, with `is_whole`, the ballots too.
     fn damage(&mut self, n: usize, is_whole: bool) {
         let register = self.actors[n].disk.get_mut(&self.id).unwrap();
         register.value = Value::Damaged(register.value.version().unwrap_or_default());
@@ -510,7 +515,7 @@ impl Scenario {
     }
 }
 
-/// A copy that does not read back is no hindrance to reads, and is written anew by the next round.
+/// A corrupt copy does not block reads, and the next round rewrites it.
 #[test]
 fn corrupt_copy_is_repaired_from_other_replicas() {
     for is_whole in [false, true] {
@@ -532,7 +537,7 @@ fn corrupt_copy_is_repaired_from_other_replicas() {
     }
 }
 
-/// Another replica may be the only one that has a write which the damaged copy had too: it is waited for.
+/// A read waits for the remaining replica, which may have the only intact copy of the newest write.
 #[test]
 fn read_with_corrupt_copy_waits_for_remaining_replica() {
     let mut scenario = scenario();
@@ -553,7 +558,8 @@ fn read_with_corrupt_copy_waits_for_remaining_replica() {
     assert_eq!(token_of(&object.value), 2);
 }
 
-/// What no replica has any more is said to be lost. It is no absent object, and can be written anew.
+/// A value that no replica can read is reported as unrecoverable, not as absent, and can be
+/// overwritten.
 #[test]
 fn unrecoverable_value_is_reported_and_can_be_overwritten() {
     let mut scenario = scenario();
@@ -578,7 +584,7 @@ fn unrecoverable_value_is_reported_and_can_be_overwritten() {
     assert!(matches!(scenario.outcome(2, read), RegisterOutcome::Read(Some(_))));
 }
 
-/// Messages that cannot be true change nothing.
+/// Invalid messages change nothing.
 #[test]
 fn invalid_peer_messages_change_nothing() {
     let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
@@ -595,8 +601,8 @@ fn invalid_peer_messages_change_nothing() {
     }
     let late = live(&scenario, "x", u64::MAX);
     let plain = live(&scenario, "x", 9);
-    // A sender that is no member, a ballot of another node or epoch, counters and versions that are too high, a value of
-    // another object, a past that is in the future.
+    // A non-member sender, a ballot of another node or epoch, counters and versions that are too
+    // high, a value of another object, and a history from a future epoch.
     scenario.send(3, 0, 1, prepare(of(3, 1, 5)));
     scenario.send(1, 0, 1, prepare(of(2, 1, 5)));
     scenario.send(1, 0, 1, prepare(of(1, 2, 5)));
@@ -610,7 +616,7 @@ fn invalid_peer_messages_change_nothing() {
     scenario.send(1, 0, 1, PaxosMessage::Drop { id: id.clone(), ballot: of(2, 1, 5) });
     let foreign = RegisterMessage { group: "other".into(), epoch: 1, body: prepare(of(1, 1, 5)) };
     scenario.receive(1, 0, foreign);
-    // Answers to nothing.
+    // Unsolicited responses.
     let ballot = of(0, 1, 1);
     scenario.send(1, 0, 1, PaxosMessage::Accepted { id: id.clone(), ballot });
     scenario.send(
@@ -637,7 +643,7 @@ fn invalid_peer_messages_change_nothing() {
     assert!(scenario.actors[0].disk.is_empty() && scenario.net.is_empty());
     assert!(scenario.counts(0).dropped > 0);
 
-    // An answer that cannot be true does not end the round that it is about.
+    // An invalid response does not end its round.
     let op = scenario.client(0, put(1));
     let PaxosMessage::Prepare { ballot, .. } = scenario.lose(0, 1, Prepare).body else { panic!() };
     let value = live(&scenario, "x", 9);
@@ -661,7 +667,8 @@ fn invalid_peer_messages_change_nothing() {
     assert!(scenario.counter(0) < 1 << 30);
 }
 
-/// Whatever a member says of a later epoch, this node stays in its own, and keeps what it has, until the table says more.
+/// Messages of a later epoch change neither the node's epoch nor its registers. Only the group
+/// table does.
 #[test]
 fn peer_messages_never_change_configuration() {
     let mut scenario = scenario();
@@ -692,7 +699,8 @@ fn peer_messages_never_change_configuration() {
     assert!(scenario.actors[0].disk == before && scenario.net.is_empty());
 }
 
-/// What a member that is ahead asks waits until the table has come here too. One that is behind is not heard before its own has.
+/// Requests from a member that is ahead are buffered until the table arrives. A member that is
+/// behind is ignored until it catches up.
 #[test]
 fn lagging_member_catches_up_from_own_log() {
     let members = [0, 1, 2, 3];
@@ -701,7 +709,7 @@ fn lagging_member_catches_up_from_own_log() {
     scenario.configure(0);
     scenario.configure(3);
     scenario.lose_all();
-    // It is asked by one that is ahead.
+    // The requester is ahead.
     let op = scenario.client(0, put(1));
     scenario.deliver_all();
     assert_eq!(scenario.actors[1].registers.epoch(), Some(1));
@@ -709,7 +717,7 @@ fn lagging_member_catches_up_from_own_log() {
     scenario.configure(2);
     scenario.deliver_all();
     scenario.outcome(0, op);
-    // It asks, being behind.
+    // The requester is behind.
     scenario.leave_joint();
     scenario.configure(0);
     scenario.configure(1);
@@ -722,7 +730,8 @@ fn lagging_member_catches_up_from_own_log() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// A group with an object, of which node 2 was the first to answer a read of node 0. Returns whom the next read has asked, and that read.
+/// Sets up an object for which node 2 responded first to a read of node 0, then starts a second
+/// read. Returns the nodes that it queried, and its id.
 fn second_read(between: impl FnOnce(&mut Scenario)) -> (Scenario, Vec<usize>, OpId) {
     let mut scenario = scenario();
     scenario.client(0, put(1));
@@ -773,7 +782,7 @@ fn thrifty_read_widens_on_disagreement() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// A member that is so far behind that no member has the chain any more reports it once, and takes no part any more.
+/// A member whose next configuration has left the chain reports that once, and stops taking part.
 #[test]
 fn member_with_configuration_gap_reports_left_behind() {
     let mut scenario = scenario();
@@ -793,7 +802,7 @@ fn member_with_configuration_gap_reports_left_behind() {
     assert_eq!(scenario.sent, before);
 }
 
-/// After a restart in the middle of a change the rescan comes again.
+/// A restart during a membership change repeats the rescan.
 #[test]
 fn rescan_resumes_after_restart() {
     let mut scenario = Scenario::new(4, &ALL, RegisterFaults::NONE);
@@ -814,7 +823,8 @@ fn rescan_resumes_after_restart() {
     assert_eq!(scenario.counts(0).rescans, 1);
 }
 
-/// A new member that does not hear the first question of a rescan gets its copy all the same. One that stays silent is not waited for.
+/// A new member that misses the first prepare of a rescan still gets its copy. One that stays
+/// silent does not block the rescan.
 #[test]
 fn rescan_retries_silent_joiner_then_proceeds() {
     for receives in [true, false] {
@@ -843,7 +853,8 @@ fn rescan_retries_silent_joiner_then_proceeds() {
     }
 }
 
-/// After a forced change an object is read from its only copy, and no quorum is possible without that copy.
+/// After a forced change, an object is read from its only copy, and no quorum is possible without
+/// that copy.
 #[test]
 fn forced_change_preserves_last_copy() {
     let members = [0, 1, 2, 3, 4];
@@ -853,7 +864,7 @@ fn forced_change_preserves_last_copy() {
     scenario.round_trip(0, 2, Prepare);
     scenario.round_trip(0, 2, Accept);
     scenario.lose_all();
-    // 0 and 1 are lost: a majority of the three, and 2 alone has the write.
+    // Nodes 0 and 1, a majority of the replicas, are lost. Only node 2 has the write.
     scenario.enter_joint(&[2, 3, 4]);
     for n in [2, 3, 4] {
         scenario.configure(n);
@@ -880,7 +891,8 @@ fn forced_change_preserves_last_copy() {
     assert!([2, 3, 4].iter().all(|n| scenario.rescanned.contains(&(*n, 3))));
 }
 
-/// What has the majority of its replicas left goes on with that majority in a forced change, whoever else is silent.
+/// An object with a surviving majority proceeds with it during a forced change, even if other
+/// members are silent.
 #[test]
 fn surviving_majority_proceeds_during_forced_change() {
     let members = [0, 1, 2, 3, 4];
@@ -894,7 +906,8 @@ fn surviving_majority_proceeds_during_forced_change() {
         scenario.configure(n);
     }
     scenario.lose_all();
-    // 4 is silent, and new for this object. 0 and 1 are two of the three that there were, and two of the three that come.
+    // Node 4 is a new replica and is silent. Nodes 0 and 1 are a majority of both the old and the
+    // new set.
     let op = scenario.client(0, put(2));
     for _ in 0..10 {
         scenario.deliver_among(&[0, 1]);
@@ -904,7 +917,7 @@ fn surviving_majority_proceeds_during_forced_change() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// Newest wins, whatever comes first and however often.
+/// The newest version wins, regardless of order and duplicates.
 #[test]
 fn merge_retains_newest_version() {
     let mut scenario = scenario();
@@ -927,8 +940,8 @@ fn merge_retains_newest_version() {
     assert!((0..3).filter(|n| scenario.held(*n) == Some(&tombstone)).count() >= 2);
 }
 
-/// What an earlier group had is merged as any other value, unless both groups have changed the object: that is said first, and
-/// once it is noted nobody says it again.
+/// A salvaged value is merged like any other, unless both groups changed the object. That conflict
+/// is reported first, and never again once it is recorded.
 #[test]
 fn salvage_reports_concurrent_changes_once() {
     let mut scenario = scenario();
@@ -948,28 +961,28 @@ fn salvage_reports_concurrent_changes_once() {
             scenario.outcome(n, op).clone()
         };
     let (first, newer) = (live(&scenario, "first", 50), live(&scenario, "newer", 60));
-    // Nothing is here yet, and then a lagging copy of the same group comes.
+    // The register is empty at first; then a stale copy from the same group arrives.
     assert_eq!(salvage(&mut scenario, 0, &first, "a", None), RegisterOutcome::Done);
     let lagging = live(&scenario, "lagging", 40);
     assert_eq!(salvage(&mut scenario, 1, &lagging, "a", None), RegisterOutcome::Done);
     assert_eq!(scenario.held(0), Some(&first));
-    // Another group's is newer: it would win.
+    // Another group's value is newer, and would win.
     let concurrent = RegisterOutcome::Concurrent(first.clone());
     assert_eq!(salvage(&mut scenario, 0, &newer, "b", None), concurrent);
     assert_eq!(
         salvage(&mut scenario, 0, &newer, "b", Some(49)),
         concurrent,
-        "that is not here any more"
+        "the recorded conflict is with another version"
     );
     assert_eq!(scenario.held(0), Some(&first));
     assert_eq!(salvage(&mut scenario, 0, &newer, "b", Some(50)), RegisterOutcome::Done);
     assert!((0..3).filter(|n| scenario.held(*n) == Some(&newer)).count() >= 2);
-    // A third one's is older: it would lose.
+    // A third group's value is older, and would lose.
     let older = live(&scenario, "older", 55);
     let concurrent = RegisterOutcome::Concurrent(newer.clone());
     assert_eq!(salvage(&mut scenario, 2, &older, "c", None), concurrent);
     assert_eq!(salvage(&mut scenario, 2, &older, "c", Some(60)), RegisterOutcome::Done);
-    // Whoever else brings one of these says nothing, also after the next write.
+    // Further copies of these values report no conflict, even after the next write.
     scenario.client(1, put(1));
     scenario.deliver_all();
     let last = scenario.held(1).cloned();
@@ -979,7 +992,8 @@ fn salvage_reports_concurrent_changes_once() {
     }
 }
 
-/// An expired object becomes a tombstone of its own version: what is newer wins over it, and the object itself does not.
+/// An expired object becomes a tombstone with its own version. A newer write wins over it, but the
+/// object itself does not.
 #[test]
 fn expiry_loses_to_newer_write() {
     let mut scenario = scenario();
@@ -1011,11 +1025,11 @@ fn expiry_loses_to_newer_write() {
     let newer = live(&scenario, "newer", 51);
     scenario.submit(2, RegisterOp::Merge(newer.clone()));
     scenario.deliver_all();
-    // It has no position of what it takes the place of.
+    // The new object does not inherit the old one's position.
     assert_eq!(scenario.held(0), Some(&tombstone.merged(newer)));
 }
 
-/// A repair also reaches the replica that a quorum does not need. It stops when a client uses the object.
+/// A repair also reaches the replica outside the quorum. It yields when a client uses the object.
 #[test]
 fn repair_reaches_lagging_replicas() {
     let mut scenario = scenario();
@@ -1027,7 +1041,8 @@ fn repair_reaches_lagging_replicas() {
     scenario.deliver_all();
     assert_eq!(*scenario.outcome(1, op), RegisterOutcome::Done);
     assert_eq!(scenario.held(2), scenario.held(0));
-    // With one replica away it ends in time, or at once if the object is wanted.
+    // With one replica unreachable, it ends after a timeout, or at once if another operation is
+    // queued.
     let op = scenario.submit(1, RegisterOp::Repair);
     scenario.deliver_among(&[0, 1]);
     assert!(scenario.is_pending(1, op));
@@ -1043,7 +1058,7 @@ fn repair_reaches_lagging_replicas() {
     assert_eq!(*scenario.outcome(1, op), RegisterOutcome::Done);
 }
 
-/// A tombstone is removed when all replicas have it, and only then.
+/// A tombstone is purged only when all replicas have it.
 #[test]
 fn tombstone_stays_while_replica_is_unreachable() {
     let mut scenario = scenario();
@@ -1058,7 +1073,7 @@ fn tombstone_stays_while_replica_is_unreachable() {
     }
     assert!(matches!(scenario.outcome(1, op), RegisterOutcome::NoQuorum { needed: 3, .. }));
     assert!((0..3).all(|n| matches!(scenario.held(n), Some(Value::Tombstone(_)))));
-    // It stops when a client uses the object, and it does not touch any other version.
+    // A purge yields when a client uses the object, and never touches another version.
     scenario.lose_all();
     let op = scenario.purge(1);
     let write = scenario.client(1, put(2));
@@ -1071,7 +1086,7 @@ fn tombstone_stays_while_replica_is_unreachable() {
     assert!((0..3).all(|n| matches!(scenario.held(n), Some(Value::Live(_)))));
 }
 
-/// Refused changes of an object that does not exist leave nothing behind. Removing such an object is no error.
+/// A refused change of a missing object leaves no register. Purging such an object is not an error.
 #[test]
 fn refused_change_leaves_no_register() {
     let mut scenario = scenario();

@@ -1,5 +1,5 @@
-//! Bytes that change: of values on their way to another node, and of registers on a disk. They draw from numbers of their own, so that
-//! the seeds of other faults stay what they are.
+//! Corruption faults: of values in transit, and of registers on disk. They use their own random
+//! number generator, so that they do not disturb the seeds of other faults.
 
 use crate::register::{Ballot, PaxosMessage, RegisterMessage, Value, replicas};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -11,9 +11,9 @@ use super::{
 
 pub struct Corruption {
     rng: SmallRng,
-    /// How many of a hundred values change on their way.
+    /// Percentage of values corrupted in transit.
     share: u32,
-    /// How often, in a hundred steps, a register does not read back any more.
+    /// Percentage of steps that corrupt a register on disk.
     damage: u32,
 }
 
@@ -24,7 +24,7 @@ impl Default for Corruption {
 }
 
 impl Corruption {
-    /// One run of three has them.
+    /// Enables each kind of corruption in one run of three.
     pub fn draw(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed.rotate_left(32));
         let share = [0, 0, 0, 0, 2, 10][rng.random_range(0..6)];
@@ -44,13 +44,14 @@ impl Corruption {
 }
 
 impl World {
-    /// Tells whether there is a register that does not read back.
+    /// Returns whether any register is corrupt.
     pub fn has_damage(&self) -> bool {
         let held = self.machines.iter().flat_map(|machine| machine.disk.registers.values());
         held.into_iter().any(|register| register.value.is_damaged())
     }
 
-    /// Now and then one replica of an object is damaged: its value, or its ballots too. Never two at a time, nor while a disk is lost.
+    /// Occasionally corrupts one replica of an object: its value, or its ballots too. Never two at
+    /// a time, nor while a disk is lost.
     pub fn damage_disks(&mut self) {
         let count = self.machines.len();
         let Corruption { rng, damage, .. } = &mut self.corruption;
@@ -79,7 +80,7 @@ impl World {
         self.print_trace(n, || format!("has {id} damaged, {is_whole}"));
     }
 
-    /// Returns a message as it arrives.
+    /// Returns the message as it arrives, possibly with a flipped bit.
     pub fn corrupt_in_transit(&mut self, message: &RegisterMessage) -> RegisterMessage {
         let mut message = message.clone();
         let Corruption { rng, share, .. } = &mut self.corruption;

@@ -1,4 +1,4 @@
-//! The faults and requests of a run. The seed decides them.
+//! The seeded schedule of faults and requests.
 
 use rand::Rng;
 
@@ -12,9 +12,9 @@ use crate::{
 };
 
 impl World {
-    /// Injects faults and sends requests, for as many steps as the plan says.
+    /// Injects faults and sends requests for the planned number of steps.
     pub fn inject_faults(&mut self) {
-        // The others join at once, most of the time.
+        // In most runs, other members join at once.
         let count = self.machines.len();
         let first =
             if self.rng.random_bool(0.8) { self.rng.random_range(2..=count.min(5)) } else { 1 };
@@ -52,7 +52,8 @@ impl World {
             plan.change,
             plan.clock,
             plan.wipe,
-            // Fast writes, their way to the replicas, promises, clean-ups, safe operations on objects of fast writes, slow machines.
+            // Fast writes, outbox drains, watermarks, cleanups, safe operations on mixed objects,
+            // slow machines.
             fast,
             drain,
             4,
@@ -133,7 +134,8 @@ impl World {
         }
     }
 
-    /// The wall clock of a machine leaps, or is set right. One at a time is wrong: a minority of every replica set.
+    /// Steps a machine's wall clock, or corrects it. Only one clock is wrong at a time: a minority
+    /// of every replica set.
     fn jump_clock(&mut self, n: usize) {
         if (0..self.machines.len()).any(|m| m != n && self.has_wrong_clock(m)) {
             return;
@@ -158,7 +160,6 @@ impl World {
         }
     }
 
-    /// Sets a clock right.
     pub fn correct_clock(&mut self, n: usize) {
         self.machines[n].wall_offset_ms = self.rng.random_range(0..CLOCK_SPREAD_MS as i64);
         self.print_trace(n, || "has its clock set right".into());
@@ -166,8 +167,8 @@ impl World {
         self.machines[n].fast_clock.correct_drift(wall, Skew::default());
     }
 
-    /// A fast write that no replica has taken, since it is from the future, gets a new version above what is `here`, as the outbox
-    /// gives it once the clock is right.
+    /// Gives a fast write that was rejected as a future version a new version above `here`, as the
+    /// outbox does once the clock is right.
     pub fn reversion(&mut self, n: usize, id: &ObjectId, old: Version, here: Option<Version>) {
         let (wall, skew) = (self.clocks(n).wall, Skew::default());
         let is_right = !self.has_wrong_clock(n) && hlc::to_wall(old) > skew.after(wall, 5);

@@ -1,4 +1,4 @@
-//! The end of a run: all faults stop, all requests end, and what the replicas hold is checked.
+//! The end of a run: all faults stop, all requests finish, and the replicas' contents are checked.
 
 use crate::{
     model::object::ObjectId,
@@ -12,11 +12,11 @@ use super::{
 };
 use crate::sim::linearizability::Action;
 
-/// How long it may take until nothing is left to do.
+/// Time allowed for the group to become idle.
 const QUIESCE_TIMEOUT_US: u64 = 120 * S;
 
 impl World {
-    /// Stops all faults and checks what has to hold then.
+    /// Stops all faults and checks the final invariants.
     pub fn heal_and_check(&mut self) {
         self.resolve_clone();
         self.is_healed = true;
@@ -31,7 +31,7 @@ impl World {
             self.start(n);
         }
         if self.clones.is_some() {
-            // All meet, and whoever is an old copy is told so.
+            // Let all machines meet, so that stale copies are refused.
             self.run_until(self.now + S);
         }
         self.run_until_idle();
@@ -54,15 +54,14 @@ impl World {
         (0..self.machines.len()).filter(|n| members.contains(&self.machines[*n].id)).collect()
     }
 
-    /// Runs until nothing is left to do.
     pub fn run_until_idle(&mut self) {
         let end = self.now + QUIESCE_TIMEOUT_US;
         while !self.is_idle() {
-            assert!(self.now < end, "no rest: {}", self.busy_nodes());
+            assert!(self.now < end, "the group does not become idle: {}", self.busy_nodes());
             if self.clones.is_some()
                 && self.member_indices().iter().all(|n| self.machines[*n].is_lost)
             {
-                // The last ones were told to go: nothing is left to be checked.
+                // The last members were fenced, so nothing is left to check.
                 return;
             }
             self.remove_lost_members();
@@ -104,9 +103,10 @@ impl World {
         text
     }
 
-    /// Repairs every object, checks that all replicas hold the same, and removes the tombstones.
+    /// Repairs every object, checks that its replicas are equal, and purges the tombstones.
     fn repair(&mut self, members: &[usize]) {
-        // Fast writes on a machine that has left the group are not lost, but they do not reach their replicas either.
+        // Fast writes on a machine that has left the group are not lost, but never reach their
+        // replicas.
         for n in 0..self.machines.len() {
             if !members.contains(&n) {
                 let left: Vec<_> =
@@ -114,8 +114,8 @@ impl World {
                 self.oracle.lost(left);
             }
         }
-        // A node that was the only replica with a wrong clock may have given versions from the future. Those who have missed them take
-        // them when their time has come.
+        // A sole replica with a wrong clock may have issued future versions. Replicas that missed
+        // them accept them only once their clocks catch up.
         self.later_ms = 2 * 3_600_000;
         let Some(first) = members.first().copied() else { return };
         let mut objects = safe_objects();
@@ -151,11 +151,11 @@ impl World {
         self.purge_all(first, &objects);
     }
 
-    /// Removes every tombstone, and checks that nothing is left of it.
+    /// Purges every tombstone, and checks that no register remains.
     fn purge_all(&mut self, n: usize, objects: &[ObjectId]) {
         for id in objects {
             if self.transfers.is_some() && self.oracle.broken.contains(id) {
-                // Nobody knows any more where it is.
+                // The object's location is unknown.
                 continue;
             }
             let held = self.copies(id).into_iter().flatten().next();
@@ -173,7 +173,7 @@ impl World {
         }
     }
 
-    /// What the replicas of an object have on their disks.
+    /// Returns the registers on the disks of an object's replicas.
     fn copies(&self, id: &ObjectId) -> Vec<Option<Register>> {
         let configuration = self.table.configuration();
         let nodes = replicas(id, &configuration.members, configuration.replication_factor);

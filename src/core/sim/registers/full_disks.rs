@@ -1,5 +1,6 @@
-//! Stores that refuse for a while: objects alone, as with little room left, or everything, as when the disk fails. They draw
-//! from numbers of their own, so that the seeds of other faults stay what they are.
+//! Temporary store refusals: of objects only, as on a nearly full disk, or of all writes, as on a
+//! failing one. They use their own random number generator, so that they do not disturb the seeds
+//! of other faults.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +14,9 @@ use super::{MS, PlantedBugs, S, World, host::Job};
 
 pub struct FullDisks {
     rng: SmallRng,
-    /// How often, in a hundred steps, a disk becomes full.
+    /// Percentage of steps that fill a disk.
     share: u32,
-    /// Until when the disks of machines are full, and for what.
+    /// For each affected machine: when the refusal ends, and what is refused.
     full: BTreeMap<usize, (u64, Declined)>,
 }
 
@@ -26,7 +27,7 @@ impl Default for FullDisks {
 }
 
 impl FullDisks {
-    /// One run of three has full disks.
+    /// Enables full disks in one run of three.
     pub fn draw(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(!seed);
         let share = [0, 0, 0, 0, 5, 25][rng.random_range(0..6)];
@@ -40,7 +41,7 @@ impl FullDisks {
 }
 
 impl World {
-    /// Now and then a disk becomes full.
+    /// Occasionally fills a disk.
     pub fn fill_disks(&mut self) {
         let (now, count) = (self.now, self.machines.len());
         let FullDisks { rng, share, full } = &mut self.full_disks;
@@ -57,18 +58,18 @@ impl World {
         (*until > self.now && !self.is_healed).then_some(*what)
     }
 
-    /// What a process is told of its disk: it may be late.
+    /// Returns the refusal that a process sees, which may lag behind its disk.
     pub fn reported_store_refusal(&mut self, n: usize) -> Option<Declined> {
         let declined = self.declined_by(n)?;
         self.full_disks.rng.random_bool(0.7).then_some(declined)
     }
 
-    /// Tells whether the queue of a machine's disk takes no more.
+    /// Returns whether a machine's disk queue rejects the next job.
     pub fn is_queue_full(&mut self, n: usize) -> bool {
         self.declined_by(n).is_some() && self.full_disks.rng.random_bool(0.1)
     }
 
-    /// Tells whether the disk refuses the oldest job.
+    /// Returns the ticket of the oldest job, if the disk refuses it.
     pub fn refuses_next(&self, n: usize) -> Option<Ticket> {
         let declined = self.declined_by(n)?;
         let machine = &self.machines[n];
@@ -81,7 +82,7 @@ impl World {
         (declined == Declined::Writes || brings_object).then_some(*ticket)
     }
 
-    /// The disk has refused a job.
+    /// Reports a refused job to the process.
     pub fn on_persist_refused(&mut self, n: usize, ticket: Ticket) {
         self.print_trace(n, || format!("has its disk refuse {ticket:?}"));
         self.step(n, RegisterEvent::PersistRefused { ticket, reason: "the disk is full".into() });

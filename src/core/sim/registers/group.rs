@@ -1,4 +1,5 @@
-//! The group's table. There is one true table, as the group's log would give it. Members hear of its changes sooner or later.
+//! The simulated group table. There is one authoritative table, as the Raft log would provide.
+//! Members learn of its changes after a delay.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +41,7 @@ pub fn member_entry(machine: &Machine) -> MemberEntry {
 }
 
 impl World {
-    /// Writes an entry into the group's log.
+    /// Applies a command as if the group's log had committed it.
     pub fn propose(&mut self, command: &TableCommand) -> bool {
         let before = self.table.epoch();
         let applied = self.table.apply(command);
@@ -50,7 +51,7 @@ impl World {
         applied == Applied::Done
     }
 
-    /// Tells the members about a new configuration, after random delays.
+    /// Delivers a new configuration to the members after random delays.
     fn broadcast_configuration(&mut self) {
         self.oracle.changes += 1;
         self.print_trace(99, || format!("configuration {:?}", self.format_configuration()));
@@ -80,7 +81,8 @@ impl World {
         format!("{} {}{new} x{}", last.epoch, old.unwrap_or_default(), last.replication_factor)
     }
 
-    /// A member hears from the table. One that has left still hears, sometimes.
+    /// Delivers the table's configurations to a member. A member that has left sometimes still gets
+    /// them.
     pub fn learn(&mut self, n: usize) {
         let machine = &self.machines[n];
         let Some(process) = &machine.process else { return };
@@ -98,7 +100,7 @@ impl World {
         self.step(n, RegisterEvent::Configured { chain });
     }
 
-    /// The table hears that a member has finished its rescan.
+    /// Records in the table that a member has finished its rescan.
     pub fn acknowledge(&mut self, n: usize, incarnation: u64, epoch: u64) {
         let node = self.machines[n].id;
         if self.table.entries.get(&node).is_some_and(|entry| entry.incarnation == incarnation) {
@@ -106,7 +108,7 @@ impl World {
         }
     }
 
-    /// How many machines there are, without a copy of one.
+    /// Returns the number of machines, not counting a clone.
     fn count(&self) -> usize {
         let has_copy = self.clones.as_ref().is_some_and(|clones| clones.clone_of.is_some());
         self.machines.len() - usize::from(has_copy)
@@ -117,7 +119,7 @@ impl World {
         (0..self.count()).filter(|n| members.contains(&self.machines[*n].id)).collect()
     }
 
-    /// Begins a change of the members or of the replication factor.
+    /// Starts a change of the members or of the replication factor.
     pub fn change_group(&mut self) {
         if self.table.configuration().is_joint() {
             return;
@@ -153,13 +155,13 @@ impl World {
         self.change_members(&add, &remove);
     }
 
-    /// Writes a change of members.
+    /// Proposes a membership change.
     pub fn change_members(&mut self, add: &[usize], remove: &[usize]) {
         let staying = self.members().into_iter().find(|n| !remove.contains(n));
         let Some(staying) = staying else { return };
         self.propose(&TableCommand::SetSuperPeer { node: self.machines[staying].id });
         for n in add {
-            // It joins under a claim that it has not lost a disk under.
+            // It joins under an incarnation that has not lost a disk.
             self.machines[*n].is_lost = false;
         }
         let remove = remove
@@ -173,8 +175,9 @@ impl World {
         self.propose(&TableCommand::Change { add, remove });
     }
 
-    /// Forces a change in which disks are lost (rule 14), as the super-peer does. Of an object that has lost its old majority the
-    /// newest value may be lost too: then it is not checked any more. All other objects are.
+    /// Forces a change after disk losses (rule 14), as the super-peer does. An object that has lost
+    /// its old majority may have lost its newest value too, and is then no longer checked. All
+    /// other objects are.
     pub fn force(&mut self) {
         let last = self.table.configuration().clone();
         let is_lost =
@@ -193,7 +196,7 @@ impl World {
         }
     }
 
-    /// Finds the objects that have lost their old majority, and whose newest value nobody has any more.
+    /// Finds the objects that have lost both their old majority and their newest value.
     fn find_broken(&mut self) {
         let now = self.table.configuration();
         let stable = self.table.chain.iter().rev().find(|last| !last.is_joint());
@@ -209,7 +212,7 @@ impl World {
                 let machine = &self.machines[self.index_of(node)?];
                 let stored = machine.disk.registers.get(&id)?;
                 let accepted = Some(stored.accepted).filter(|_| !stored.value.is_damaged())?;
-                // What a new replica has from before this change, it will yet delete.
+                // A new replica will still delete what it has from before this change.
                 (was_there.contains(&node) || accepted.epoch > stable).then_some(accepted)
             };
             let best = ReplicaSet::of(&id, now).nodes().filter_map(held).max();
@@ -233,14 +236,15 @@ impl World {
         }
     }
 
-    /// Whether a disk may be lost now: seldom two at a time, and never the only copy of an object.
+    /// Returns whether a machine may lose its disk now: rarely two at a time, and never the only
+    /// copy of an object.
     pub fn may_lose(&self, n: usize) -> bool {
         if self.has_damage() {
             return false;
         }
         let last = self.table.configuration();
         if self.steps.is_multiple_of(3) && !self.bugs.amnesia {
-            // A second one, perhaps in the middle of the change that the first one has led to.
+            // A second loss, possibly during the change that the first one caused.
             let lost = self.machines.iter().filter(|machine| machine.is_lost).count();
             let left = last.members.len().min(last.replication_factor as usize);
             return lost == 1 && left >= 3 && self.machines[n].process.is_some();

@@ -1,4 +1,4 @@
-//! What the registers of one group do with objects that come from other groups and go there: schedules written by hand.
+//! Scripted schedules for one group's registers during transfers to and from other groups.
 
 use crate::{
     home::{
@@ -17,12 +17,12 @@ use super::scenario::Scenario;
 
 const ALL: [usize; 3] = [0, 1, 2];
 
-/// A number that the clocks of the schedules give at this second.
+/// Returns the home epoch that the schedules' clocks issue at this second.
 fn epoch(second: u64) -> HomeEpoch {
     HomeEpoch(Version { time: (second * 1_000) << 16, node: 99 })
 }
 
-/// A group that knows of another one.
+/// Creates a federated group.
 fn federated(floor: HomeEpoch) -> Scenario {
     let mut scenario = Scenario::new(3, &ALL, RegisterFaults::NONE);
     scenario.enter_joint(&ALL);
@@ -66,8 +66,9 @@ impl Scenario {
     }
 }
 
-/// Home rule 4. What is sealed is neither read nor changed, whoever asks, and what has moved leaves its way. The names of requests go
-/// along, so that a write which is tried again at the next home is done once.
+/// Home rule 4. A sealed object is neither read nor changed through any member, and a transferred
+/// one leaves its destination behind. Idempotency records travel with the object, so a write
+/// retried at the next home is applied once.
 #[test]
 fn sealed_object_is_frozen_and_transfers_idempotency_records() {
     let mut scenario = Scenario::new(3, &ALL, RegisterFaults::NONE);
@@ -91,7 +92,7 @@ fn sealed_object_is_frozen_and_transfers_idempotency_records() {
         for operation in [RegisterOp::Expire, RegisterOp::Repair] {
             assert_eq!(scenario.run_to_outcome(n, operation), RegisterOutcome::Done);
         }
-        assert_eq!(scenario.change_ownership(n, seal.clone()), sealed, "once is enough");
+        assert_eq!(scenario.change_ownership(n, seal.clone()), sealed, "sealing is idempotent");
     }
 
     let mut there = federated(HomeEpoch::NONE);
@@ -119,7 +120,7 @@ fn sealed_object_is_frozen_and_transfers_idempotency_records() {
         scenario.expect_not_home(0, RegisterOp::Read).phase,
         OwnershipPhase::Transferred { .. }
     ));
-    // The receipt stays through all changes, until it is not needed any more.
+    // The receipt survives all changes until it is released.
     let receipt = TransferReceipt { from: "a".into(), epoch: epoch(900) };
     there.client(1, Action::Delete { condition: Condition::Any });
     there.deliver_all();
@@ -144,8 +145,8 @@ fn federated_create_requires_granted_epoch() {
     let RegisterOutcome::Written { version: Some(version), created: true } = created else {
         panic!("{created:?}");
     };
-    assert!(version > epoch(800).0, "above all that was");
-    // Now it is at home, and whatever is asked is done as usual.
+    assert!(version > epoch(800).0, "the version is above the home epoch");
+    // This group is now the home, and operations work as usual.
     let exists = scenario.run_to_outcome(0, create_op(900, create()));
     assert!(matches!(exists, RegisterOutcome::Refused(_)), "{exists:?}");
     assert!(matches!(scenario.run_to_outcome(1, RegisterOp::Read), RegisterOutcome::Read(Some(_))));
@@ -153,7 +154,8 @@ fn federated_create_requires_granted_epoch() {
     assert_eq!((state.ownership.epoch, state.ownership.top), (epoch(800), epoch(800)));
 }
 
-/// Home rule 9. What others may still ask about is not forgotten, and what is forgotten is below the floor.
+/// Home rule 9. A register stays while other groups may still ask about it, and is purged only once
+/// the home floor covers it.
 #[test]
 fn register_is_purged_once_below_home_floor() {
     let mut scenario = federated(epoch(500));
@@ -169,12 +171,13 @@ fn register_is_purged_once_below_home_floor() {
     assert_eq!(scenario.run_to_outcome(0, clear), RegisterOutcome::Done);
     assert_eq!(ALL.map(|n| scenario.held(n).cloned()), [None, None, None]);
     assert_eq!(scenario.expect_not_home(2, create_op(700, create())).top, epoch(700));
-    // Who asks for it can rely on it: it is written.
+    // The reported home epoch is persisted, so the requester can rely on it.
     let state = scenario.change_ownership(2, OwnershipChange::Refuse { epoch: HomeEpoch::NONE });
     assert_eq!((state.ownership.top, scenario.held(0)), (epoch(700), Some(&Value::Absent)));
 }
 
-/// What was taken over from a lost group counts as untouched until somebody changes it, be it by a merge or an expiry.
+/// An object adopted from a lost group counts as unchanged until any change, including a merge or
+/// an expiry.
 #[test]
 fn change_to_adopted_object_is_recorded() {
     let version = Version { time: 400_000 << 16, node: 5 };

@@ -1,4 +1,4 @@
-//! One machine: its disk, the jobs that are not on the disk yet, and its process, if one runs.
+//! A simulated machine: its disk, its pending disk jobs, and its process, if one runs.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,11 +30,11 @@ use super::{
 pub struct Machine {
     pub id: NodeId,
     pub incarnation: u64,
-    /// Its disk is lost, and its old claim is still in the group's table.
+    /// Whether it has lost its disk while its old incarnation is still in the group table.
     pub is_lost: bool,
     pub disk: Disk,
     pub jobs: VecDeque<Job>,
-    /// When the newest job is done.
+    /// Completion time of the newest job.
     pub busy_until: u64,
     pub process: Option<Box<Process>>,
     pub generation: u64,
@@ -43,7 +43,7 @@ pub struct Machine {
     /// Fast writes that are not replicated yet. They are durable at once.
     pub outbox: BTreeMap<ObjectId, Value>,
     pub fast_clock: HybridClock,
-    /// This machine has promised to send no fast write of this version or an older one.
+    /// This machine will never submit a fast write at or below this version.
     pub watermark: Version,
     /// Whether the disk is known to be as the last process left it.
     pub has_boot_marker: bool,
@@ -53,12 +53,12 @@ pub struct Machine {
 pub struct Disk {
     pub state: Option<ShardState>,
     pub registers: BTreeMap<ObjectId, Register>,
-    /// The state that a node restarts with if it forgets its configurations.
+    /// The configuration that a node restarts with if it forgets later ones.
     pub first: Option<Configuration>,
     pub boots: Option<BootRecords>,
 }
 
-/// Something that is to become durable. Jobs are done in order.
+/// A pending disk write. Jobs complete in order.
 pub enum Job {
     Persist(Ticket, Option<ShardState>, Vec<(ObjectId, Option<Register>)>),
     InstallConfiguration(ShardState),
@@ -73,23 +73,24 @@ pub struct Process {
     pub next_ticket: Ticket,
 }
 
-/// What a request was made for.
+/// The purpose of an operation in flight.
 pub enum PendingRequest {
-    /// A client's operation, by its place in the object's history.
+    /// A client operation, with its index in the object's history.
     Client(ObjectId, usize),
-    /// A fast write on its way to the replicas.
+    /// The merge of a fast write.
     Merge(ObjectId, Version),
-    /// Cleaning up.
+    /// A tombstone purge.
     Purge(ObjectId, Version),
-    /// A step towards another group, or from one: since when it is under way, and the highest number that the register had told then.
+    /// An ownership change, with its start time and the highest home epoch that the register had
+    /// reported by then.
     ChangeOwnership(ObjectId, OwnershipChange, (u64, HomeEpoch)),
-    /// A move.
     Move(ObjectId),
-    /// Something that no history records.
+    /// An operation that no history records.
     Other,
 }
 
-/// What a process reads from its disk. It never reads what is still on the way to the disk: it has that in memory.
+/// A process's view of its disk. It must never read a register with a pending write, which it has
+/// in memory.
 pub struct DiskEnv<'a> {
     disk: &'a Disk,
     jobs: &'a VecDeque<Job>,
@@ -131,7 +132,7 @@ impl Machine {
         }
     }
 
-    /// Gives the version of a fast write, above `base`.
+    /// Issues a fast write's version, above `base`.
     pub fn fast_version(&mut self, wall: UnixMs, base: Option<Version>) -> Version {
         self.fast_clock.tick_above(wall, base, Skew::default())
     }
@@ -140,7 +141,7 @@ impl Machine {
         DiskEnv { disk: &self.disk, jobs: &self.jobs, declines }
     }
 
-    /// Makes a job durable, and with it what was `registry` of the starts of others.
+    /// Makes a job durable, together with the registry's records of other members' boots.
     fn apply(&mut self, job: &Job, no_purge: bool, bugs: BootBugs) {
         let registry = self.process.as_ref().and_then(|process| process.boots.as_ref());
         if let Some(records) = &mut self.disk.boots {
@@ -173,7 +174,7 @@ impl Machine {
         }
     }
 
-    /// The objects that a rescan has to look at.
+    /// Returns the objects that a rescan must cover.
     fn to_rescan(&self, configuration: &Configuration) -> Vec<ObjectId> {
         let held = self.disk.registers.iter();
         let is_accepted = |held: &Register| held.accepted > Ballot::NONE || held.value.is_damaged();
@@ -219,7 +220,7 @@ impl World {
     /// Kills a machine's process. Some of its oldest jobs are durable, the others are lost.
     pub fn crash(&mut self, n: usize) {
         let persisted = self.rng.random_range(0..=self.machines[n].jobs.len());
-        self.print_trace(n, || format!("crashes, {persisted} more are kept"));
+        self.print_trace(n, || format!("crashes, {persisted} pending jobs survive"));
         let no_purge = self.bugs.no_purge;
         let forgets = self.bugs.epoch_is_not_durable && self.rng.random_bool(0.5);
         let machine = &mut self.machines[n];
@@ -243,7 +244,7 @@ impl World {
         self.oracle.crashes += 1;
     }
 
-    /// The disk is lost. The machine comes back under another claim.
+    /// Wipes the disk. The machine restarts under a new incarnation.
     pub fn wipe(&mut self, n: usize) {
         self.crash(n);
         self.print_trace(n, || "loses its disk".into());
@@ -259,7 +260,7 @@ impl World {
         self.start(n);
     }
 
-    /// The oldest job of a machine is done.
+    /// Completes a machine's oldest job.
     pub fn on_stored(&mut self, n: usize) {
         if let Some(ticket) = self.refuses_next(n) {
             self.machines[n].jobs.pop_front();
@@ -299,7 +300,7 @@ impl World {
         self.schedule(done - self.now, n, generation, SimEvent::Stored);
     }
 
-    /// Carries out one effect of a process.
+    /// Executes one effect of a process.
     pub fn execute(&mut self, n: usize, effect: RegisterEffect) {
         match effect {
             RegisterEffect::Persist { ticket, state, writes, .. } => {
@@ -309,17 +310,17 @@ impl World {
                 process.next_ticket.issue();
                 let is_installing =
                     machine.jobs.iter().any(|job| matches!(job, Job::InstallConfiguration(_)));
-                assert!(!is_installing, "nothing is kept while a configuration is adopted");
+                assert!(!is_installing, "nothing is persisted during a configuration install");
                 if self.is_queue_full(n) {
-                    // Refused at once, before what is on its way is done.
+                    // Refused at once, before earlier jobs complete.
                     let generation = Some(self.machines[n].generation);
                     return self.schedule(0, n, generation, SimEvent::Refused(ticket));
                 }
                 self.enqueue_job(n, Job::Persist(ticket, state, writes));
             }
             RegisterEffect::InstallConfiguration { state } => {
-                self.print_trace(n, || format!("adopts {}", state.configuration.epoch));
-                assert!(self.machines[n].jobs.is_empty(), "all is durable before an adoption");
+                self.print_trace(n, || format!("installs {}", state.configuration.epoch));
+                assert!(self.machines[n].jobs.is_empty(), "all writes are durable before an install");
                 self.enqueue_job(n, Job::InstallConfiguration(state));
             }
             RegisterEffect::Send { to, message, .. } => {
@@ -344,7 +345,7 @@ impl World {
         }
     }
 
-    /// Asserts that what a reply says is on the disk.
+    /// Asserts that the state in a response is on disk.
     fn assert_durable(&self, n: usize, body: &PaxosMessage) {
         let disk = &self.machines[n].disk;
         let floor = disk.state.as_ref().map_or(Ballot::NONE, |state| state.floor);
@@ -363,7 +364,7 @@ impl World {
             }
             _ => true,
         };
-        assert!(is_durable, "n{n} says what is not durable: {body:?}");
+        assert!(is_durable, "n{n} reports state that is not durable: {body:?}");
     }
 
     /// Sends a request to a machine's process.
@@ -401,7 +402,7 @@ impl World {
             PendingRequest::Merge(id, version) => {
                 let outbox = &mut self.machines[n].outbox;
                 let is_it = outbox.get(&id).is_some_and(|held| held.version() == Some(version));
-                // Sometimes it is not deleted from the outbox in time. Then it is sent a second time.
+                // Sometimes the entry is not removed from the outbox in time, and is merged again.
                 if ended == RegisterOutcome::Done
                     && is_it
                     && (self.is_healed || self.rng.random_bool(0.8))

@@ -1,5 +1,6 @@
-//! A group of register shards under a seeded schedule. Messages are lost, doubled, delayed and reordered. Nodes crash and lose
-//! what was not durable, lose their disks, and come back. Clocks jump, members join and leave, the replication factor changes.
+//! Simulates a group of register shards under a seeded schedule. Messages are lost, duplicated,
+//! delayed and reordered. Nodes crash and lose non-durable state, lose their disks, and come back.
+//! Clocks jump, members join and leave, and the replication factor changes.
 
 pub mod clients;
 mod clocks;
@@ -53,22 +54,22 @@ use transfers::Transfers;
 pub const MS: u64 = 1_000;
 pub const S: u64 = 1_000_000;
 pub const GROUP: &str = "group-x";
-/// How far clocks that are right differ.
+/// Maximum difference between right clocks.
 pub const CLOCK_SPREAD_MS: u64 = 400;
 
-/// Bugs that a test can switch on: in the core, and in the shell around it.
+/// Fault flags for the state machine and for the runtime around it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PlantedBugs {
     pub core: RegisterFaults,
-    /// A node forgets the configurations that it has adopted.
+    /// A node forgets its installed configurations.
     pub epoch_is_not_durable: bool,
-    /// A node does not delete the registers that it does not have to keep any more.
+    /// A node does not delete the registers of which it is no longer a replica.
     pub no_purge: bool,
-    /// A node whose disk is lost comes back as if nothing had happened.
+    /// A node that lost its disk comes back under the same incarnation.
     pub amnesia: bool,
-    /// Tombstones are removed even if older fast writes may still arrive.
+    /// Tombstones are purged although older fast writes may still arrive.
     pub no_watermark: bool,
-    /// The simulation does not check the disk before a reply leaves. So it is the oracle that has to find the mistake.
+    /// Disables the durability check on outgoing responses, so that the oracle has to find the bug.
     pub blind: bool,
     pub boots: BootBugs,
 }
@@ -84,17 +85,17 @@ impl PlantedBugs {
         boots: BootBugs::NONE,
     };
 
-    /// Whether these mistakes show only where stores refuse. Other mistakes are looked for without that.
+    /// Returns whether these bugs need store refusals to show. Runs for other bugs have none.
     pub fn needs_full_disks(&self) -> bool {
         self.core.declined_by_some
     }
 
-    /// Whether these mistakes show only where state is used again.
+    /// Returns whether these bugs need rollbacks or clones to show.
     pub fn needs_clones(&self) -> bool {
         self.boots != BootBugs::NONE || self.core.eligible_at_once || self.core.eligible_by_majority
     }
 
-    /// Whether these mistakes show only where objects go to other groups.
+    /// Returns whether these bugs need transfers between groups to show.
     pub fn needs_transfers(&self) -> bool {
         let core = self.core;
         core.sealed_serves
@@ -104,52 +105,53 @@ impl PlantedBugs {
             || core.forgets_homes
     }
 
-    /// Whether these mistakes show only where objects are moved.
+    /// Returns whether these bugs need moves to show.
     pub fn needs_moves(&self) -> bool {
         self.core.moves_any_base || self.core.same_value_unchecked
     }
 
-    /// Whether these mistakes show only where bytes change on their way. Other mistakes are looked for without that.
+    /// Returns whether these bugs need corruption in transit to show. Runs for other bugs have
+    /// none.
     pub fn needs_transit_corruption(&self) -> bool {
         self.core.unchecked_value
     }
 
-    /// Whether these mistakes show only where registers do not read back.
+    /// Returns whether these bugs need corruption on disk to show.
     pub fn needs_disk_corruption(&self) -> bool {
         self.core.damage_is_absence || self.core.damage_counts
     }
 
-    /// Whether these mistakes lose fast writes. Then the run has more fast writes.
+    /// Returns whether these bugs lose fast writes. The run then has more of them.
     pub fn needs_fast_writes(&self) -> bool {
         self.no_watermark || self.core.expire_as_newest
     }
 }
 
-/// The parameters of a run. The seed decides them.
+/// The parameters of a run, drawn from its seed.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub machines: usize,
     pub replication_factor: u32,
     pub loss: f64,
     pub dup: f64,
-    /// The probability that a message takes long.
+    /// Probability of a long message delay.
     pub late: f64,
     pub late_us: u64,
     pub delay_us: u64,
     pub fsync_us: u64,
-    /// The share that each kind of fault has.
+    /// Relative weights of the fault kinds.
     pub crash: u32,
     pub cut: u32,
     pub change: u32,
     pub clock: u32,
     pub wipe: u32,
     pub factor: u32,
-    /// How often one object is chosen rather than any.
+    /// Probability of choosing the hot object.
     pub hot: f64,
     pub operations_max: usize,
     pub steps: usize,
     pub step_delay_us: u64,
-    /// Disks are put back and copied; these faults draw from this seed.
+    /// Enables rollback and clone faults, with this seed.
     pub clone_seed: Option<u64>,
     pub options: RegisterOptions,
 }
@@ -202,17 +204,17 @@ pub enum SimEvent {
     Deliver { from: usize, bytes: Vec<u8>, stamp: Option<Box<Stamp>> },
     /// The oldest job of a process is durable.
     Stored,
-    /// The store has refused what it was to keep.
+    /// The store has refused a write.
     Refused(Ticket),
-    /// A timer of a process.
+    /// A process's timer fires.
     Tick,
-    /// A member hears from the group's table.
+    /// A member receives the group table's configurations.
     Learn,
-    /// The group's table hears from a member.
+    /// The group table receives a member's rescan report.
     Acknowledge { incarnation: u64, epoch: u64 },
     /// A crashed process starts again.
     Start,
-    /// A process says to the others how far it is.
+    /// A process sends its durable sequence numbers to the others.
     Heartbeat,
 }
 
@@ -220,7 +222,7 @@ struct QueuedEvent {
     at: u64,
     seq: u64,
     node: usize,
-    /// Which start of the process it is for; `None` = whichever runs then.
+    /// The process generation that the event is for; `None` = whichever runs then.
     generation: Option<u64>,
     what: SimEvent,
 }
@@ -242,7 +244,7 @@ impl Ord for QueuedEvent {
     }
 }
 
-/// The group and everything in it.
+/// The simulated group, network and oracle.
 pub struct World {
     pub now: u64,
     pub rng: SmallRng,
@@ -252,10 +254,10 @@ pub struct World {
     pub table: GroupTable,
     pub oracle: Oracle,
     pub cut: BTreeSet<(usize, usize)>,
-    /// Until when a machine's messages are slow.
+    /// For each machine, the time until which its messages are slow.
     pub slow_until: Vec<u64>,
     pub is_healed: bool,
-    /// How much later it is on all clocks.
+    /// Offset added to all wall clocks.
     pub later_ms: i64,
     pub full_disks: FullDisks,
     pub clones: Option<DiskClones>,
@@ -265,7 +267,7 @@ pub struct World {
     pub steps: u64,
     pub trace: bool,
     queue: BinaryHeap<Reverse<QueuedEvent>>,
-    /// What waits for a machine that stands still.
+    /// Events held back for a frozen machine.
     held: Vec<QueuedEvent>,
     seq: u64,
 }
@@ -336,7 +338,7 @@ impl World {
         self.machines.iter().position(|machine| machine.id == node)
     }
 
-    /// The time on the clocks of a machine.
+    /// Returns a machine's current clocks.
     pub fn clocks(&mut self, n: usize) -> Now {
         let machine = &self.machines[n];
         Now {
@@ -357,17 +359,18 @@ impl World {
         (now_ms + self.machines[n].wall_offset_ms) as u64
     }
 
-    /// Where wall clocks start.
+    /// Initial wall-clock time.
     const START_MS: i64 = 100_000_000;
 
-    /// Whether the clock of a machine is further off the others than is allowed.
+    /// Returns whether a machine's clock offset exceeds the allowed skew.
     pub fn has_wrong_clock(&self, n: usize) -> bool {
         self.machines[n].wall_offset_ms.unsigned_abs() > Skew::default().max_ms
     }
 
-    /// What the clocks of all machines show, for the oracle, in seconds: the least, and the latest that one of those that are right can
-    /// show. An object may be there as long as one clock holds it alive, and ends by the right ones alone (rule 21). Only a replica
-    /// that is the only one has nobody to ask.
+    /// Returns the oracle's wall-clock bounds in seconds: the earliest clock, and the latest that a
+    /// right clock can show. An object may exist while any clock considers it alive, and only right
+    /// clocks expire it (rule 21). The exception is a sole replica, which has no other clock to
+    /// consult.
     pub fn wall_bounds(&self) -> (u64, u64) {
         let all = || (0..self.machines.len()).map(|n| self.wall_ms(n) / 1_000);
         let right = (Self::START_MS as u64 + self.now / MS + CLOCK_SPREAD_MS) / 1_000;
@@ -383,7 +386,7 @@ impl World {
         (all().min().unwrap_or(right), latest)
     }
 
-    /// Runs until a time.
+    /// Runs until time `end`.
     pub fn run_until(&mut self, end: u64) {
         while self.queue.peek().is_some_and(|Reverse(item)| item.at <= end) {
             let Some(Reverse(item)) = self.queue.pop() else { break };
@@ -402,7 +405,7 @@ impl World {
         self.now = end;
     }
 
-    /// A machine that stood still goes on.
+    /// Releases the events held back for a frozen machine.
     pub fn thaw(&mut self) {
         for mut item in std::mem::take(&mut self.held) {
             item.at = item.at.max(self.now);
@@ -410,7 +413,7 @@ impl World {
         }
     }
 
-    /// Machines have other places from now on.
+    /// Remaps the machine indices in all queued events.
     pub fn rename_machines(&mut self, other: impl Fn(usize) -> usize) {
         let queue = std::mem::take(&mut self.queue).into_iter().map(|Reverse(item)| item);
         let rename = |mut item: QueuedEvent| {
@@ -442,9 +445,9 @@ impl World {
         }
     }
 
-    /// Sends a message: it may be lost, doubled or late.
+    /// Sends a message, which may be lost, duplicated or delayed.
     pub fn send(&mut self, from: usize, to: NodeId, message: &RegisterMessage) {
-        let Some(mut to) = self.index_of(to) else { panic!("a message to nobody") };
+        let Some(mut to) = self.index_of(to) else { panic!("a message to an unknown node") };
         let stamp = self.stamp(from, false);
         if stamp.is_some() {
             to = self.original_or_clone(to);
@@ -497,7 +500,7 @@ impl World {
         self.step(to, RegisterEvent::Received { from, message, trace: TraceContext::default() });
     }
 
-    /// Gives an event to the process of a machine, and carries out its effects.
+    /// Steps a machine's process with an event, and executes the effects.
     pub fn step(&mut self, n: usize, event: RegisterEvent) {
         count_step(&mut self.steps);
         let now = self.clocks(n);
@@ -525,13 +528,13 @@ impl World {
     }
 }
 
-/// The objects of a run: `count` of one kind.
+/// Returns the id of the `n`th object of one kind.
 pub fn object(kind: char, n: usize) -> ObjectId {
     let _ = SHARDS;
     ObjectId::parse(&format!("{kind}{n}")).unwrap()
 }
 
-/// The version right below.
+/// Returns the next lower version.
 pub fn below(version: Version) -> Version {
     match version.node.checked_sub(1) {
         Some(node) => Version { node, ..version },

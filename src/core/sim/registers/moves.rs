@@ -1,6 +1,7 @@
-//! Objects that are moved while others write them. Some moves are safe, others come from a node's outbox with a version of their own.
-//! The oracle holds all ballots and versions to one value, as ever: so a move that changed more than the position would be found there.
-//! In the end no object stands where it was before an acknowledged move.
+//! Moves that run concurrently with writes. Some are safe; others come from an outbox with their
+//! own version. The oracle still requires one value per ballot and version, so it catches a move
+//! that changes more than the position. At the end, no object may have a position older than an
+//! acknowledged move.
 
 use std::collections::BTreeMap;
 
@@ -24,16 +25,17 @@ use super::{
 };
 use crate::sim::linearizability::{Action, Outcome};
 
-/// What a run knows of moves.
+/// State of the moves in a run.
 pub struct Moves {
     rng: SmallRng,
-    /// The newest move of each object that was acknowledged, or has left its outbox, and when that was.
+    /// The version and time of each object's newest move that was acknowledged or has left its
+    /// outbox.
     done: BTreeMap<ObjectId, (Version, u64)>,
     pub count: u64,
 }
 
 impl World {
-    /// A run in which objects are moved.
+    /// Creates a run with moves.
     pub fn with_moves(seed: u64, bugs: PlantedBugs) -> Self {
         let mut world = Self::new(seed, bugs);
         let rng = SmallRng::seed_from_u64(seed.wrapping_mul(41) ^ 0x6d76);
@@ -41,7 +43,7 @@ impl World {
         world
     }
 
-    /// Moves an object now and then.
+    /// Moves a random object, if the run has moves.
     pub fn move_one(&mut self) {
         let Some(moves) = &mut self.moves else { return };
         let objects = safe_objects();
@@ -57,7 +59,7 @@ impl World {
         self.begin(n, &id, operation, 2 * S, PendingRequest::Move(id.clone()));
     }
 
-    /// The version that an outbox gives a move.
+    /// Returns the version that an outbox would give a move.
     fn fast_move_version(&mut self, n: usize, id: &ObjectId) -> Version {
         let wall = self.clocks(n).wall;
         let machine = &mut self.machines[n];
@@ -66,7 +68,7 @@ impl World {
         machine.fast_version(wall, seen)
     }
 
-    /// A move has ended.
+    /// Records the outcome of a move.
     pub fn on_moved(&mut self, id: ObjectId, ended: &RegisterOutcome) {
         let now = self.now;
         let Some(moves) = &mut self.moves else { return };
@@ -87,12 +89,12 @@ impl World {
         };
         let moved = object.position.as_ref().map(|position| position.version);
         let history = &self.oracle.histories[id].operations;
-        // What was forgotten and created again never had a position.
+        // An object that was purged and recreated has no position.
         let was_gone = || {
             history.iter().any(|did| matches!(did.action, Action::Delete { .. } | Action::Expire))
         };
-        // What has expired may be created again by a clock that is behind that of the mover: then the move is the newer one of the two,
-        // and was of the object before.
+        // An expired object may be recreated by a clock that is behind the mover's. The move then
+        // has the newer version, but belonged to the previous object.
         let is_recreated = || {
             can_expire(id)
                 && history.iter().any(|did| match did.ended {
@@ -109,7 +111,7 @@ impl World {
     }
 }
 
-/// An entry of the outbox reads back as the move that it was made of.
+/// An outbox entry decodes to the move that it was made from.
 #[test]
 fn outbox_move_entry_decodes_as_move() {
     let id = super::object('s', 0);

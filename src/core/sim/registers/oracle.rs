@@ -1,5 +1,5 @@
-//! The oracle: records all requests and answers, asserts after each that no version and no ballot stands for two values, and
-//! checks the histories at the end.
+//! The oracle: records all requests and responses, asserts after each that no version or ballot
+//! identifies two values, and checks the histories for linearizability at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,29 +14,30 @@ use crate::{
 use super::host::{Job, PendingRequest};
 use crate::sim::linearizability::{Action, History, Operation, Outcome, Seen, Token, Verdict};
 
-/// How many steps the search for an order may take.
+/// Step limit of the search for a linearization.
 const SEARCH_MAX: usize = 200_000;
 
 #[derive(Default)]
 pub struct Oracle {
     pub histories: BTreeMap<ObjectId, History>,
-    /// Operations that did not happen, by their places in the history.
+    /// Operations that did not happen, by history index.
     not_done: BTreeSet<(ObjectId, usize)>,
-    /// Versions that refusals contained. Their writes are looked up at the end.
+    /// Versions reported in refusals. Their writes are looked up at the end.
     refusal_versions: Vec<(ObjectId, usize, Version)>,
     /// The value of each ballot.
     values: BTreeMap<(ObjectId, Ballot), Value>,
     /// The write of each version.
     tokens: BTreeMap<(ObjectId, Version), Token>,
-    /// The versions that clients got, with their writes. A write that is decided late may have been offered under another
-    /// version before: no client gets that one.
+    /// The versions that clients observed, with their writes. A write that is decided late may have
+    /// been proposed under another version first, which no client observes.
     pub observed: BTreeMap<ObjectId, Vec<(Version, Token)>>,
-    /// Fast writes that were acknowledged and must not get lost.
+    /// Acknowledged fast writes, which must not be lost.
     pub fast: BTreeMap<ObjectId, BTreeMap<Version, Value>>,
-    /// Fast writes whose only disk was lost. They may be there, or not.
+    /// Fast writes whose only disk was lost. They may or may not have been merged.
     pub maybe_lost: BTreeMap<ObjectId, BTreeMap<Version, Value>>,
     pub purges: BTreeMap<ObjectId, Version>,
-    /// Objects whose newest value was lost with the majority of their replicas: nothing is promised of them.
+    /// Objects whose newest value was lost with the majority of their replicas. No guarantee
+    /// applies to them.
     pub broken: BTreeSet<ObjectId>,
     next_token: Token,
     pub messages: u64,
@@ -53,12 +54,12 @@ pub struct Oracle {
     pub gave_up: u64,
 }
 
-/// The number that a value carries.
+/// Decodes the token in a value.
 pub fn token_of(value: &[u8]) -> Token {
     Token::from_le_bytes(value.try_into().unwrap())
 }
 
-/// A message in one short line.
+/// Formats a message as one short line.
 pub fn format_message(body: &PaxosMessage) -> String {
     let text = format!("{body:?}");
     match body {
@@ -81,7 +82,7 @@ impl Oracle {
         self.next_token
     }
 
-    /// A client sends a request. Returns the place in the object's history.
+    /// Records a request. Returns its index in the object's history.
     pub fn on_invoked(
         &mut self,
         id: &ObjectId,
@@ -96,7 +97,7 @@ impl Oracle {
         history.operations.len() - 1
     }
 
-    /// A client gets an answer.
+    /// Records a response.
     pub fn on_completed(
         &mut self,
         id: &ObjectId,
@@ -128,7 +129,7 @@ impl Oracle {
                 Outcome::Refused(Seen::Unspecified)
             }
             RegisterOutcome::Refused(WriteRefusal::IdempotencyKeyReused { .. }) => {
-                panic!("{id}: no client has named its request")
+                panic!("{id}: no client used an idempotency key")
             }
             RegisterOutcome::Read(object) => {
                 let token = object.as_ref().map(|object| token_of(&object.value));
@@ -148,7 +149,7 @@ impl Oracle {
                 return;
             }
             RegisterOutcome::Unrecoverable => {
-                assert!(self.broken.contains(id), "{id} is taken for lost");
+                assert!(self.broken.contains(id), "{id} is wrongly reported as unrecoverable");
                 self.not_done.insert((id.clone(), index));
                 return;
             }
@@ -172,7 +173,7 @@ impl Oracle {
         operation.ended = Some((now, outcome));
     }
 
-    /// The clocks show this while these requests run.
+    /// Widens the wall-clock bounds of these pending requests.
     pub fn observe_clocks<'a>(
         &mut self,
         requests: impl Iterator<Item = &'a PendingRequest>,
@@ -185,7 +186,7 @@ impl Oracle {
         }
     }
 
-    /// A job is on the disk now. What never was durable does not count.
+    /// Records a durable job. Values that never became durable do not count.
     pub fn on_persisted(&mut self, job: &Job) {
         let Job::Persist(_, _, writes) = job else { return };
         for (id, register) in writes {
@@ -209,19 +210,19 @@ impl Oracle {
         }
     }
 
-    /// Returns the newest ballot under which an object was ever accepted.
+    /// Returns the highest ballot under which an object was ever accepted.
     pub fn newest(&self, id: &ObjectId) -> Option<Ballot> {
         self.values.keys().filter(|(of, _)| of == id).map(|(_, ballot)| *ballot).max()
     }
 
-    /// A fast write is acknowledged.
+    /// Records an acknowledged fast write.
     pub fn written_fast(&mut self, id: &ObjectId, value: &Value) {
         let version = value.version().unwrap();
         self.fast.entry(id.clone()).or_default().insert(version, value.clone());
     }
 
-    /// A fast write of a wrong clock gets another version. It comes after all that is there, and so after all that was removed, whatever
-    /// version that had.
+    /// Records the new version of a fast write from a wrong clock. It is ordered after the current
+    /// value, and therefore after all purged values, whatever their versions.
     pub fn renewed(&mut self, id: &ObjectId, old: Version, value: &Value) {
         let removed = self.purges.get(id).copied();
         let fast = self.fast.entry(id.clone()).or_default();
@@ -229,7 +230,7 @@ impl Oracle {
         self.written_fast(id, value);
     }
 
-    /// Fast writes are gone with their disk.
+    /// Records fast writes that were lost with their disk.
     pub fn lost(&mut self, entries: Vec<(ObjectId, Value)>) {
         for (id, value) in entries {
             let version = value.version().unwrap();
@@ -238,14 +239,14 @@ impl Oracle {
         }
     }
 
-    /// A tombstone was removed.
+    /// Records a purged tombstone.
     pub fn on_purged(&mut self, id: &ObjectId, version: Version) {
         self.drops += 1;
         let last = self.purges.entry(id.clone()).or_default();
         *last = (*last).max(version);
     }
 
-    /// Checks that the newest fast write of an object is what is there in the end.
+    /// Checks that an object's final value is its newest fast write.
     pub fn check_fast(&self, id: &ObjectId, found: &Value) -> Result<(), String> {
         let none = BTreeMap::new();
         let fast = self.fast.get(id).unwrap_or(&none);
@@ -258,7 +259,8 @@ impl Oracle {
             _ => true,
         });
         let is_gone = !matches!(found, Value::Live(_));
-        // What took the place of something that was gone says that it has no position.
+        // A value that replaced a deleted object has an explicitly empty position, so ignore
+        // positions.
         let is_it = |value: &&Value| {
             let of = |value: &Value| match value {
                 Value::Live(object) => Value::Live(Object { position: None, ..object.clone() }),
@@ -269,15 +271,15 @@ impl Oracle {
         if (is_gone && may_be_gone) || allowed.iter().any(is_it) {
             return Ok(());
         }
-        Err(format!("{id}: the newest fast write is {value:?}, and what is there is {found:?}"))
+        Err(format!("{id}: the newest fast write is {value:?}, but the final value is {found:?}"))
     }
 
-    /// Checks that no fast write is newer than what is there, or than what was removed.
+    /// Checks that no fast write is newer than both the final value and the last purged tombstone.
     pub fn check_not_older(&self, id: &ObjectId, found: &Value) -> Result<(), String> {
         let newest = self.fast.get(id).and_then(|fast| fast.last_key_value());
         let Some((newest, value)) = newest else { return Ok(()) };
         if !matches!((value, found), (Value::Live(_), _) | (_, Value::Live(_))) {
-            // A tombstone may have been removed without a report.
+            // A tombstone may have been purged without a report.
             return Ok(());
         }
         let last = found.version().max(self.purges.get(id).copied());
@@ -290,7 +292,8 @@ impl Oracle {
     /// Checks all histories.
     pub fn check(&mut self) -> Result<(), String> {
         for (id, index, version) in std::mem::take(&mut self.refusal_versions) {
-            // An unknown version was never in a register: another change was decided in the same round.
+            // An unknown version was never in a register: a later change in the same round replaced
+            // it.
             let Some(token) = self.tokens.get(&(id.clone(), version)) else { continue };
             let operation = &mut self.histories.get_mut(&id).unwrap().operations[index];
             if let Some((_, outcome)) = &mut operation.ended {

@@ -1,5 +1,5 @@
-//! What a proposer does when messages come twice, when the epoch changes during its round, and when other nodes write the same
-//! object. One schedule each.
+//! Proposer behaviour under duplicate messages, epoch changes and contention, with one schedule
+//! each.
 
 use std::collections::BTreeMap;
 
@@ -33,13 +33,13 @@ impl Scenario {
         matches!(self.ended.get(&(n, op)), Some(RegisterOutcome::Written { .. }))
     }
 
-    /// Messages of a node that are not delivered yet.
+    /// Returns a node's undelivered messages.
     fn waiting_from(&self, n: usize) -> Vec<&RegisterMessage> {
         self.net.iter().filter(|(from, ..)| *from == n).map(|(.., message)| message).collect()
     }
 }
 
-/// A second round of a node waits for the end of the first one (rule 5).
+/// A node's second round waits for its first to end (rule 5).
 #[test]
 fn one_round_per_object_runs_at_a_time() {
     let mut scenario = scenario();
@@ -57,7 +57,8 @@ fn one_round_per_object_runs_at_a_time() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// The second of two creates asks only who was quick to promise. All replicas get the value, and none is waited for long.
+/// The second of two creates prepares only at the fastest quorum. All replicas get the value, and a
+/// late one delays it only briefly.
 #[test]
 fn thrifty_create_widens_on_timeout() {
     for is_late in [false, true] {
@@ -81,7 +82,7 @@ fn thrifty_create_widens_on_timeout() {
     }
 }
 
-/// A round that had offered its value in one epoch asks again in the next, before it offers anything there (rule 5).
+/// A round that proposed in one epoch runs phase 1 again before it proposes in the next (rule 5).
 #[test]
 fn round_restarts_on_epoch_change() {
     let members = [0, 1, 2, 3];
@@ -101,7 +102,7 @@ fn round_restarts_on_epoch_change() {
     for n in [1, 2, 3] {
         scenario.configure(n);
     }
-    // What was on its way in the old epoch does nothing any more.
+    // A delayed message from the old epoch has no effect.
     scenario.receive(0, 1, late);
     assert!(matches!(scenario.held(1), None | Some(Value::Absent)));
     scenario.deliver_all();
@@ -109,8 +110,8 @@ fn round_restarts_on_epoch_change() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// The prepare message arrives a second time, after the accept. It meets the round's own promise, and both replicas answer with a conflict
-/// (rule 5). The round goes on.
+/// A duplicate prepare arrives after the accept. It meets the round's own promise, and both
+/// replicas respond with a conflict (rule 5). The round continues.
 #[test]
 fn duplicate_prepare_is_no_conflict() {
     let mut scenario = scenario();
@@ -131,8 +132,8 @@ fn duplicate_prepare_is_no_conflict() {
     assert_eq!(scenario.actors[0].registers.counts().conflicts, 0);
 }
 
-/// A node that is no replica does not know what the replicas have promised since its last round, and a replica with a newer
-/// promise knows that the old one is void. The rounds of both begin with phase 1, whatever was promised with the last round (rule 11).
+/// A non-replica cannot know what the replicas have promised since its last round. A replica with a
+/// newer promise knows that the piggybacked one is void. Both start with phase 1 (rule 11).
 #[test]
 fn only_replica_uses_piggybacked_promise() {
     let members = [0, 1, 2, 3];
@@ -160,14 +161,14 @@ fn only_replica_uses_piggybacked_promise() {
     assert!(!sent.is_empty() && sent.iter().all(asks), "{sent:?}");
 }
 
-/// All members read an object whose replicas do not have the same, again and again at the same moment, over a slow network. Returns
-/// after how many milliseconds all of them had an answer.
+/// All members repeatedly and simultaneously read an object whose replicas disagree, over a slow
+/// network. Returns the milliseconds until all of them had a result.
 fn contended_read_duration_ms(delay_ms: u64, seed: u64) -> Option<u64> {
     const LIMIT_US: u64 = 1_900 * MS;
     let members = [0, 1, 2, 3, 4];
     let mut scenario = Scenario::new(5, &members, RegisterFaults::NONE);
     scenario.id = object_on(&[0, 1, 2], &members);
-    // Two of the replicas have accepted a value that no other one has, and were started again.
+    // Two replicas have each accepted a value that no other has, and were restarted.
     for n in [0, 1] {
         scenario.raise_counter(1);
         scenario.client(n, put(n as u64 + 1));
@@ -205,8 +206,8 @@ fn contended_read_duration_ms(delay_ms: u64, seed: u64) -> Option<u64> {
     None
 }
 
-/// Each member has a round of its own for its read, and all begin at the same moment. If they waited for less than a round takes
-/// before they tried again, or forgot how often they had met, none of them would ever end where messages take long.
+/// Each member runs its own round for its read, and all start at once. On a slow network they would
+/// livelock if their backoff were shorter than a round, or if they forgot their conflict count.
 #[test]
 fn contending_rounds_finish_on_slow_network() {
     for (delay_ms, limit_ms) in [(5, 1_000), (100, 10_000), (400, 30_000)] {

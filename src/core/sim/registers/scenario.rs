@@ -1,5 +1,5 @@
-//! Schedules written by hand, for cases that random ones seldom reach. The test decides when each message is delivered. Every
-//! write is durable at once.
+//! Harness for scripted schedules, for cases that random runs rarely reach. The test decides when
+//! each message is delivered. Every write is durable at once.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -30,7 +30,6 @@ use crate::sim::linearizability::{
     Action, Condition as ModelCondition, History, Operation, Outcome, Seen, Token, Verdict,
 };
 
-/// A kind of message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Prepare,
@@ -89,7 +88,7 @@ impl RegisterEnv for ActorEnv<'_> {
     }
 }
 
-/// A few nodes, and the messages that wait between them.
+/// A few nodes and their undelivered messages.
 pub struct Scenario {
     pub actors: Vec<Actor>,
     pub net: VecDeque<(usize, usize, RegisterMessage)>,
@@ -97,26 +96,27 @@ pub struct Scenario {
     pub ended: BTreeMap<(usize, OpId), RegisterOutcome>,
     pub rescanned: BTreeSet<(usize, u64)>,
     pub left_behind: BTreeSet<usize>,
-    /// The request that all orders belong to.
+    /// The trace context of all submitted operations.
     pub trace: TraceContext,
-    /// Nodes that no link reaches.
+    /// Unreachable nodes.
     pub cut_off: BTreeSet<usize>,
-    /// What the stores of nodes refuse, and whether the nodes know.
+    /// For each affected node: what its store refuses, and whether the node knows in advance.
     pub full: BTreeMap<usize, (Declined, bool)>,
     /// The object that the schedule uses.
     pub id: ObjectId,
     pub sent: usize,
     pub now: u64,
     pub wall_s: u64,
-    /// How far the clocks of some nodes are ahead.
+    /// Clock offsets by node.
     pub ahead_s: BTreeMap<usize, i64>,
-    /// Switches on a bug of the shell: registers that a node does not have to keep any more are not deleted.
+    /// Planted runtime bug: a node does not delete the registers of which it is no longer a
+    /// replica.
     pub no_purge: bool,
     options: RegisterOptions,
     next_op: OpId,
     history: History,
     history_indices: BTreeMap<(usize, OpId), usize>,
-    /// The operations that were not done.
+    /// History indices of the operations that did not happen.
     undone: BTreeSet<usize>,
     versions: BTreeMap<Version, Token>,
     time: u64,
@@ -130,7 +130,8 @@ pub fn nodes(which: &[usize]) -> BTreeSet<NodeId> {
     which.iter().map(|n| node(*n)).collect()
 }
 
-/// An object that these members keep, best first, if three of `members` keep each.
+/// Returns an object id with these replicas, in rank order, among `members` at replication factor
+/// 3.
 pub fn object_on(replicas: &[usize], members: &[usize]) -> ObjectId {
     let names = (0..).map(|n| ObjectId::parse(&format!("o{n}")).unwrap());
     let wanted: Vec<_> = replicas.iter().map(|n| node(*n)).collect();
@@ -185,7 +186,7 @@ impl Scenario {
         scenario
     }
 
-    /// The table changes to a joint configuration.
+    /// Appends a joint configuration to the chain.
     pub fn enter_joint(&mut self, members: &[usize]) {
         let last = self.chain.last().unwrap();
         let old = OldConfiguration {
@@ -203,7 +204,7 @@ impl Scenario {
         self.chain.push(next);
     }
 
-    /// A forced change: the table goes on without some members.
+    /// Appends a forced configuration in which these members are lost.
     pub fn force(&mut self, lost: &[usize]) {
         let mut next = self.chain.last().unwrap().clone();
         next.epoch += 1;
@@ -215,14 +216,14 @@ impl Scenario {
         self.chain.push(next);
     }
 
-    /// The table changes to a stable configuration.
+    /// Appends the stable configuration to the chain.
     pub fn leave_joint(&mut self) {
         let last = self.chain.last().unwrap();
         let next = Configuration { epoch: last.epoch + 1, old: None, ..last.clone() };
         self.chain.push(next);
     }
 
-    /// Gives the table to a node.
+    /// Delivers the chain to a node.
     pub fn configure(&mut self, n: usize) {
         self.step(n, RegisterEvent::Configured { chain: self.chain.clone() });
     }
@@ -308,14 +309,14 @@ impl Scenario {
         }
     }
 
-    /// Ends a process and starts it again.
+    /// Restarts a node from its disk.
     pub fn restart(&mut self, n: usize) {
         let actor = &mut self.actors[n];
         actor.registers = Registers::new(owner(n), actor.state.clone(), None, self.options.clone());
         self.step(n, RegisterEvent::Tick);
     }
 
-    /// Sends a request that is not a client's.
+    /// Submits an operation without recording it in the history.
     pub fn submit(&mut self, n: usize, operation: RegisterOp) -> OpId {
         self.submit_with_timeout(n, operation, 1_000 * S)
     }
@@ -329,12 +330,12 @@ impl Scenario {
         op
     }
 
-    /// A client sends an operation.
+    /// Submits a client operation and records it in the history.
     pub fn client(&mut self, n: usize, action: Action) -> OpId {
         self.client_with_expiry(n, action, None)
     }
 
-    /// A client sends an operation. A written object may expire.
+    /// Like `client`, with an optional expiry for a write.
     pub fn client_with_expiry(&mut self, n: usize, action: Action, expires: Option<u64>) -> OpId {
         self.time += 1;
         let wall = (self.wall_s, self.wall_s);
@@ -386,7 +387,7 @@ impl Scenario {
         self.client(n, Action::Read)
     }
 
-    /// Removes the tombstone that a node holds.
+    /// Purges the tombstone that a node holds.
     pub fn purge(&mut self, n: usize) -> OpId {
         let version = self.actors[n].disk[&self.id].value.version().unwrap();
         self.submit(n, RegisterOp::PurgeTombstone(version))
@@ -422,7 +423,7 @@ impl Scenario {
         operation.ended = Some((self.time, outcome));
     }
 
-    /// Removes the oldest such message from the network, and returns it.
+    /// Removes the oldest matching message from the network, and returns it.
     pub fn lose(&mut self, from: usize, to: usize, kind: Kind) -> RegisterMessage {
         let is_it = |(f, t, message): &(usize, usize, RegisterMessage)| {
             (*f, *t) == (from, to) && message_kind(&message.body) == kind
@@ -434,7 +435,7 @@ impl Scenario {
         self.net.remove(index).unwrap().2
     }
 
-    /// Delivers the oldest such message.
+    /// Delivers the oldest matching message.
     pub fn deliver(&mut self, from: usize, to: usize, kind: Kind) {
         let message = self.lose(from, to, kind);
         self.receive(from, to, message);
@@ -446,7 +447,7 @@ impl Scenario {
         self.step(to, RegisterEvent::Received { from: node(from), message, trace });
     }
 
-    /// Delivers a request and its answer.
+    /// Delivers a request and its response.
     pub fn round_trip(&mut self, from: usize, to: usize, kind: Kind) {
         let before = self.net.len();
         self.deliver(from, to, kind);
@@ -460,14 +461,14 @@ impl Scenario {
         }
     }
 
-    /// Delivers all messages, and all that follow from them.
+    /// Delivers messages until none remain.
     pub fn deliver_all(&mut self) {
         while let Some((from, to, message)) = self.net.pop_front() {
             self.receive(from, to, message);
         }
     }
 
-    /// Delivers everything among some nodes; the rest waits.
+    /// Delivers all messages among these nodes; the rest wait.
     pub fn deliver_among(&mut self, which: &[usize]) {
         let is_among = |(from, to, _): &(usize, usize, RegisterMessage)| {
             which.contains(from) && which.contains(to)
@@ -478,18 +479,18 @@ impl Scenario {
         }
     }
 
-    /// Loses all messages.
     pub fn lose_all(&mut self) {
         self.net.clear();
     }
 
-    /// Lets some time pass at a node.
+    /// Advances time and ticks one node.
     pub fn advance(&mut self, n: usize, us: u64) {
         self.now += us;
         self.step(n, RegisterEvent::Tick);
     }
 
-    /// Reads at a node that can talk to one other replica alone. That replica holds something else, so a round has to decide.
+    /// Reads at a node that can reach only one other replica. That replica holds a different value,
+    /// so a round has to decide.
     pub fn read_with(&mut self, n: usize, other: usize) {
         self.read(n);
         self.round_trip(n, other, Kind::Query);
@@ -498,12 +499,12 @@ impl Scenario {
         self.deliver_among(&[n, other]);
     }
 
-    /// Loses all messages but those between two nodes.
+    /// Loses all messages except those between two nodes.
     pub fn lose_all_except(&mut self, a: usize, b: usize) {
         self.net.retain(|(from, to, _)| (*from, *to) == (a, b) || (*from, *to) == (b, a));
     }
 
-    /// Lets time pass at a node until it begins a new round. What it sends again before that is lost.
+    /// Advances time until a node starts a new ballot. Its resends until then are lost.
     pub fn retry(&mut self, n: usize) {
         for _ in 0..40 {
             let before: Vec<_> = self.net.iter().cloned().collect();
@@ -522,14 +523,14 @@ impl Scenario {
             }
             self.net = before.into();
         }
-        panic!("n{n} does not begin anew");
+        panic!("n{n} does not start a new ballot");
     }
 
-    /// A node hears, in place of an answer to its oldest question to another one, of a counter that is far ahead. It begins
-    /// anew.
+    /// Responds to a node's oldest prepare to `other` with a conflict whose counter is far ahead,
+    /// and lets the node retry.
     pub fn inject_high_conflict(&mut self, n: usize, other: usize) {
         let mut message = self.lose(n, other, Kind::Prepare);
-        let PaxosMessage::Prepare { id, ballot, .. } = message.body else { panic!("no question") };
+        let PaxosMessage::Prepare { id, ballot, .. } = message.body else { panic!("not a prepare") };
         let promised = Ballot { counter: 1 << 40, ..ballot };
         message.body = PaxosMessage::Conflict { id, ballot, promised };
         self.lose_all();
@@ -565,12 +566,11 @@ impl Scenario {
         }
     }
 
-    /// What a node has counted.
     pub fn counts(&self, n: usize) -> ShardStats {
         self.actors[n].registers.status().counts
     }
 
-    /// The value that a node holds.
+    /// Returns the value on a node's disk.
     pub fn held(&self, n: usize) -> Option<&Value> {
         self.actors[n].disk.get(&self.id).map(|register| &register.value)
     }

@@ -1,4 +1,5 @@
-//! One schedule for each mistake that random schedules seldom find. Without the mistake the same schedule is correct.
+//! One schedule for each planted bug that random runs rarely find. Without the bug, the same
+//! schedule is correct.
 
 use crate::{
     model::time::MonotonicUs,
@@ -12,7 +13,7 @@ use super::scenario::{
 };
 use crate::sim::linearizability::{Action, Condition, Token, Verdict};
 
-/// Asserts that the schedule is linearizable without the mistake, and not linearizable with it.
+/// Asserts that the schedule is linearizable without the bug, and not linearizable with it.
 fn assert_detected(
     bug: RegisterFaults,
     count: usize,
@@ -29,7 +30,7 @@ fn assert_detected(
 }
 
 impl Scenario {
-    /// An object is created and deleted, and its tombstone is at all three replicas and about to be dropped.
+    /// Creates and deletes an object, and starts to purge its tombstone at all three replicas.
     fn about_to_drop(&mut self) {
         self.create(0, 1);
         self.round_trip(0, 1, Prepare);
@@ -43,8 +44,8 @@ impl Scenario {
     }
 }
 
-/// One replica misses that a tombstone was removed. After a change of members its counter is greater than that of a new
-/// write, and the tombstone wins.
+/// One replica misses the drop of a tombstone. After a membership change, its counter is higher
+/// than that of a new write, and the tombstone wins.
 #[test]
 fn detects_ballots_without_epoch() {
     let bug = RegisterFaults { ballot_without_epoch: true, ..RegisterFaults::NONE };
@@ -69,8 +70,8 @@ fn detects_ballots_without_epoch() {
     });
 }
 
-/// A promise is given between the last acceptance of a tombstone and its removal. If the removal forgets it, two creates
-/// succeed.
+/// A replica promises a ballot between accepting a tombstone and dropping it. If the drop forgets
+/// the promise, two creates succeed.
 fn promise_before_drop(scenario: &mut Scenario, then: impl Fn(&mut Scenario)) {
     scenario.raise_counter(1);
     scenario.about_to_drop();
@@ -95,8 +96,8 @@ fn promise_before_drop(scenario: &mut Scenario, then: impl Fn(&mut Scenario)) {
     }
 }
 
-/// A replica promises a round to take no earlier one, and restarts. If it has forgotten that, it accepts both, and two creates
-/// succeed.
+/// A replica promises a ballot and restarts. If it forgets the promise, it also accepts a lower
+/// ballot, and two creates succeed.
 #[test]
 fn detects_volatile_promise() {
     let bug = RegisterFaults { volatile_promise: true, ..RegisterFaults::NONE };
@@ -133,7 +134,7 @@ fn detects_floor_from_accepted_ballot() {
 
 #[test]
 fn detects_volatile_floor() {
-    // The ceiling of promises is above every floor. It would hide the mistake.
+    // The promise ceiling is above every floor, and would hide the bug.
     let bug =
         RegisterFaults { volatile_floor: true, volatile_promise: true, ..RegisterFaults::NONE };
     assert_detected(bug, 3, &[0, 1, 2], |scenario| {
@@ -141,8 +142,8 @@ fn detects_volatile_floor() {
     });
 }
 
-/// An update is offered, and one replica accepts it. Then the object expires. If the refusal is not written back, the next
-/// reader completes the offer.
+/// One replica accepts a proposed update. Then the object expires. If the refusal is not written
+/// back, the next reader completes the proposal.
 #[test]
 fn detects_refusal_with_open_proposals() {
     let bug = RegisterFaults { refuse_with_proposals: true, ..RegisterFaults::NONE };
@@ -170,8 +171,8 @@ fn detects_refusal_with_open_proposals() {
     });
 }
 
-/// One replica accepts an offer. A reader completes it, but its own acceptance comes late. A proposer that has forgotten its
-/// first offer does not recognize its own value.
+/// One replica accepts a proposal. A reader completes it, but the reader's accept arrives late. A
+/// proposer that has forgotten its first proposal does not recognize its own value.
 #[test]
 fn detects_forgotten_proposals() {
     let bug = RegisterFaults { forget_proposals: true, ..RegisterFaults::NONE };
@@ -208,8 +209,9 @@ fn detects_forgotten_proposals() {
     });
 }
 
-/// A create is decided, but its proposer does not know it. Others delete the object, and a change of members removes every
-/// trace. A proposer that concludes that its create was never decided creates the object again.
+/// A create is decided without its proposer knowing. Others delete the object, and a membership
+/// change removes every trace. A proposer that concludes that its create was never decided creates
+/// the object again.
 #[test]
 fn detects_ignored_proposals_of_earlier_epoch() {
     create_deleted_and_purged(RegisterFaults {
@@ -258,7 +260,7 @@ fn create_deleted_and_purged(bug: RegisterFaults) {
     });
 }
 
-/// A member leaves and comes back. While it is away the object is deleted and removed.
+/// A member leaves and rejoins. Meanwhile the object is deleted and purged.
 fn leave_and_rejoin(scenario: &mut Scenario, learns_of_removal: bool) {
     scenario.deliver_all();
     let others = [0, 1, 3];
@@ -291,7 +293,7 @@ fn leave_and_rejoin(scenario: &mut Scenario, learns_of_removal: bool) {
     scenario.lose_all();
 }
 
-/// Two replicas have removed the tombstone, and the third still has the object.
+/// Two replicas have dropped the tombstone, and the third still has the object.
 #[test]
 fn detects_drop_by_majority() {
     let bug = RegisterFaults { drop_by_majority: true, ..RegisterFaults::NONE };
@@ -312,7 +314,8 @@ fn detects_drop_by_majority() {
     });
 }
 
-/// A promise that was given with an acceptance is used much later: the object is removed, at nodes that know nothing of it.
+/// A piggybacked promise is used epochs later, after the object was purged, at replicas that never
+/// knew it.
 #[test]
 fn detects_piggyback_across_epochs() {
     let bug = RegisterFaults { piggyback_across_epochs: true, ..RegisterFaults::NONE };
@@ -367,7 +370,7 @@ fn detects_skipped_configurations() {
     });
 }
 
-/// A write of an early epoch arrives at a node that has forgotten everything that came after it.
+/// An accept from an old epoch reaches a node that has forgotten everything after it.
 #[test]
 fn detects_missing_epoch_check() {
     let bug = RegisterFaults { no_epoch_check: true, ..RegisterFaults::NONE };
@@ -385,7 +388,8 @@ fn detects_missing_epoch_check() {
     });
 }
 
-/// Two of the three replicas of an object are taken for lost, and live. They have its old majority, and may not use it any more.
+/// Two of an object's three replicas are declared lost but are alive. They form its old majority,
+/// and must no longer use it.
 #[test]
 fn detects_lease_without_expiry() {
     let bug = RegisterFaults { lease_has_no_end: true, ..RegisterFaults::NONE };
@@ -419,8 +423,8 @@ fn update(token: Token) -> Action {
     Action::Write { token, condition: Condition::Is(1) }
 }
 
-/// Counters have leapt above the durable ceiling of a replica that missed it. It says for good that it does not take a value,
-/// and forgets that with a restart. A client has been told that nothing was done.
+/// Counters jump above the durable ceiling of a replica that missed the prepare. It declines a
+/// value, and forgets that in a restart. The client has been told that nothing was applied.
 #[test]
 fn detects_non_final_decline() {
     let bug = RegisterFaults { declined_is_not_final: true, ..RegisterFaults::NONE };
@@ -447,8 +451,8 @@ fn detects_non_final_decline() {
     });
 }
 
-/// A store refuses a value, and with it goes the promise that came before. Then an older round decides there, and the newer
-/// one at the others.
+/// A store refuses a value, and the preceding promise is lost with it. An older round then decides
+/// at that replica, and the newer one at the others.
 #[test]
 fn detects_promise_lost_with_refused_write() {
     let bug = RegisterFaults { undone_promise_is_lost: true, ..RegisterFaults::NONE };

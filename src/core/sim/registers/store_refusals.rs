@@ -1,5 +1,5 @@
-//! What a request is told whose replicas have stores that are full or fail: not done where that is known, unknown where it is
-//! not. One schedule each.
+//! Outcomes when replicas' stores are full or failing: declined if the operation is known not to
+//! have happened, unknown otherwise. One schedule each.
 
 use crate::register::{Declined, OpId, PaxosMessage, RegisterFaults, RegisterOutcome, Value};
 
@@ -17,7 +17,7 @@ fn put(token: u64) -> Action {
 }
 
 impl Scenario {
-    /// Three members, with an object that node 0 has written.
+    /// Creates three members with an object that node 0 has written.
     fn with_object() -> Self {
         let mut scenario = Self::new(3, &[0, 1, 2], RegisterFaults::NONE);
         let op = scenario.client(0, put(1));
@@ -66,7 +66,7 @@ fn write_without_writable_quorum_is_declined_before_proposal() {
     }
 }
 
-/// The first answers are those of stores that are full; the one that has room is heard before it is decided.
+/// The first promises come from full stores. The round waits for the replica that has space.
 #[test]
 fn round_waits_for_writable_store() {
     let mut scenario = Scenario::new(3, &[0, 1, 2], RegisterFaults::NONE);
@@ -94,7 +94,7 @@ fn delete_succeeds_when_only_objects_are_refused() {
     scenario.fill_stores(&[0, 1, 2], Declined::Writes, true);
     let refused = scenario.delete(0);
     scenario.deliver_all();
-    // There is nothing to delete: to say so needs no write.
+    // There is nothing to delete, and that refusal needs no write.
     assert!(matches!(scenario.find_outcome(refused), Some(RegisterOutcome::Refused(_))));
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
@@ -126,7 +126,7 @@ fn write_accepted_by_minority_is_unknown() {
     assert_eq!(scenario.find_outcome(op), Some(&RegisterOutcome::Unknown));
 }
 
-/// Node 2 may have accepted the value: it is silent.
+/// Node 2 is silent, and may have accepted the value.
 #[test]
 fn partial_refusal_with_silent_replica_is_unknown() {
     let mut scenario = Scenario::with_object();
@@ -155,7 +155,7 @@ fn full_minority_does_not_block_writes() {
     }
 }
 
-/// What was refused stays refused, also when another copy of the message finds room.
+/// A decline is final, even if a duplicate of the message arrives when there is space again.
 #[test]
 fn duplicate_of_declined_accept_is_rejected() {
     let mut scenario = Scenario::with_object();
@@ -171,7 +171,7 @@ fn duplicate_of_declined_accept_is_rejected() {
     assert_eq!(scenario.held(1).cloned(), before);
 }
 
-/// The store refuses one write of an object, and takes the next one, which has been built on it.
+/// The store refuses one write of an object, and accepts the next.
 #[test]
 fn sole_replica_declines_refused_write_and_recovers() {
     let mut scenario = Scenario::new(1, &[0], RegisterFaults::NONE);
@@ -190,7 +190,7 @@ fn sole_replica_declines_refused_write_and_recovers() {
     assert_eq!(scenario.verdict(), Verdict::Linearizable);
 }
 
-/// A round of another node finishes what a minority has accepted; the one whose store is full has promised no less than it said.
+/// A replica whose store refused an accept still honours the promise that it gave to that round.
 #[test]
 fn promise_survives_refused_accept() {
     let mut scenario = Scenario::with_object();
@@ -202,7 +202,7 @@ fn promise_survives_refused_accept() {
     scenario.receive(1, 2, late);
     scenario.deliver(2, 1, Decline);
     scenario.full.clear();
-    // A round from before the promise: node 2 still refuses it.
+    // Node 2 still rejects a ballot below its promise.
     scenario.client(0, put(3));
     let old = scenario.lose(0, 2, Accept);
     scenario.receive(0, 2, old);

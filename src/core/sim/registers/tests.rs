@@ -1,8 +1,9 @@
-//! Simulates the registers with many seeds. With all faults, safe operations are linearizable for each object, the newest fast
-//! write is not lost, and nothing that was deleted comes back. When the faults stop, all requests end.
+//! Runs the register simulation with many seeds. Under all faults, safe operations are linearizable
+//! per object, the newest fast write is not lost, and no deleted object comes back. Once the faults
+//! stop, all requests finish.
 //!
-//! `cargo test` runs a fixed range of seeds. `NOMAD_SOAK=N` draws N new ones, `NOMAD_SEED` runs that one alone, and
-//! `NOMAD_TRACE=1` prints every event.
+//! `cargo test` runs a fixed range of seeds. `NOMAD_SOAK=N` draws N new ones, `NOMAD_SEED` runs a
+//! single seed, and `NOMAD_TRACE=1` prints every event.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -10,18 +11,18 @@ use super::{PlantedBugs, World, clones::BootBugs};
 use crate::register::RegisterFaults;
 use rand::{TryRngCore, rngs::OsRng};
 
-/// How many seeds the fixed range has, over all tests of it.
+/// Size of the fixed seed range, over all tests that share it.
 const SEEDS: u64 = 20_000;
-/// How many broken promises are shown at once.
+/// Maximum number of failing seeds reported at once.
 const BROKEN_MAX: usize = 5;
-/// How many of them have copies of disks too.
+/// Number of seeds also run with rollbacks and clones.
 const CLONE_SEEDS: usize = 1_000;
-/// In how many of them objects travel too.
+/// Number of seeds also run with transfers.
 const TRANSFER_SEEDS: usize = 1_000;
-/// In how many of them objects are moved.
+/// Number of seeds also run with moves.
 const MOVE_SEEDS: usize = 1_000;
 
-/// One run: first with faults, then without.
+/// Runs one seed: first with faults, then without.
 fn run(seed: u64, bugs: PlantedBugs) -> World {
     let mut world = World::new(seed, bugs);
     world.inject_faults();
@@ -29,7 +30,7 @@ fn run(seed: u64, bugs: PlantedBugs) -> World {
     world
 }
 
-/// The same with disks that are put back, or copied.
+/// Like `run`, with rollbacks and clones.
 fn run_with_clones(seed: u64, bugs: PlantedBugs) -> World {
     let mut world = World::with_clones(seed, bugs);
     world.inject_faults();
@@ -37,7 +38,7 @@ fn run_with_clones(seed: u64, bugs: PlantedBugs) -> World {
     world
 }
 
-/// The same with objects that go to another group and come back.
+/// Like `run`, with transfers to another group and back.
 fn run_with_transfers(seed: u64, bugs: PlantedBugs) -> World {
     let mut world = World::with_transfers(seed, bugs);
     world.inject_faults();
@@ -45,7 +46,7 @@ fn run_with_transfers(seed: u64, bugs: PlantedBugs) -> World {
     world
 }
 
-/// The same with objects that are moved.
+/// Like `run`, with moves.
 fn run_with_moves(seed: u64, bugs: PlantedBugs) -> World {
     let mut world = World::with_moves(seed, bugs);
     world.inject_faults();
@@ -53,7 +54,7 @@ fn run_with_moves(seed: u64, bugs: PlantedBugs) -> World {
     world
 }
 
-/// Runs a seed and says what went wrong.
+/// Runs a seed in the variant that the bugs need, and returns any failure message.
 fn outcome(seed: u64, bugs: PlantedBugs) -> Result<World, String> {
     let run = match bugs {
         _ if bugs.needs_clones() => run_with_clones,
@@ -78,11 +79,12 @@ fn try_run(
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| {
-        text.parse::<u64>().unwrap_or_else(|_| panic!("{name}={text} is no unsigned number"))
+        text.parse::<u64>().unwrap_or_else(|_| panic!("{name}={text} is not an unsigned number"))
     })
 }
 
-/// The seeds of one part of the range. The parts are separate tests, so that they run in parallel.
+/// Returns the seeds of one part of the range. The parts are separate tests, so that they run in
+/// parallel.
 fn seeds(part: u64, parts: u64) -> Vec<u64> {
     if let Some(seed) = number("NOMAD_SEED") {
         return if part == 0 { vec![seed] } else { Vec::new() };
@@ -93,8 +95,8 @@ fn seeds(part: u64, parts: u64) -> Vec<u64> {
     }
 }
 
-/// Goal: no combination of crashes, lost, doubled and late messages, cut links, clock jumps, lost disks and changes of the
-/// group breaks a promise. Method: see `sim/registers/mod.rs`.
+/// Goal: no combination of crashes, lost, duplicated and delayed messages, partitions, clock jumps,
+/// lost disks and membership changes breaks a guarantee. Method: see `sim/registers/mod.rs`.
 fn assert_seeds_pass(part: u64, parts: u64) {
     let seeds = seeds(part, parts);
     println!("{} seeds from NOMAD_SEED={:?} on", seeds.len(), seeds.first());
@@ -144,12 +146,14 @@ fn assert_seeds_pass(part: u64, parts: u64) {
         damaged,
     ] = sums;
     println!(
-        "{steps} steps, {messages} messages, {responses} operations told, {unknown} unknown, {declined} declined, {changes} configurations, \
-         {forced} forced, {crashes} crashes, {wipes} disks lost, {changed} values changed on their way, {damaged} registers damaged, {drops} tombstones removed, {gave_up} searches given up"
+        "{steps} steps, {messages} messages, {responses} responses, {unknown} unknown, {declined} \
+         declined, {changes} configurations, {forced} forced, {crashes} crashes, {wipes} disks lost, \
+         {changed} values corrupted in transit, {damaged} registers corrupted, {drops} tombstones \
+         purged, {gave_up} searches given up"
     );
 }
 
-/// Goal: state that is used again after others have gone on from it is found out, and nothing acknowledged is lost. Method: see
+/// Goal: rollbacks and clones are detected, and no acknowledged write is lost. Method: see
 /// `sim/registers/clones.rs`.
 #[test]
 fn clones_and_rollbacks_preserve_linearizability() {
@@ -179,13 +183,14 @@ fn clones_and_rollbacks_preserve_linearizability() {
     }
     let [responses, unknown, changes, back, clones_started, replaced, refused] = sums;
     println!(
-        "{responses} operations told, {unknown} unknown, {changes} configurations, {back} disks put back, {clones_started} copies, {replaced} took \
-         the place, {refused} refused"
+        "{responses} responses, {unknown} unknown, {changes} configurations, {back} rollbacks, \
+         {clones_started} clones, {replaced} replaced their original, {refused} refused"
     );
 }
 
-/// Goal: an object that goes to another group and comes back is one object: safe operations in both groups are linearizable, and no
-/// register forgets what it had, promised or refused. Method: see `sim/registers/transfers.rs`.
+/// Goal: an object transferred to another group and back behaves as one object. Safe operations in
+/// both groups are linearizable, and no register forgets what it held, promised or refused. Method:
+/// see `sim/registers/transfers.rs`.
 #[test]
 fn transfers_preserve_linearizability() {
     let mut seeds = seeds(0, 1);
@@ -207,11 +212,12 @@ fn transfers_preserve_linearizability() {
     }
     let [responses, unknown, changes, moves] = sums;
     println!(
-        "{responses} operations told, {unknown} unknown, {changes} configurations, {moves} moves"
+        "{responses} responses, {unknown} unknown, {changes} configurations, {moves} transfers"
     );
 }
 
-/// Goal: no acknowledged move is lost, and none changes a value or its version. Method: see `sim/registers/moves.rs`.
+/// Goal: no acknowledged move is lost, and none changes a value or its version. Method: see
+/// `sim/registers/moves.rs`.
 #[test]
 fn moves_are_durable_and_preserve_value() {
     let mut seeds = seeds(0, 1);
@@ -229,11 +235,11 @@ fn moves_are_durable_and_preserve_value() {
             Err(why) => panic!("NOMAD_SEED={seed}: {why}"),
         }
     }
-    println!("{responses} operations told, {moves} moves");
+    println!("{responses} responses, {moves} moves");
 }
 
-/// A node on its own builds three writes and a deletion on one another. Its store refuses the writes and takes the deletion: then
-/// the writes before it were done, and the one after it was not.
+/// A sole replica chains three writes and a deletion. Its store refuses the writes and accepts the
+/// deletion. The writes before the deletion then count as applied, and the one after it does not.
 #[test]
 fn refused_write_commits_with_later_write() {
     for seed in [9_587, 17_425] {
@@ -241,13 +247,23 @@ fn refused_write_commits_with_later_write() {
     }
 }
 
-/// With copies, 7251859332449502542: one clock that was ahead ended an object between two changes of one round (rule 21).
-/// 2525256277026807358 was a mistake of the simulation: a copy had finished its rescan before it took the place of its original, and did
-/// not say so again. 3125987051297807444 took two disks of three: one was put back while the only member that knew better was about
-/// to be refused. The others were mistakes of the oracle: with moves, 10682151746151551870 (see `check_moves`) and 2856325318265504434
-/// (see `renewed`); with journeys, 9781440326599336136 (see `stepped`).
+/// Seeds that guard against specific bugs.
 ///
-/// With moves, 15415762205411138740: while a group grew from one member, an object counted as lost that a new member had (rule 13).
+/// With clones:
+/// - 7251859332449502542: one clock that is ahead must not expire an object between two changes of
+///   one round (rule 21).
+/// - 2525256277026807358 (simulation): a clone that finishes its rescan before it replaces its
+///   original must report the rescan again.
+/// - 3125987051297807444 (simulation): a disk must not be rolled back while the only member that
+///   can detect it is about to be refused. That would lose two disks of three.
+///
+/// With moves:
+/// - 10682151746151551870 and 2856325318265504434 (oracle): see `check_moves` and `renewed`.
+/// - 15415762205411138740: while a group grows from one member, an object that a new member holds
+///   must not count as unrecoverable (rule 13).
+///
+/// With transfers:
+/// - 9781440326599336136 (oracle): see `on_ownership_changed`.
 #[test]
 fn regression_seeds_pass() {
     for seed in [7_251_859_332_449_502_542, 2_525_256_277_026_807_358, 3_125_987_051_297_807_444] {
@@ -270,8 +286,9 @@ fn linearizable_for_second_half_of_seeds() {
     assert_seeds_pass(1, 2);
 }
 
-/// Goal: the checks find a mistake. Method: the same runs with one bug switched on. Within so many seeds a run must fail, and
-/// its message must contain `by`: the promise that the bug breaks.
+/// Goal: the checks detect a planted bug. Method: the same runs with one fault flag set. One of the
+/// first `within` seeds must fail with a message that contains `by`, which names the broken
+/// guarantee.
 fn assert_detected(bugs: PlantedBugs, within: u64, by: &str) {
     let seeds = number("NOMAD_SEED").map_or(0..within, |seed| seed..seed + 1);
     let caught = seeds.into_iter().find_map(|seed| {
@@ -279,7 +296,7 @@ fn assert_detected(bugs: PlantedBugs, within: u64, by: &str) {
         println!("NOMAD_SEED={seed}: {}", why.lines().next().unwrap_or_default());
         why.contains(by).then_some(seed)
     });
-    assert!(caught.is_some(), "{bugs:?} went unseen in {within} seeds");
+    assert!(caught.is_some(), "{bugs:?} was not detected in {within} seeds");
 }
 
 fn core(core: RegisterFaults) -> PlantedBugs {
@@ -306,7 +323,7 @@ const NOT_LINEARIZABLE: &str = "is not linearizable";
 
 bugs! {
     fn detects_volatile_counter: core(RegisterFaults { volatile_counter: true, ..F }), 300, "";
-    fn detects_reply_before_durable: core(RegisterFaults { reply_before_durable: true, ..F }), 20, "what is not durable";
+    fn detects_reply_before_durable: core(RegisterFaults { reply_before_durable: true, ..F }), 20, "state that is not durable";
     fn detects_lost_acceptor_write: PlantedBugs { blind: true, ..core(RegisterFaults { reply_before_durable: true, ..F }) }, 1_000, NOT_LINEARIZABLE;
     fn detects_decline_by_some_replicas: core(RegisterFaults { declined_by_some: true, ..F }), 1_000, NOT_LINEARIZABLE;
     fn detects_corruption_treated_as_absence: core(RegisterFaults { damage_is_absence: true, ..F }), 2_000, NOT_LINEARIZABLE;

@@ -1,8 +1,9 @@
-//! Objects that go to another group and come back (home rules 3 to 9). That group is one atomic place here, and so are the holders of
-//! an object: a number is granted where they would grant it. What clients are told in both groups is one history, so whatever a
-//! register forgets, or does too much, shows in it.
+//! Transfers to another group and back (home rules 3 to 9). The other group and the object's
+//! holders are modelled as atomic: a home epoch is granted whenever the holders would grant it.
+//! Client operations in both groups form one history, which exposes anything that a register
+//! forgets or wrongly applies.
 //!
-//! Steps are lost, begun again, and come once more much later.
+//! Ownership changes are lost, retried, and duplicated much later.
 
 use std::collections::BTreeMap;
 
@@ -22,16 +23,16 @@ use super::{MS, Plan, PlantedBugs, S, World, clients, host::PendingRequest, obje
 use crate::sim::linearizability::Action;
 
 const OTHER: &str = "group-y";
-/// The most operations of an object's history.
+/// Maximum number of operations in an object's history.
 const OPERATIONS_MAX: usize = 60;
 
-/// What a run knows of the ways of objects.
+/// State of the transfers in a run.
 pub struct Transfers {
     rng: SmallRng,
-    /// Gives the numbers of homes, and the versions of the other group.
+    /// Issues home epochs, and the other group's versions.
     clock: HybridClock,
     objects: BTreeMap<ObjectId, Transfer>,
-    /// Every step that was ever ordered.
+    /// Every ownership change ever issued.
     issued: Vec<(ObjectId, OwnershipChange)>,
     pub completed: u64,
 }
@@ -39,25 +40,26 @@ pub struct Transfers {
 #[derive(Default)]
 struct Transfer {
     location: Location,
-    /// What is under way here. It is ordered until its end is known.
+    /// The ownership change in progress. It is retried until its outcome is known.
     step: Option<OwnershipChange>,
-    /// The highest number that the register has ever told.
+    /// The highest home epoch that the register has ever reported.
     top: HomeEpoch,
 }
 
 #[derive(Clone, Default)]
 enum Location {
-    /// In the group of the simulation, or nowhere.
+    /// In the simulated group, or nowhere.
     #[default]
     Here,
-    /// Between the two.
+    /// Between the two groups.
     Sealed(HomeEpoch, Value, Vec<IdempotencyRecord>),
     /// In the other group.
     Remote(Value, Vec<IdempotencyRecord>),
 }
 
 impl World {
-    /// A run in which objects travel. There are no fast writes: those find the way by the same steps.
+    /// Creates a run with transfers. It has no fast writes, which reach their home through the same
+    /// steps.
     pub fn with_transfers(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let plan = Plan::draw(&mut rng, bugs);
@@ -70,7 +72,7 @@ impl World {
         world
     }
 
-    /// Lets a change be the birth of its object, if no other group may have it.
+    /// Lets a change create its object, if no other group can have it.
     pub fn with_create_epoch(&mut self, id: &ObjectId, operation: RegisterOp) -> RegisterOp {
         let is_here = |transfer: &Transfer| {
             matches!(transfer.location, Location::Here) && transfer.step.is_none()
@@ -89,13 +91,13 @@ impl World {
         UnixMs((Self::START_MS + self.later_ms + (self.now / MS) as i64) as u64)
     }
 
-    /// A number above all before.
+    /// Returns a home epoch above all earlier ones.
     fn next_home_epoch(&mut self) -> HomeEpoch {
         let wall = self.true_wall();
         HomeEpoch(self.transfers.as_mut().unwrap().clock.tick(wall))
     }
 
-    /// Something happens between the groups, in a run that has them.
+    /// Injects a cross-group event, if the run has transfers.
     pub fn inject_transfer(&mut self) {
         let Some(transfers) = &mut self.transfers else { return };
         let (kind, n) =
@@ -107,7 +109,7 @@ impl World {
                 self.propose(&TableCommand::Federate { floor });
             }
             1..4 if !transfers.issued.is_empty() => {
-                // A late copy of an old step.
+                // A late duplicate of an old ownership change.
                 let last = transfers.issued.len();
                 let (id, step) = transfers.issued[transfers.rng.random_range(0..last)].clone();
                 if let Some(n) = self.random_running_node() {
@@ -125,7 +127,7 @@ impl World {
         }
     }
 
-    /// Goes on with the way of an object.
+    /// Advances an object's transfer by one step.
     fn advance_transfer(&mut self, id: &ObjectId, is_homeward: bool) {
         if self.oracle.broken.contains(id) {
             return;
@@ -137,7 +139,7 @@ impl World {
         let transfer = transfers.objects.entry(id.clone()).or_default();
         if transfer.step.is_none() {
             let step = match transfer.location.clone() {
-                // Only to see how it stands.
+                // Only queries the ownership state.
                 Location::Here if is_homeward => OwnershipChange::Refuse { epoch: HomeEpoch::NONE },
                 Location::Here if drawn < 2 => OwnershipChange::Refuse { epoch },
                 Location::Here => OwnershipChange::Seal { to: OTHER.into(), next: epoch, at },
@@ -173,7 +175,7 @@ impl World {
         self.begin(n, id, RegisterOp::ChangeOwnership(step), wait, purpose);
     }
 
-    /// A client of the other group.
+    /// Runs a client operation in the other group.
     fn serve_remote(&mut self, id: &ObjectId) {
         let done = self.oracle.histories.get(id).map_or(0, |held| held.operations.len());
         if done >= OPERATIONS_MAX {
@@ -218,7 +220,7 @@ impl World {
         self.oracle.on_completed(id, index, now, walls, &ended);
     }
 
-    /// The group has answered to a step.
+    /// Handles the outcome of an ownership change.
     pub fn on_ownership_changed(
         &mut self,
         id: &ObjectId,
@@ -243,7 +245,8 @@ impl World {
         if let (Location::Here, OwnershipPhase::Sealed { next, .. }) =
             (&transfer.location, &ownership.phase)
         {
-            // Perhaps by a step that seemed to be in vain: whoever finds a sealed register goes on with it.
+            // Possibly sealed by an attempt that appeared to fail. Any operation that finds a
+            // sealed register continues the transfer.
             transfer.location = Location::Sealed(*next, value.clone(), idempotency_records);
             return self.record_sealed_read(id, began, &value);
         }
@@ -256,7 +259,8 @@ impl World {
                 transfers.completed += 1;
             }
             OwnershipChange::Unseal { epoch, .. } => {
-                // An earlier copy of the step may have done it, and the tombstone may have been removed since.
+                // An earlier duplicate may have unsealed it, and the tombstone may have been purged
+                // since.
                 let is_removed = value == Value::Absent
                     && ownership.top >= *epoch
                     && self.oracle.purges.contains_key(id);
@@ -283,7 +287,7 @@ impl World {
         }
     }
 
-    /// What is sealed is what a read would have found.
+    /// Records the sealed value as the result of a read.
     fn record_sealed_read(&mut self, id: &ObjectId, began: u64, value: &Value) {
         let done = self.oracle.histories.get(id).map_or(0, |held| held.operations.len());
         if done < OPERATIONS_MAX {
@@ -294,19 +298,21 @@ impl World {
         }
     }
 
-    /// All objects come home, and nothing that happened before has to be remembered.
+    /// Brings all objects back to this group, and raises the home floor above all earlier home
+    /// epochs.
     pub fn end_transfers(&mut self) {
         if self.transfers.is_none() {
             return;
         }
-        // At most: to find out that it has left, to come back, and to say so; or that it is sealed, and to stay.
+        // The longest paths: discover that it has left, transfer it back and confirm that; or
+        // discover that it is sealed and unseal it.
         for _ in 0..6 {
             (0..clients::SAFE).for_each(|n| self.advance_transfer(&object('s', n), true));
             self.run_until_idle();
         }
         for (id, transfer) in &self.transfers.as_ref().unwrap().objects {
             let is_at_rest = matches!(transfer.location, Location::Here) && transfer.step.is_none();
-            assert!(is_at_rest || self.oracle.broken.contains(id), "{id} does not come home");
+            assert!(is_at_rest || self.oracle.broken.contains(id), "{id} does not return to this group");
         }
         let floor = self.next_home_epoch();
         assert!(self.propose(&TableCommand::Federate { floor }));
