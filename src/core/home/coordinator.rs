@@ -1,4 +1,5 @@
-//! All errands of a node: what it does about objects that do not live in its group, or not yet, and what other groups ask of it.
+//! Coordinator of a node's cross-group operations: requests for objects that do not live in its
+//! group (yet), and requests from other groups.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,13 +18,12 @@ use crate::{
     state_machine::{Now, StateMachine, Ticket},
 };
 
-/// How many objects of which nobody has asked for anything are seen to at a time.
+/// Maximum number of concurrent background transfers, which no request waits for.
 const BACKGROUND_TRANSFERS_MAX: usize = 32;
 
-/// Names an errand.
 type HomeOpId = u64;
 
-/// The desk.
+/// State machine that runs all cross-group operations of one node.
 #[derive(Debug)]
 pub struct HomeCoordinator {
     options: HomeOptions,
@@ -31,40 +31,39 @@ pub struct HomeCoordinator {
     tickets: Ticket,
     last_home_op_id: HomeOpId,
     home_ops: BTreeMap<HomeOpId, (HomeOp, Caller)>,
-    /// The errand of each request.
+    /// Maps each request to its operation.
     requests: BTreeMap<OpId, HomeOpId>,
-    /// What each question is for.
     pending: BTreeMap<Ticket, PendingRequest>,
     timers: BTreeSet<(MonotonicUs, HomeOpId)>,
-    /// The objects that are seen to on their way from here.
+    /// Outgoing transfers that run in the background, at most one per object.
     transfers: BTreeMap<ObjectId, HomeOpId>,
-    /// Those that wait for that.
+    /// Objects queued for a background transfer.
     unfinished_transfers: VecDeque<ObjectId>,
     home_cache: HomeCache,
     unreachable: UnreachableGroups,
     stats: HomeOpStats,
 }
 
-/// What the errands of a desk have done.
+/// Cumulative counters of a coordinator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HomeOpStats {
-    /// Errands that had to ask the holders where their object lives (home rule 10), and have ended.
+    /// Finished operations that needed a holder lookup (home rule 10).
     pub lookups: u64,
-    /// How often these have waited for other nodes from then on: for the holders, or for a group.
+    /// Round trips to holders or groups that those operations made from the lookup on.
     pub lookup_hops: u64,
-    /// How long they took from then on.
+    /// Total duration of those operations from the lookup on.
     pub lookup_us: u64,
-    /// Times that another group was taken for the home, and the object had gone on.
+    /// Times that a presumed home responded that the object had been transferred.
     pub redirects: u64,
-    /// Claims that enough holders have granted.
+    /// Claims granted by a quorum of holders.
     pub claims_granted: u64,
-    /// Claims that they have not.
+    /// Claims that did not reach a quorum.
     pub claims_denied: u64,
-    /// Objects that were taken to another group.
+    /// Objects transferred to another group.
     pub transfers: u64,
 }
 
-/// Who waits for an errand.
+/// Recipient of an operation's result.
 #[derive(Debug, Clone)]
 enum Caller {
     Background,
@@ -72,20 +71,19 @@ enum Caller {
     Group(OpId),
 }
 
-/// What a question is for.
 #[derive(Debug)]
 enum PendingRequest {
     HomeOp(HomeOpId),
-    /// The answer to another group.
+    /// A local register operation whose outcome is the response to another group.
     GroupRequest(OpId, Box<GroupRequest>),
 }
 
-/// Where objects were found last. It may be wrong: that costs one question more.
+/// Cache of the last known home of objects. A stale entry costs one extra request.
 #[derive(Debug, Default)]
 struct HomeCache {
-    /// Each with its place in the order.
+    /// Each home with its key in `by_age`.
     homes: BTreeMap<ObjectId, (u64, GroupName)>,
-    /// The oldest first.
+    /// Eviction order, oldest first.
     by_age: BTreeMap<u64, ObjectId>,
     last_seq: u64,
 }
@@ -106,7 +104,6 @@ impl HomeCache {
 }
 
 impl HomeCoordinator {
-    /// Opens the desk of a node.
     pub fn new(options: HomeOptions) -> Self {
         Self {
             clock: HybridClock::new(options.tag, None),
@@ -125,23 +122,21 @@ impl HomeCoordinator {
         }
     }
 
-    /// Returns the same, which counts on from what earlier desks have done.
+    /// Continues counting from the stats of an earlier coordinator.
     #[must_use]
     pub fn with_stats(self, stats: HomeOpStats) -> Self {
         Self { stats, ..self }
     }
 
-    /// Returns what its errands have done.
     pub fn stats(&self) -> HomeOpStats {
         self.stats
     }
 
-    /// Returns how many errands are under way.
+    /// Returns the number of operations in flight.
     pub fn len(&self) -> usize {
         self.home_ops.len()
     }
 
-    /// Tells whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
         self.home_ops.is_empty()
     }
@@ -209,7 +204,7 @@ impl StateMachine for HomeCoordinator {
     }
 }
 
-/// One step of the desk.
+/// Context of one call to `step`.
 struct CoordinatorStep<'a> {
     coordinator: &'a mut HomeCoordinator,
     now: Now,
@@ -218,7 +213,7 @@ struct CoordinatorStep<'a> {
 }
 
 impl CoordinatorStep<'_> {
-    /// Begins an errand, if there is room.
+    /// Starts an operation, or fails it as busy if `in_flight_max` is reached.
     fn start(
         &mut self,
         home_op: HomeOp,
@@ -237,7 +232,7 @@ impl CoordinatorStep<'_> {
         self.advance(home_op_id, home_op, caller, begin);
     }
 
-    /// Lets an errand do a step, and keeps it unless it has ended.
+    /// Runs one step of an operation, and stores the operation again unless it has finished.
     fn advance(
         &mut self,
         home_op_id: HomeOpId,
@@ -327,13 +322,13 @@ impl CoordinatorStep<'_> {
                 let HomeOpInput::LocalRegister(outcome) = input else { return };
                 self.respond(op, &request, outcome);
             }
-            // An errand that has ended.
+            // Late response to an operation that has finished.
             None => {}
         }
     }
 
     fn run_timers(&mut self) {
-        // What begins anew now wants to be woken later.
+        // An operation that restarts here sets a later timer, so the loop ends.
         while let Some((due, home_op_id)) = self.coordinator.timers.first().copied()
             && due <= self.now.monotonic
         {
@@ -348,7 +343,6 @@ impl CoordinatorStep<'_> {
         }
     }
 
-    // ---- what is done besides ----
 
     fn start_background(&mut self, id: &ObjectId, kind: HomeOpKind) {
         match kind {
@@ -362,7 +356,7 @@ impl CoordinatorStep<'_> {
         }
     }
 
-    /// Sees to objects of which nobody has asked for anything, a few at a time.
+    /// Starts queued background transfers, up to `BACKGROUND_TRANSFERS_MAX` at a time.
     fn resume_transfers(&mut self) {
         while self.coordinator.transfers.len() < BACKGROUND_TRANSFERS_MAX
             && let Some(id) = self.coordinator.unfinished_transfers.pop_front()
@@ -371,7 +365,8 @@ impl CoordinatorStep<'_> {
         }
     }
 
-    /// Sees to an object that is on its way from here, has come from elsewhere, or lives elsewhere too, unless somebody does.
+    /// Starts a background operation that completes an outgoing transfer, releases receipts or
+    /// resolves a fork. Does nothing if one runs for the object already.
     fn start_transfer(&mut self, id: &ObjectId, transfer: Transfer) {
         let is_full = self.coordinator.home_ops.len() >= self.coordinator.options.in_flight_max;
         if is_full || self.coordinator.transfers.contains_key(id) {
@@ -384,7 +379,6 @@ impl CoordinatorStep<'_> {
         self.start(home_op, Caller::Background, HomeOp::begin);
     }
 
-    // ---- what other groups ask ----
 
     fn on_group_request(
         &mut self,

@@ -1,4 +1,4 @@
-//! The events and the effects of the desk of homes.
+//! Events, effects, environment and options of the home coordinator.
 
 use super::{
     Adopted, GroupName, HomeFaults,
@@ -20,91 +20,73 @@ use crate::{
     world::Position,
 };
 
-/// What happened.
+/// Input of the home coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub enum HomeEvent {
-    /// Somebody here wants something of an object that does not live in this group, or not yet. Ends with [`HomeEffect::Complete`].
+    /// A local request for an object that does not live in this group (yet). Ends with
+    /// [`HomeEffect::Complete`].
     Begin {
-        /// Names the request.
         op: OpId,
-        /// The object.
         id: ObjectId,
-        /// What is wanted.
         operation: ObjectOp,
-        /// What the client calls its request.
         idempotency_key: Option<IdempotencyKey>,
-        /// What the object's register in this group has said ([`RegisterOutcome::NotHome`]), if it was asked.
+        /// The state that the local register reported in [`RegisterOutcome::NotHome`], if it was
+        /// tried already.
         ownership: Option<Box<Ownership>>,
-        /// When the request is given up.
         deadline: MonotonicUs,
     },
-    /// Nobody waits for a request any more.
+    /// The caller has stopped waiting for a request.
     Abandon {
-        /// The request.
         op: OpId,
     },
-    /// Another group asks. Ends with [`HomeEffect::Respond`].
+    /// A request from another group. Ends with [`HomeEffect::Respond`].
     GroupRequest {
-        /// Names the question, among the requests too.
+        /// Shares its id space with local requests.
         op: OpId,
-        /// Who asks.
         from: GroupName,
-        /// What.
         request: Box<GroupRequest>,
-        /// Until when an answer is of use.
         deadline: MonotonicUs,
     },
-    /// All objects of this group of which other groups have still to hear, as far as this node looks after them: they are on their way
-    /// from here, or have come from there. Perhaps nobody sees to it.
+    /// All objects in this node's care whose transfer from or to this group is not acknowledged
+    /// yet. Possibly no operation is driving them.
     UnfinishedTransfers {
-        /// The objects.
         ids: Vec<ObjectId>,
     },
-    /// This group has published the object, and holders have named another home that they go by (home rule 18).
+    /// Holders responded to this group's publication with another home that takes precedence (home
+    /// rule 18).
     RivalHome {
-        /// The object.
         id: ObjectId,
-        /// That home.
         home: HomeClaim,
     },
-    /// A [`HomeEffect::FindHolders`] has ended.
+    /// Completion of [`HomeEffect::FindHolders`].
     HoldersFound {
-        /// Its ticket.
         ticket: Ticket,
-        /// The nodes, all different; none = they cannot be told now.
+        /// Distinct nodes; empty if the holders cannot be determined now.
         nodes: Vec<NodeId>,
-        /// Whether so many of them have replaced others a moment ago that they alone would be enough.
+        /// Whether so many holders were just replaced that the newcomers alone form a quorum.
         are_new: bool,
     },
-    /// A [`HomeEffect::AskHolder`] has ended.
+    /// Completion of [`HomeEffect::AskHolder`].
     HolderResponded {
-        /// Its ticket.
         ticket: Ticket,
-        /// The answer, checked ([`HolderResponse::check`]).
+        /// Already validated by [`HolderResponse::check`].
         response: Result<HolderResponse, NoResponse>,
     },
-    /// A [`HomeEffect::AskGroup`] has ended.
+    /// Completion of [`HomeEffect::AskGroup`].
     GroupResponded {
-        /// Its ticket.
         ticket: Ticket,
-        /// The answer.
         response: Result<GroupResponse, GroupRpcError>,
     },
-    /// A [`HomeEffect::Execute`] has ended.
+    /// Completion of [`HomeEffect::Execute`].
     Executed {
-        /// Its ticket.
         ticket: Ticket,
-        /// How.
         outcome: RegisterOutcome,
     },
-    /// A [`HomeEffect::PersistLoser`] has ended.
+    /// Completion of [`HomeEffect::PersistLoser`].
     LoserPersisted {
-        /// Its ticket.
         ticket: Ticket,
-        /// Whether that is on disk.
         is_persisted: bool,
     },
-    /// Time has passed.
     Tick,
 }
 
@@ -130,180 +112,164 @@ impl Traceable for HomeEvent {
     }
 }
 
-/// Why there is no answer of a group.
+/// Failure of a request to another group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupRpcError {
-    /// None of its members has heard the question.
+    /// No member received the request.
     NotDelivered,
-    /// One may have heard it, and may have done what it says.
+    /// A member may have received and executed the request.
     NoResponse,
 }
 
-/// What is to be done, in this order. Each effect with a ticket is answered once, if only after its time.
+/// Output of the home coordinator, to be executed in order. Each effect with a ticket gets exactly
+/// one completion, if only on timeout.
 #[derive(Debug, Clone, PartialEq)]
 pub enum HomeEffect {
-    /// Find out which nodes hold an object: the [`HOLDERS`](super::holder_message::HOLDERS) nearest ones, or all if there are fewer in the
-    /// network; this one may be among them. Then say [`HomeEvent::HoldersFound`].
+    /// Find an object's holders: the [`HOLDERS`](super::holder_message::HOLDERS) closest nodes, or
+    /// all nodes of a smaller network, possibly including this one. Completes with
+    /// [`HomeEvent::HoldersFound`].
     FindHolders {
-        /// Its ticket.
         ticket: Ticket,
-        /// The object.
         id: ObjectId,
     },
-    /// Ask a holder, which may be this node; then say [`HomeEvent::HolderResponded`].
+    /// Send a request to a holder, which may be this node. Completes with
+    /// [`HomeEvent::HolderResponded`].
     AskHolder {
-        /// Its ticket.
         ticket: Ticket,
-        /// The holder.
         node: NodeId,
-        /// What.
         request: HolderRequest,
     },
-    /// Ask any member of another group, and the next one if that one does not hear it; then say [`HomeEvent::GroupResponded`].
+    /// Send a request to any member of another group, trying the next member if it is not
+    /// delivered. Completes with [`HomeEvent::GroupResponded`].
     AskGroup {
-        /// Its ticket.
         ticket: Ticket,
-        /// The group.
         group: GroupName,
-        /// What.
         request: Box<GroupRequest>,
-        /// When the answer is of no use any more.
         deadline: MonotonicUs,
     },
-    /// Let the object's register in this group do this; then say [`HomeEvent::Executed`].
+    /// Run an operation on the object's register in this group. Completes with
+    /// [`HomeEvent::Executed`].
     Execute {
-        /// Its ticket.
         ticket: Ticket,
-        /// The object.
         id: ObjectId,
-        /// What.
         operation: RegisterOp,
-        /// What the client calls its request.
         idempotency_key: Option<IdempotencyKey>,
-        /// When it is given up.
         deadline: MonotonicUs,
     },
-    /// Put what this group has of an object into the lost-and-found, durably, then say [`HomeEvent::LoserPersisted`].
+    /// Persist this group's value of an object as a conflict loser. Completes with
+    /// [`HomeEvent::LoserPersisted`].
     PersistLoser {
-        /// Its ticket.
         ticket: Ticket,
-        /// The object.
         id: ObjectId,
-        /// What has to go.
+        /// The losing value.
         value: Value,
-        /// What stays.
         winner: Value,
-        /// The group that has it.
+        /// The group that has the winner.
         home: GroupName,
     },
-    /// Say that the object lived in two groups, and that this one has ended being its home (home rule 18).
+    /// Report that the object had two homes and that this group has yielded (home rule 18).
     Yielded {
-        /// The object.
         id: ObjectId,
-        /// The home that stays.
+        /// The surviving home.
         home: GroupName,
     },
-    /// Say that this group has taken an object over from a lost one.
+    /// Report that this group has adopted an object from a lost group.
     Adopted {
-        /// The object.
         id: ObjectId,
-        /// What was taken over.
         adopted: Adopted,
     },
-    /// A request has ended.
+    /// Complete a local request.
     Complete {
-        /// The request.
         op: OpId,
-        /// How.
         outcome: HomeOutcome,
     },
-    /// This is the answer to another group.
+    /// Respond to another group.
     Respond {
-        /// Its question.
         op: OpId,
-        /// The answer.
         response: GroupResponse,
     },
 }
 
-/// How a request ended.
+/// Result of a request to the home coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HomeOutcome {
-    /// The object's home, if it has answered.
+    /// The object's home, if it responded.
     pub home: Option<GroupName>,
-    /// What it has answered, or what is known without it: that there is no such object.
+    /// The home's response, or the outcome for an object that is known not to exist.
     pub result: Result<RegisterOutcome, HomeError>,
-    /// Set if the object was taken over from a lost group for it.
+    /// Set if the request caused the object's adoption from a lost group.
     pub adopted: Option<Adopted>,
 }
 
 impl HomeOutcome {
-    /// Nothing was done.
+    /// Returns the outcome of a request that had no effect.
     pub fn refused(refusal: HomeError) -> Self {
         Self { home: None, result: Err(refusal), adopted: None }
     }
 }
 
-/// What a step needs of the world.
+/// State outside the coordinator that a step may read.
 pub trait HomeEnv {
-    /// Returns when a group was declared lost (home rule 12), by the wall clock; `None` = it was not.
+    /// Returns the wall-clock time at which a group was declared lost (home rule 12), if it was.
     fn lost_at(&self, group: &str) -> Option<UnixMs>;
 
-    /// Tells whether a group has ended (home rule 19): it has nothing any more, and nobody will ever answer for it.
+    /// Returns whether a group has ended (home rule 19): it has no objects and will never respond
+    /// again.
     fn has_ended(&self, group: &str) -> bool;
 
-    /// Returns the group where the objects of this node's group go, if that one ends.
+    /// Returns the successor of this node's group, if the group is draining.
     fn successor(&self) -> Option<GroupName>;
 
-    /// Returns the group to whose cell a place belongs, if that is not this node's and as far as it knows.
+    /// Returns the group whose cell contains a position, if that is known and is not this node's
+    /// group.
     fn cell_owner(&self, position: Position) -> Option<GroupName>;
 
-    /// Returns the entries that stand for every object: those of the other groups that this node knows and that have not published all
-    /// that they have.
+    /// Returns the implied claims, which apply to every object: one for each other known group that
+    /// has not published all its objects.
     fn implied_claims(&self) -> Vec<HomeClaim>;
 
-    /// Returns the deed of this node's group; `None` = it is no member yet.
+    /// Returns the credentials of this node's group; `None` until the node is a member.
     fn credentials(&self) -> Option<&GroupCredentials>;
 
-    /// Says in the name of this group that it may become a home.
+    /// Signs a claim with the group's key.
     fn sign_claim(&self, claim: ObjectClaim) -> Option<Signed<ObjectClaim>> {
         Signed::new(claim, self.credentials()?)
     }
 
-    /// Says in the name of this group that it will not.
+    /// Signs a refusal with the group's key.
     fn sign_refusal(&self, refusal: ClaimRefusal) -> Option<Signed<ClaimRefusal>> {
         Signed::new(refusal, self.credentials()?)
     }
 }
 
-/// Whose desk it is, its limits and its pace. Times are microseconds.
+/// Identity, limits and timeouts of a home coordinator.
 #[derive(Debug, Clone)]
 pub struct HomeOptions {
-    /// This node's group.
     pub group: GroupName,
-    /// For the numbers that it gives: random for each start, so that none is given twice, whatever the clock does.
+    /// Clock tag for home epochs. Random for each coordinator, so that epochs stay unique even if
+    /// the clock steps back.
     pub tag: u64,
-    /// The most requests at a time; more are refused as busy.
+    /// Maximum number of concurrent operations; further requests fail as busy.
     pub in_flight_max: usize,
-    /// The most objects whose homes are remembered.
+    /// Capacity of the home cache, in objects.
     pub home_cache_max: usize,
-    /// How long a group has to answer.
+    /// Timeout of a request to another group.
     pub response_timeout_us: u64,
-    /// The longest wait before something is tried again, the first time. It doubles.
+    /// Upper bound of the first retry delay. It doubles with each attempt.
     pub backoff_us: u64,
-    /// The longest such wait of all.
+    /// Cap on the retry delay.
     pub backoff_max_us: u64,
-    /// For how long an object that is on its way is seen to at a time.
+    /// Timeout of one background operation, such as a transfer.
     pub transfer_timeout_us: u64,
-    /// For how long a group has to be silent before the others go on as if it had nothing that it has not published.
+    /// After this long, an unreachable group is treated as having only the objects that it has
+    /// published.
     pub skip_unreachable_after_us: u64,
-    /// Mistakes put in on purpose.
+    /// Fault flags for the simulation.
     #[cfg(test)]
     pub faults: HomeFaults,
 }
 
 impl HomeOptions {
-    /// Returns what is usual.
     pub fn new(group: GroupName, tag: u64) -> Self {
         Self {
             group,
@@ -320,7 +286,7 @@ impl HomeOptions {
         }
     }
 
-    /// Returns the mistakes that a test has put in; elsewhere there are none.
+    /// Returns the fault flags, which are all off outside tests.
     pub(super) const fn faults(&self) -> HomeFaults {
         #[cfg(test)]
         return self.faults;

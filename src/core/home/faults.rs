@@ -1,54 +1,56 @@
-//! Mistakes that the simulation of homes must catch. Each breaks one home rule.
+//! Fault flags: planted bugs that the simulation of homes must detect. Each breaks one home rule.
 
-/// Only tests can switch them on: elsewhere all are off, and the compiler leaves the wrong branches out.
+/// Only tests can set these flags. Elsewhere all are off, and the compiler removes the faulty
+/// branches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HomeFaults {
-    /// Home rule 4: the object is served on while its copy travels.
+    /// Home rule 4: the source continues to serve an object during its transfer.
     pub transfers_unsealed: bool,
-    /// Home rule 5: an object arrives without a claim.
+    /// Home rule 5: a transferred object is installed without a claim.
     pub arrives_unclaimed: bool,
-    /// Home rule 5: an object is born without a claim.
+    /// Home rule 5: an object is created without a claim.
     pub creates_unclaimed: bool,
-    /// Home rule 5: two grants of five are enough.
+    /// Home rule 5: two grants out of five count as a quorum.
     pub few_grants: bool,
-    /// Home rule 5: a holder keeps only the newest entry.
+    /// Home rule 5: a holder stores only the newest claim.
     pub newest_claim_only: bool,
-    /// Home rule 5: a holder grants every claim with a higher number.
+    /// Home rule 5: a holder grants every claim with a higher epoch.
     pub grants_any_higher: bool,
-    /// Home rule 5: a holder compares the numbers of the claim and of its entries, not what they name.
+    /// Home rule 5: a holder compares only epochs instead of checking which claims are resolved.
     pub compares_epochs_only: bool,
-    /// Home rule 6: a group says that it refuses, and does not write it down.
+    /// Home rule 6: a group reports a refusal without persisting it.
     pub refusal_not_persisted: bool,
-    /// Home rule 7: what was refused stays without a claim.
+    /// Home rule 7: an object whose transfer was refused is unsealed without a claim.
     pub unsealed_unclaimed: bool,
-    /// Home rule 7: what was on its way to a lost group stays, whoever has taken it over meanwhile.
+    /// Home rule 7: an object sealed for a lost group is unsealed even if another group has adopted
+    /// it.
     pub unseals_blindly: bool,
-    /// Home rule 7: a group that does not answer an install counts as one that refuses it.
+    /// Home rule 7: a timeout of an install request counts as a refusal.
     pub timeout_unseals: bool,
-    /// Home rule 10: one holder's word is enough in a look-up.
+    /// Home rule 10: a lookup needs the response of only one holder.
     pub single_holder_lookup: bool,
-    /// Home rule 10: a safe read is answered from a record.
+    /// Home rule 10: a safe read is served from a published record.
     pub safe_reads_from_records: bool,
-    /// Home rule 10: nobody looks again after the groups were asked.
+    /// Home rule 10: the lookup is not repeated after the groups were queried.
     pub no_second_lookup: bool,
-    /// Home rule 10: a group that does not answer has nothing.
+    /// Home rule 10: an unreachable group is assumed not to have the object.
     pub timeout_means_absent: bool,
-    /// Home rule 13: any copy is taken over, not the newest.
+    /// Home rule 13: adoption takes any copy instead of the newest.
     pub adopts_any_copy: bool,
-    /// Home rule 16: a record that goes takes its entry along.
+    /// Home rule 16: a claim is dropped when its record expires.
     pub claim_expires_with_record: bool,
-    /// Home rule 17: a fast write is born again whatever the holders know of later deletions.
+    /// Home rule 17: a fast write recreates an object although holders know of a later delete.
     pub merges_blindly: bool,
-    /// Home rule 17: a fast write is born however old it is.
+    /// Home rule 17: a fast write of any age creates an object.
     pub merges_of_any_age: bool,
-    /// Home rule 18: a home goes on that another one goes before.
+    /// Home rule 18: a home continues although another one takes precedence.
     pub ignores_forks: bool,
-    /// Home rule 18: what it had is not kept.
+    /// Home rule 18: the value of the yielding home is not persisted as a conflict loser.
     pub drops_fork_loser: bool,
 }
 
 impl HomeFaults {
-    /// No mistake.
+    /// All flags off.
     pub const NONE: Self = Self {
         transfers_unsealed: false,
         arrives_unclaimed: false,

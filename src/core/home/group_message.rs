@@ -1,5 +1,7 @@
-//! What groups ask each other about an object. Any member of a group may be asked: its register decides. The links have made sure
-//! which group speaks; all else that it says is as untrusted as what clients say.
+//! Group-to-group requests and responses about one object.
+//!
+//! Any member of a group can serve a request, because the group's register decides. The link
+//! authenticates the sending group; the content is as untrusted as client input.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -20,177 +22,165 @@ use crate::{
     world::Position,
 };
 
-/// The most requests that a moving object takes along. A register remembers fewer.
+/// Maximum number of idempotency records in a transfer. A register stores fewer.
 const IDEMPOTENCY_RECORDS_MAX: usize = 64;
 
-/// What is wanted of an object, wherever it lives.
+/// An operation on an object, independent of its home.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectOp {
     /// A safe write.
     Change(Change),
     /// A safe read.
     Read,
-    /// Keep the newer version: a fast write on its way (home rule 17).
+    /// Delivery of a fast write: the newer version wins (home rule 17).
     Merge(Value),
-    /// Take in what an earlier group of the writer had, unless both sides have changed the object: then only say so (home rule 14).
+    /// Merge a value from the writer's former group. If both sides changed the object, only report
+    /// the conflict (home rule 14).
     Salvage(Box<SalvagedValue>),
-    /// From now on it is to live in this group.
+    /// Make another group the object's home.
     Transfer {
-        /// The group.
         to: GroupName,
     },
 }
 
-/// What a group asks another one.
+/// A request from one group to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupRequest {
-    /// Do this if you are the object's home. Answered with [`GroupResponse::Executed`].
-    Execute {
-        /// The object.
-        id: ObjectId,
-        /// What is wanted.
-        operation: ObjectOp,
-        /// What the client calls its request.
-        idempotency_key: Option<IdempotencyKey>,
-    },
-    /// Do this wherever the object lives, and where there is none, have it born with you: my group ends (home rule 19), or the object stands
-    /// in your cell. Answered with
+    /// Execute the operation if the receiver is the object's home. Response:
     /// [`GroupResponse::Executed`].
-    ExecuteOrCreate {
-        /// The object.
+    Execute {
         id: ObjectId,
-        /// What is wanted.
         operation: ObjectOp,
-        /// What the client calls its request.
         idempotency_key: Option<IdempotencyKey>,
     },
-    /// How does your register stand? If you are not the home, never become it under this number (home rule 6). Answered with
-    /// [`GroupResponse::Ownership`].
-    QueryOwnership {
-        /// The object.
+    /// Execute the operation wherever the object lives, and create the object in the receiving
+    /// group if it does not exist. Sent when the sender is draining (home rule 19) or the object
+    /// lies in the receiver's cell. Response: [`GroupResponse::Executed`].
+    ExecuteOrCreate {
         id: ObjectId,
-        /// The number; [`HomeEpoch::NONE`] = it is a question alone.
+        operation: ObjectOp,
+        idempotency_key: Option<IdempotencyKey>,
+    },
+    /// Report the register's ownership. A receiver that is not the home also promises never to
+    /// become it at the epoch `refuse` (home rule 6). Response: [`GroupResponse::Ownership`].
+    QueryOwnership {
+        id: ObjectId,
+        /// [`HomeEpoch::NONE`] makes this a read-only query.
         refuse: HomeEpoch,
     },
-    /// Be its home from now on (home rule 4). Answered with [`GroupResponse::Installed`] or [`GroupResponse::Refused`].
+    /// Become the object's home (home rule 4). Response: [`GroupResponse::Installed`] or
+    /// [`GroupResponse::Refused`].
     Install(Box<TransferPayload>),
-    /// I know that the object is with you (home rule 8). Answered with [`GroupResponse::Ownership`].
+    /// Acknowledge a transfer, so that the receiver can drop its receipt (home rule 8). Response:
+    /// [`GroupResponse::Ownership`].
     Release {
-        /// The object.
         id: ObjectId,
-        /// What need not be remembered any more.
         receipt: TransferReceipt,
     },
 }
 
-/// An object on its way from group to group. Its register is sealed.
+/// An object in transfer between groups. Its source register is sealed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferPayload {
-    /// The object.
     pub id: ObjectId,
-    /// Where it lived, and under which number.
+    /// The source group and its home epoch.
     pub from: HomeClaim,
-    /// The number under which it is to live where it arrives.
+    /// The home epoch at the target.
     pub next: HomeEpoch,
-    /// What was sealed.
+    /// The sealed value.
     pub value: Value,
-    /// The last requests that clients gave a name.
+    /// The most recent idempotent writes.
     pub idempotency_records: Vec<IdempotencyRecord>,
 }
 
-/// What a group answers.
+/// The response to a [`GroupRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupResponse {
-    /// How it ended. [`RegisterOutcome::NotHome`] = nothing has happened, for this group is not the object's home.
+    /// The operation's outcome. [`RegisterOutcome::NotHome`] means that it had no effect, because
+    /// this group is not the home.
     Executed(Box<RegisterOutcome>),
-    /// How the register stands.
+    /// The register's ownership.
     Ownership(Box<OwnershipStatus>),
-    /// The object lives here from now on, or did.
+    /// The object has arrived here; it may have left again since.
     Installed,
-    /// It never will under this number.
+    /// The object will never be installed here at this epoch.
     Refused,
-    /// Nothing has happened.
+    /// The request had no effect.
     Failed(HomeError),
 }
 
-/// How a register stands, as other groups see it.
+/// A register's ownership as reported to other groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnershipStatus {
-    /// How it stands towards other groups.
     pub ownership: Ownership,
-    /// Whether the object lives there.
     pub is_home: bool,
-    /// What is on its way, if it is sealed.
+    /// The value in transfer, if the register is sealed.
     pub sealed: Option<Value>,
-    /// That the group will never be the home under the number that was asked for: for the holders.
+    /// The signed refusal of the requested epoch, to be passed on to the holders.
     pub refusal: Option<Signed<ClaimRefusal>>,
 }
 
-/// Why nothing has happened to an object.
+/// Failure of a cross-group operation. The operation had no effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum HomeError {
-    /// It cannot be told without that group.
+    /// A group that may be the home is unreachable.
     #[error(
-        "the group {group} may have the object, and none of its members answers; try again when they are back, or, if they are gone for \
-         good, let others take its objects over with `nomad adopt {group}`"
+        "the group {group} may have the object, and none of its members answers; try again when \
+         they are back, or, if they are gone for good, let other groups adopt its objects with \
+         `nomad adopt {group}`"
     )]
     GroupUnreachable {
-        /// The group.
         group: GroupName,
     },
-    /// It cannot be told without more of the nodes that know where it lives.
+    /// Too few holders responded.
     #[error(
-        "only {responded} of the nodes that know where the object lives answer, and {needed} are needed; try again in a moment, or, if much \
-         of the network is gone, in five minutes"
+        "only {responded} of the nodes that know where the object lives answer, and {needed} are \
+         needed; try again in a moment, or, if much of the network is down, in five minutes"
     )]
     NoHolderQuorum {
-        /// How many have answered.
         responded: u32,
-        /// How many have to.
         needed: u32,
     },
-    /// The time was over. An object that is on its way between groups can be the reason.
+    /// The deadline passed, for example because the object was in transfer.
     #[error("the object's home was not found in time; try again in a moment")]
     TimedOut,
-    /// Too many groups have tried to become the home, and have not said what became of it.
+    /// Too many groups have unresolved claims on the object.
     #[error("more than {} groups may have the object; try again later", CLAIMS_HARD_MAX)]
     TooManyClaims,
-    /// The group has refused the object.
-    #[error("the group {group} does not take the object now; try again in a moment")]
+    /// The target group refused the transfer.
+    #[error("the group {group} does not accept the object now; try again in a moment")]
     TransferRefused {
-        /// The group.
         group: GroupName,
     },
-    /// A fast write is so old that nobody can tell any more whether the object was deleted after it (home rule 17).
+    /// A fast write is too old to tell whether the object was deleted after it (home rule 17).
     #[error("the write is more than a day old, and the object has no home")]
     Outdated,
-    /// This node has too many requests.
+    /// This node has too many operations in flight.
     #[error("this node has too many requests for objects of other groups; try again in a moment")]
     Busy,
-    /// This node cannot speak for its group yet.
-    #[error("this node is no member of its group yet; try again in a moment")]
+    /// This node has no group credentials yet.
+    #[error("this node is not a member of its group yet; try again in a moment")]
     NotReady,
-    /// The request is malformed.
     #[error("the request is malformed: {reason}")]
     Malformed {
-        /// How.
         reason: String,
     },
-    /// The group that is to have the object is not known.
+    /// The target group is unknown.
     #[error("no group {group} is known; `nomad world` lists those that there are")]
     NoSuchGroup {
-        /// Its name.
         group: GroupName,
     },
-    /// The nodes that are to know where it lives have not been told yet.
+    /// A quorum of the holders was just replaced, and the handoff to the new ones may not be
+    /// complete.
     #[error(
-        "most of the nodes that knew where the object lives have just gone, and others are taking over; try again in half a minute"
+        "most of the nodes that knew where the object lives have just left, and others are taking \
+         over; try again in half a minute"
     )]
     NewHolders,
 }
 
 impl ObjectOp {
-    /// Returns how it ends where there is no object. `None` = one is born.
+    /// Returns the outcome if the object does not exist; `None` if the operation creates it.
     pub(super) fn outcome_if_absent(&self) -> Option<RegisterOutcome> {
         match self {
             Self::Read => Some(RegisterOutcome::Read(None)),
@@ -200,7 +190,7 @@ impl ObjectOp {
         }
     }
 
-    /// Returns the value that is on its way to the home.
+    /// Returns the value that the operation delivers to the home.
     pub(super) fn incoming_value(&self) -> Option<&Value> {
         match self {
             Self::Merge(value) => Some(value),
@@ -209,7 +199,7 @@ impl ObjectOp {
         }
     }
 
-    /// Returns where the object of a write is to stand.
+    /// Returns the position that a write gives the object.
     pub(super) fn position(&self) -> Option<Position> {
         let spot = match self {
             Self::Change(change) => change.spot(),
@@ -219,12 +209,12 @@ impl ObjectOp {
         spot.map(|spot| spot.at)
     }
 
-    /// Tells whether it may be done twice without harm.
+    /// Returns whether executing the operation twice is harmless.
     pub(super) fn is_repeatable(&self) -> bool {
         !matches!(self, Self::Change(change) if !change.is_repeatable())
     }
 
-    /// Returns what the register of the home is to do; `None` = that takes more than one step.
+    /// Returns the equivalent operation on the home's register; `None` if it takes several steps.
     pub fn to_register_op(&self) -> Option<RegisterOp> {
         match self {
             Self::Change(change) => Some(RegisterOp::Change(change.clone())),
@@ -237,7 +227,7 @@ impl ObjectOp {
 }
 
 impl GroupRequest {
-    /// Tells whether it may be asked again without harm, when its answer was lost.
+    /// Returns whether the request may be retried after its response was lost.
     pub fn is_repeatable(&self) -> bool {
         match self {
             Self::Execute { operation, .. } | Self::ExecuteOrCreate { operation, .. } => {
@@ -248,7 +238,6 @@ impl GroupRequest {
         }
     }
 
-    /// Returns the object that it is about.
     pub fn id(&self) -> &ObjectId {
         match self {
             Self::Execute { id, .. }
@@ -259,13 +248,11 @@ impl GroupRequest {
         }
     }
 
-    /// Checks what can be said of it without looking at the register. `from` is the group that asks.
-    ///
-    /// # Errors
-    /// Says what is wrong, for people.
+    /// Validates the request without reading the register. `from` is the sending group. The error
+    /// is a message for people.
     pub fn check(&self, now: UnixMs, from: &str) -> Result<(), &'static str> {
         if self.id().is_hidden() {
-            return Err("the object belongs to one group alone");
+            return Err("the object is internal to one group");
         }
         let is_consistent = match self {
             Self::Execute { id, operation, .. } | Self::ExecuteOrCreate { id, operation, .. } => {
@@ -277,7 +264,7 @@ impl GroupRequest {
                     _ => true,
                 }
             }
-            // Who could use up the numbers of the future could keep an object from ever being born.
+            // Refusing a future epoch could block the object's creation for good.
             Self::QueryOwnership { refuse, .. } => is_plausible_version(now, refuse.0),
             Self::Install(payload) => {
                 payload.idempotency_records.len() <= IDEMPOTENCY_RECORDS_MAX
@@ -288,11 +275,11 @@ impl GroupRequest {
             }
             Self::Release { receipt, .. } => *receipt.from == *from,
         };
-        if is_consistent { Ok(()) } else { Err("its parts do not fit together") }
+        if is_consistent { Ok(()) } else { Err("its fields are inconsistent") }
     }
 }
 
-/// Tells whether another group may have this value of an object.
+/// Validates a value received from another group.
 fn is_valid(id: &ObjectId, value: &Value) -> bool {
     match value {
         Value::Live(object) => object.id == *id && object.is_intact(),
@@ -302,7 +289,7 @@ fn is_valid(id: &ObjectId, value: &Value) -> bool {
 }
 
 impl OwnershipStatus {
-    /// Returns what others are to know of a register.
+    /// Builds the status that is reported to other groups.
     pub(super) fn from_state(state: OwnershipState, refusal: Option<Signed<ClaimRefusal>>) -> Self {
         let OwnershipState { value, ownership, .. } = state;
         let is_home = ownership.is_home(&value);

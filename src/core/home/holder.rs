@@ -1,5 +1,8 @@
-//! What a holder of an object remembers of it, and what it answers (home rules 5, 15, 16 and 21). Pure: whoever calls it has checked
-//! the signatures before ([`HolderRequest::check`]), and has the new page on disk before the answer leaves.
+//! Holder logic: the location record of an object and the handling of requests about it (home rules
+//! 5, 15, 16 and 21).
+//!
+//! Pure. The caller verifies signatures first ([`HolderRequest::check`]) and persists the new
+//! location record before it sends the response.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,26 +15,29 @@ use super::{
 };
 use crate::model::{hlc, object::Version, time::UnixMs};
 
-/// T_rec: how long a record counts as new. Its home publishes it again three times as often.
+/// `T_rec`: how long a published record counts as fresh. The home republishes it three times in
+/// that period.
 pub const RECORD_TTL_MS: u64 = 24 * 3_600_000;
-/// T_adopt: for how long after a group's end its objects can be taken over.
+/// `T_adopt`: how long after a group's loss its objects can be adopted.
 pub const ADOPTION_WINDOW_MS: u64 = 24 * 3_600_000;
-/// How far a number or a time may be ahead of a holder's clock.
+/// How far an epoch or a timestamp may be ahead of a holder's clock.
 const CLOCK_AHEAD_MAX_MS: u64 = 10_000;
 
-/// What a holder keeps of one object. An empty one need not be kept.
+/// A holder's state for one object. An empty one need not be stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LocationRecord {
-    /// Which groups may be its home, highest number first. None is below the record.
+    /// Claims of the groups that may be the home, highest epoch first. None is below the epoch of
+    /// `record`.
     pub claims: Vec<Signed<ObjectClaim>>,
-    /// The newest copy. Its entry counts, also if it is not among the others.
+    /// The newest published copy. Its claim counts even if it is not in `claims`.
     pub record: Option<Box<Signed<PublishedObject>>>,
 }
 
-/// Answers a request about an object of which `location` is known. Returns the page from now on, if it changes.
+/// Handles a request about one object. Returns the response, and the new location record if it
+/// changed.
 ///
-/// `implied` are the entries of groups that have not published all that they have: they stand for every object, unless the page says
-/// more of that group.
+/// `implied` holds the claims of groups that have not published all their objects. They apply to
+/// every object, unless `location` has an explicit claim of that group.
 pub fn handle_request(
     now: UnixMs,
     location: &LocationRecord,
@@ -41,7 +47,7 @@ pub fn handle_request(
     handle_request_with_faults(HomeFaults::NONE, now, location, request, implied)
 }
 
-/// The same, with mistakes.
+/// [`handle_request`] with fault flags.
 pub(crate) fn handle_request_with_faults(
     faults: HomeFaults,
     now: UnixMs,
@@ -72,19 +78,18 @@ pub(crate) fn handle_request_with_faults(
 }
 
 impl LocationRecord {
-    /// Tells whether nothing is known of the object.
     pub fn is_empty(&self) -> bool {
         self.claims.is_empty() && self.record.is_none()
     }
 
-    /// Returns which group became the home last, or was about to, as far as is known.
+    /// Returns the highest known claim: the last group that became the home, or was about to.
     pub fn last_home(&self) -> Option<&HomeClaim> {
         let published = self.record.as_deref().map(|record| &record.payload.claim);
         self.claims.first().map(|claim| &claim.payload.claim).max(published)
     }
 
-    /// Returns the page without what is too old to be of use, if that is another one. The record's entry stays: its group may have
-    /// gone on, and only that group can tell (home rule 16).
+    /// Returns a copy without the published record, if that has expired. The record's claim stays:
+    /// its group may have changed the object since, and only that group can tell (home rule 16).
     pub fn without_expired(&self, now: UnixMs) -> Option<Self> {
         self.without_expired_with_faults(HomeFaults::NONE, now)
     }
@@ -102,7 +107,7 @@ impl LocationRecord {
         (!is_retained(now, &record.payload)).then_some(left)
     }
 
-    /// Returns the entries that count, highest number first.
+    /// Returns the explicit, published and implied claims, highest epoch first.
     fn effective_claims<'a>(&'a self, implied: &'a [HomeClaim]) -> Vec<&'a HomeClaim> {
         let record = self.record.as_deref().map(|record| &record.payload.claim);
         let claims = self.claims.iter().map(|known| &known.payload.claim);
@@ -113,8 +118,8 @@ impl LocationRecord {
         all
     }
 
-    /// Returns those of the implied entries that count for this object: nothing here says more of their group, and no later home has
-    /// published it.
+    /// Returns the implied claims that apply to this object: their group has no explicit claim
+    /// here, and no later home has published the object.
     fn applicable_implied<'a>(
         &'a self,
         implied: &'a [HomeClaim],
@@ -137,7 +142,7 @@ impl LocationRecord {
         HolderResponse::Known { claims: self.claims.clone(), record, implied }
     }
 
-    /// Grants a claim if everything that is known here has been dealt with (home rule 5).
+    /// Grants a claim if all claims known here are resolved (home rule 5).
     fn claim(
         &mut self,
         faults: HomeFaults,
@@ -155,7 +160,8 @@ impl LocationRecord {
             resolved.iter().chain(base).map(|claim| claim.epoch).max().unwrap_or_default();
         let record = self.record.as_deref().map(|record| &record.payload.claim);
         let is_resolved = |claim: &HomeClaim| {
-            // One register decides about all that a group has claimed. But its record may be newer than what is to be born.
+            // One register arbitrates all claims of a group. But its published record may be newer
+            // than the value about to be created.
             (claim.group == claimed.group && record != Some(claim))
                 || base.is_some_and(|base| claim.epoch < base.epoch || claim == base)
                 || resolved.contains(claim)
@@ -176,7 +182,7 @@ impl LocationRecord {
         HolderResponse::Granted
     }
 
-    /// Takes a record, if it is newer than what is here (home rule 15).
+    /// Stores a published record if it is newer than the current one (home rule 15).
     fn publish(
         &mut self,
         now: UnixMs,
@@ -193,7 +199,8 @@ impl LocationRecord {
             return HolderResponse::refused(StatementError::Early);
         }
         let other = self.record.as_ref().map(|held| &held.payload.claim);
-        // There is a later home. Its predecessor should know, and so should each of two with the same number (home rule 18).
+        // Tell the publisher about a later home, or about another home with the same epoch (home
+        // rule 18).
         let is_other = |held: &HomeClaim| {
             *held > payload.claim
                 || (held.epoch == payload.claim.epoch && held.group != payload.claim.group)
@@ -203,7 +210,8 @@ impl LocationRecord {
         before.unwrap_or(HolderResponse::Done)
     }
 
-    /// Takes in what another holder had. Entries only ever refuse: more of them are safe. But those from the future would refuse all claims.
+    /// Merges another holder's state. Extra claims are safe, since they can only cause denials.
+    /// Claims with future epochs are dropped: they would deny every claim.
     fn accept_handoff(
         &mut self,
         now: UnixMs,
@@ -245,7 +253,7 @@ impl LocationRecord {
         }
     }
 
-    /// Keeps a record if it is newer. What is below it has ended.
+    /// Stores a record if it is newer, and drops the claims below its epoch, which have ended.
     fn store_if_newer(&mut self, record: &Signed<PublishedObject>) -> bool {
         if self
             .record
@@ -267,12 +275,13 @@ impl LocationRecord {
     }
 }
 
-/// What makes a record newer than another one: its home first.
+/// Sort key of published records: home first, then version, then publication time.
 fn recency(record: &PublishedObject) -> (&HomeClaim, Version, UnixMs) {
     (&record.claim, record.version, record.at)
 }
 
-/// Tells whether a record may still be of use: to take an object over, or against an older fast write (home rule 16).
+/// Returns whether a record may still be needed, for adoption or to reject an older fast write
+/// (home rule 16).
 fn is_retained(now: UnixMs, record: &PublishedObject) -> bool {
     !is_older_than(now, record.at, RECORD_TTL_MS + ADOPTION_WINDOW_MS)
 }
@@ -285,17 +294,17 @@ fn latest_plausible(now: UnixMs) -> u64 {
     now.0.saturating_add(CLOCK_AHEAD_MAX_MS)
 }
 
-/// Tells whether a time is not in the future, as far as clocks agree.
+/// Returns whether a time is not in the future, allowing for clock skew.
 pub(super) fn is_plausible_time(now: UnixMs, at: UnixMs) -> bool {
     at.0 <= latest_plausible(now)
 }
 
-/// Tells whether a number can have been given by now.
+/// Returns whether a version or epoch can have been issued by now.
 pub(super) fn is_plausible_version(now: UnixMs, version: Version) -> bool {
     hlc::to_wall(version).0 <= latest_plausible(now)
 }
 
-/// Checks that something was said today.
+/// Checks that a timestamp is neither in the future nor older than [`RECORD_TTL_MS`].
 fn check_time(now: UnixMs, at: UnixMs) -> Result<(), StatementError> {
     match is_plausible_time(now, at) {
         false => Err(StatementError::Early),
@@ -315,7 +324,7 @@ mod tests {
     const HOUR: u64 = 3_600_000;
     const NOW: UnixMs = UnixMs(1_000 * HOUR);
 
-    /// A number that was given `hours` after [`NOW`].
+    /// An epoch issued `hours` after [`NOW`].
     fn epoch(hours: i64) -> HomeEpoch {
         HomeEpoch(Version { time: (NOW.0 as i64 + hours * HOUR as i64) as u64 * 65_536, node: 7 })
     }
@@ -332,7 +341,7 @@ mod tests {
         ObjectId::parse("a").unwrap()
     }
 
-    /// Says something to a holder. Returns the answer, and keeps the page.
+    /// Sends a request to a holder, updates `location` and returns the response.
     fn ask(now: UnixMs, location: &mut LocationRecord, request: &HolderRequest) -> HolderResponse {
         let (response, next) = handle_request(now, location, request, &[]);
         assert!(next.as_ref() != Some(location));
@@ -370,11 +379,11 @@ mod tests {
         let (first, second, third) =
             (home_claim(epoch(-3), "x"), home_claim(epoch(-2), "y"), home_claim(epoch(-1), "z"));
         assert!(try_claim(&mut location, &first, None, &[]));
-        // It may come twice.
+        // A duplicate is granted again.
         assert!(try_claim(&mut location, &first, None, &[]));
         assert!(!try_claim(&mut location, &second, None, &[]));
         assert!(try_claim(&mut location, &second, None, std::slice::from_ref(&first)));
-        // What is below the base is over, what is above it is not.
+        // Claims below the base are resolved; claims above it are not.
         assert!(!try_claim(&mut location, &third, Some(first.clone()), &[]));
         assert!(!try_claim(&mut location, &third, Some(home_claim(second.epoch, "x")), &[]));
         assert!(try_claim(&mut location, &third, Some(second.clone()), &[]));
@@ -411,7 +420,7 @@ mod tests {
         assert!(!is_granted(&location, home_claim(epoch(0), "x"), &[]));
         assert!(is_granted(&location, home_claim(epoch(0), "x"), &announcing));
         assert!(is_granted(&location, home_claim(epoch(0), "old"), &[]));
-        // What it has published of the object says more.
+        // A published record overrides the implied claim.
         assert_eq!(
             publish(NOW, &mut location, &home_claim(epoch(-1), "x"), 5),
             HolderResponse::Done

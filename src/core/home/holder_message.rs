@@ -1,8 +1,9 @@
-//! What groups ask the holders of an object, and each other. All of it is as untrusted as what clients say.
+//! Messages to and between the holders of an object. All are as untrusted as client input.
 //!
-//! The *holders* of an object are the nodes of the network that are nearest to its id. They remember which groups may be its home, and
-//! keep one record of it. A group speaks by its own key, which every member has and which its name vouches for ([`GroupCertificate`]): so
-//! whoever hears an [`HomeClaim`] or a [`PublishedObject`], from whomever, can tell that it is the group's.
+//! The *holders* of an object are the nodes closest to its id. They store the claims of the groups
+//! that may be its home, and one published record. A group signs with its own key, which every
+//! member has and which [`GroupCertificate`] binds to its name. So any node can verify a
+//! [`HomeClaim`] or a [`PublishedObject`], no matter who relays it.
 
 use std::slice;
 
@@ -28,53 +29,52 @@ use crate::{
     },
 };
 
-/// How many nodes hold an object (home rule 5).
+/// Number of holders per object (home rule 5).
 pub const HOLDERS: usize = 5;
-/// How many of them have to grant a claim.
+/// Number of holders that must grant a claim.
 pub const GRANT_QUORUM: usize = 4;
-/// How many of them have to answer a look-up.
+/// Number of holders that must respond to a lookup.
 pub const LOOKUP_QUORUM: usize = 4;
-/// From so many entries of an object on, a holder denies claims.
+/// A holder denies new claims once it has this many for an object.
 pub const CLAIMS_MAX: usize = 32;
-/// The most entries that a holder keeps of an object: what others hand over comes on top. A claim can name as many.
+/// Maximum number of claims that a holder stores per object, including those received by handoff.
+/// Also the most that a claim can list as resolved.
 pub const CLAIMS_HARD_MAX: usize = 2 * CLAIMS_MAX;
 
-/// The most nodes that count together what they have of a group.
+/// Maximum number of nodes that take part in one inventory.
 pub const INVENTORY_NODES_MAX: usize = 1_024;
 
-/// Says that a group is, or may become, the home of an object under a number.
+/// States that a group is, or may become, an object's home at an epoch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HomeClaim {
-    /// The number.
     pub epoch: HomeEpoch,
-    /// The group.
     pub group: GroupName,
 }
 
-/// A group's word, with what shows that it is the group's.
+/// A statement signed by a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signed<T> {
-    /// What it says.
     #[serde(rename = "word")]
     pub payload: T,
-    /// Whose key the group's is.
+    /// Binds the signing key to the group's name.
     #[serde(rename = "title")]
     pub certificate: GroupCertificate,
-    /// What that key has signed: [`Statement::signed_bytes`].
+    /// Signature over [`Statement::signed_bytes`].
     pub signature: Vec<u8>,
 }
 
-/// What a group can sign.
+/// A payload that a group can sign.
 pub trait Statement {
-    /// Returns the group in whose name it is said.
+    /// Returns the group that makes the statement.
     fn group(&self) -> &GroupName;
 
-    /// Returns what is signed. No text of one kind is one of another kind.
+    /// Returns the bytes to sign. They are domain-separated: different kinds of statement never
+    /// have the same encoding.
     fn signed_bytes(&self) -> Vec<u8>;
 }
 
 impl<T: Statement> Signed<T> {
-    /// Signs a word with the key of the group that says it. `None` = the deed is of another group.
+    /// Signs a statement with its group's key; `None` if the credentials belong to another group.
     pub fn new(payload: T, credentials: &GroupCredentials) -> Option<Self> {
         let (certificate, signature) = credentials
             .sign(&payload.signed_bytes())
@@ -82,7 +82,7 @@ impl<T: Statement> Signed<T> {
         Some(Self { payload, certificate, signature })
     }
 
-    /// A word that nobody has signed, for tests of what comes after the signatures were checked.
+    /// Builds an unsigned statement, for tests of the code that runs after signature verification.
     #[cfg(test)]
     pub(crate) fn unsigned(payload: T) -> Self {
         let founder = crate::model::node_id::NodeId::from_key([0; 32]);
@@ -91,163 +91,156 @@ impl<T: Statement> Signed<T> {
         Self { payload, certificate, signature: Vec::new() }
     }
 
-    /// Tells whether the group has said it.
+    /// Verifies the certificate and the signature.
     pub fn verify(&self) -> bool {
         self.certificate.is_valid_for(self.payload.group())
             && is_signed(&self.certificate.key, &self.payload.signed_bytes(), &self.signature)
     }
 }
 
-/// An entry as a group asks for it, and as holders hand it on.
+/// A claim on one object, as a group requests it and as holders relay it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectClaim {
-    /// The object.
     pub id: ObjectId,
-    /// The entry.
     pub claim: HomeClaim,
 }
 
-/// A group will never be the home of an object under this number: the entry may be struck out (home rule 6).
+/// A group's promise never to become an object's home at this epoch. It lets holders revoke the
+/// claim (home rule 6).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimRefusal {
-    /// The object.
     pub id: ObjectId,
-    /// The entry.
     pub claim: HomeClaim,
 }
 
-/// A copy of an object as its home has published it (home rule 15).
+/// A copy of an object as published by its home (home rule 15).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishedObject {
-    /// The object.
     pub id: ObjectId,
-    /// Its home, and under which number.
     pub claim: HomeClaim,
-    /// The version of its last change.
+    /// Version of the last change.
     pub version: Version,
-    /// What it is.
     pub copy: PublishedValue,
-    /// When it was published, by its home's wall clock.
+    /// Publication time, by the home's wall clock.
     pub at: UnixMs,
 }
 
-/// What a record has of an object.
+/// The content of a published record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PublishedValue {
-    /// All of it.
+    /// The complete object.
     Whole(Object),
-    /// That it is there. The home has the value, of so many bytes.
+    /// The object exists, but only the home has its value.
     Pointer {
-        /// The length of the value.
         len_bytes: u64,
     },
-    /// It was deleted.
+    /// The object was deleted.
     Tombstone,
 }
 
-/// What a node asks a holder of an object.
+/// A request to a holder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HolderRequest {
-    /// What do you know of it? Answered with [`HolderResponse::Known`].
+    /// Read an object's location record. Response: [`HolderResponse::Known`].
     Lookup {
-        /// The object.
         id: ObjectId,
-        /// Whether the value is wanted too.
+        /// Whether to include the published value.
         with_value: bool,
     },
-    /// May this group become the home? (home rule 5) Answered with [`HolderResponse::Granted`] or [`HolderResponse::Known`].
+    /// Ask to become the object's home (home rule 5). Response: [`HolderResponse::Granted`] or
+    /// [`HolderResponse::Known`].
     Claim {
-        /// What is asked for.
         claim: Signed<ObjectClaim>,
-        /// Under which entry the object was last at home; all that is below it is over.
+        /// The claim of the object's last proven home. All lower claims have ended.
         base: Option<HomeClaim>,
-        /// What the claimant has dealt with: those groups have refused it, or are dead.
+        /// Claims that the claimant has resolved: their groups have refused them or are gone.
         resolved: Vec<HomeClaim>,
     },
-    /// Strike an entry out. Answered with [`HolderResponse::Done`].
+    /// Remove a refused claim. Response: [`HolderResponse::Done`].
     Revoke(Signed<ClaimRefusal>),
-    /// Keep this record. Answered with [`HolderResponse::Done`], or with [`HolderResponse::Known`] if there is one of a later home.
+    /// Store a published record. Response: [`HolderResponse::Done`], or [`HolderResponse::Known`]
+    /// if the holder has a record of a later home.
     Publish {
-        /// The record's entry: it stays when the record goes.
+        /// The record's claim, which stays when the record expires.
         claim: Signed<ObjectClaim>,
-        /// The record.
         record: Box<Signed<PublishedObject>>,
     },
-    /// From a holder to a node that has become one (home rule 15). Answered with [`HolderResponse::Done`].
+    /// Handoff from a holder to a new holder (home rule 15). Response: [`HolderResponse::Done`].
     Handoff {
-        /// All entries of one object.
+        /// All claims on one object.
         claims: Vec<Signed<ObjectClaim>>,
-        /// Its record.
         record: Option<Box<Signed<PublishedObject>>>,
     },
-    /// These groups are lost for good (home rule 11). Said to every node. Answered with [`HolderResponse::Done`].
+    /// Declare groups lost (home rule 11). Broadcast to every node. Response:
+    /// [`HolderResponse::Done`].
     Losses(Vec<Signed<LossDeclaration>>),
-    /// What do you have of the objects of this group? Answered with [`HolderResponse::Inventory`].
+    /// Count the known objects of a group. Response: [`HolderResponse::Inventory`].
     Inventory {
-        /// The group.
         group: GroupName,
-        /// Who is asked, at most [`INVENTORY_NODES_MAX`]: each counts the objects of which it is the nearest holder among these.
+        /// The participating nodes, at most [`INVENTORY_NODES_MAX`]. Each counts the objects for
+        /// which it is the closest holder among them.
         among: Vec<NodeId>,
     },
 }
 
-/// What a holder answers.
+/// The response to a [`HolderRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HolderResponse {
-    /// What it knows of an object: a claim that gets this is denied.
+    /// The object's location record. As the response to a claim, it is a denial.
     Known {
-        /// Which groups may be its home, highest number first.
+        /// Claims of the groups that may be the home, highest epoch first.
         claims: Vec<Signed<ObjectClaim>>,
-        /// The newest copy. Its entry counts as the others do. One with a value is left out if nobody has asked for that, and its
-        /// entry is among the others.
+        /// The newest published copy; its claim counts like the others. Omitted if it has a value
+        /// that was not requested and its claim is in `claims`.
         record: Option<Box<Signed<PublishedObject>>>,
-        /// The entries of groups that have not published all that they have. They stand for every object, and nobody has signed them.
+        /// Unsigned claims of the groups that have not published all their objects. They apply to
+        /// every object.
         implied: Vec<HomeClaim>,
     },
-    /// The claim is granted, and on disk.
+    /// The claim is granted and durable.
     Granted,
-    /// What was said is on disk, or was known.
+    /// The request's content is durable, or was known already.
     Done,
-    /// It was not taken, or not all of it.
+    /// The request was rejected, in whole or in part.
     Refused {
-        /// What is wrong with it; `None` = this holder can take nothing now.
+        /// `None` if the request is not at fault: the holder is unavailable.
         fault: Option<StatementError>,
-        /// Why, for people.
+        /// A message for people.
         reason: String,
     },
-    /// So many objects of a group are known.
+    /// Counts of a group's known objects.
     Inventory(HomeInventory),
 }
 
-/// Why something that another node has said of objects does not count.
+/// Reason for rejecting another node's statement about objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, Error)]
 #[strum(serialize_all = "kebab-case")]
 pub enum StatementError {
-    /// It cannot be read, or contradicts itself.
-    #[error("it does not read, or its parts do not fit together")]
+    /// Undecodable or inconsistent.
+    #[error("the statement is undecodable or inconsistent")]
     Malformed,
-    /// It is more than anybody has to say.
-    #[error("it is too long, or names too much")]
+    /// Exceeds a size limit.
+    #[error("the statement is too long or has too many entries")]
     Oversized,
-    /// It was changed, or invented.
-    #[error("the group in whose name it is said has not said it")]
+    /// Altered or forged.
+    #[error("the statement is not signed by the group that it names")]
     Unsigned,
-    /// Its time is ahead of this node's clock.
-    #[error("it is from the future")]
+    /// Timestamp ahead of this node's clock.
+    #[error("the statement's timestamp is in the future")]
     Early,
-    /// It was said so long ago that it may be over.
-    #[error("it is too old")]
+    /// So old that it may no longer hold.
+    #[error("the statement is too old")]
     Outdated,
 }
 
 impl StatementError {
-    /// All of them, in their order.
+    /// All variants, in declaration order.
     pub const ALL: [Self; 5] =
         [Self::Malformed, Self::Oversized, Self::Unsigned, Self::Early, Self::Outdated];
 }
 
 impl HolderRequest {
-    /// Returns the object that it is about. `None` = it is about a group, or malformed.
+    /// Returns the object's id; `None` if the request concerns a group or is malformed.
     pub fn id(&self) -> Option<&ObjectId> {
         match self {
             Self::Lookup { id, .. } => Some(id),
@@ -261,13 +254,11 @@ impl HolderRequest {
         }
     }
 
-    /// Checks forms, limits and signatures. It takes long: up to two signatures for each thing in it.
-    ///
-    /// # Errors
-    /// Says what is wrong.
+    /// Validates format, limits and signatures. Expensive: up to two signature checks per
+    /// statement.
     pub fn check(&self) -> Result<(), StatementError> {
         match self {
-            // Each word is checked where it is kept.
+            // Each declaration is verified where it is stored.
             Self::Losses(declarations) if declarations.len() <= DECLARATIONS_PER_MESSAGE_MAX => {
                 return Ok(());
             }
@@ -277,7 +268,7 @@ impl HolderRequest {
             Self::Losses(_) | Self::Inventory { .. } => return Err(StatementError::Oversized),
             _ => {}
         }
-        // What is hidden belongs to one group alone.
+        // Hidden objects are internal to one group.
         let id = self.id().filter(|id| !id.is_hidden()).ok_or(StatementError::Malformed)?;
         match self {
             Self::Lookup { .. } => Ok(()),
@@ -298,20 +289,17 @@ impl HolderRequest {
 }
 
 impl HolderResponse {
-    /// Says that something does not count.
+    /// Builds the response to an invalid request.
     pub fn refused(fault: StatementError) -> Self {
         Self::Refused { fault: Some(fault), reason: fault.to_string() }
     }
 
-    /// Says that this holder can take nothing now.
+    /// Builds the response of a holder that cannot accept requests now.
     pub fn unavailable(reason: impl Into<String>) -> Self {
         Self::Refused { fault: None, reason: reason.into() }
     }
 
-    /// Checks what a holder says of an object: forms, limits, times and signatures.
-    ///
-    /// # Errors
-    /// Says what is wrong.
+    /// Validates format, limits, timestamps and signatures of a response about `id`.
     pub fn check(&self, id: &ObjectId, now: UnixMs) -> Result<(), StatementError> {
         match self {
             Self::Known { implied, .. } if implied.len() > CLAIMS_HARD_MAX => {
@@ -321,7 +309,7 @@ impl HolderResponse {
                 check_all(id, claims, record.as_deref())?;
                 let published = record.iter().map(|record| &record.payload.claim);
                 let mut all = claims.iter().map(|claim| &claim.payload.claim).chain(published);
-                // Nobody could go on from a number that is still to come.
+                // No later claim could exceed an epoch from the future.
                 let is_given = all.all(|claim| is_plausible_version(now, claim.epoch.0));
                 if is_given { Ok(()) } else { Err(StatementError::Early) }
             }
@@ -330,7 +318,7 @@ impl HolderResponse {
     }
 }
 
-/// Checks that all of this is about one object, and said by the groups in whose names it is.
+/// Checks that all statements concern `id` and are signed by their groups.
 fn check_all(
     id: &ObjectId,
     claims: &[Signed<ObjectClaim>],
@@ -347,7 +335,7 @@ fn check_all(
 }
 
 impl Signed<PublishedObject> {
-    /// Checks that it is a record of this object, and that its home has said it.
+    /// Checks that the record concerns `id` and is signed by its home.
     pub(super) fn check(&self, id: &ObjectId) -> Result<(), StatementError> {
         if !self.payload.is_valid(id) {
             return Err(StatementError::Malformed);
@@ -357,19 +345,18 @@ impl Signed<PublishedObject> {
 }
 
 impl PublishedObject {
-    /// Tells whether it has the value.
     pub fn has_value(&self) -> bool {
         matches!(self.copy, PublishedValue::Whole(_))
     }
 
-    /// Returns it without the value. `None` = it has none.
+    /// Returns the record with a pointer instead of the value; `None` if it has no value.
     pub fn without_value(&self) -> Option<Self> {
         let PublishedValue::Whole(object) = &self.copy else { return None };
         let copy = PublishedValue::Pointer { len_bytes: object.value.len() as u64 };
         Some(Self { id: self.id.clone(), claim: self.claim.clone(), copy, ..*self })
     }
 
-    /// Tells whether it is a record of this object in which everything fits together.
+    /// Returns whether the record concerns `id` and is consistent.
     fn is_valid(&self, id: &ObjectId) -> bool {
         let is_copy = match &self.copy {
             PublishedValue::Whole(object) => {
@@ -429,7 +416,7 @@ impl Statement for PublishedObject {
                 if let Some(position) = &object.position {
                     put(&position.to_bytes());
                 }
-                // The value itself, not its checksum: that one is there against accidents alone.
+                // Sign the value itself: its checksum only detects accidental corruption.
                 more.extend(&object.value);
             }
         }
@@ -437,7 +424,7 @@ impl Statement for PublishedObject {
     }
 }
 
-/// Makes a text to be signed. Texts in it stand with their lengths.
+/// Encodes a statement for signing. Strings are length-prefixed.
 fn statement(domain: &[u8], id: &ObjectId, claim: &HomeClaim, more: &[u8]) -> Vec<u8> {
     let HomeClaim { epoch: HomeEpoch(Version { time, node }), group } = claim;
     let mut text = domain.to_vec();
@@ -466,7 +453,7 @@ pub(super) mod tests {
         world::Position,
     };
 
-    /// The deed of a group that a test node has founded.
+    /// Credentials of a group founded by a test node.
     pub fn test_credentials(secret: u8) -> GroupCredentials {
         let founder = Keypair::from(SecretKey::try_from_bytes([secret; 32]).unwrap());
         let id = NodeId::from_key(founder.public().to_bytes());
@@ -495,7 +482,8 @@ pub(super) mod tests {
         let mut changed = good.clone();
         changed.payload.claim.epoch = HomeEpoch(Version { time: 9, node: 9 });
         assert!(request(changed).check().is_err());
-        // A title that was found true vouches for no other key, however often it is tried.
+        // A certificate that verified once must not validate another key, even on repeated
+        // attempts.
         let (other, signature) = theirs.sign(&good.payload.signed_bytes()).unwrap();
         let certificate = GroupCertificate { key: other.key, ..good.certificate.clone() };
         let borrowed = Signed { payload: good.payload.clone(), certificate, signature };

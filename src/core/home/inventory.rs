@@ -1,28 +1,29 @@
-//! What the holders have of the objects of one group: for the operator who asks what would be left of it.
+//! Inventory of what the holders have of one group's objects. Tells an operator what would survive
+//! the group's loss.
 
 use serde::{Deserialize, Serialize};
 
 use super::{holder::LocationRecord, holder_message::PublishedValue};
 
-/// How many objects of a group holders know of, by what they have of them.
+/// Counts of a group's objects, by what the holders store of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct HomeInventory {
-    /// Objects of which there is a copy.
+    /// Objects with a complete published copy.
     pub copies: u64,
-    /// The bytes of their values.
+    /// Total size of their values.
     pub bytes: u64,
-    /// Objects of which the group alone has the value.
+    /// Objects whose value only the group has.
     pub pointers: u64,
-    /// Objects that the group may have, and has not published.
+    /// Objects that the group has claimed but not published.
     pub unpublished: u64,
-    /// Deleted objects of which is known that they are.
+    /// Objects with a published tombstone.
     pub deleted: u64,
-    /// Whether there may be more: there was no time to look at all.
+    /// Whether the scan ran out of time, so that the counts may be too low.
     pub is_partial: bool,
 }
 
 impl HomeInventory {
-    /// Counts an object, if its last home was this group, as far as is known.
+    /// Counts an object if its last known home is `group`.
     pub fn count(&mut self, location: &LocationRecord, group: &str) {
         let record = location.record.as_deref().map(|record| &record.payload);
         let Some(home) = location.last_home().filter(|home| *home.group == *group) else { return };
@@ -37,7 +38,7 @@ impl HomeInventory {
         }
     }
 
-    /// Adds what another node has counted: of each object one holder counts.
+    /// Adds another node's counts. Each object is counted by only one holder.
     pub fn add(&mut self, other: &Self) {
         let Self { copies, bytes, pointers, unpublished, deleted, is_partial } = other;
         self.copies = self.copies.saturating_add(*copies);
@@ -48,7 +49,7 @@ impl HomeInventory {
         self.is_partial |= is_partial;
     }
 
-    /// Tells whether nobody knows anything of the group.
+    /// Returns whether all counts are zero.
     pub fn is_empty(&self) -> bool {
         *self == Self { is_partial: self.is_partial, ..Self::default() }
     }

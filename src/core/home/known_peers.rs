@@ -1,7 +1,8 @@
-//! The nodes that one node knows of, and which of them hold an object: those whose names are nearest to its id, as Kademlia measures it
-//! (Maymounkov and Mazières, 2002): the exclusive or of two SHA-256 hashes, the smaller the nearer.
+//! The peers that a node knows, and holder selection among them.
 //!
-//! Nodes need not know the same others to name the same holders: each knows all that are near itself, and all of a small network.
+//! An object's holders are the nodes closest to its id by Kademlia's metric (Maymounkov and
+//! Mazières, 2002): the XOR of two SHA-256 hashes. Nodes agree on the holders without knowing the
+//! same peers: each knows all nodes close to itself, and all nodes of a small network.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -10,23 +11,25 @@ use sha2::{Digest as _, Sha256};
 use super::holder_message::{GRANT_QUORUM, HOLDERS};
 use crate::model::{node_id::NodeId, object::ObjectId, time::MonotonicUs};
 
-/// How many nodes a routing table has of each distance. With fewer, it has all that there are.
+/// Kademlia bucket size. A bucket that is not full contains all nodes at its distance.
 pub const BUCKET: usize = 20;
 
-/// Two of an object's holders may be replaced at once (home rule 5). In a larger network more nodes may go: seldom do they hold the same.
+/// Two holders of an object may be replaced at once (home rule 5). A larger network tolerates more
+/// departures, since they rarely hold the same object.
 const GONE_MAX: usize = 2;
 const GONE_DIVISOR: usize = 3;
 
-/// Within this time, who has become a holder is told what the others know (home rule 15).
+/// Time within which a new holder receives the handoff from the others (home rule 15).
 const HANDOFF_WINDOW_US: u64 = 30_000_000;
 
-/// How many nodes have a copy of an object that do not go when its whole home goes. Fast reads believe two that agree.
+/// Number of copies stored outside an object's home, which survive its loss. A fast read trusts two
+/// that agree.
 const EXTERNAL_COPIES: usize = 2;
 
-/// A place among the hashes.
+/// A point in the key space.
 type Hash = [u8; 32];
 
-/// The nodes that a node knows of, itself among them.
+/// The nodes that one node knows, including itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownPeers {
     me: Hash,
@@ -35,7 +38,6 @@ pub struct KnownPeers {
 }
 
 impl KnownPeers {
-    /// Takes the other nodes that a node knows of.
     pub fn new(me: NodeId, others: impl IntoIterator<Item = NodeId>) -> Self {
         let mut nodes: Vec<_> = others.into_iter().chain([me]).collect();
         nodes.sort_unstable();
@@ -44,33 +46,32 @@ impl KnownPeers {
         Self { me: sha256(&me.peer_id_bytes()), nodes: nodes.collect() }
     }
 
-    /// Returns how many there are.
     pub fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Returns all of them.
     pub fn all(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().map(|(node, _)| *node)
     }
 
-    /// Returns all but the node itself.
+    /// Returns all nodes except this one.
     pub fn others(&self) -> impl Iterator<Item = NodeId> {
         let is_me = |hash: &Hash| *hash == self.me;
         self.nodes.iter().filter(move |(_, hash)| !is_me(hash)).map(|(node, _)| *node)
     }
 
-    /// Tells whether a node is among them.
     pub fn contains(&self, node: NodeId) -> bool {
         self.nodes.binary_search_by_key(&node, |(node, _)| *node).is_ok()
     }
 
-    /// Returns the holders of an object as far as this node knows, nearest first: [`HOLDERS`], or all if there are fewer.
+    /// Returns an object's holders among the known nodes, closest first: [`HOLDERS`] nodes, or all
+    /// if there are fewer.
     pub fn holders(&self, id: &ObjectId) -> Vec<NodeId> {
         closest(id, &self.nodes)
     }
 
-    /// Returns who is to have a copy of an object besides its holders, so that `EXTERNAL_COPIES` nodes have one that do not belong to its home.
+    /// Returns the nodes that need a copy in addition to the holders, so that `EXTERNAL_COPIES`
+    /// nodes outside the home have one.
     pub fn extra_holders(&self, id: &ObjectId, is_member: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
         let holders = self.holders(id);
         if holders.iter().filter(|node| !is_member(node)).count() >= EXTERNAL_COPIES {
@@ -81,8 +82,8 @@ impl KnownPeers {
         extra_holders.filter(|node| !holders.contains(node)).collect()
     }
 
-    /// Tells whether there can be no nearer nodes than those it knows of. A node knows all that are as far from it as the object is, unless
-    /// its table has no more room for such nodes.
+    /// Returns whether no unknown node can be closer to the object. That holds unless the bucket at
+    /// the object's distance is full.
     pub fn knows_closest(&self, id: &ObjectId) -> bool {
         let wanted = common_prefix_bits(&self.me, &sha256(id.as_str().as_bytes()));
         let same_bucket =
@@ -91,31 +92,34 @@ impl KnownPeers {
     }
 }
 
-/// Who may have a copy of an object now.
+/// The nodes to query for a published copy of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HolderReadSet {
-    /// How many holders the object has, with those that cannot be reached.
+    /// Number of holders, including unreachable ones.
     pub holders: usize,
-    /// Those that can be reached, nearest first, and in place of the others the next nodes.
+    /// The reachable holders, closest first, with the next closest nodes substituting for
+    /// unreachable ones.
     pub nodes: Vec<NodeId>,
-    /// Which of these may not have been told yet what the holders know.
+    /// Those of `nodes` that may not have received the handoff yet.
     pub newcomers: Vec<NodeId>,
 }
 
-/// Who was there a moment ago, and who is not now. Only reads ask others in place of the absent: claims are granted by the holders alone, of
-/// which none may be replaced too soon (home rule 15).
+/// Tracks recent departures and unreachable nodes.
+///
+/// Only reads use substitutes for absent holders. Claims are granted by the holders themselves,
+/// which must not be replaced too early (home rule 15).
 #[derive(Debug, Default)]
 pub struct PeerPresence {
-    /// The nodes that there were before the last changes.
+    /// The known peers before the latest burst of changes.
     before: Option<Arc<KnownPeers>>,
     changed: MonotonicUs,
     absent: BTreeSet<NodeId>,
-    /// The nodes that were replaced lately, and when.
+    /// Recently replaced nodes, with the time of their removal.
     gone: Vec<(MonotonicUs, (NodeId, Hash))>,
 }
 
 impl PeerPresence {
-    /// Takes note that others are there now than before.
+    /// Records a change of the known peers.
     pub fn on_peers_changed(
         &mut self,
         now: MonotonicUs,
@@ -134,12 +138,12 @@ impl PeerPresence {
         self.changed = now;
     }
 
-    /// Takes note of which nodes cannot be reached now.
+    /// Sets the nodes that are currently unreachable.
     pub fn set_absent(&mut self, absent: BTreeSet<NodeId>) {
         self.absent = absent;
     }
 
-    /// Returns who may have a copy of an object now.
+    /// Returns the nodes that may have a copy of an object now.
     pub fn read_set(
         &self,
         now: MonotonicUs,
@@ -160,8 +164,8 @@ impl PeerPresence {
         HolderReadSet { holders, nodes, newcomers }
     }
 
-    /// Tells whether so many holders of an object have gone lately that newcomers alone could grant a claim, or say that there is
-    /// nothing (home rule 15).
+    /// Returns whether so many holders of an object left recently that newcomers alone could grant
+    /// a claim or report the object absent (home rule 15).
     pub fn are_holders_new(
         &self,
         now: MonotonicUs,
@@ -177,22 +181,24 @@ impl PeerPresence {
     }
 }
 
-/// Returns how many of an object's holders have to take something, so that any look-up meets one of them. In a network with fewer nodes than
-/// an object has holders all of them hold, and a majority is enough.
+/// Returns the number of holders that must accept a write so that every lookup quorum includes one
+/// of them. In a network with fewer than [`HOLDERS`] nodes, all are holders and a majority
+/// suffices.
 pub fn write_quorum(holders: usize) -> usize {
     if holders < HOLDERS { holders / 2 + 1 } else { GRANT_QUORUM }
 }
 
-/// Tells whether a node has to leave everything as it is while some others are gone: rather it is the node itself that is cut off, or
-/// so many have gone at once that what only they held would be forgotten. `reachable`: how many others answer; `gone`: how many do not.
+/// Returns whether a node must not replace its unreachable peers: it is probably cut off itself, or
+/// so many left at once that records held only by them would be forgotten. `reachable` and `gone`
+/// count the other nodes.
 pub fn is_partitioned(reachable: usize, gone: usize) -> bool {
     let all = reachable + gone + 1;
-    // Of two halves that do not hear each other, one at the most goes on.
+    // At most one side of a partition has a majority.
     let is_majority = 2 * (reachable + 1) > all;
     !is_majority || gone > GONE_MAX.max(all / GONE_DIVISOR)
 }
 
-/// Returns the holders of an object among these nodes, nearest first.
+/// Returns an object's holders among `nodes`, closest first.
 pub fn holders_among(id: &ObjectId, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
     let hashed = nodes.into_iter().map(|node| (node, sha256(&node.peer_id_bytes())));
     closest(id, &hashed.collect::<Vec<_>>())
@@ -218,7 +224,6 @@ fn distance(a: &Hash, b: &Hash) -> Hash {
     std::array::from_fn(|at| a.get(at).unwrap_or(&0) ^ b.get(at).unwrap_or(&0))
 }
 
-/// How many bits two hashes begin with that are the same.
 fn common_prefix_bits(a: &Hash, b: &Hash) -> u32 {
     let distance = distance(a, b);
     let same = distance.iter().take_while(|byte| **byte == 0).count();
@@ -251,7 +256,7 @@ mod tests {
             assert_eq!(holders_among(&id, all.clone()), holders);
             used.extend(holders);
         }
-        assert_eq!(used.len(), all.len(), "the objects are spread over all");
+        assert_eq!(used.len(), all.len(), "objects are spread over all nodes");
         let few = KnownPeers::new(all[0], all[..3].iter().copied());
         assert_eq!(few.holders(&ids().next().unwrap()).len(), 3);
     }
@@ -296,7 +301,7 @@ mod tests {
             !joined.is_empty() && joined.iter().all(|node| !after.contains(*node)),
             "{joined:?}"
         );
-        // What was there before all changes of the last time counts.
+        // The reference is the set of peers before the whole burst of changes.
         presence.on_peers_changed(at(129), between, &before);
         assert_eq!(new(&presence, 158, &before), joined);
         assert_eq!(new(&presence, 159, &before), []);
@@ -306,7 +311,7 @@ mod tests {
     fn two_copies_stay_readable_after_group_loss() {
         let all = nodes(10);
         let known_peers = KnownPeers::new(all[9], all.clone());
-        // The worst that can be: all holders of some objects are members of one group.
+        // Worst case: all holders of some objects are members of one group.
         let group = known_peers.holders(&ids().next().unwrap());
         let mut extra_holders = 0;
         for id in ids() {
@@ -338,7 +343,7 @@ mod tests {
                 let reachable = all - 1 - gone;
                 let (here, other_side) =
                     (is_partitioned(reachable, gone), is_partitioned(gone - 1, reachable + 1));
-                assert!(here || other_side, "{all} nodes fell apart, {gone} on the other side");
+                assert!(here || other_side, "partition of {all} nodes, {gone} on the other side");
             }
         }
         assert!(!is_partitioned(2, 2), "two of five are replaced");
@@ -352,7 +357,7 @@ mod tests {
         );
     }
 
-    /// In a large network a node's table is full of far nodes: of ids that are far it has to ask.
+    /// In a large network the distant buckets are full, so distant ids need a Kademlia lookup.
     #[test]
     fn knows_closest_only_when_bucket_not_full() {
         let all = nodes(200);
@@ -363,7 +368,8 @@ mod tests {
         assert_eq!(common_prefix_bits(&[0xf0; 32], &[0xf1; 32]), 7);
     }
 
-    /// Three holders went with their group, and a fourth at the same time: the four newcomers let the object be created again.
+    /// If three holders leave with their group and a fourth at the same time, the four newcomers
+    /// must not let the object be created again.
     #[test]
     fn newcomer_quorum_is_blocked_during_handoff_window() {
         let id = ObjectId::parse("a").unwrap();
@@ -375,11 +381,11 @@ mod tests {
         };
         let (mut presence, now) = (PeerPresence::default(), MonotonicUs(1));
         presence.on_peers_changed(now, Arc::new(without(0)), &without(3));
-        assert!(!presence.are_holders_new(now, &id, &without(3)), "of any four, one knows");
+        assert!(!presence.are_holders_new(now, &id, &without(3)), "every quorum has an old holder");
         presence.on_peers_changed(now, Arc::new(without(3)), &without(4));
         assert!(presence.are_holders_new(now, &id, &without(4)));
         assert!(!presence.are_holders_new(now.plus_us(HANDOFF_WINDOW_US), &id, &without(4)));
         presence.on_peers_changed(now, Arc::new(without(4)), &without(3));
-        assert!(!presence.are_holders_new(now, &id, &without(3)), "one is back");
+        assert!(!presence.are_holders_new(now, &id, &without(3)), "one holder is back");
     }
 }

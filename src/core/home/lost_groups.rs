@@ -1,7 +1,10 @@
-//! Groups that are lost for good (home rules 11 to 14), and those that have ended (home rule 19): who has said so, and which nodes have still
-//! to hear it. Each node keeps all that it has heard, since they are few and small, and a name is never used again.
+//! Registry and broadcast of lost groups (home rules 11 to 14) and ended groups (home rule 19).
 //!
-//! Invariants: what is known once is known for ever, as it was heard first; a node is told again until it has it on its disk.
+//! Each node stores every declaration that it receives: they are few and small, and a group name is
+//! never reused.
+//!
+//! Invariants: the first declaration about a group is permanent; a node is notified repeatedly
+//! until it has persisted the declarations.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,34 +30,35 @@ use crate::{
     state_machine::{Now, StateMachine},
 };
 
-/// The most lost groups that are known, and the most that have ended. Each message has at most [`DECLARATIONS_PER_MESSAGE_MAX`] of them.
+/// Maximum number of lost groups, and separately of ended groups. A message holds at most
+/// [`DECLARATIONS_PER_MESSAGE_MAX`] of them.
 pub const LOST_MAX: usize = 4_096;
-/// The most lost groups of which one message tells.
 pub const DECLARATIONS_PER_MESSAGE_MAX: usize = 256;
-/// The most nodes that are told at the same time.
+/// Maximum number of concurrent notifications.
 const IN_FLIGHT_MAX: usize = 16;
-/// How long one that did not answer is left alone.
+/// Delay before retrying a node that did not respond.
 const RETRY_US: u64 = 2_000_000;
-/// How soon it is looked for objects of a group that was lost just now, how soon again if some are left, and how often else.
+/// Orphan scan timing: the delay after a new loss, the retry delay while orphans remain, and the
+/// regular interval.
 const FIRST_SCAN_DELAY_US: u64 = 10_000_000;
 const SCAN_RETRY_US: u64 = 60_000_000;
 const SCAN_INTERVAL_US: u64 = 3_600_000_000;
 
-/// An operator's word that a group will never come back; or that of the group itself that it has ended, and nothing is left of it.
+/// An operator's declaration that a group will never return, or a group's own declaration that it
+/// has ended and has no objects left.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossDeclaration {
-    /// The group that is lost.
     pub lost: GroupName,
-    /// The group of the node that the operator has told. It signs.
+    /// The signing group: that of the node to which the operator gave the command.
     pub by: GroupName,
-    /// That node.
+    /// The node that received the command.
     pub node: NodeId,
-    /// When that was, by the node's wall clock.
+    /// Time of the declaration, by that node's wall clock.
     pub at: UnixMs,
 }
 
 impl LossDeclaration {
-    /// Tells whether a group says of itself that it has ended.
+    /// Returns whether a group declares its own end.
     pub fn is_end(&self) -> bool {
         self.lost == self.by
     }
@@ -77,44 +81,42 @@ impl Statement for LossDeclaration {
 }
 
 impl Signed<LossDeclaration> {
-    /// Checks what another node has sent.
-    ///
-    /// # Errors
-    /// Says what is wrong, for people.
+    /// Validates a declaration received from another node. The error is a message for people.
     pub fn check_loss(&self, now: UnixMs) -> Result<(), &'static str> {
         let LossDeclaration { lost, at, .. } = &self.payload;
         if !is_group_name(lost) {
-            return Err("it names no group");
+            return Err("the declaration has no valid group name");
         }
         if !is_plausible_time(now, *at) {
-            return Err("the group is said to be lost in the future");
+            return Err("the declaration's timestamp is in the future");
         }
-        if self.verify() { Ok(()) } else { Err("the group that is said to say so has not") }
+        if self.verify() { Ok(()) } else { Err("the declaration's signature is invalid") }
     }
 }
 
-/// What a node has found out by itself about a group that is said to be lost. Any group can say that, so nobody acts on the word alone (home
-/// rule 11).
+/// A node's own evidence about a group that was declared lost. Any group can sign a declaration, so
+/// no node acts on the declaration alone (home rule 11).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LossEvidence {
-    /// Seen from another group.
+    /// Evidence of a node in another group.
     Outside {
-        /// Whether a majority of the group answers.
+        /// Whether a majority of the group responds.
         responds: bool,
     },
-    /// Seen by a member of that group.
+    /// Evidence of a member of the group.
     Inside {
-        /// Whether its majority is there.
+        /// Whether the group has its majority.
         has_majority: bool,
-        /// How many nodes of other groups hold it for lost.
+        /// Nodes of other groups that consider the group lost.
         agree: usize,
-        /// How many do not.
+        /// Nodes of other groups that do not.
         disagree: usize,
     },
 }
 
 impl LossEvidence {
-    /// Tells whether the word can be true. A member whose group has come back obeys what others have acted on meanwhile.
+    /// Returns whether the declaration is credible. A member of a group that has returned accepts
+    /// it if other groups have acted on it meanwhile.
     pub fn is_convincing(self) -> bool {
         match self {
             Self::Outside { responds } => !responds,
@@ -125,52 +127,51 @@ impl LossEvidence {
     }
 }
 
-/// The groups that are lost, each with who has said so.
+/// Lost and ended groups, each with its signed declaration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LostGroups {
     groups: BTreeMap<GroupName, Signed<LossDeclaration>>, // invariant: at most LOST_MAX of each kind
 }
 
 impl LostGroups {
-    /// Returns when a group was declared lost; `None` = it was not.
+    /// Returns when a group was declared lost, if it was.
     pub fn lost_at(&self, group: &str) -> Option<UnixMs> {
         let declaration = &self.groups.get(group)?.payload;
         (!declaration.is_end()).then_some(declaration.at)
     }
 
-    /// Tells whether a group has ended.
+    /// Returns whether a group has declared its own end.
     pub fn has_ended(&self, group: &str) -> bool {
         self.groups.get(group).is_some_and(|signed| signed.payload.is_end())
     }
 
-    /// Tells whether a group was declared lost, or has ended.
+    /// Returns whether a group was declared lost or has ended.
     pub fn contains(&self, group: &str) -> bool {
         self.groups.contains_key(group)
     }
 
-    /// Tells whether there is one that was declared lost.
+    /// Returns whether any group was declared lost. Ended groups do not count.
     pub fn has_losses(&self) -> bool {
         self.declarations().any(|signed| !signed.payload.is_end())
     }
 
-    /// Returns how many there are.
     pub fn len(&self) -> usize {
         self.groups.len()
     }
 
-    /// Tells whether there are none.
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
 
-    /// Returns who has said so of each.
     pub fn declarations(&self) -> impl Iterator<Item = &Signed<LossDeclaration>> {
         self.groups.values()
     }
 
-    /// Takes in what was heard and checked. What was known before stays as it was. Returns what is new, or that there is no room for it.
+    /// Merges verified declarations; existing ones stay unchanged. Returns the new ones, or `None`
+    /// if the limit of lost groups is exceeded.
     ///
-    /// Anybody can found groups and end them: those that find no place are passed over, and take none from the lost ones.
+    /// Anyone can found groups and end them. So ended groups have their own limit, and those over
+    /// it are ignored.
     pub fn merge(
         &mut self,
         declarations: Vec<Signed<LossDeclaration>>,
@@ -193,8 +194,8 @@ impl LostGroups {
         Some(new)
     }
 
-    /// Tells whether a holder of an object sees to it that some group takes it over: its last home was lost, as far as this page says, and
-    /// the holder is among the `among` nearest ones.
+    /// Returns whether this holder must trigger an object's adoption: its last known home is lost,
+    /// and the holder is one of the `among` closest.
     pub fn is_orphan(
         &self,
         (id, location): (&ObjectId, &LocationRecord),
@@ -206,26 +207,24 @@ impl LostGroups {
     }
 }
 
-/// What a teller hears.
+/// Input of the [`LossBroadcaster`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum BroadcasterEvent {
-    /// So many lost groups are known.
+    /// The current number of declarations.
     Known(usize),
-    /// These nodes are there.
+    /// The current known peers.
     Nodes(Arc<KnownPeers>),
-    /// A [`BroadcasterEffect::Notify`] has ended.
+    /// Completion of [`BroadcasterEffect::Notify`].
     Notified {
-        /// The node.
         node: NodeId,
-        /// How many lost groups it was told of; `None` = it has not answered.
+        /// Number of declarations that the node acknowledged; `None` if it did not respond.
         count: Option<usize>,
     },
-    /// A [`BroadcasterEffect::Adopt`] has ended.
+    /// Completion of [`BroadcasterEffect::Adopt`].
     Scanned {
-        /// How many objects could not be taken over now; `None` = it is not known.
+        /// Number of orphans that could not be adopted; `None` if unknown.
         left: Option<usize>,
     },
-    /// Time has passed.
     Tick,
 }
 
@@ -242,55 +241,57 @@ impl Traceable for BroadcasterEvent {
     }
 }
 
-/// What is to be done.
+/// Output of the [`LossBroadcaster`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BroadcasterEffect {
-    /// See to it that objects of lost groups are taken over ([`LostGroups::is_orphan`]), then say [`BroadcasterEvent::Scanned`]. Nobody may ask
-    /// for them before their copies are too old (home rules 12 and 16).
+    /// Trigger the adoption of orphans ([`LostGroups::is_orphan`]), since possibly no client
+    /// requests them before their copies expire (home rules 12 and 16). Completes with
+    /// [`BroadcasterEvent::Scanned`].
     Adopt {
-        /// How many of the holders of an object see to it: the nearest one first, and the others if it is still not done.
+        /// Number of an object's closest holders that take part: one at first, one more with each
+        /// scan.
         among: usize,
     },
-    /// Tell this node of all lost groups, then say [`BroadcasterEvent::Notified`].
+    /// Send all declarations to this node. Completes with [`BroadcasterEvent::Notified`].
     Notify(NodeId),
 }
 
-/// Who has still to be told.
+/// Progress of the broadcast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct BroadcasterStatus {
-    /// How many lost groups are told of.
+    /// Number of declarations to broadcast.
     pub known: usize,
-    /// How many nodes are being told.
+    /// Number of nodes being notified.
     pub in_flight: usize,
-    /// How many have not answered, and are tried again and again.
+    /// Number of nodes that did not respond and are being retried.
     pub unreachable: usize,
 }
 
-/// Tells all nodes which groups are lost, and sees to it that their objects are taken over. Says nothing as long as there is none.
+/// Broadcasts loss declarations to all nodes and schedules the adoption of orphans. Idle while
+/// there is no declaration.
 #[derive(Debug, Default)]
 pub struct LossBroadcaster {
     known: usize,
     nodes: BTreeSet<NodeId>,
-    /// Of how many lost groups each node knows.
+    /// Number of declarations that each node has acknowledged.
     notified: BTreeMap<NodeId, usize>,
     in_flight: BTreeSet<NodeId>,
-    /// Until when those are left alone that did not answer.
+    /// Backoff deadlines of the nodes that did not respond.
     retry_at: BTreeMap<NodeId, MonotonicUs>,
-    /// When it is looked next for objects of lost groups; `None` = it is being done, or there is no such group.
+    /// Time of the next orphan scan; `None` while one runs, or if there is no declaration.
     scan_at: Option<MonotonicUs>,
-    /// How often it was looked since there was a new one.
+    /// Number of scans since the last new declaration.
     scans: usize,
 }
 
 impl LossBroadcaster {
-    /// Returns the nodes that have still to be told.
+    /// Returns the nodes that have not acknowledged all declarations.
     fn unnotified(&self) -> impl Iterator<Item = NodeId> {
         let knows =
             |node: &NodeId| self.notified.get(node).copied().unwrap_or_default() >= self.known;
         self.nodes.iter().copied().filter(move |node| !knows(node))
     }
 
-    /// Returns how far it is.
     pub fn status(&self) -> BroadcasterStatus {
         let is_unreachable = |node: &NodeId| self.retry_at.contains_key(node);
         let (unreachable, in_flight): (Vec<_>, Vec<_>) =
@@ -306,9 +307,9 @@ impl LossBroadcaster {
         match event {
             BroadcasterEvent::Known(count) => {
                 if count > self.known {
-                    // Whoever was silent is asked again, for what is new.
+                    // A new declaration resets the backoff.
                     self.retry_at.clear();
-                    // First the others hear of it.
+                    // Let the broadcast reach the others first.
                     self.scan_at = Some(now.plus_us(FIRST_SCAN_DELAY_US));
                     self.scans = 0;
                 }
@@ -316,7 +317,7 @@ impl LossBroadcaster {
             }
             BroadcasterEvent::Nodes(known_peers) => {
                 self.nodes = known_peers.others().collect();
-                // One that comes back may have lost its disk.
+                // A node that returns may have lost its disk.
                 self.notified.retain(|node, _| self.nodes.contains(node));
                 self.retry_at.retain(|node, _| self.nodes.contains(node));
             }
@@ -365,7 +366,7 @@ impl StateMachine for LossBroadcaster {
     }
 
     fn next_due(&self) -> Option<MonotonicUs> {
-        // With all places taken, the next end is an event.
+        // With all slots in use, the next completion triggers a step.
         let waits = |node: &NodeId| !self.in_flight.contains(node);
         let unnotified =
             self.unnotified().filter(waits).filter_map(|node| self.retry_at.get(&node));
@@ -401,7 +402,7 @@ mod tests {
         assert_eq!(lost.merge(vec![first.clone()]), Some(vec![first.payload.clone()]));
         let mut later = declaration("group-x", 3);
         later.payload.at = UnixMs(NOW.0 + 5);
-        assert!(later.check_loss(NOW).is_err(), "nobody has signed that");
+        assert!(later.check_loss(NOW).is_err(), "the signature does not cover the change");
         assert_eq!(lost.merge(vec![later]), Some(Vec::new()));
         assert_eq!((lost.lost_at("group-x"), lost.lost_at("group-y")), (Some(NOW), None));
         assert_eq!(lost.declarations().collect::<Vec<_>>(), [&first]);
@@ -414,8 +415,8 @@ mod tests {
         let inside = |has_majority, agree, disagree| {
             LossEvidence::Inside { has_majority, agree, disagree }.is_convincing()
         };
-        assert!(inside(false, 0, 9), "it cannot go on anyhow");
-        assert!(inside(true, 5, 1), "the others have taken its objects over while it was away");
+        assert!(inside(false, 0, 9), "a group without a majority cannot continue");
+        assert!(inside(true, 5, 1), "other groups have adopted its objects");
         assert!(!inside(true, 0, 0) && !inside(true, 1, 5));
     }
 
@@ -465,11 +466,11 @@ mod tests {
         };
         let notify = |n| BroadcasterEffect::Notify(node(n));
         let notified = |n, count| BroadcasterEvent::Notified { node: node(n), count };
-        assert_eq!(step(0, known_peers(&[2, 3])), [], "there is nothing to tell");
+        assert_eq!(step(0, known_peers(&[2, 3])), [], "no declarations yet");
         assert_eq!(step(0, BroadcasterEvent::Known(1)), [notify(2), notify(3)]);
         assert_eq!(step(1, notified(2, Some(1))), []);
         assert_eq!(step(1, notified(3, None)), []);
-        assert_eq!(step(2, BroadcasterEvent::Tick), [], "it is left alone for a while");
+        assert_eq!(step(2, BroadcasterEvent::Tick), [], "the node is in backoff");
         assert_eq!(step(3, BroadcasterEvent::Tick), [notify(3)]);
         assert_eq!(step(3, notified(3, Some(1))), []);
         assert_eq!(step(4, BroadcasterEvent::Known(2)), [notify(2), notify(3)]);
@@ -478,7 +479,7 @@ mod tests {
         assert_eq!(step(5, known_peers(&[3])), []);
         assert_eq!(step(6, known_peers(&[2, 3])), [notify(2)]);
         assert_eq!(step(14, BroadcasterEvent::Tick), [BroadcasterEffect::Adopt { among: 1 }]);
-        assert_eq!(step(80, BroadcasterEvent::Tick), [], "it is being done");
+        assert_eq!(step(80, BroadcasterEvent::Tick), [], "the scan is still running");
         assert_eq!(step(80, BroadcasterEvent::Scanned { left: Some(3) }), []);
         assert_eq!(step(140, BroadcasterEvent::Tick), [BroadcasterEffect::Adopt { among: 2 }]);
         assert_eq!(

@@ -1,11 +1,19 @@
-//! Homes: each object is a register of one group, its home, and may move from group to group.
+//! Object homes: each object is a register of one group, its home, and can be transferred between
+//! groups.
 //!
-//! Invariants: a group is the home of an object only under a number ([`HomeEpoch`]) that enough of the object's holders have granted,
-//! unless no other group was known when it was born. The rules that comments call "home rule N" are those of the protocol below.
+//! Invariant: a group is an object's home only at a [`HomeEpoch`] that a quorum of the object's
+//! holders has granted, unless it knew no other group when it created the object. "Home rule N" in
+//! comments refers to the protocol below.
 //!
-//! Where to look: `tenure` says how a register stands towards other groups, and which steps there are; `holder` what a holder keeps and
-//! grants; `desk` has all errands of a node, `errand` what is done in one, `request` what groups ask each other, `serving` what
-//! they answer; `settling` when an object moves to the group of its cell; `near_read` what a fast read makes of the copies that holders have.
+//! | module | job |
+//! |---|---|
+//! | `ownership` | a register's ownership states and their transitions |
+//! | `holder` | what a holder stores and which claims it grants |
+//! | `coordinator` | runs all cross-group operations of a node |
+//! | `operation` | one such operation |
+//! | `group_message`, `request_handler` | requests between groups and their handling |
+//! | `settler` | transfers objects to the group of their cell |
+//! | `overlay_read` | fast reads from the holders' published copies |
 //!
 #![doc = include_str!("homes.md")]
 

@@ -1,8 +1,11 @@
-//! What a fast read finds out from the holders of an object: the newest copy that its home has published, or that only the home itself
-//! can tell.
+//! Overlay read: a fast read from an object's holders. It yields the newest published copy, or
+//! defers to the home.
 //!
-//! Invariants: what no group has signed is not shown to anybody; nor is what a single holder tells of a home that the others do not know,
-//! for anybody can found a group, and sign copies with its key. That there is no object is never concluded from silence.
+//! Invariants:
+//! - A copy without a valid group signature is never returned.
+//! - Nor is a copy from a home that one holder reports and the other responders do not, because
+//!   anyone can found a group and sign copies with its key.
+//! - Missing responses never prove that the object is absent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,48 +22,48 @@ use crate::{
     register::{Tombstone, Value},
 };
 
-/// How many holders have to know a home before its copies count, if there are so many.
+/// Number of holders that must report a home before its copies count, if that many responded.
 const VOTES_MIN: usize = 2;
 
-/// A fast read of an object that this node's group has nothing of.
+/// A fast read of an object that this node's group does not have.
 #[derive(Debug)]
 pub struct OverlayRead {
     id: ObjectId,
     own: GroupName,
-    /// Those of whom the others may not have told yet what they know.
+    /// Nodes that may not have received the handoff yet.
     newcomers: Vec<NodeId>,
-    /// How many holders are enough.
+    /// Size of the read quorum.
     needed: usize,
     responded: usize,
-    /// Whether one of these is no newcomer.
+    /// Whether any responder is not a newcomer.
     has_established_holder: bool,
     records: Vec<(NodeId, Signed<PublishedObject>)>,
-    /// Which groups may be the home, and how many holders say so.
+    /// The reported claims, each with the number of holders that reported it.
     claims: BTreeMap<HomeClaim, usize>,
 }
 
-/// What the holders have of an object.
+/// An object's state according to its holders.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishedCopy {
-    /// The object, which may have expired, or that there is none.
+    /// The object, possibly expired, or its absence.
     pub value: Value,
-    /// Its home; `None` = it has none.
+    /// `None` if the object has no home.
     pub home: Option<GroupName>,
 }
 
-/// What has come of a read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OverlayReadResult {
-    /// What the holders have of the object. `None` = only its home can tell.
+    /// `None` if only the home can tell.
     pub copy: Option<PublishedCopy>,
-    /// Whether one holder alone has said so, since no other one answers: that counts if the home does not answer either.
+    /// Whether only one holder responded. Its copy is used only if the home is unreachable too.
     pub is_single_source: bool,
-    /// Who has said what does not count.
+    /// Holders that sent invalid records.
     pub faults: Vec<(NodeId, StatementError)>,
 }
 
 impl OverlayRead {
-    /// Begins a read for a member of this group. More than half of the holders are enough: one of them has what was published last.
+    /// Starts a read for a member of the group `own`. A majority of the holders suffices, since it
+    /// includes one that has the latest publication.
     pub fn new(
         id: ObjectId,
         own: GroupName,
@@ -78,12 +81,12 @@ impl OverlayRead {
         }
     }
 
-    /// Returns what every holder is asked.
+    /// Returns the request to send to every holder.
     pub fn request(&self) -> HolderRequest {
         HolderRequest::Lookup { id: self.id.clone(), with_value: true }
     }
 
-    /// Takes in what a holder says, unchecked. Returns whether enough of them have answered.
+    /// Adds a holder's response, which is not verified yet. Returns whether the quorum is reached.
     pub fn on_response(&mut self, holder: NodeId, response: HolderResponse) -> bool {
         if let HolderResponse::Known { claims, record, implied } = response {
             let published = record.as_ref().map(|record| record.payload.claim.clone());
@@ -102,8 +105,8 @@ impl OverlayRead {
         self.responded >= self.needed
     }
 
-    /// Says what is known of the object now. Where too few have answered, since a whole group has gone, say, two that agree are enough for
-    /// a copy, but not for there being none.
+    /// Evaluates the responses so far. Below the quorum, as after the loss of a whole group, two
+    /// agreeing holders suffice for a copy but not to prove absence.
     pub fn finish(mut self) -> OverlayReadResult {
         let is_enough = self.responded >= self.needed;
         let is_single_source = self.responded == 1 && !is_enough;
@@ -118,8 +121,8 @@ impl OverlayRead {
     fn copy(&mut self, faults: &mut Vec<(NodeId, StatementError)>) -> Option<PublishedCopy> {
         let record = self.newest(faults);
         let top = record.as_ref().map(|record| record.claim.epoch);
-        // A group may have it that has not published it, or not since it came there. What this node's own group may be the home of, it knows
-        // itself.
+        // A group with a higher claim may have the object without having published it yet. Claims
+        // of this node's own group are ignored, since it knows its own objects.
         let mut others = self.claims.keys().filter(|claim| claim.group != self.own);
         let is_known = others.all(|claim| Some(claim.epoch) <= top);
         let Some(PublishedObject { claim, version, copy, .. }) = record else {
@@ -127,15 +130,15 @@ impl OverlayRead {
         };
         let value = match copy {
             PublishedValue::Whole(object) => Value::Live(object),
-            // It may have been born again since.
+            // With a higher claim, the object may have been recreated.
             PublishedValue::Tombstone if is_known => Value::Tombstone(Tombstone { version }),
             PublishedValue::Tombstone | PublishedValue::Pointer { .. } => return None,
         };
         Some(PublishedCopy { value, home: Some(claim.group) })
     }
 
-    /// Returns the newest copy that its home has really published. The signatures of the others need not be looked at, which takes long. Nor
-    /// do those of entries: a false one costs a question to a home.
+    /// Returns the newest record with a valid signature. Verification is expensive, so older
+    /// records are not verified. Nor are claims: a forged one only costs a request to a home.
     fn newest(&mut self, faults: &mut Vec<(NodeId, StatementError)>) -> Option<PublishedObject> {
         let Self { id, responded, records, claims, .. } = self;
         let votes = VOTES_MIN.min(*responded);
@@ -188,7 +191,7 @@ mod tests {
         HomeClaim { epoch: HomeEpoch(version(epoch)), group: credentials.group().into() }
     }
 
-    /// A deletion, as one home has published it.
+    /// A tombstone published by one home.
     fn record(credentials: &GroupCredentials, epoch: u64, time: u64) -> Signed<PublishedObject> {
         let (copy, at) = (PublishedValue::Tombstone, UnixMs(1));
         let record = PublishedObject {
@@ -212,13 +215,13 @@ mod tests {
         NodeId::from_key([number as u8; 32])
     }
 
-    /// A read for a member of this group, of an object with five holders.
+    /// Starts a read of an object with five holders.
     fn begin(own: &GroupCredentials, newcomers: Vec<NodeId>) -> OverlayRead {
         let read_set = HolderReadSet { holders: 5, newcomers, ..HolderReadSet::default() };
         OverlayRead::new(id(), own.group().into(), read_set)
     }
 
-    /// What a read makes of the answers of three holders out of five.
+    /// Evaluates responses from three of five holders.
     fn end(own: &GroupCredentials, responses: [HolderResponse; 3]) -> OverlayReadResult {
         let mut read = begin(own, Vec::new());
         let responses = responses.into_iter().enumerate();
@@ -244,14 +247,14 @@ mod tests {
         assert_eq!(found.faults, [(holder(1), StatementError::Unsigned)]);
     }
 
-    /// One holder that lies has founded a group of its own, which says that the object lives there.
+    /// One malicious holder has founded its own group, which claims to be the home.
     #[test]
     fn home_reported_by_one_holder_is_ignored() {
         let (own, home, invented) = (test_credentials(1), test_credentials(3), test_credentials(5));
         let true_one = || known(Some(record(&home, 7, 8)), &[]);
         let lie = || known(Some(record(&invented, 90, 90)), &[claim(&invented, 90)]);
         let of_home = |copy: PublishedCopy| copy.home == Some(home.group().into());
-        // A deletion says nothing where there may be a later home.
+        // A tombstone is inconclusive if there may be a later home.
         assert_eq!(read(&own, [true_one(), lie(), true_one()]), None);
         let object = Object {
             id: id(),
@@ -286,7 +289,8 @@ mod tests {
         assert_eq!(read(&own, [deleted(), claimed(&later), deleted()]), None);
     }
 
-    /// What a read makes of the answers of fewer than half of the holders. `newcomers`: the last ones of these.
+    /// Evaluates responses from less than a majority. The last `newcomers` of them come from new
+    /// holders.
     fn finish_below_quorum(responses: &[HolderResponse], newcomers: usize) -> OverlayReadResult {
         let established = responses.len() - newcomers;
         let newcomers = (established..responses.len()).map(holder).collect();
@@ -327,7 +331,7 @@ mod tests {
         );
     }
 
-    /// A whole group has gone, and others hold what its members held: the holders that are left have not told them yet.
+    /// A whole group has left, and the replacement holders have not received the handoff yet.
     #[test]
     fn empty_response_from_new_holder_is_ignored() {
         let (nothing, home) = (|| known(None, &[]), test_credentials(3));
@@ -337,7 +341,7 @@ mod tests {
         let found = finish_below_quorum(&[has(), nothing(), nothing(), nothing(), nothing()], 4);
         assert!(found.copy.is_some() && found.is_single_source);
         assert_eq!(finish_below_quorum(&[(); 5].map(|()| nothing()), 5).copy, None);
-        // Nobody has told it: it has invented that itself.
+        // A newcomer's lone record may be invented: it has received no handoff.
         assert_eq!(
             finish_below_quorum(&[nothing(), nothing(), nothing(), nothing(), has()], 5).copy,
             None

@@ -1,8 +1,10 @@
-//! How the register of an object stands towards other groups, and the steps between these standings (home rules 3 to 9).
+//! Ownership state of a register and its transitions (home rules 3 to 9).
 //!
-//! Invariants: a register becomes a home only under an epoch that is higher than all it has had, promised or refused; that number
-//! never falls. Pure: a register's round applies a step to what a quorum has, so that each step is atomic in its group. A step that
-//! is taken twice does what it does once: each of them names a number that it uses up.
+//! Invariants: a register becomes a home only at an epoch above its top, the highest epoch that it
+//! has held, promised or refused; the top never decreases.
+//!
+//! Pure. A round applies a transition to the state that a quorum has, so each transition is atomic
+//! within the group. Transitions are idempotent: each one consumes the epoch that it names.
 
 use std::sync::Arc;
 
@@ -14,166 +16,154 @@ use crate::{
     register::{IdempotencyRecord, Value},
 };
 
-/// A group's name. A name is never used again.
+/// A group's name. Never reused.
 pub type GroupName = Arc<str>;
 
-/// The longest name of a group.
 const NAME_BYTES_MAX: usize = 255;
-/// The most groups that have not heard yet that the object is here. While there are so many, nothing arrives.
+/// Maximum number of unreleased receipts. At the limit, the object cannot arrive again.
 const RECEIPTS_MAX: usize = 8;
 
-/// What a register remembers beside its value. Without one, it is that of an object which was born in a group that was alone:
-/// [`Ownership::implicit`].
+/// Ownership metadata that a register stores next to its value. A register without it belongs to an
+/// object created in a standalone group: see [`Ownership::implicit`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Ownership {
-    /// Under which number this group is the object's home, or was when it was sealed.
+    /// The epoch at which this group is the home, or was when the register was sealed.
     pub epoch: HomeEpoch,
-    /// The highest number that the register has had, promised or refused.
+    /// The highest epoch that the register has held, promised or refused.
     pub top: HomeEpoch,
-    /// Whether the object is here.
     pub phase: OwnershipPhase,
-    /// Whence the object came, each until that group has heard that it is here (home rule 8).
+    /// Receipts of incoming transfers, each retained until its source group acknowledges the
+    /// transfer (home rule 8).
     pub receipts: Vec<TransferReceipt>,
-    /// Set while nothing was changed since the object was taken over from a lost group: what was taken over (home rule 14).
+    /// Set from an adoption until the object's next change (home rule 14).
     pub adopted: Option<Adopted>,
 }
 
-/// Whether an object is here.
+/// Location of an object relative to this group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum OwnershipPhase {
-    /// Yes, if the register has a value, be it a tombstone. Without one this group has nothing to do with it.
+    /// This group is the home if the register has a value, including a tombstone. Otherwise the
+    /// register is vacant.
     #[default]
     Open,
-    /// On its way: nobody changes or reads it here any more, and it may be there already (home rule 4).
+    /// In transfer: the object can no longer be read or written here, and may have arrived already
+    /// (home rule 4).
     Sealed {
-        /// Where to.
         to: GroupName,
-        /// Under which number it is to live there.
+        /// The home epoch reserved for the target.
         next: HomeEpoch,
-        /// When that began, by the wall clock.
+        /// Wall-clock time of the seal.
         at: UnixMs,
     },
-    /// It has gone.
+    /// A forwarding pointer: the object has left.
     Transferred {
-        /// Where to.
         to: GroupName,
-        /// Under which number it lived there.
+        /// The home epoch at the target.
         next: HomeEpoch,
     },
 }
 
-/// Whence an object came.
+/// Record of an incoming transfer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferReceipt {
-    /// The group.
     pub from: GroupName,
-    /// Under which number it arrived.
+    /// The home epoch at which the object arrived.
     pub epoch: HomeEpoch,
 }
 
-/// What was taken over from a lost group.
+/// The origin of a copy adopted from a lost group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adopted {
-    /// The group.
     pub group: GroupName,
-    /// The number under which the group was the home; [`HomeEpoch::NONE`] = nobody else had a copy, and the object counts as deleted.
+    /// The home epoch of that group; [`HomeEpoch::NONE`] if no copy was found and the object counts
+    /// as deleted.
     pub epoch: HomeEpoch,
-    /// The version of the copy.
     pub version: Version,
 }
 
-/// A step between standings. Whether it was taken shows in the register afterwards.
+/// An ownership transition. The resulting state shows whether it was applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OwnershipChange {
-    /// The home lets go of the object (home rule 4).
+    /// Freeze the register for a transfer (home rule 4).
     Seal {
-        /// Where it goes.
         to: GroupName,
-        /// Under which number; above all that the register has seen.
+        /// The home epoch for the target; must be above the register's top.
         next: HomeEpoch,
-        /// The wall clock.
         at: UnixMs,
     },
-    /// An object arrives, its claim granted (home rules 3 and 5).
+    /// Install a transferred object whose claim was granted (home rules 3 and 5).
     Arrive {
-        /// Whence.
         from: GroupName,
-        /// Under which number.
         epoch: HomeEpoch,
-        /// What was sealed: an object or a tombstone.
+        /// The sealed value: an object or a tombstone.
         value: Value,
-        /// The requests that the sealed register remembered.
+        /// The idempotency records of the sealed register.
         idempotency_records: Vec<IdempotencyRecord>,
     },
-    /// This group will never be the home under this number (home rule 6). Of [`HomeEpoch::NONE`] that says nothing: then it only asks
-    /// how the register stands.
+    /// Promise never to become the home at this epoch (home rule 6). With [`HomeEpoch::NONE`] it is
+    /// a read-only query.
     Refuse {
-        /// The number.
         epoch: HomeEpoch,
     },
-    /// A sealed object lives elsewhere: it has arrived, or others have taken it over.
+    /// Replace a sealed object by a forwarding pointer: it has arrived at the target, or another
+    /// group has adopted it.
     Leave {
-        /// The number under which it was sealed.
+        /// The target epoch of the seal.
         of: HomeEpoch,
-        /// Where it lives.
         to: GroupName,
-        /// Under which number.
         next: HomeEpoch,
     },
-    /// This home ends, for another one goes before it (home rule 18). Not if the object has changed since its value was kept.
+    /// End this home in favour of one with precedence (home rule 18). Has no effect if the object
+    /// has changed since its value was persisted as the loser.
     Yield {
-        /// The number under which it was here.
+        /// The local home epoch.
         of: HomeEpoch,
-        /// The version that was kept.
+        /// The version that was persisted.
         version: Version,
-        /// The other home.
+        /// The winning home.
         to: GroupName,
-        /// Its number.
         next: HomeEpoch,
     },
-    /// A sealed object stays after all, its claim granted (home rule 7).
+    /// Abort a transfer and stay the home under a newly granted claim (home rule 7).
     Unseal {
-        /// The number under which it was to live elsewhere.
+        /// The target epoch of the seal.
         of: HomeEpoch,
-        /// The number under which it is here from now on.
+        /// The new local home epoch.
         epoch: HomeEpoch,
     },
-    /// A group whence the object came knows that it is here (home rule 8).
+    /// Drop the receipt of a transfer that its source group has acknowledged (home rule 8).
     Release {
-        /// The receipt that is not needed any more.
         receipt: TransferReceipt,
     },
-    /// An object is taken over from a lost group, its claim granted (home rules 12 and 13).
+    /// Adopt an object from a lost group under a granted claim (home rules 12 and 13).
     Adopt {
-        /// Under which number.
         epoch: HomeEpoch,
         /// The newest copy, or a tombstone if there was none.
         value: Value,
-        /// What it was there.
+        /// The copy's origin.
         adopted: Adopted,
-        /// If it was sealed here and on its way to the lost group: under which number.
+        /// The target epoch of the seal, if the object was sealed here for the lost group.
         of: Option<HomeEpoch>,
     },
 }
 
-/// What a register holds, as a step has left it.
+/// A register's content after an ownership transition.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OwnershipState {
-    /// Its value.
     pub value: Value,
-    /// How it stands towards other groups.
     pub ownership: Ownership,
-    /// The last requests that clients gave a name. They go with the object.
+    /// The most recent idempotent writes. They are transferred with the object.
     pub idempotency_records: Vec<IdempotencyRecord>,
 }
 
 impl OwnershipChange {
-    /// Tells whether it only asks how the register stands.
+    /// Returns whether the change is a read-only query.
     pub fn is_query(&self) -> bool {
         *self == Self::Refuse { epoch: HomeEpoch::NONE }
     }
 
-    /// Returns the group whence the object comes with it, and its version there: the object's line has in it what that group had up to then.
+    /// Returns the source group of an incoming object and its version there, for the version
+    /// vector: the object's lineage includes that group's writes up to this version.
     pub fn source(&self) -> Option<(&GroupName, Version)> {
         match self {
             Self::Arrive { from, value, .. } => Some((from, value.version()?)),
@@ -182,7 +172,7 @@ impl OwnershipChange {
         }
     }
 
-    /// Returns the value that it brings into the group.
+    /// Returns the value that the change brings into the group.
     pub fn incoming_value(&self) -> Option<&Value> {
         match self {
             Self::Arrive { value, .. } | Self::Adopt { value, .. } => Some(value),
@@ -192,18 +182,18 @@ impl OwnershipChange {
 }
 
 impl Ownership {
-    /// Returns the tenure of a register that remembers none.
+    /// Returns the ownership of a register that stores none.
     pub fn implicit(value: &Value) -> Self {
         let epoch = if *value == Value::Absent { HomeEpoch::NONE } else { HomeEpoch::FIRST };
         Self { epoch, top: epoch, ..Self::default() }
     }
 
-    /// Tells whether this group is the home of an object with this value.
+    /// Returns whether this group is the home, given the register's value.
     pub fn is_home(&self, value: &Value) -> bool {
         self.phase == OwnershipPhase::Open && *value != Value::Absent
     }
 
-    /// Tells whether the register may become the home under this number (home rule 3).
+    /// Returns whether the register may become the home at this epoch (home rule 3).
     pub fn can_become_home(&self, value: &Value, epoch: HomeEpoch) -> bool {
         let is_free = match self.phase {
             OwnershipPhase::Open => *value == Value::Absent,
@@ -213,20 +203,21 @@ impl Ownership {
         is_free && epoch > self.top
     }
 
-    /// Returns the tenure of a home that begins under this number.
+    /// Returns the ownership of a home that starts at this epoch.
     #[must_use]
     pub fn as_home(&self, epoch: HomeEpoch) -> Self {
         Self { epoch, top: epoch, receipts: self.receipts.clone(), ..Self::default() }
     }
 
-    /// Returns the tenure of a register whose object lives in another group from now on.
+    /// Returns the ownership after the object has left for another group.
     fn transferred_to(&self, to: &GroupName, next: HomeEpoch) -> Self {
         let phase = OwnershipPhase::Transferred { to: Arc::clone(to), next };
         let (top, receipts) = (self.top.max(next), self.receipts.clone());
         Self { epoch: self.epoch, top, phase, receipts, adopted: None }
     }
 
-    /// Applies a step to a register with this tenure and value. `None` = nothing changes.
+    /// Applies a transition to a register with this ownership and value. Returns `None` if nothing
+    /// changes.
     pub fn apply(&self, value: &Value, change: &OwnershipChange) -> Option<(Value, Self)> {
         let sealed_as = match &self.phase {
             OwnershipPhase::Sealed { next, .. } => Some(*next),
@@ -236,7 +227,8 @@ impl Ownership {
             OwnershipChange::Seal { to, next, at }
                 if self.is_home(value) && value.is_readable() && *next > self.top =>
             {
-                // With the number it is used up: a late copy of this step does not seal again what was unsealed.
+                // Raising the top consumes the epoch: a late duplicate cannot seal the register
+                // again after an unseal.
                 let phase = OwnershipPhase::Sealed { to: Arc::clone(to), next: *next, at: *at };
                 Some((value.clone(), Self { phase, top: *next, ..self.clone() }))
             }
@@ -286,14 +278,14 @@ impl Ownership {
         }
     }
 
-    /// Returns the least floor of its group at which a register without an object may be forgotten (home rule 9); `None` = some group
-    /// has still to hear of it.
+    /// Returns the lowest group floor at which a register without an object may be purged (home
+    /// rule 9); `None` while a transfer is unfinished or unacknowledged.
     pub fn gc_floor(&self) -> Option<HomeEpoch> {
         let is_sealed = matches!(self.phase, OwnershipPhase::Sealed { .. });
         (self.receipts.is_empty() && !is_sealed).then_some(self.top)
     }
 
-    /// Returns the group where the object has gone, or is on its way to.
+    /// Returns the target of a pending or completed transfer.
     pub fn destination(&self) -> Option<&GroupName> {
         match &self.phase {
             OwnershipPhase::Open => None,
@@ -301,7 +293,7 @@ impl Ownership {
         }
     }
 
-    /// Tells whether another member may have sent this.
+    /// Checks the size limits of an ownership received from another member.
     pub fn is_valid(&self) -> bool {
         let adopted = self.adopted.iter().map(|adopted| &adopted.group);
         let mut names = self
@@ -344,7 +336,7 @@ mod tests {
         OwnershipChange::Refuse { epoch: epoch(time) }
     }
 
-    /// Takes steps one after the other; each says whether it changes something.
+    /// Applies changes in order. Each comes with whether it is expected to take effect.
     fn apply_all(value: &Value, changes: &[(OwnershipChange, bool)]) -> (Value, Ownership) {
         let (mut value, mut ownership) = (value.clone(), Ownership::implicit(value));
         for (change, is_taken) in changes {
@@ -352,7 +344,7 @@ mod tests {
             assert_eq!(next.is_some(), *is_taken, "{change:?} at {ownership:?}");
             if let Some((next, after)) = next {
                 assert!(after.top >= ownership.top && after.is_valid());
-                // Once is enough.
+                // Changes are idempotent.
                 assert_eq!(after.apply(&next, change), None, "{change:?}");
                 (value, ownership) = (next, after);
             }
@@ -421,7 +413,7 @@ mod tests {
             to: "b".into(),
             next: HomeEpoch::FIRST,
         };
-        // An older version was kept, and the object has changed since.
+        // The persisted loser is an older version: the object has changed since.
         let (value, ownership) = apply_all(&tombstone(2), &[(end(1), false), (end(2), true)]);
         assert!(
             value == Value::Absent && matches!(ownership.phase, OwnershipPhase::Transferred { .. })

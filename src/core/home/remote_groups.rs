@@ -1,7 +1,9 @@
-//! Who speaks for another group, and whom to ask there. Any member does; it shows with its group's key that it is one.
+//! Contacts in other groups. Any member can act for its group, and proves its membership with the
+//! group's key.
 //!
-//! Invariants: nobody is asked on behalf of a group before it has shown that; what is remembered is bounded, and of a group whose
-//! members have all gone the network is asked anew.
+//! Invariants: a request for a group goes only to a node that has proved its membership; the caches
+//! are bounded; once all known members of a group are gone, they are looked up in the overlay
+//! again.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,34 +19,31 @@ use crate::{
     world::Position,
 };
 
-/// The most other members that one names.
+/// Maximum number of other members listed in a proof.
 pub const OTHERS_MAX: usize = 8;
-/// The most groups that are remembered.
+/// Maximum number of cached groups.
 const GROUPS_MAX: usize = 256;
-/// The most members that are remembered of each.
+/// Maximum number of cached members per group.
 const MEMBERS_MAX: usize = 16;
-/// The most nodes of other groups that are remembered.
+/// Maximum number of cached callers from other groups.
 const REMOTE_MEMBERS_MAX: usize = 4_096;
-/// How long one that did not answer comes last.
+/// How long a contact that failed to respond is ranked last.
 const BACKOFF_US: u64 = 5_000_000;
 
-/// A member of a group, and where it is.
+/// A group member and its address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Contact {
-    /// The member.
     pub node: NodeId,
-    /// Where its peer listener is, as `host:port`.
+    /// The `host:port` of its peer listener.
     pub peer: String,
 }
 
-/// A member's word that it is one. The link on which it says so has proved who it is.
+/// A node's statement that it is a member of a group. The link has already authenticated the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipProof {
-    /// The group.
     pub group: GroupName,
-    /// The member.
     pub node: NodeId,
-    /// Some others, at most [`OTHERS_MAX`].
+    /// Some other members, at most [`OTHERS_MAX`].
     pub others: Vec<Contact>,
 }
 
@@ -64,62 +63,57 @@ impl Statement for MembershipProof {
     }
 }
 
-/// Where a member stands, as its group tells it others.
+/// A member's position and status, as reported to other groups.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberPosition {
-    /// The member.
     pub node: NodeId,
-    /// Its place.
     pub position: Position,
-    /// Whether it leads the group.
     pub leads: bool,
-    /// How it looks to the member that tells it.
+    /// As seen by the reporting member.
     pub liveness: Liveness,
-    /// Whether the group goes on without it.
+    /// Whether the member is being removed from the group.
     pub is_leaving: bool,
 }
 
-/// A member that keeps an object.
+/// A member that is a replica of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaLocation {
-    /// The member.
     pub node: NodeId,
-    /// How it looks to the member that tells it.
+    /// As seen by the reporting member.
     pub liveness: Liveness,
-    /// The version of what it has; `None` = nothing, or it does not answer.
+    /// The version of its copy; `None` if it has none or does not respond.
     pub version: Option<Version>,
 }
 
-/// What a node says to a member of another group. `Q` is what it wants there.
+/// A request to a member of another group. `Q` is the service's own request type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NeighbourRequest<Q> {
-    /// This is who asks. Show that you are a member too.
+    /// Mutual authentication: presents the caller's proof and asks for the receiver's.
     Introduce {
-        /// Of this group.
+        /// The receiver's group.
         group: GroupName,
-        /// The word of who asks.
+        /// The caller's proof.
         proof: Box<Signed<MembershipProof>>,
     },
-    /// Do this.
+    /// A service request.
     Request {
-        /// In this group.
+        /// The receiver's group.
         group: GroupName,
-        /// The group of who asks.
+        /// The caller's group.
         from: GroupName,
-        /// What.
         request: Q,
     },
-    /// Say where your members stand. Answered with a list of [`MemberPosition`].
+    /// Asks for the members' positions. Response: a list of [`MemberPosition`].
     Positions {
-        /// Of this group.
+        /// The receiver's group.
         group: GroupName,
-        /// The group of who asks.
+        /// The caller's group.
         from: GroupName,
     },
 }
 
 impl<Q> NeighbourRequest<Q> {
-    /// Returns the group that is spoken to.
+    /// Returns the addressed group.
     pub fn group(&self) -> &GroupName {
         let (Self::Introduce { group, .. }
         | Self::Request { group, .. }
@@ -128,45 +122,42 @@ impl<Q> NeighbourRequest<Q> {
     }
 }
 
-/// What such a node answers. `A` is what it says to a question.
+/// The response to a [`NeighbourRequest`]. `A` is the service's own response type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NeighbourResponse<A> {
-    /// It is no member of that group, or cannot speak for it now: nothing was done.
+    /// The node is not a member of that group, or cannot act for it now. The request had no effect.
     NotMember,
-    /// It does not know who asks: nothing was done.
+    /// The caller must introduce itself first. The request had no effect.
     UnknownCaller,
-    /// It is one.
+    /// The receiver's proof.
     Member(Box<Signed<MembershipProof>>),
-    /// The answer.
     Response(A),
 }
 
-/// A member as it is remembered.
 #[derive(Debug, Clone)]
 struct KnownMember {
     contact: Contact,
-    /// Whether it has shown that it is one.
+    /// Whether the node has proved its membership.
     is_proven: bool,
-    /// When it did not answer.
+    /// Time of its last failure to respond.
     failed_at: Option<MonotonicUs>,
 }
 
-/// One group as it is remembered.
 #[derive(Debug, Clone, Default)]
 struct RemoteGroup {
     members: Vec<KnownMember>, // invariant: at most MEMBERS_MAX
     used_at: MonotonicUs,
 }
 
-/// The members of other groups that a node has heard of.
+/// Cache of the known members of other groups.
 #[derive(Debug, Clone, Default)]
 pub struct RemoteContacts {
     groups: BTreeMap<GroupName, RemoteGroup>, // invariant: at most GROUPS_MAX
 }
 
 impl RemoteContacts {
-    /// Returns whom to ask in a group, best first: who has shown that it is a member, who is said to be one, who did not answer
-    /// lately. With each: whether it has shown it.
+    /// Returns a group's contacts, best first: verified members, unverified ones, then those that
+    /// failed recently. The flag tells whether each is verified.
     pub fn contacts(&self, now: MonotonicUs, group: &str) -> Vec<(Contact, bool)> {
         let Some(neighbour) = self.groups.get(group) else { return Vec::new() };
         let mut members: Vec<_> = neighbour.members.iter().collect();
@@ -176,11 +167,11 @@ impl RemoteContacts {
         members.into_iter().map(|known| (known.contact.clone(), known.is_proven)).collect()
     }
 
-    /// Hears that a node is a member of a group, from others.
+    /// Adds a member that a third party has reported.
     pub fn add_unverified(&mut self, now: MonotonicUs, group: &GroupName, contact: Contact) {
         let members = &mut self.touch_group(now, group).members;
         match members.iter_mut().find(|known| known.contact.node == contact.node) {
-            // Where it was met counts more than where it is said to be, as long as it answers there.
+            // A verified address takes precedence over a reported one as long as it works.
             Some(known) if known.is_proven && known.failed_at.is_none() => {}
             Some(known) if known.contact == contact => {}
             Some(known) => *known = KnownMember { contact, is_proven: false, failed_at: None },
@@ -195,7 +186,7 @@ impl RemoteContacts {
         }
     }
 
-    /// A node has shown that it is a member, at this address.
+    /// Adds a member that has proved its membership at this address.
     pub fn add_verified(&mut self, now: MonotonicUs, proof: &MembershipProof, peer: String) {
         let contact = Contact { node: proof.node, peer };
         let members = &mut self.touch_group(now, &proof.group).members;
@@ -207,7 +198,6 @@ impl RemoteContacts {
         }
     }
 
-    /// A node did not answer.
     pub fn record_failure(&mut self, now: MonotonicUs, group: &str, node: &NodeId) {
         let members = self.groups.get_mut(group).into_iter().flat_map(|known| &mut known.members);
         for known in members.filter(|known| known.contact.node == *node) {
@@ -215,7 +205,7 @@ impl RemoteContacts {
         }
     }
 
-    /// A node is no member of a group, or is not at the address where it was said to be.
+    /// Removes a node that is not a member of the group, or is not at the reported address.
     pub fn forget(&mut self, group: &str, node: &NodeId) {
         if let Some(neighbour) = self.groups.get_mut(group) {
             neighbour.members.retain(|known| known.contact.node != *node);
@@ -234,23 +224,24 @@ impl RemoteContacts {
     }
 }
 
-/// Which groups the nodes belong to that have come from elsewhere.
+/// Cache of the groups to which authenticated callers belong.
 #[derive(Debug, Clone, Default)]
 pub struct RemoteMembers {
-    groups: BTreeMap<NodeId, GroupName>, // invariant: at most VISITORS_MAX
+    groups: BTreeMap<NodeId, GroupName>, // invariant: at most REMOTE_MEMBERS_MAX
 }
 
 impl RemoteMembers {
-    /// A node has shown of which group it is.
+    /// Records a node's proven group.
     pub fn add_verified(&mut self, node: NodeId, group: GroupName) {
         if self.groups.len() >= REMOTE_MEMBERS_MAX && !self.groups.contains_key(&node) {
-            // Whoever is forgotten is asked who it is. Names are as good as random.
+            // An evicted node is asked to introduce itself again. Node ids are random, so this
+            // evicts an arbitrary one.
             self.groups.pop_first();
         }
         self.groups.insert(node, group);
     }
 
-    /// Tells whether a node has shown that it is of this group.
+    /// Returns whether a node has proved that it is a member of this group.
     pub fn is_member(&self, node: &NodeId, group: &str) -> bool {
         self.groups.get(node).is_some_and(|known| **known == *group)
     }
@@ -283,7 +274,7 @@ mod tests {
         let all =
             [contact_row("n2:1", true), contact_row("n1:1", false), contact_row("n3:1", false)];
         assert_eq!(order(&neighbours, NOW), all);
-        // What others say of one that was met changes nothing.
+        // A third-party report does not override a verified contact.
         neighbours.add_unverified(NOW, &group, Contact { peer: "else:1".into(), ..contact(2) });
         assert_eq!(order(&neighbours, NOW), all);
         neighbours.record_failure(NOW, "a", &contact(2).node);
@@ -292,7 +283,7 @@ mod tests {
         neighbours.add_unverified(NOW, &group, Contact { peer: "else:1".into(), ..contact(2) });
         assert!(
             order(&neighbours, NOW).contains(&contact_row("else:1", false)),
-            "it may have moved"
+            "a failed contact may have a new address"
         );
         neighbours.forget("a", &contact(2).node);
         assert_eq!(order(&neighbours, NOW), all[1..]);
@@ -308,7 +299,7 @@ mod tests {
             assert_eq!(neighbours.contacts(now, &group).len(), MEMBERS_MAX);
         }
         assert_eq!(neighbours.groups.len(), GROUPS_MAX);
-        assert!(neighbours.contacts(NOW, "0").is_empty(), "the one that was used last goes first");
+        assert!(neighbours.contacts(NOW, "0").is_empty(), "the least recently used is evicted");
 
         let mut visitors = RemoteMembers::default();
         let node = |n: usize| {

@@ -1,4 +1,4 @@
-//! Answers what other groups ask, from the object's register here.
+//! Serves other groups' requests from the object's local register.
 
 use super::{
     HomeEpoch, HomeFaults, OwnershipChange, OwnershipPhase, OwnershipState,
@@ -11,7 +11,7 @@ use crate::{
     register::{RegisterOp, RegisterOutcome},
 };
 
-/// Returns what the register is to do for a question. `None` = that takes more than one step.
+/// Returns the register operation for a request; `None` if the request takes several steps.
 pub(super) fn register_op(request: &GroupRequest, faults: HomeFaults) -> Option<RegisterOp> {
     match request {
         GroupRequest::Execute { operation, .. } => operation.to_register_op(),
@@ -26,7 +26,7 @@ pub(super) fn register_op(request: &GroupRequest, faults: HomeFaults) -> Option<
     }
 }
 
-/// Makes the answer to a question of what the register has done.
+/// Builds the response to a request from the register's outcome.
 pub(super) fn build_response(
     env: &dyn HomeEnv,
     group: &super::GroupName,
@@ -39,7 +39,7 @@ pub(super) fn build_response(
             let claim = HomeClaim { epoch: *refuse, group: group.clone() };
             let refusal = refusal(env, id, claim, &state);
             let mut state = OwnershipStatus::from_state(*state, refusal);
-            // A question alone needs no value.
+            // A read-only query does not need the value.
             state.sealed.take_if(|_| *refuse == HomeEpoch::NONE);
             GroupResponse::Ownership(Box::new(state))
         }
@@ -53,8 +53,8 @@ pub(super) fn build_response(
     }
 }
 
-/// Says for the holders that this group will not be the home under an entry's number, if its register says so. Where the object has
-/// lived here, the entry stays: it leads on.
+/// Signs the refusal of a claim for the holders, if the register has refused its epoch. A claim
+/// under which this group was the home is not refused: it leads to the forwarding pointer.
 pub(super) fn refusal(
     env: &dyn HomeEnv,
     id: &ObjectId,

@@ -1,7 +1,8 @@
-//! Objects that stand in the cell of another group than their home: when they move there.
+//! Rebalancing by position: transfers objects to the group whose cell they lie in.
 //!
-//! Nothing rests on it, since an object is found wherever it lives. So it is done slowly: only what was there at two looks goes, a few
-//! at a time, and the looks take a small part of the time at most.
+//! Correctness does not depend on it, since an object is found wherever it lives. So it is slow by
+//! design: only objects misplaced in two scans are transferred, a few at a time, and scans take a
+//! small fraction of the time.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -15,60 +16,58 @@ use crate::{
     world::{Cells, Extent, Position, RecentExtent},
 };
 
-/// The longest time from one look at all objects to the next, if these do not take long.
+/// Maximum pause between two scans, provided that scans are quick.
 const SCAN_INTERVAL_US: u64 = 5_000_000;
-/// How often it is seen in which parts of the world objects stand.
+/// Interval at which the extent is measured.
 const MEASURE_INTERVAL_US: u64 = 1_000_000;
-/// Between two looks at all objects there is so many times the time that the last one has taken.
+/// The pause after a scan is at least this multiple of its duration.
 const SCAN_IDLE_FACTOR: u64 = 50;
-/// The most objects that are remembered as standing elsewhere. The others are found again.
+/// Maximum number of misplaced objects tracked. Later scans find the rest.
 const STRAYS_MAX: usize = 10_000;
-/// The most objects that wait for their move, before the look goes on.
+/// The scan pauses while this many objects are queued for transfer.
 const WAITING_MAX: usize = 1_000;
-/// The most objects that are moved at the same time.
+/// Maximum number of concurrent transfers.
 const IN_FLIGHT_MAX: usize = 8;
-/// How long nothing is moved to a group that did not take an object.
+/// Backoff for a target group after a failed transfer.
 const BACKOFF_US: u64 = 30_000_000;
 
-/// When objects move.
+/// Thresholds and rate of rebalancing.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct SettlerOptions {
-    /// How much nearer the other group's site has to be, as a part of the way (`spatial.margin`).
+    /// How much nearer the other group's site must be, as a fraction of the distance
+    /// (`spatial.margin`).
     pub margin: f64,
-    /// How long an object stands in another cell at least (`spatial.settleAfter`).
+    /// Minimum time that an object must lie in another cell (`spatial.settleAfter`).
     pub after_us: u64,
-    /// How soon after the last move another one begins: as `spatial.settleRate` has it.
+    /// Minimum interval between the starts of two transfers, derived from `spatial.settleRate`.
     pub transfer_interval_us: u64,
 }
 
 impl SettlerOptions {
-    /// Makes the options of a configuration.
+    /// `rate` is in transfers per second.
     pub fn new(margin: f64, after_us: u64, rate: u64) -> Self {
         Self { margin, after_us, transfer_interval_us: 1_000_000 / rate.max(1) }
     }
 }
 
-/// What has happened.
+/// Input of the [`Settler`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum SettlerEvent {
-    /// Time has passed.
     Tick,
-    /// So far the objects were looked at which this node looks after.
+    /// One page of the objects in this node's care.
     Scanned {
-        /// Those of them that stand somewhere.
+        /// The objects of the page that have a position.
         positions: Vec<(ObjectId, Position)>,
-        /// Behind which object the next ones come; `None` = those were the last.
+        /// Cursor of the next page; `None` on the last one.
         next: Option<ObjectId>,
     },
-    /// It was seen in which parts of the world the objects stand that this node keeps; `None` = it is not known yet.
+    /// The extent of this node's objects; `None` if it is not known yet.
     Measured(Option<Extent>),
-    /// An object has moved, or has not.
+    /// Completion of [`SettlerEffect::Transfer`].
     Transferred {
-        /// The object.
         id: ObjectId,
-        /// Where to.
         to: GroupName,
-        /// Whether it lives there now.
+        /// Whether the object now lives in the target group.
         is_done: bool,
     },
 }
@@ -101,63 +100,58 @@ impl Traceable for SettlerEvent {
     }
 }
 
-/// What is to be done.
+/// Output of the [`Settler`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SettlerEffect {
-    /// Look where the next objects stand, then send `Scanned`.
+    /// Read the positions of the next page of objects. Completes with [`SettlerEvent::Scanned`].
     Scan {
-        /// Behind which one they come.
+        /// Exclusive cursor.
         after: Option<ObjectId>,
     },
-    /// See in which parts of the world objects stand, then send `Measured`.
+    /// Compute the extent of this node's objects. Completes with [`SettlerEvent::Measured`].
     Measure,
-    /// Other groups are to know where objects of this group stand, or did lately.
+    /// Report the recent extent of this group's objects, for other groups to learn.
     ReportExtent {
-        /// The group.
         group: GroupName,
-        /// The parts of the world.
         extent: Extent,
     },
-    /// Have an object live in another group, then send `Transferred`.
+    /// Transfer an object to another group. Completes with [`SettlerEvent::Transferred`].
     Transfer {
-        /// The object.
         id: ObjectId,
-        /// The group.
         to: GroupName,
     },
 }
 
-/// What a step looks at.
+/// State outside the settler that a step may read.
 #[derive(Debug)]
 pub struct SettlerEnv {
-    /// This node's group, if it is open.
+    /// This node's group, if it is federated.
     pub group: Option<GroupName>,
-    /// The cells.
     pub cells: Arc<Cells>,
 }
 
-/// An object that stands in the cell of another group.
+/// A misplaced object: it lies in another group's cell.
 #[derive(Debug)]
 struct Stray {
     to: GroupName,
     since: MonotonicUs,
-    /// The number of the look that has seen it last.
+    /// The last scan that saw it.
     scan: u64,
 }
 
-/// Sees to it that objects live where they stand, and that others know where that is.
+/// Rebalances objects by position, and reports the extent of this node's objects.
 #[derive(Debug)]
 pub struct Settler {
     options: SettlerOptions,
-    /// The number of the present look at all objects.
+    /// Sequence number of the current scan.
     scan: u64,
-    /// When the next part of it begins, or the next look.
+    /// When the next page or the next scan is due.
     scan_at: MonotonicUs,
-    /// Since when a part is being read.
+    /// Start time of the page read in flight.
     reads_since: Option<MonotonicUs>,
-    /// How long the parts of this look have taken.
+    /// Time spent on the pages of this scan.
     spent_us: u64,
-    /// Behind which object it goes on.
+    /// Scan cursor.
     after: Option<ObjectId>,
     strays: BTreeMap<ObjectId, Stray>, // invariant: at most STRAYS_MAX
     waiting: VecDeque<(ObjectId, GroupName)>,
@@ -167,7 +161,7 @@ pub struct Settler {
     measure_at: MonotonicUs,
     is_measuring: bool,
     recent_extent: RecentExtent,
-    /// What was told last.
+    /// The last extent reported.
     reported: Option<(GroupName, Extent)>,
     transferred: u64,
 }
@@ -230,17 +224,16 @@ impl StateMachine for Settler {
     }
 }
 
-/// How it stands with the objects that this node looks after.
+/// Rebalancing stats for the objects in this node's care.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SettlerStats {
-    /// How many stand in the cell of another group, as far as they are remembered.
+    /// Number of tracked objects that lie in another group's cell.
     pub strays: u64,
-    /// How many were moved to another group, since the node's start.
+    /// Number of objects transferred since the node started.
     pub transferred: u64,
 }
 
 impl Settler {
-    /// Begins.
     pub fn new(options: SettlerOptions) -> Self {
         Self {
             options,
@@ -262,7 +255,6 @@ impl Settler {
         }
     }
 
-    /// Returns how it stands.
     pub fn stats(&self) -> SettlerStats {
         let strays = self.strays.len() + self.waiting.len() + self.in_flight.len();
         SettlerStats { strays: strays as u64, transferred: self.transferred }
@@ -272,7 +264,7 @@ impl Settler {
         self.reads_since.is_none() && self.waiting.len() < WAITING_MAX
     }
 
-    /// Says where objects of the group stand, if that is news.
+    /// Reports the extent if it has changed.
     fn on_measured(
         &mut self,
         now: MonotonicUs,
@@ -305,7 +297,7 @@ impl Settler {
         if self.after.is_some() {
             return;
         }
-        // What was not seen any more has gone, or is here again.
+        // Objects that this scan did not see as misplaced are gone or back in this cell.
         let scan = self.scan;
         self.strays.retain(|_, stray| stray.scan == scan);
         self.scan += 1;
@@ -338,7 +330,7 @@ impl Settler {
     fn begin_transfers(&mut self, now: MonotonicUs, effects: &mut Vec<SettlerEffect>) {
         while self.in_flight.len() < IN_FLIGHT_MAX && now >= self.transfer_at {
             let Some((id, to)) = self.waiting.pop_front() else { return };
-            // It is found again once the group has rested.
+            // An object dropped here is found again after the group's backoff.
             if !self.retry_at.contains_key(&to) && self.in_flight.insert(id.clone()) {
                 self.transfer_at = now.plus_us(self.options.transfer_interval_us);
                 effects.push(SettlerEffect::Transfer { id, to });
@@ -363,7 +355,7 @@ mod tests {
         SettlerEnv { group: group.map(Into::into), cells }
     }
 
-    /// A settling, and the second that it is.
+    /// A settler and the current time in seconds.
     struct Scan {
         settler: Settler,
         now: u64,
@@ -374,7 +366,7 @@ mod tests {
             Self { settler: Settler::new(OPTIONS), now: 100 }
         }
 
-        /// Leaves out what is measured.
+        /// Runs a step and omits `Measure` effects.
         fn step(&mut self, event: SettlerEvent) -> Vec<SettlerEffect> {
             let mut effects = self.all(event);
             effects.retain(|effect| *effect != SettlerEffect::Measure);
@@ -385,7 +377,7 @@ mod tests {
             self.settler.step(Now::at(MonotonicUs(self.now * S)), event, &env(Some("own")))
         }
 
-        /// Looks at all objects, after so many seconds. Returns what moves.
+        /// Runs a full scan after `after_s` seconds. Returns the transfers.
         fn observe(&mut self, after_s: u64, positions: &[(&str, f64)]) -> Vec<String> {
             self.now += after_s;
             let effects = self.step(SettlerEvent::Tick);
@@ -415,7 +407,7 @@ mod tests {
         let objects = [("here", 1.0), ("border", 5.1), ("there", 8.0), ("walks", 1.0)];
         assert_eq!(scan.observe(3, &objects), ["there to far"]);
         let objects = [("here", 1.0), ("there", 8.0), ("walks", 9.0)];
-        assert!(scan.observe(3, &objects).is_empty(), "one is on its way, the other one was back");
+        assert!(scan.observe(3, &objects).is_empty(), "one is in transfer, the other had returned");
         assert!(scan.settler.next_due().is_some());
     }
 
@@ -430,7 +422,7 @@ mod tests {
         for _ in 0..4 {
             assert!(scan.observe(3, &objects).is_empty());
         }
-        assert_eq!(scan.observe(20, &objects).len(), 1, "it is tried again");
+        assert_eq!(scan.observe(20, &objects).len(), 1, "retried after the backoff");
     }
 
     #[test]
@@ -448,7 +440,7 @@ mod tests {
         let next: Option<ObjectId> = Some("a".parse().unwrap());
         let effects =
             scan.step(SettlerEvent::Scanned { positions: Vec::new(), next: next.clone() });
-        assert_eq!(effects, [SettlerEffect::Scan { after: next }], "it goes on at once");
+        assert_eq!(effects, [SettlerEffect::Scan { after: next }], "the scan continues at once");
         scan.step(SettlerEvent::Scanned { positions: Vec::new(), next: None });
         assert_eq!(scan.settler.scan_at, MonotonicUs((scan.now + 100) * S));
     }
@@ -467,7 +459,7 @@ mod tests {
             scan.step(SettlerEvent::Measured(extent))
         };
         let report = |extent| SettlerEffect::ReportExtent { group: group.clone(), extent };
-        assert_eq!(observe(None), [], "the store was opened a moment ago");
+        assert_eq!(observe(None), [], "the extent is not known yet");
         assert_eq!(observe(Some(extent(1.1))), [report(extent(1.1))]);
         assert_eq!(observe(Some(extent(1.1))), []);
         assert_eq!(observe(Some(extent(9.1))), [report(extent(1.1).union(&extent(9.1)))]);

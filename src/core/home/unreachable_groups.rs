@@ -1,32 +1,30 @@
-//! Which groups do not answer, as far as a node has tried: so that one which never does, and perhaps is none, does not stop all others.
+//! Tracks the groups that this node has failed to reach, so that one that never responds, and may
+//! not even exist, does not block all others.
 
 use std::collections::BTreeMap;
 
 use super::GroupName;
 use crate::model::time::MonotonicUs;
 
-/// The most groups that are remembered.
+/// Maximum number of tracked groups.
 const UNREACHABLE_MAX: usize = 256;
-/// For how long one that did not answer need not be asked again, if it can be passed over.
+/// How long an unreachable group is not retried, if it can be skipped.
 const BACKOFF_US: u64 = 5_000_000;
-/// After how long without a question it is as if the group had never been silent. What has to be waited for is seldom asked for: else each
-/// time would be the first.
+/// A group's failures are forgotten after this long without a new one. It is long because requests
+/// that depend on such a group are rare; otherwise each would restart the wait.
 const FORGET_AFTER_US: u64 = 3_600_000_000;
 
-/// The groups that did not answer lately.
 #[derive(Debug, Default)]
 pub(super) struct UnreachableGroups {
-    /// Since when each is silent, and when that was last seen.
-    groups: BTreeMap<GroupName, (MonotonicUs, MonotonicUs)>, // invariant: at most SILENT_MAX
+    /// Times of each group's first and latest failure.
+    groups: BTreeMap<GroupName, (MonotonicUs, MonotonicUs)>, // invariant: at most UNREACHABLE_MAX
 }
 
 impl UnreachableGroups {
-    /// A group has answered.
     pub fn record_success(&mut self, group: &GroupName) {
         self.groups.remove(group);
     }
 
-    /// It has not.
     pub fn record_failure(&mut self, now: MonotonicUs, group: &GroupName) {
         if self.groups.len() >= UNREACHABLE_MAX && !self.groups.contains_key(group) {
             let oldest = self.groups.iter().min_by_key(|(_, (_, last))| *last);
@@ -40,14 +38,14 @@ impl UnreachableGroups {
         *last = now;
     }
 
-    /// Returns for how long a group has been silent.
+    /// Returns how long a group has been unreachable.
     pub fn unreachable_us(&self, now: MonotonicUs, group: &GroupName) -> u64 {
         let known = self.groups.get(group);
         let known = known.filter(|(_, last)| now.since(*last) < FORGET_AFTER_US);
         known.map_or(0, |(since, _)| now.since(*since))
     }
 
-    /// Tells whether a group did not answer just now.
+    /// Returns whether a group has failed within the backoff period.
     pub fn is_backing_off(&self, now: MonotonicUs, group: &GroupName) -> bool {
         self.groups.get(group).is_some_and(|(_, last)| now.since(*last) < BACKOFF_US)
     }

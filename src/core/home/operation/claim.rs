@@ -1,4 +1,5 @@
-//! Makes this group the home of an object, once enough of its holders have granted that (home rule 5).
+//! Claim phase: makes this group an object's home once a quorum of holders has granted it (home
+//! rule 5).
 
 use super::{
     HolderPurpose, HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState,
@@ -18,13 +19,14 @@ use crate::{
 };
 
 impl HomeOp {
-    /// Claims a number that is above all that is known of the object.
+    /// Claims an epoch above all known epochs and versions of the object, unless another group is
+    /// to host it.
     pub(super) fn claim(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let operation = match &self.kind {
             HomeOpKind::Object(operation) => Some(operation.clone()),
             _ => None,
         };
-        // Where this group ends, nothing begins in it any more.
+        // A draining group creates no objects: its successor does.
         let successor = cx.env.successor();
         let is_successor = successor.is_some();
         let host = successor.or_else(|| self.preferred_host(cx));
@@ -43,8 +45,9 @@ impl HomeOp {
         self.claim_epoch(cx, epoch)
     }
 
-    /// Returns the group in whose cell the object stands that is to be born, once. Not one that has not published all that it has: it may
-    /// know of no other group yet.
+    /// Returns the group whose cell contains the object to be created, at most once per operation.
+    /// Skips a group that has not published all its objects, since it may not know of other groups
+    /// yet.
     fn preferred_host(&mut self, cx: &HomeOpContext<'_>) -> Option<GroupName> {
         let HomeOpKind::Object(operation) = &self.kind else { return None };
         let at = operation
@@ -60,7 +63,7 @@ impl HomeOp {
         cx.env.cell_owner(at).filter(is_known)
     }
 
-    /// Another group was asked to do what is wanted, and to have the object if there is none.
+    /// Handles the response to [`GroupRequest::ExecuteOrCreate`].
     pub(super) fn on_host_response(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -73,11 +76,12 @@ impl HomeOp {
             Ok(GroupResponse::Executed(ended))
                 if !matches!(*ended, RegisterOutcome::NotHome(_)) =>
             {
-                // Else it may have found the object anywhere.
+                // Unless the host created the object, its home may be any group.
                 let is_created = matches!(*ended, RegisterOutcome::Written { created: true, .. });
                 Some(self.end(is_created.then(|| group.clone()), Ok(*ended)))
             }
-            // Nothing was done there. An object may live anywhere: this one settles later.
+            // The request had no effect. Any group can be the home, so create the object here; it
+            // settles later.
             Ok(GroupResponse::Failed(_)) | Err(GroupRpcError::NotDelivered) if !is_successor => {
                 self.may_have_applied = false;
                 self.claim(cx)
@@ -86,7 +90,6 @@ impl HomeOp {
         }
     }
 
-    /// Claims this number.
     pub(super) fn claim_epoch(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -126,7 +129,7 @@ impl HomeOp {
         self.ask_holders(cx, HomeOpState::Claim { epoch, tally }, nodes, &request)
     }
 
-    /// Returns the entry under which the object was last at home, if that is proven: by a seal.
+    /// Returns the claim of the object's last home, if a seal proves it.
     pub(super) fn base(&self) -> Option<HomeClaim> {
         match &self.kind {
             HomeOpKind::TransferOut(transfer) => transfer.base().cloned(),
@@ -137,7 +140,6 @@ impl HomeOp {
         }
     }
 
-    /// A holder has granted a claim, or has not.
     pub(super) fn on_claim_response(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -145,7 +147,7 @@ impl HomeOp {
         mut tally: HolderTally,
         response: Result<HolderResponse, NoResponse>,
     ) -> Option<HomeOpResult> {
-        // Who denies the first claim says what it knows: then nobody need be asked for that.
+        // Denials of the first claim contain the holders' state, which saves a lookup.
         let doubles_as_lookup = self.attempts == 0
             && self.lookup_state.resolved.is_empty()
             && matches!(self.kind, HomeOpKind::Object(_));
@@ -182,14 +184,15 @@ impl HomeOp {
             return self.fail(cx, HomeError::NoHolderQuorum { responded, needed });
         }
         if doubles_as_lookup {
-            // Somebody knows of the object.
+            // A holder knows of the object.
             self.attempts = 1;
             return if is_enough { self.on_lookup_quorum(cx) } else { self.lookup(cx) };
         }
         self.restart(cx)
     }
 
-    /// The claim is granted: the own register becomes the home, unless it has gone past that number (home rule 3).
+    /// Commits a granted claim: the local register becomes the home, unless its top has reached
+    /// that epoch (home rule 3).
     pub(super) fn commit_claim(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -224,7 +227,7 @@ impl HomeOp {
         self.execute_local(cx, HomeOpState::CommitClaim, operation)
     }
 
-    /// The own register has become the home, or has not.
+    /// Handles the local register's outcome for a granted claim.
     pub(super) fn on_claim_committed(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -235,9 +238,9 @@ impl HomeOp {
                 self.may_have_applied = false;
                 self.restart(cx)
             }
-            // It is there, and now comes what was wanted of it.
+            // The ownership change is done; the requested operation comes next.
             RegisterOutcome::Ownership(state) => {
-                // Not if another member was faster.
+                // Another member may have adopted the object first.
                 let is_mine = self.lookup_state.lost.is_some()
                     && state.ownership.epoch == self.lookup_state.claimed;
                 let adopted = state.ownership.adopted.filter(|_| is_mine);
@@ -258,7 +261,8 @@ impl HomeOp {
         }
     }
 
-    /// The own register has refused a number: nobody else needs to ask for it.
+    /// The local register has refused a withdrawn epoch: revoke the claim, so that no other group
+    /// has to resolve it.
     pub(super) fn on_withdrawn(
         &mut self,
         cx: &mut HomeOpContext<'_>,

@@ -1,6 +1,9 @@
-//! Two homes of one object: what must not be, and can be all the same. Two groups were alone when it was born in each of them, or more holders
-//! were replaced at once than claims bear. The home with the lower entry ends (home rule 18). What it has is shown to the other one first: if
-//! that one does not know it, it goes to the lost-and-found.
+//! Fork resolution: ends one of two homes of an object (home rule 18).
+//!
+//! A fork arises if two standalone groups both created the object, or if more holders were replaced
+//! at once than the claim quorum tolerates. The home with the lower claim yields. It first presents
+//! its value to the other home; if that home has not seen the value, it is persisted as a conflict
+//! loser.
 
 use super::{
     HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, HomeOpState, into_group_response,
@@ -16,34 +19,34 @@ use crate::{
     register::{GroupVersionVector, RegisterOp, RegisterOutcome, SalvagedValue, Tombstone, Value},
 };
 
-/// What the end of one of two homes waits for. Each names the home that goes before.
+/// The step that fork resolution waits for. Each [`HomeClaim`] is that of the winning home.
 #[derive(Debug)]
 pub(super) enum ForkStage {
-    /// The other home is the lower one: its group is to find that out.
+    /// The other home is the lower one and is being prompted to yield.
     NotifyRival,
-    /// The own register is to say whether it still has the object: then there were two homes at the same time, for certain.
+    /// The local register is to confirm that it still has the object, which proves that both homes
+    /// existed at the same time.
     ConfirmLocal(HomeClaim, RivalState),
-    /// The other home is to say whether it knows the value.
+    /// The winning home is to report whether it has seen the local value.
     CompareValue(HomeClaim),
-    /// The value is to be kept.
+    /// The local value is being persisted as a conflict loser.
     PersistLoser(HomeClaim),
-    /// The own register is to end.
+    /// The local register is yielding.
     Yield(HomeClaim),
 }
 
-/// What has become of a home that goes before this one.
+/// State of the object at a home that takes precedence over this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RivalState {
-    /// The object lives there.
     Live,
-    /// It is on its way from there.
+    /// In transfer from there.
     Sealed,
-    /// It was deleted there, and forgotten.
+    /// Deleted there, and the tombstone collected.
     Forgotten,
 }
 
 impl HomeOp {
-    /// The group where the object is to go says how its own register stands.
+    /// Handles the ownership status of a transfer's target group.
     pub(super) fn on_probe_response(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -60,7 +63,7 @@ impl HomeOp {
         match &remote.ownership.phase {
             _ if remote.is_home && is_higher => self.confirm_fork(cx, theirs, RivalState::Live),
             _ if remote.is_home => self.notify_rival(cx, to),
-            // A lower one that is sealed may be where the object came from.
+            // A sealed register with a lower claim may be the object's source, so it is no fork.
             OwnershipPhase::Sealed { .. } if is_higher => {
                 self.confirm_fork(cx, theirs, RivalState::Sealed)
             }
@@ -75,8 +78,8 @@ impl HomeOp {
         }
     }
 
-    /// What is sealed here lives in another group. Either others have taken it over from the group that was to have it, or there were two
-    /// homes.
+    /// Handles finding that the object sealed here lives in another group: either that group
+    /// adopted it from the transfer target, or there were two homes.
     pub(super) fn on_home_elsewhere(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -91,7 +94,7 @@ impl HomeOp {
         }
     }
 
-    /// Looks whether the object is still here, now that another home is known that goes before this one.
+    /// Checks that the object is still here, now that a home with precedence is known.
     pub(super) fn confirm_fork(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -103,19 +106,22 @@ impl HomeOp {
         self.execute_local(cx, HomeOpState::TransferOut(stage), query)
     }
 
-    /// Tells whether another group has sealed the object under a higher entry than this one has, though nobody can have taken it over.
+    /// Returns whether another group has sealed the object under a higher claim than this group's,
+    /// although no adoption can have happened.
     pub(super) fn is_outranked(&self, cx: &HomeOpContext<'_>, theirs: &HomeClaim) -> bool {
         self.sealed_claim_for_live_target(cx).is_some_and(|here| theirs > here)
     }
 
-    /// Returns the entry under which the object was sealed here, if the group that was to have it can be asked.
+    /// Returns the claim under which the object was sealed here, unless the target group is lost or
+    /// has ended.
     fn sealed_claim_for_live_target(&self, cx: &HomeOpContext<'_>) -> Option<&HomeClaim> {
         let HomeOpKind::TransferOut(transfer) = &self.kind else { return None };
         let sealed = transfer.sealed.as_ref().filter(|sealed| !cx.is_gone(&sealed.to))?;
         Some(&sealed.payload.from)
     }
 
-    /// Has a group end its home, which is the lower one: it finds that out when it is to move the object here.
+    /// Makes the lower home yield by asking it to transfer the object here; its probe then detects
+    /// the fork.
     fn notify_rival(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -132,7 +138,7 @@ impl HomeOp {
         )
     }
 
-    /// Ends this group's home for another one, which knows the value, or is told.
+    /// Yields to the winning home, after checking whether that home has seen the local value.
     fn yield_to(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -152,7 +158,7 @@ impl HomeOp {
         let request = if remote == RivalState::Live {
             let mut version_vector = GroupVersionVector::default();
             version_vector.observe(&cx.options.group, value.version().unwrap_or_default());
-            // What is there stays, whatever its version.
+            // Marked as from a lost group, so that the remote value wins regardless of its version.
             let salvaged = SalvagedValue {
                 value: value.clone(),
                 version_vector,
@@ -165,7 +171,7 @@ impl HomeOp {
                 idempotency_key: None,
             }
         } else {
-            // It says what is on its way from there.
+            // The response contains the sealed value.
             GroupRequest::QueryOwnership { id, refuse: home.epoch }
         };
         let state = HomeOpState::TransferOut(TransferStage::Fork(ForkStage::CompareValue(home)));
@@ -212,12 +218,12 @@ impl HomeOp {
                     None => self.finish_transfer(cx, home.group),
                 }
             }
-            // The object has changed since, say.
+            // For example, the object has changed meanwhile.
             _ => self.restart(cx),
         }
     }
 
-    /// Returns what this group has of the object, and under which entry.
+    /// Returns this group's claim and value.
     fn local_value(&self) -> Option<(&HomeClaim, &Value)> {
         let HomeOpKind::TransferOut(transfer) = &self.kind else { return None };
         let sealed = transfer.sealed.as_ref().map(|sealed| &sealed.payload);
@@ -225,7 +231,7 @@ impl HomeOp {
         sealed.map(|payload| (&payload.from, &payload.value)).or(here)
     }
 
-    /// Tells whether the register stands as it did before another home was found.
+    /// Returns whether the register is unchanged since before the other home was found.
     fn is_unchanged(&self, OwnershipState { value, ownership, .. }: &OwnershipState) -> bool {
         let HomeOpKind::TransferOut(transfer) = &self.kind else { return false };
         match (&transfer.sealed, transfer.local_copy.as_deref()) {

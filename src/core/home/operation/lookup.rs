@@ -1,5 +1,5 @@
-//! Finds the home of an object (home rule 10): where its register here says that it has gone, where it was last, or where its holders
-//! say that it may be.
+//! Home lookup (home rule 10): follows the local register's forwarding pointer, the cached home, or
+//! the claims that the holders report.
 
 use std::mem;
 
@@ -21,11 +21,12 @@ use crate::{
     state_machine::NoResponse,
 };
 
-/// Where an answer belongs: the entry that it was asked for, and whether for the last time.
+/// Index of the claim being queried, and whether this is the final pass. `None` outside such a
+/// pass.
 type QueryCursor = Option<(usize, bool)>;
 
 impl HomeOp {
-    /// Asks a group that is probably the home to do what is wanted.
+    /// Sends the operation to the presumed home.
     pub(super) fn try_at(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -33,7 +34,7 @@ impl HomeOp {
     ) -> Option<HomeOpResult> {
         if group != cx.options.group && cx.is_gone(&group) {
             if cx.env.has_ended(&group) {
-                // What has led there leads no further.
+                // The forwarding pointer is a dead end.
                 self.lookup_state.dead_end =
                     self.lookup_state.dead_end.max(self.lookup_state.forwarded);
             }
@@ -42,7 +43,8 @@ impl HomeOp {
         self.send_to_group(cx, HomeOpState::TryHome(group.clone()), group, None)
     }
 
-    /// Asks a group to do what is wanted if it is the home; or how it stands, and never to become the home under this number.
+    /// Sends the operation to a group, or queries its ownership and has it refuse the epoch
+    /// `refuse`.
     fn send_to_group(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -81,7 +83,6 @@ impl HomeOp {
         }
     }
 
-    /// A group has answered, or has not.
     pub(super) fn on_group_response(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -101,7 +102,7 @@ impl HomeOp {
                     self.may_have_applied = false;
                     self.on_not_home(cx, group, cursor, &ownership, None)
                 }
-                // A round of the own register has failed.
+                // A round on the local register failed.
                 _ if matches!(self.kind, HomeOpKind::TransferOut(_)) => self.restart(cx),
                 outcome => Some(self.end(Some(group.clone()), Ok(outcome))),
             },
@@ -123,7 +124,7 @@ impl HomeOp {
         }
     }
 
-    /// Tells whether what is wanted is done, or may be.
+    /// Returns whether the operation has, or may have, taken effect.
     fn may_be_done(&self, response: &Result<GroupResponse, GroupRpcError>) -> bool {
         match response {
             Ok(GroupResponse::Executed(outcome)) => {
@@ -134,7 +135,6 @@ impl HomeOp {
         }
     }
 
-    /// A group says that it is the home.
     fn on_home_found(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -147,7 +147,7 @@ impl HomeOp {
         }
     }
 
-    /// A group does not answer. Nothing follows from that.
+    /// Handles an unreachable group, which proves nothing about the object.
     fn on_no_response(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -156,7 +156,8 @@ impl HomeOp {
         silence: GroupRpcError,
     ) -> Option<HomeOpResult> {
         if silence == GroupRpcError::NoResponse && self.may_have_applied {
-            // It may be done there, or still be: it must not be done again elsewhere.
+            // The operation may have been applied there, or still be: it must not be repeated
+            // elsewhere.
             return Some(self.end(Some(group.clone()), Ok(RegisterOutcome::Unknown)));
         }
         self.may_have_applied = false;
@@ -169,7 +170,7 @@ impl HomeOp {
                 self.lookup_state.needs_all_holders = true;
                 self.lookup(cx)
             }
-            // It may have gone on from there.
+            // The object may have been transferred from there.
             None if *group != cx.options.group && !self.lookup_state.saw_unreachable => {
                 self.lookup_state.saw_unreachable = true;
                 self.lookup(cx)
@@ -178,9 +179,9 @@ impl HomeOp {
         }
     }
 
-    /// Tells whether a group that does not answer can be passed over: one that has not been the home for certain, or, after a while, one of
-    /// which nobody knows more than that it has not published all. If it had the object, there are two homes then, of which one ends
-    /// (home rule 18).
+    /// Returns whether an unreachable group can be skipped: its claim was certainly never granted,
+    /// or it has only an implied claim and has been unreachable for long enough. If it has the
+    /// object after all, the resulting fork is resolved later (home rule 18).
     fn can_skip(&self, cx: &HomeOpContext<'_>, at: usize) -> bool {
         let Some(claim) = self.lookup_state.claims.get(at) else { return false };
         let silent_us = cx.unreachable.unreachable_us(cx.now.monotonic, &claim.group);
@@ -189,13 +190,14 @@ impl HomeOp {
                 && silent_us >= cx.options.skip_unreachable_after_us)
     }
 
-    /// Tells whether it has to be known what all holders say of an entry.
+    /// Returns whether all holders must be consulted about a claim, because only one has reported
+    /// it.
     fn needs_all_holders(&self, at: usize) -> bool {
         let Some(claim) = self.lookup_state.claims.get(at) else { return false };
         !self.lookup_state.needs_all_holders && self.lookup_state.votes.get(claim) == Some(&1)
     }
 
-    /// A group is not the home, and says how its register stands.
+    /// Handles the ownership state of a group that is not the home.
     pub(super) fn on_not_home(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -217,14 +219,14 @@ impl HomeOp {
             }
             (OwnershipPhase::Open, None) => {
                 if ownership.top >= self.lookup_state.forwarded {
-                    // What has led here has ended.
+                    // The home that the forwarding pointer refers to has ended.
                     self.lookup_state.dead_end =
                         self.lookup_state.dead_end.max(self.lookup_state.forwarded);
                 }
                 self.claim_or_lookup(cx)
             }
             (OwnershipPhase::Open, Some((at, is_last))) => self.query_groups(cx, at + 1, is_last),
-            // It leads to an entry that is asked too.
+            // The pointer leads to a claim that is queried anyway.
             (OwnershipPhase::Transferred { next, .. }, Some((at, is_last)))
                 if *next <= self.lookup_state.highest() =>
             {
@@ -275,7 +277,8 @@ impl HomeOp {
         }
     }
 
-    /// Nothing leads to the object. A birth claims at once: the holders refuse it if they know of anything (home rule 5).
+    /// Continues when there is no pointer to follow. A create claims immediately: the holders deny
+    /// it if they know of the object (home rule 5).
     fn claim_or_lookup(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let is_first = self.attempts == 0 && self.lookup_state.forwarded == HomeEpoch::NONE;
         if self.is_create() && is_first && cx.env.implied_claims().is_empty() {
@@ -284,24 +287,22 @@ impl HomeOp {
         self.lookup(cx)
     }
 
-    /// Tells whether the object is born if there is none.
+    /// Returns whether the operation creates the object if it is absent.
     fn is_create(&self) -> bool {
         matches!(&self.kind, HomeOpKind::Object(operation) if operation.outcome_if_absent().is_none())
     }
 
-    /// Asks the holders.
     pub(super) fn lookup(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         self.lookup.get_or_insert((cx.now.monotonic, 0));
         self.find_holders(cx, HolderPurpose::Lookup)
     }
 
-    /// Tells whether what holders have of the object may be needed.
+    /// Returns whether the lookup needs the published values.
     pub(super) fn wants_copies(&self) -> bool {
         let has_value = matches!(&self.kind, HomeOpKind::Object(operation) if operation.incoming_value().is_some());
         self.lookup_state.lost.is_some() || has_value
     }
 
-    /// A holder has said what it knows.
     pub(super) fn on_lookup_response(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -328,7 +329,6 @@ impl HomeOp {
         None
     }
 
-    /// Enough holders have answered.
     pub(super) fn on_lookup_quorum(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         if cx.faults().safe_reads_from_records
             && matches!(self.kind, HomeOpKind::Object(ObjectOp::Read))
@@ -339,7 +339,8 @@ impl HomeOp {
         }
         let base = self.base();
         let found = &mut self.lookup_state;
-        // Nobody has signed these: one holder that invents a group is not heard.
+        // Implied claims are unsigned: ignore a group that only one holder reports and this node
+        // does not know.
         let known = cx.env.implied_claims();
         let implied = mem::take(&mut found.implied);
         let is_corroborated = |claim: &&HomeClaim| {
@@ -347,14 +348,14 @@ impl HomeOp {
         };
         found.claims.extend(implied.iter().filter(is_corroborated).cloned());
         found.claims.extend(known.iter().cloned());
-        // What is on its way from here is asked like the others: it may be the last copy.
+        // Query a locally sealed register like the others: it may have the last copy.
         found.claims.extend(found.sealed_locally.iter().map(|(claim, _)| claim.clone()));
         found.claims.sort_unstable_by(|a, b| b.cmp(a));
         found.claims.dedup();
         let is_over = |claim: &HomeClaim| {
             base.as_ref().is_some_and(|base| claim.epoch < base.epoch || claim == base)
         };
-        // Whoever was passed over need not be, if more holders know its entry now.
+        // A skipped claim is queried again if more holders report it now.
         let minority: Vec<_> =
             found.skipped.iter().filter(|claim| found.is_minority_claim(claim)).cloned().collect();
         let (resolved, is_known) = (&found.resolved, |claim: &HomeClaim| minority.contains(claim));
@@ -364,7 +365,8 @@ impl HomeOp {
         if found.claims.is_empty() { self.on_no_home(cx) } else { self.query_groups(cx, 0, false) }
     }
 
-    /// Asks the groups one after the other, from this place on, and then again. The last time they are to refuse (home rule 6).
+    /// Queries the claiming groups in turn, starting at index `from`. There are two passes; in the
+    /// final one the groups must refuse their claims (home rule 6).
     pub(super) fn query_groups(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -374,7 +376,7 @@ impl HomeOp {
         let mut at = from;
         while let Some(claim) = self.lookup_state.claims.get(at).cloned() {
             match cx.env.lost_at(&claim.group) {
-                // It has refused all that names it.
+                // An ended group has implicitly refused all its claims.
                 _ if cx.env.has_ended(&claim.group) => {}
                 Some(lost) if claim.group != cx.options.group => {
                     self.lookup_state.record_lost_group(&claim.group, lost);
@@ -386,7 +388,7 @@ impl HomeOp {
                 }
                 _ => {
                     self.lookup_state.has_queried_group = true;
-                    // A group that is alone would let the object be born there.
+                    // Query only: a standalone group would create the object itself.
                     let is_own_transfer = claim.group == cx.options.group
                         && matches!(self.kind, HomeOpKind::Object(ObjectOp::Transfer { .. }));
                     let is_query =
@@ -405,18 +407,18 @@ impl HomeOp {
             }
             at += 1;
         }
-        // Whoever was asked may have been about to become the home.
+        // A queried group may have been about to become the home.
         if mem::take(&mut self.lookup_state.has_queried_group) && !is_last {
             return self.back_off(cx, HomeOpState::Requery);
         }
         self.revoke_claims(cx);
         self.lookup_state.mark_resolved();
-        // The claim of a birth is a second look.
+        // For a create, the claim serves as the second lookup.
         let is_sure = self.is_create() && self.lookup_state.lost.is_none() && !self.wants_copies();
         if is_sure || cx.faults().no_second_lookup { self.on_no_home(cx) } else { self.lookup(cx) }
     }
 
-    /// Tells the holders which entries stand for nothing. Nobody waits for their answers.
+    /// Sends the collected refusals to the holders, without waiting for responses.
     pub(super) fn revoke_claims(&mut self, cx: &mut HomeOpContext<'_>) {
         for refusal in mem::take(&mut self.lookup_state.refusals) {
             for node in &self.lookup_state.holders {
@@ -427,7 +429,8 @@ impl HomeOp {
         }
     }
 
-    /// The object has no home, as far as enough holders know and the groups that they name.
+    /// Continues once a quorum of holders and the groups that they name show that the object has no
+    /// home.
     pub(super) fn on_no_home(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::Object(operation) = &self.kind else { return self.claim(cx) };
         if self.lookup_state.lost.is_some() {
@@ -441,7 +444,8 @@ impl HomeOp {
             let newer = self.lookup_state.copies.iter().filter(|copy| copy.version >= version);
             let newer = newer.max_by_key(|copy| copy.version);
             if let Some(newer) = newer.filter(|_| !cx.faults().merges_blindly) {
-                // It was deleted since. What comes back from another group may never have been known here.
+                // The object was deleted after this write. A salvaged value may be concurrent with
+                // that delete.
                 let is_concurrent = matches!(operation, ObjectOp::Salvage(salvaged) if salvaged.may_conflict(newer.version, cx.now.wall));
                 let ended = match is_concurrent {
                     true => RegisterOutcome::Concurrent(newer.value.clone()),
@@ -458,7 +462,7 @@ impl HomeOp {
     }
 }
 
-/// Tells whether a group that was to do something says that the object has moved.
+/// Returns whether a presumed home responded that the object has been transferred.
 fn is_redirect(response: &Result<GroupResponse, GroupRpcError>) -> bool {
     let Ok(GroupResponse::Executed(outcome)) = response else { return false };
     let RegisterOutcome::NotHome(ownership) = &**outcome else { return false };

@@ -1,4 +1,4 @@
-//! What an errand has found out about an object since it began, or began anew.
+//! Lookup state: an operation's findings about its object since its last (re)start.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,63 +16,61 @@ use crate::{
     register::{Tombstone, Value},
 };
 
-/// What is known.
 #[derive(Debug, Default)]
 pub(super) struct LookupState {
-    /// The entries whose groups are asked now, highest number first.
+    /// Claims whose groups are being queried, highest epoch first.
     pub claims: Vec<HomeClaim>,
-    /// Those that are dealt with: their groups are not the home and have refused it, or are lost. Highest number first.
+    /// Resolved claims, highest epoch first: their groups have refused them or are lost.
     pub resolved: Vec<HomeClaim>,
-    /// What holders say of groups that have not published all that they have.
+    /// Implied claims reported by holders, once per holder.
     pub implied: Vec<HomeClaim>,
-    /// How many of the holders that were asked last know each entry.
+    /// Number of holders that reported each claim in the last lookup.
     pub votes: BTreeMap<HomeClaim, usize>,
-    /// Whether all holders are to answer, not only enough of them, and whether all five have.
+    /// Whether the lookup waits for all holders rather than a quorum, and whether all five
+    /// responded.
     pub needs_all_holders: bool,
     pub all_responded: bool,
-    /// Whether a group was asked since the holders were.
+    /// Whether a group was queried since the last lookup.
     pub has_queried_group: bool,
-    /// Entries of silent groups that can be passed over.
+    /// Claims of unreachable groups that were skipped.
     pub skipped: Vec<HomeClaim>,
-    /// What holders, and registers on the way to a lost group, have of the object.
+    /// Copies from holders, and from registers sealed for a lost group.
     pub copies: Vec<FoundCopy>,
-    /// That groups will not be the home: for the holders.
+    /// Signed refusals to pass on to the holders.
     pub refusals: Vec<Signed<ClaimRefusal>>,
-    /// The holders that were asked last.
+    /// The holders of the last lookup or claim.
     pub holders: Vec<NodeId>,
-    /// When the last group was lost that may have had the object.
+    /// The latest loss time among the lost groups that may have had the object.
     pub lost: Option<UnixMs>,
-    /// The likeliest of these groups.
+    /// The most likely of those groups.
     pub lost_group: Option<GroupName>,
-    /// The number under which this group has tried last to become the home.
+    /// The epoch of this group's last attempt to become the home.
     pub claimed: HomeEpoch,
-    /// Whether a group did not answer to which something led.
+    /// Whether a presumed home was unreachable.
     pub saw_unreachable: bool,
-    /// If the object is on its way from here to a lost group: its entry, and the number under which it was to live there.
+    /// Set if the object is sealed here for a lost group: the local claim and the target epoch.
     pub sealed_locally: Option<(HomeClaim, HomeEpoch)>,
-    /// The highest number that the own register has seen.
+    /// The top of the local register.
     pub local_top: HomeEpoch,
-    /// The number under which the object has gone where it is looked for now.
+    /// The epoch of the forwarding pointer being followed.
     pub forwarded: HomeEpoch,
-    /// The highest number of that kind at whose end there was nothing any more.
+    /// The highest epoch of a forwarding pointer that led to nothing.
     pub dead_end: HomeEpoch,
 }
 
-/// A copy of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FoundCopy {
-    /// Under which number its home was one.
+    /// The epoch of the home that the copy comes from.
     pub epoch: HomeEpoch,
-    /// That home.
     pub group: GroupName,
     pub version: Version,
     pub value: Value,
-    /// When it was known to be the newest.
+    /// When the copy was last known to be current.
     pub at: UnixMs,
 }
 
 impl FoundCopy {
-    /// Returns what is in a sealed register.
+    /// Takes the copy from a sealed register.
     pub fn from_payload(payload: &TransferPayload, now: UnixMs) -> Self {
         let version = payload.value.version().unwrap_or_default();
         let HomeClaim { epoch, group } = payload.from.clone();
@@ -80,7 +78,7 @@ impl FoundCopy {
     }
 }
 
-/// The answers of some holders.
+/// Tally of the holders' responses to a claim or lookup.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HolderTally {
     new: usize,
@@ -94,67 +92,70 @@ impl HolderTally {
         Self { new, yes: 0, no: 0, no_response: 0 }
     }
 
-    /// Returns how many of them have to grant a claim.
+    /// Returns the number of grants that a claim needs.
     pub fn grant_quorum(self) -> usize {
         if self.new >= HOLDERS { GRANT_QUORUM } else { self.new / 2 + 1 }
     }
 
-    /// Returns how many of them have to answer a look-up.
+    /// Returns the number of responses that a lookup needs.
     pub fn lookup_quorum(self) -> usize {
         if self.new >= HOLDERS { LOOKUP_QUORUM } else { self.new / 2 + 1 }
     }
 
-    /// Tells whether some have still to answer.
+    /// Returns whether responses are outstanding.
     pub fn is_waiting(self) -> bool {
         self.yes + self.no + self.no_response < self.new
     }
 
-    /// Returns how many may still say yes, or have.
+    /// Returns the number of positive responses received or still possible.
     pub fn possible_yes(self) -> usize {
         self.new.saturating_sub(self.no + self.no_response)
     }
 }
 
 impl LookupState {
-    /// Returns the highest number that is known of a home.
+    /// Returns the highest known home epoch.
     pub fn highest(&self) -> HomeEpoch {
         let [queried, resolved] = [&self.claims, &self.resolved]
             .map(|claims| claims.first().map_or(HomeEpoch::NONE, |claim| claim.epoch));
         queried.max(resolved).max(self.dead_end)
     }
 
-    /// Returns a number that the next home's has to be above.
+    /// Returns the lower bound, exclusive, for the next home epoch.
     pub fn top(&self) -> Version {
         let versions = self.copies.iter().map(|copy| copy.version).max().unwrap_or_default();
         self.highest().max(self.local_top).max(self.forwarded).0.max(versions)
     }
 
-    /// The own register says which number it has seen. That of a group that ends refuses all, and says nothing of the object.
+    /// Records the local register's top. Ignores [`HomeEpoch::LAST`], the floor of a draining
+    /// group, which says nothing about the object.
     pub fn observe_local_top(&mut self, top: HomeEpoch) {
         if top < HomeEpoch::LAST {
             self.local_top = self.local_top.max(top);
         }
     }
 
-    /// A group is lost that may have had the object.
+    /// Records that a group that may have had the object is lost.
     pub fn record_lost_group(&mut self, group: &GroupName, at: UnixMs) {
         self.lost = self.lost.max(Some(at));
         self.lost_group.get_or_insert_with(|| group.clone());
     }
 
-    /// Tells whether so few holders know an entry that the group cannot have become the home under it: a claim takes the grants of four, of
-    /// which two may have been replaced.
+    /// Returns whether too few holders know a claim for it to have been granted: that takes four
+    /// grants, of which at most two are lost by replacement.
     pub fn is_minority_claim(&self, claim: &HomeClaim) -> bool {
         self.all_responded && claim.epoch != HomeEpoch::FIRST && self.votes.get(claim) == Some(&1)
     }
 
-    /// Tells whether nothing is known of an entry but that its group has not published all. One holder of all may know more.
+    /// Returns whether a claim is known only as an implied one. If all holders responded, one
+    /// explicit report is tolerated.
     pub fn is_only_implied(&self, claim: &HomeClaim) -> bool {
         let votes = self.votes.get(claim).copied().unwrap_or_default();
         claim.epoch == HomeEpoch::FIRST && votes <= usize::from(self.all_responded)
     }
 
-    /// All that was asked for is dealt with. A claim does not name what only one holder knows: if that is not over, the others deny it.
+    /// Marks the queried claims as resolved, except skipped ones that only one holder reported: if
+    /// such a claim is valid after all, the other holders deny ours.
     pub fn mark_resolved(&mut self) {
         let skipped = &self.skipped;
         self.claims.retain(|claim| claim.epoch == HomeEpoch::FIRST || !skipped.contains(claim));
@@ -163,7 +164,7 @@ impl LookupState {
         self.resolved.dedup();
     }
 
-    /// Takes in what a holder knows.
+    /// Merges a holder's location record.
     pub fn merge_response(&mut self, known: HolderResponse) {
         let HolderResponse::Known { claims, record, implied } = known else { return };
         let record = record.map(|record| record.payload);
@@ -180,7 +181,6 @@ impl LookupState {
         }
     }
 
-    /// Takes in a copy that a holder has of the object.
     fn add_copy(&mut self, record: PublishedObject) {
         let PublishedObject { claim, version, copy, at, .. } = record;
         let value = match copy {
@@ -192,8 +192,8 @@ impl LookupState {
         self.copies.push(FoundCopy { epoch, group, version, value, at });
     }
 
-    /// Returns what is taken over from a lost group: the newest copy that may still be the last one (home rules 13 and 16). Without
-    /// one, the object counts as deleted.
+    /// Returns the value to adopt from a lost group: the newest copy that is recent enough (home
+    /// rules 13 and 16), or a tombstone if there is none.
     pub fn value_to_adopt(&self, now: UnixMs, is_any: bool) -> (Value, Adopted) {
         let lost = self.lost.unwrap_or(now).0;
         let is_valid = |copy: &&FoundCopy| {

@@ -1,10 +1,13 @@
-//! What is done about one object across groups, from its begin to its end: a request for an object that lives elsewhere, a birth, a move,
-//! an arrival. Each is a walk through a few questions, of which each may be answered late, twice or never.
+//! One cross-group operation on one object: a request to a remote home, a create, or an outgoing or
+//! incoming transfer. Each is a sequence of requests whose responses may be late, duplicated or
+//! lost.
 //!
-//! Invariant: an errand may end between any two steps, and another one go on from what registers and holders remember.
+//! Invariant: an operation may stop between any two steps; another one can resume from the state of
+//! the registers and holders.
 //!
-//! Where to look: `search` finds the home (home rule 10), `claim` makes this group one (home rules 5, 12 and 13), `carry` takes an
-//! object to another group, `arrive` takes one in, `fork` ends one of two homes (home rule 18).
+//! `lookup` finds the home (home rule 10), `claim` makes this group the home (home rules 5, 12 and
+//! 13), `transfer_out` and `transfer_in` are the two sides of a transfer, and `fork` ends one of
+//! two homes (home rule 18).
 
 mod claim;
 mod fork;
@@ -36,86 +39,85 @@ use crate::{
 use lookup_state::{HolderTally, LookupState};
 pub(super) use transfer_out::Transfer;
 
-/// One errand.
 #[derive(Debug)]
 pub(super) struct HomeOp {
     id: ObjectId,
     kind: HomeOpKind,
-    /// What the client calls its request.
     idempotency_key: Option<IdempotencyKey>,
     deadline: MonotonicUs,
     state: HomeOpState,
-    /// The questions whose answers count now.
+    /// Tickets of the requests whose responses are still wanted.
     pending: BTreeSet<Ticket>,
-    /// When it wants to go on by itself.
+    /// End of the current backoff.
     due: Option<MonotonicUs>,
     lookup_state: LookupState,
-    /// Where the object was last, as far as this node remembers.
+    /// The object's home according to the home cache.
     cached_home: Option<GroupName>,
-    /// Whether the group that is asked now was asked first since the object was there last.
+    /// Whether the request in flight went straight to the cached home.
     is_cache_hit: bool,
-    /// How often it has begun anew.
+    /// Number of retries, for the backoff.
     attempts: u32,
-    /// Whether a change may have taken effect that nobody has told of.
+    /// Whether a change may have taken effect without a response confirming it.
     may_have_applied: bool,
-    /// What was taken over from a lost group on the way.
+    /// Set if this operation adopted the object from a lost group.
     adopted: Option<Adopted>,
-    /// Whether another group is not to be asked any more to have the object because it stands in that one's cell: that is done once.
+    /// Whether a host has been chosen by cell already. A create is forwarded for that reason at
+    /// most once.
     is_host_chosen: bool,
-    /// Since when it looks the object up, and how often it has waited for other nodes since.
+    /// Start time of the first lookup, and the number of round trips since.
     lookup: Option<(MonotonicUs, u64)>,
 }
 
-/// What an errand is for.
 #[derive(Debug, Clone)]
 pub(super) enum HomeOpKind {
-    /// Something is wanted of the object, wherever it lives.
+    /// An operation on the object, wherever it lives.
     Object(ObjectOp),
-    /// The object is to leave this group, or is on its way.
+    /// Start or complete a transfer from this group.
     TransferOut(Transfer),
-    /// The object comes from another group.
+    /// Receive the object from another group.
     TransferIn(Box<TransferPayload>),
-    /// This group has claimed a number in vain: it gives it back, so that nobody has to ask for it.
+    /// Withdraw a claim of this group that failed, so that no other group has to resolve it.
     Withdraw(HomeEpoch),
-    /// The object came from these groups, and it is not known whether they have heard that it is here.
+    /// Release the receipts of transfers whose source groups have not acknowledged them.
     ReleaseReceipts(Vec<TransferReceipt>),
 }
 
-/// What an errand waits for.
+/// The step that an operation waits for.
 #[derive(Debug, Default)]
 enum HomeOpState {
-    /// For nothing.
     #[default]
     Idle,
-    /// For its time, to begin anew.
+    /// Backoff before a restart.
     Restart,
-    /// For its time, to ask the groups for the last time. What they are about to do may be done until then.
+    /// Backoff before the final pass over the claiming groups, which lets their pending claims
+    /// commit.
     Requery,
-    /// For a group that is probably the home.
+    /// Response of the presumed home.
     TryHome(GroupName),
-    /// For a group that is to have the object if there is none: since this one ends, or since it stands in that one's cell.
+    /// Response of the group that creates the object if it is absent: the successor, or the owner
+    /// of the object's cell.
     Host { group: GroupName, is_successor: bool },
-    /// For the names of the holders.
+    /// The list of holders.
     FindHolders(HolderPurpose),
-    /// For what the holders know.
+    /// The holders' responses to a lookup.
     Lookup(HolderTally),
-    /// For a group that may be the home: the one of the entry at this place. The last time it is to refuse.
+    /// Response of the group whose claim has index `at`. In the final pass it must refuse the
+    /// claim.
     QueryGroup { at: usize, is_last: bool },
-    /// For the holders to grant a number.
+    /// The holders' responses to a claim.
     Claim { epoch: HomeEpoch, tally: HolderTally },
-    /// For the own register to become the home.
+    /// The local register becoming the home.
     CommitClaim,
-    /// For the own register, in the order of a move.
+    /// A stage of an outgoing transfer.
     TransferOut(transfer_out::TransferStage),
-    /// For the own register, about an arrival.
+    /// The local register's outcome for an incoming transfer.
     TransferIn { has_claimed: bool },
-    /// For the own register to refuse.
+    /// The local register refusing a withdrawn epoch.
     Withdraw,
-    /// For a group whence the object came.
+    /// Response of a transfer's source group, or the local release of its receipt.
     ReleaseReceipts,
 }
 
-/// What the holders are looked up for.
 #[derive(Debug, Clone)]
 enum HolderPurpose {
     Lookup,
@@ -123,7 +125,7 @@ enum HolderPurpose {
     Revoke,
 }
 
-/// What an errand hears.
+/// The completion of an effect, as delivered to an operation.
 #[derive(Debug)]
 pub(super) enum HomeOpInput {
     Holders { nodes: Vec<NodeId>, are_new: bool },
@@ -133,17 +135,16 @@ pub(super) enum HomeOpInput {
     Persisted(bool),
 }
 
-/// How an errand ends.
 #[derive(Debug)]
 pub(super) enum HomeOpResult {
     Object(HomeOutcome),
-    /// An arrival, for the group that it comes from.
+    /// The response to the source group of an incoming transfer.
     TransferIn(GroupResponse),
-    /// Nobody waits for it.
+    /// No caller waits for the result.
     Background,
 }
 
-/// What a step of an errand has at hand.
+/// The coordinator's state that a step of an operation may use.
 pub(super) struct HomeOpContext<'a> {
     pub now: Now,
     pub env: &'a dyn HomeEnv,
@@ -153,9 +154,9 @@ pub(super) struct HomeOpContext<'a> {
     pub unreachable: &'a mut UnreachableGroups,
     pub stats: &'a mut HomeOpStats,
     pub out: &'a mut Vec<HomeEffect>,
-    /// The questions of this step whose answers are for this errand.
+    /// Tickets issued in this step whose completions belong to this operation.
     pub issued: Vec<Ticket>,
-    /// Errands about the same object that have to be done besides.
+    /// Background operations on the same object, to be started after this step.
     pub follow_ups: Vec<HomeOpKind>,
 }
 
@@ -164,7 +165,6 @@ impl HomeOpContext<'_> {
         self.options.faults()
     }
 
-    /// Takes note whether a group has answered.
     fn record_reachability(&mut self, group: &GroupName, has_responded: bool) {
         match has_responded {
             true => self.unreachable.record_success(group),
@@ -172,7 +172,7 @@ impl HomeOpContext<'_> {
         }
     }
 
-    /// Tells whether nobody will ever answer for a group: it was declared lost, or has ended.
+    /// Returns whether a group will never respond again: it was declared lost or has ended.
     fn is_gone(&self, group: &GroupName) -> bool {
         self.env.lost_at(group).is_some() || self.env.has_ended(group)
     }
@@ -205,22 +205,21 @@ impl HomeOp {
         }
     }
 
-    /// Returns the same for another group, which has chosen this one for the object.
+    /// Marks an operation for which another group has already chosen this one as the host.
     pub fn with_host_chosen(self) -> Self {
         Self { is_host_chosen: true, ..self }
     }
 
-    /// Returns the object that it is about.
     pub fn id(&self) -> &ObjectId {
         &self.id
     }
 
-    /// Returns when it wants to be woken.
+    /// Returns the next timer: the end of the backoff or the deadline.
     pub fn next_due(&self) -> MonotonicUs {
         self.due.map_or(self.deadline, |due| due.min(self.deadline))
     }
 
-    /// Counts its look-up, if it had one, for it has ended.
+    /// Adds the lookup of a finished operation to the stats, if it had one.
     pub fn record_lookup_stats(&self, now: MonotonicUs, stats: &mut HomeOpStats) {
         if let Some((since, hops)) = self.lookup {
             stats.lookups += 1;
@@ -229,7 +228,7 @@ impl HomeOp {
         }
     }
 
-    /// Begins, or begins anew.
+    /// Starts or restarts the operation.
     pub fn begin(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         self.lookup_state = LookupState::default();
         let own = cx.options.group.clone();
@@ -245,8 +244,8 @@ impl HomeOp {
         }
     }
 
-    /// Begins where the object was last, if that is known: the own register has nothing to say then. If the object is there no more, all goes
-    /// as if nothing had been known.
+    /// Starts at the cached home, if any, bypassing the local register. If the cache is stale, the
+    /// operation restarts as if there had been no entry.
     pub fn begin_at_cached_home(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let is_transfer = matches!(self.kind, HomeOpKind::Object(ObjectOp::Transfer { .. }));
         let now = cx.now.monotonic;
@@ -261,7 +260,7 @@ impl HomeOp {
         }
     }
 
-    /// Begins with what the own register has said.
+    /// Starts from the ownership that the local register has already reported.
     pub fn resume_from(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -274,7 +273,7 @@ impl HomeOp {
         self.on_not_home(cx, &own, None, ownership, None)
     }
 
-    /// Takes in an answer. One that comes late is of no use any more.
+    /// Handles a completion. Stale ones are ignored.
     pub fn on_input(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -285,7 +284,7 @@ impl HomeOp {
             return None;
         }
         match (mem::take(&mut self.state), input) {
-            // They know nothing yet (home rule 15).
+            // The new holders have not received the handoff yet (home rule 15).
             (HomeOpState::FindHolders(_), HomeOpInput::Holders { are_new: true, .. }) => {
                 self.fail(cx, HomeError::NewHolders)
             }
@@ -329,7 +328,7 @@ impl HomeOp {
         }
     }
 
-    /// Goes on if its time has come.
+    /// Handles the deadline or the end of a backoff, if due.
     pub fn wake(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let now = cx.now.monotonic;
         if now >= self.deadline {
@@ -350,7 +349,7 @@ impl HomeOp {
         }
     }
 
-    /// Its time is over.
+    /// Ends the operation at its deadline, withdrawing a claim in flight.
     fn time_out(&mut self, cx: &mut HomeOpContext<'_>) -> HomeOpResult {
         if let HomeOpState::Claim { epoch, .. } = self.state {
             cx.follow_ups.push(HomeOpKind::Withdraw(epoch));
@@ -382,7 +381,8 @@ impl HomeOp {
         }
     }
 
-    /// Ends, for it cannot go on. What is on its way must not stay there: that is tried again.
+    /// Fails the operation. An outgoing transfer is retried instead, since the object must not stay
+    /// sealed.
     fn fail(&mut self, cx: &HomeOpContext<'_>, refusal: HomeError) -> Option<HomeOpResult> {
         match self.kind {
             HomeOpKind::TransferOut(_) => self.restart(cx),
@@ -390,7 +390,7 @@ impl HomeOp {
         }
     }
 
-    /// Waits and begins anew. The others who want the same wait as long as chance will have it.
+    /// Restarts after an exponential backoff with full jitter, which separates competing claimants.
     fn restart(&mut self, cx: &HomeOpContext<'_>) -> Option<HomeOpResult> {
         self.back_off(cx, HomeOpState::Restart)
     }
@@ -409,16 +409,15 @@ impl HomeOp {
         None
     }
 
-    // ---- questions ----
 
-    /// From now on it waits for something else.
+    /// Enters a new state, discarding pending requests and the timer.
     fn transition(&mut self, state: HomeOpState) {
         self.pending.clear();
         self.due = None;
         self.state = state;
     }
 
-    /// The same where it waits for other nodes.
+    /// Like `transition`, and counts a round trip.
     fn transition_remote(&mut self, state: HomeOpState) {
         self.transition(state);
         if let Some((_, hops)) = &mut self.lookup {
@@ -433,7 +432,7 @@ impl HomeOp {
         ticket
     }
 
-    /// Lets the own register do something.
+    /// Runs an operation on the local register.
     fn execute_local(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -447,7 +446,6 @@ impl HomeOp {
         None
     }
 
-    /// Asks another group.
     fn ask_group(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -457,7 +455,7 @@ impl HomeOp {
     ) -> Option<HomeOpResult> {
         self.transition_remote(state);
         let ticket = self.ticket(cx);
-        // A move takes as long as it takes.
+        // A transfer may take the operation's whole deadline.
         let is_long =
             matches!(request, GroupRequest::Execute { operation: ObjectOp::Transfer { .. }, .. });
         let soon = cx.now.monotonic.plus_us(cx.options.response_timeout_us);
@@ -467,7 +465,6 @@ impl HomeOp {
         None
     }
 
-    /// Finds out who holds the object.
     fn find_holders(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -479,7 +476,7 @@ impl HomeOp {
         None
     }
 
-    /// Asks each holder the same.
+    /// Sends the same request to each holder.
     fn ask_holders(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -523,7 +520,7 @@ impl HomeOp {
     }
 }
 
-/// Takes what the own register says as the answer of any other group.
+/// Converts an input to a group's response, treating the local register like any other group.
 fn into_group_response(input: HomeOpInput) -> Option<Result<GroupResponse, GroupRpcError>> {
     match input {
         HomeOpInput::Group(response) => Some(response),

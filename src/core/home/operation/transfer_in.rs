@@ -1,4 +1,4 @@
-//! Takes in an object from another group (home rules 3, 5 and 8).
+//! Incoming transfer: installs an object from another group (home rules 3, 5 and 8).
 
 use super::{HomeOp, HomeOpContext, HomeOpKind, HomeOpResult, HomeOpState};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl HomeOp {
-    /// Looks whether the object has arrived already, or never will.
+    /// Checks whether the object has already arrived or been refused.
     pub(super) fn check_arrival(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let query = OwnershipChange::Refuse { epoch: HomeEpoch::NONE };
         self.execute_local(
@@ -22,7 +22,7 @@ impl HomeOp {
         )
     }
 
-    /// The claim is granted.
+    /// Installs the object once the claim is granted.
     pub(super) fn arrive(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::TransferIn(payload) = &self.kind else { return None };
         let arrive = OwnershipChange::Arrive {
@@ -38,7 +38,7 @@ impl HomeOp {
         )
     }
 
-    /// The object cannot live here. Before that is said, it is made true.
+    /// Refuses the transfer. The refusal is persisted before the response is sent.
     pub(super) fn refuse_arrival(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::TransferIn(payload) = &self.kind else { return None };
         let refuse = OwnershipChange::Refuse { epoch: payload.next };
@@ -49,7 +49,7 @@ impl HomeOp {
         )
     }
 
-    /// The own register says how it stands.
+    /// Decides the next step from the local register's ownership state.
     pub(super) fn on_arrival_checked(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -66,25 +66,25 @@ impl HomeOp {
         if state.ownership.receipts.contains(&receipt) {
             return Some(HomeOpResult::TransferIn(GroupResponse::Installed));
         }
-        // Who is the home already will not become it again: one of the two would have to end.
+        // A group that is the home already cannot become it again: one of the two homes would have
+        // to yield.
         if state.ownership.top >= next || state.ownership.is_home(&state.value) {
             return Some(HomeOpResult::TransferIn(GroupResponse::Refused));
         }
         if has_claimed {
             return self.fail(cx, HomeError::Busy);
         }
-        // What is sealed here under a higher entry is not where the object came from: there are two homes, and this one may wait for
-        // the other one to end (home rule 18).
+        // A register sealed here under a higher claim is not the object's source, so this is a
+        // fork. Refuse, because this home may be waiting for the other one to yield (home rule 18).
         let here = HomeClaim { epoch: state.ownership.epoch, group: cx.options.group.clone() };
         let is_fork =
             matches!(state.ownership.phase, OwnershipPhase::Sealed { .. }) && here > payload.from;
         if is_fork { self.refuse_arrival(cx) } else { self.claim_epoch(cx, next) }
     }
 
-    // ---- whence it came (home rule 8) ----
 
-    /// Asks the next group whence the object came how its register stands. If it is sealed there, that group goes on with the move by
-    /// itself, now that somebody asks.
+    /// Queries the ownership state at the source group of the next receipt (home rule 8). If the
+    /// object is still sealed there, the query makes that group resume the transfer.
     pub(super) fn query_source(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::ReleaseReceipts(receipts) = &self.kind else { return None };
         let Some(TransferReceipt { from, .. }) = receipts.last().cloned() else {

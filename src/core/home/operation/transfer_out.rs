@@ -1,4 +1,5 @@
-//! Takes an object to another group (home rules 4, 7 and 8). Its register is sealed first: what comes then, any member can go on with.
+//! Outgoing transfer: hands an object to another group (home rules 4, 7 and 8). The register is
+//! sealed first; from then on any member can complete the transfer.
 
 use super::{
     HomeOp, HomeOpContext, HomeOpInput, HomeOpKind, HomeOpResult, HomeOpState,
@@ -16,29 +17,28 @@ use crate::{
     register::{RegisterOp, RegisterOutcome, Value},
 };
 
-/// How often a group may refuse an object before nobody tries any more.
+/// Number of refusals by the target after which a transfer is abandoned.
 const REFUSALS_MAX: u32 = 8;
 
-/// A move of an object from this group.
+/// State of an outgoing transfer.
 #[derive(Debug, Clone, Default)]
 pub(in crate::home) struct Transfer {
-    /// Where somebody wants it; `None` = it is enough that it is on its way no more.
+    /// The requested target; `None` only completes a transfer that has already begun.
     pub(super) target: Option<GroupName>,
-    /// Whether it has to be here at the begin. Else it is looked for.
+    /// Whether this group must be the home at the start. Otherwise the home is looked up.
     must_be_local: bool,
-    /// What is on its way.
     pub(super) sealed: Option<SealedTransfer>,
-    /// How often it was refused.
     refusals: u32,
-    /// Whether the other group is there at all.
+    /// Whether the target has responded to a probe.
     pub(super) is_target_reachable: bool,
-    /// What was here when the other group was asked.
+    /// The local claim and value at the time of the probe.
     pub(super) local_copy: Option<Box<(HomeClaim, Value)>>,
-    /// Set if nothing is to be moved: a home that holders go by, and of which it is to be found out whether it lives (home rule 18).
+    /// Set for a fork check instead of a transfer: the home that holders give precedence, which may
+    /// or may not still exist (home rule 18).
     pub(super) rival: Option<HomeClaim>,
 }
 
-/// What a sealed register says.
+/// The content of a sealed register.
 #[derive(Debug, Clone)]
 pub(super) struct SealedTransfer {
     pub to: GroupName,
@@ -46,52 +46,52 @@ pub(super) struct SealedTransfer {
     pub payload: TransferPayload,
 }
 
-/// What a move waits for.
+/// The step that an outgoing transfer waits for.
 #[derive(Debug)]
 pub(super) enum TransferStage {
-    /// The own register is being sealed, or looked at.
+    /// The local register is being sealed or read.
     Seal,
-    /// The other group is to say something, before anything is sealed for it.
+    /// The target's ownership is being queried, before anything is sealed.
     Probe,
-    /// The other group is to take it.
+    /// The target is installing the object.
     Install,
-    /// The own register is to note that it has gone there.
+    /// The local register is recording the new home.
     Leave { home: GroupName, next: HomeEpoch },
-    /// The other group is to know that. The object may live in a third one by now.
+    /// The target is releasing its receipt. The object may live in a third group by now.
     Release { home: GroupName },
-    /// There are two homes (home rule 18).
+    /// Fork resolution (home rule 18).
     Fork(ForkStage),
 }
 
 impl Transfer {
-    /// Takes an object that lives here to another group, for somebody.
+    /// Returns a requested transfer of an object whose home is this group.
     pub fn from_local(to: GroupName) -> Self {
         Self { target: Some(to), must_be_local: true, ..Self::default() }
     }
 
-    /// Finds out whether an object that lives here has another home too.
+    /// Returns a check of whether a local object has a second home.
     pub fn fork_check(rival: HomeClaim) -> Self {
         Self { rival: Some(rival.clone()), ..Self::from_local(rival.group) }
     }
 
-    /// Tells whether nobody should try any more to take the object there.
+    /// Returns whether the target has refused too often or is gone.
     fn should_give_up(&self, cx: &HomeOpContext<'_>, to: &GroupName) -> bool {
         self.refusals >= REFUSALS_MAX || cx.is_gone(to)
     }
 
-    /// Returns the entry under which the object lived here.
+    /// Returns the claim under which the object was sealed.
     pub fn base(&self) -> Option<&HomeClaim> {
         self.sealed.as_ref().map(|sealed| &sealed.payload.from)
     }
 
-    /// Returns the number under which it is to live elsewhere.
+    /// Returns the home epoch reserved for the target.
     pub fn next(&self) -> Option<HomeEpoch> {
         self.sealed.as_ref().map(|sealed| sealed.payload.next)
     }
 }
 
 impl HomeOp {
-    /// An object that this group may have is to live elsewhere.
+    /// Starts transferring an object that this group may have.
     pub(super) fn begin_transfer(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -102,12 +102,13 @@ impl HomeOp {
         self.seal(cx)
     }
 
-    /// Tells whether this is about an object that was sealed under this number.
+    /// Returns whether this operation is the transfer sealed for epoch `next`.
     pub(super) fn is_transferring(&self, next: HomeEpoch) -> bool {
         matches!(&self.kind, HomeOpKind::TransferOut(transfer) if transfer.next() == Some(next))
     }
 
-    /// Seals the own register, or looks whether it is sealed.
+    /// Seals the local register once the target is known to be reachable; until then only reads its
+    /// state.
     pub(super) fn seal(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::TransferOut(transfer) = &mut self.kind else { return None };
         transfer.sealed = None;
@@ -182,12 +183,12 @@ impl HomeOp {
                 }
             },
             (TransferStage::Fork(stage), input) => self.on_fork_input(cx, stage, input),
-            // A round of the own register has failed.
+            // A round on the local register failed.
             _ => self.restart(cx),
         }
     }
 
-    /// Goes on after a pause.
+    /// Resumes a stage after a backoff.
     pub(super) fn resume_transfer(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -201,7 +202,7 @@ impl HomeOp {
         }
     }
 
-    /// The own register says how it stands.
+    /// Decides the next step from the local register's ownership state.
     fn on_sealed(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -227,7 +228,8 @@ impl HomeOp {
                 let claim = HomeClaim { epoch: ownership.epoch, group: own.clone() };
                 let ended = transfer.rival.clone().filter(|_| cx.env.has_ended(&to));
                 if let Some(rival) = ended.filter(|rival| *rival > claim) {
-                    // What that group had was deleted, or lives elsewhere by now. The holders go by that.
+                    // The ended rival's object was deleted or transferred since, and the holders
+                    // follow that outcome.
                     transfer.local_copy = Some(Box::new((claim, value)));
                     return self.confirm_fork(cx, rival, RivalState::Forgotten);
                 }
@@ -250,7 +252,8 @@ impl HomeOp {
                     );
                 }
                 if !cx.faults().transfers_unsealed {
-                    // The number was too low, or others have sealed and unsealed it meanwhile.
+                    // The epoch was too low, or another member sealed and unsealed the register
+                    // meanwhile.
                     return self.back_off(cx, HomeOpState::TransferOut(TransferStage::Seal));
                 }
                 let top = Some(ownership.top.0);
@@ -258,7 +261,7 @@ impl HomeOp {
                 (to, next, cx.now.wall)
             }
             OwnershipPhase::Open | OwnershipPhase::Transferred { .. } => {
-                // It does not live here.
+                // This group is not the home.
                 if let Some(to) = transfer.target.clone().filter(|_| !transfer.must_be_local) {
                     self.kind = HomeOpKind::Object(ObjectOp::Transfer { to });
                     return self.on_not_home(cx, &own, None, &ownership, None);
@@ -274,7 +277,7 @@ impl HomeOp {
         self.install(cx)
     }
 
-    /// Asks the other group to take the object, until it answers.
+    /// Sends the object to the target. Retried until the target responds.
     fn install(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), .. }) = &self.kind else {
             return self.restart(cx);
@@ -291,7 +294,8 @@ impl HomeOp {
         )
     }
 
-    /// The other group will never have the object, or is lost: it stays here, unless others have taken it over meanwhile (home rule 7).
+    /// Starts unsealing after the target refused or was lost. The object stays here unless another
+    /// group has adopted it meanwhile (home rule 7).
     fn unseal(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let HomeOpKind::TransferOut(Transfer { sealed: Some(sealed), refusals, .. }) =
             &mut self.kind
@@ -306,14 +310,14 @@ impl HomeOp {
         self.lookup(cx)
     }
 
-    /// What no group may do: it takes the object back without asking anybody.
+    /// Planted bug: unseals the object without consulting the holders.
     fn unseal_without_claim(&mut self, cx: &mut HomeOpContext<'_>) -> Option<HomeOpResult> {
         let top = Some(self.lookup_state.top());
         let epoch = HomeEpoch(cx.clock.tick_above(cx.now.wall, top, cx.now.skew));
         self.commit_claim(cx, epoch)
     }
 
-    /// The object lives in another group: the own register notes that.
+    /// Records in the local register that the object lives in another group.
     pub(super) fn leave_to(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -328,7 +332,7 @@ impl HomeOp {
         self.execute_local(cx, HomeOpState::TransferOut(stage), RegisterOp::ChangeOwnership(leave))
     }
 
-    /// Tells the group where the object has arrived that this one knows (home rule 8).
+    /// Acknowledges the transfer to the target, which then drops its receipt (home rule 8).
     pub(super) fn release(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -346,7 +350,7 @@ impl HomeOp {
         self.ask_group(cx, HomeOpState::TransferOut(TransferStage::Release { home }), to, request)
     }
 
-    /// The object has left this group.
+    /// Completes the operation after the object has left this group.
     pub(super) fn finish_transfer(
         &mut self,
         cx: &mut HomeOpContext<'_>,
@@ -354,7 +358,7 @@ impl HomeOp {
     ) -> Option<HomeOpResult> {
         let HomeOpKind::TransferOut(transfer) = &self.kind else { return None };
         match transfer.target.clone() {
-            // It had another destination before.
+            // The completed transfer was an earlier one, with another target.
             Some(target) if target != home && transfer.must_be_local => self.seal(cx),
             Some(target) if target != home => {
                 self.kind = HomeOpKind::Object(ObjectOp::Transfer { to: target });

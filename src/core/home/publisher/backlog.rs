@@ -1,7 +1,8 @@
-//! What a member that has gone may have left unpublished (home rule 15).
+//! Backlog search: finds changes that a departed member may have left unpublished (home rule 15).
 //!
-//! A change is published by the member that ran its round, and only that member's memory knows that it is due. So when one goes, the others
-//! look through their replicas, and publish what it may have changed lately.
+//! A change is published by the member that ran its round, and the pending publication exists only
+//! in that member's memory. So when a member leaves, the others scan their replicas and publish
+//! what it may have changed recently.
 
 use std::collections::BTreeSet;
 
@@ -15,21 +16,22 @@ use crate::{
     register::Ballot,
 };
 
-/// How far back changes count: twice as far as a publisher lags before it says so.
+/// How far back to search: twice the lag at which a publisher warns.
 const LOOKBACK_MS: u64 = 2 * super::LAG_US / 1_000;
-/// How long the last rounds of a member may take to be on the disk here.
+/// Grace period for a departed member's last rounds to become durable here.
 const LAST_ROUNDS_US: u64 = 500_000;
 
-/// Says which changes may not be published.
+/// Filter for changes that may be unpublished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backlog {
     since: UnixMs,
-    /// The tags of the members that were there all the time: these publish what they have done.
+    /// Tags of the members that were present throughout. They publish their own changes.
     survivors: BTreeSet<u64>,
 }
 
 impl Backlog {
-    /// Tells whether a value is of them. The ballot alone does not say who wrote it: a read may have written it back since.
+    /// Returns whether a value may be unpublished. The ballot alone does not identify the writer,
+    /// since a read may have written the value back.
     pub fn contains(&self, version: Version, accepted: Ballot) -> bool {
         let is_covered =
             [version.node, accepted.node].iter().all(|tag| self.survivors.contains(tag));
@@ -37,19 +39,18 @@ impl Backlog {
     }
 }
 
-/// Looks for such changes, one search at a time.
+/// Schedules backlog searches, one at a time.
 #[derive(Debug, Default)]
 pub(super) struct BacklogSearch {
-    /// The tags of the members that are there.
+    /// Tags of the members that are present.
     members: BTreeSet<u64>,
-    /// What is looked for now.
     running: Option<Backlog>,
-    /// What is looked for next, and from when on.
+    /// The next search and its start time.
     next: Option<(Backlog, MonotonicUs)>,
 }
 
 impl BacklogSearch {
-    /// Takes note of who is there.
+    /// Records the present members, and schedules a search if any has left.
     pub fn on_members(&mut self, now: MonotonicUs, wall: UnixMs, members: &[NodeId]) {
         let before =
             std::mem::replace(&mut self.members, members.iter().map(NodeId::tag).collect());
@@ -67,25 +68,24 @@ impl BacklogSearch {
         self.next = Some((backlog, now.plus_us(LAST_ROUNDS_US)));
     }
 
-    /// Returns when the next search begins.
     pub fn next_due(&self) -> Option<MonotonicUs> {
         self.next.as_ref().filter(|_| self.running.is_none()).map(|(_, at)| *at)
     }
 
-    /// Begins a search if one is due.
+    /// Starts a search if one is due.
     pub fn begin(&mut self, now: MonotonicUs) -> Option<Backlog> {
         self.next_due().filter(|due| *due <= now)?;
         self.running = self.next.take().map(|(backlog, _)| backlog);
         self.running.clone()
     }
 
-    /// A page was read. Returns what is looked for on the next one, if there is one.
+    /// Records a page that was read. Returns the filter for the next page, if there is one.
     pub fn on_page(&mut self, next: Option<&ObjectId>) -> Option<Backlog> {
         self.running.take_if(|_| next.is_none());
         self.running.clone()
     }
 
-    /// A page could not be read: the search begins anew after `at`.
+    /// Restarts the search after `at`, because a page could not be read.
     pub fn on_failed(&mut self, at: MonotonicUs) {
         if let Some(backlog) = self.running.take() {
             self.plan(at, backlog);

@@ -1,9 +1,11 @@
-//! What a node sends to the holders of objects, and when (home rule 15): what has changed in its group, all of the group's objects again
-//! and again, and, as a holder, what it has of an object to nodes that have become holders. All of it within one number of bytes per second.
-//! When the group ends, an object is not published but given away (home rule 19).
+//! Publisher: schedules what a node sends to holders (home rule 15).
 //!
-//! Invariants: of one object one publication is under way; what has changed while it was is published again. A group that is alone
-//! publishes nothing.
+//! It publishes its group's changes, periodically republishes all objects, and as a holder hands
+//! records off to new holders. All three share one bandwidth limit. A draining group transfers its
+//! objects instead of publishing them (home rule 19).
+//!
+//! Invariants: at most one publication per object is in flight, and a change during it is published
+//! again. A standalone group publishes nothing.
 
 mod backlog;
 mod queue;
@@ -27,111 +29,101 @@ use crate::{
     state_machine::{Now, StateMachine},
 };
 
-/// The most objects that are sent at the same time.
+/// Maximum number of concurrent publications and handoffs.
 const IN_FLIGHT_MAX: usize = 32;
-/// How often all objects are published again.
+/// Interval at which all objects are republished.
 const SWEEP_US: u64 = RECORD_TTL_MS * 1_000 / 3;
-/// Below so many objects of a page, the next page is read.
+/// The next page is read once fewer items than this are queued.
 const PAGE_LOW: usize = 64;
-/// How long the other nodes have to be the same before a holder hands over to the new ones.
+/// How long the known peers must be stable before a handoff starts.
 const PEERS_STABLE_US: u64 = 1_000_000;
-/// How long a node that has just started only learns who is there.
+/// Time after startup in which a node only discovers its peers.
 const WARMUP_US: u64 = 10_000_000;
-/// How often a holder looks what it need not keep any more.
+/// Interval at which a holder drops expired records.
 const CLEANUP_INTERVAL_US: u64 = 3_600_000_000;
-/// From when on it is said that publishing does not keep up, and from when on that it does again.
+/// Lag at which a warning is reported, and below which it is re-armed.
 const LAG_US: u64 = 60_000_000;
 const LAG_RECOVERED_US: u64 = 5_000_000;
-/// How often a handing over is tried. One that stays silent is no holder for long.
+/// Attempts per handoff. Few suffice: an unreachable node is soon replaced as a holder.
 const HANDOFF_ATTEMPTS_MAX: u32 = 3;
 
-/// What a node publishes of its group's objects.
+/// How much of its group's objects a node publishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OverlayMode {
-    /// Copies of all that are not too long.
+    /// Complete copies of all objects up to the size limit.
     #[default]
     Full,
-    /// Where they are.
+    /// Only each object's location.
     Pointer,
-    /// Nothing: others ask this group for every object.
+    /// Nothing: other groups query this group for every object.
     Off,
 }
 
-/// How a node's group stands towards others.
+/// State of a node's group once it is federated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FederatedGroup {
-    /// The epoch of its configuration.
+    /// The epoch of the group configuration.
     pub epoch: u64,
-    /// Whether all that it has was published once.
+    /// Whether all its objects have been published at least once.
     pub is_published: bool,
-    /// Whether it ends.
+    /// Whether the group is transferring its objects away in order to end.
     pub is_draining: bool,
 }
 
-/// What happened.
+/// Input of the [`Publisher`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum PublisherEvent {
-    /// The group stands so; `None` = it is alone, or there is none.
+    /// The group's state; `None` if it is standalone or the node has no group.
     Group(Option<FederatedGroup>),
-    /// An object has been changed by this node.
+    /// This node has changed an object.
     Changed(ObjectId),
-    /// These members of the group are there, this node too.
+    /// The members that are present, including this node.
     Members(Vec<NodeId>),
-    /// A page of a [`PublisherEffect::Search`]. Without `next` it is the last one.
+    /// One page of a [`PublisherEffect::Search`].
     Searched {
-        /// The objects that were found.
         ids: Vec<ObjectId>,
-        /// Where the next page begins.
+        /// Cursor of the next page; `None` on the last one.
         next: Option<ObjectId>,
     },
-    /// That page could not be read.
+    /// A page of the search could not be read.
     SearchFailed,
-    /// A page of the objects that this node publishes. Without `next` it is the last one.
+    /// One page of a [`PublisherEffect::List`].
     Listed {
-        /// For which sweep.
         sweep: u64,
-        /// The objects.
         ids: Vec<ObjectId>,
-        /// Where the next page begins.
+        /// Cursor of the next page; `None` on the last one.
         next: Option<ObjectId>,
     },
-    /// The objects could not be read for this sweep.
+    /// A page of the sweep could not be read.
     ListFailed {
-        /// Which one.
         sweep: u64,
     },
-    /// A [`PublisherEffect::Publish`] has ended.
+    /// Completion of [`PublisherEffect::Publish`].
     Published {
-        /// The object.
         id: ObjectId,
-        /// How many bytes it took.
         bytes: u64,
-        /// Whether enough holders have it, or this group is not its home.
+        /// Whether a quorum of holders has the record, or this group is not the home.
         is_done: bool,
     },
-    /// So many bytes were sent beside that.
+    /// Other traffic that counts against the bandwidth limit.
     BytesSent {
-        /// How many.
         bytes: u64,
     },
-    /// These nodes are there.
+    /// The current known peers.
     Nodes(Arc<KnownPeers>),
-    /// A part of a [`PublisherEffect::HolderScan`]. Without `next` it is the last one.
+    /// One page of a [`PublisherEffect::HolderScan`].
     HolderScanned {
-        /// What is to be handed over.
         handoffs: Vec<HandoffRecord>,
-        /// Where it goes on.
+        /// Cursor of the next page; `None` on the last one.
         next: Option<ObjectId>,
     },
-    /// A [`PublisherEffect::Handoff`] has ended.
+    /// Completion of [`PublisherEffect::Handoff`].
     HandoffDone {
-        /// What was handed over. To the nodes that are still in it, it was not.
+        /// The handoff, with only the nodes that it failed to reach left in `to`.
         handoff: HandoffRecord,
-        /// How many bytes it took.
         bytes: u64,
     },
-    /// Time has passed.
     Tick,
 }
 
@@ -165,21 +157,22 @@ impl Traceable for PublisherEvent {
     }
 }
 
-/// What a holder hands over.
+/// A pending handoff of one object's location record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HandoffRecord {
-    /// The object.
     pub id: ObjectId,
-    /// The nodes that have become holders of it.
+    /// The new holders.
     pub to: Vec<NodeId>,
-    /// Whether the record goes along. One of the old holders sends it; all of them send the entries.
+    /// Whether to include the published record. One old holder sends it; all of them send the
+    /// claims.
     pub with_record: bool,
-    /// How often that was tried.
+    /// Attempts so far.
     pub attempts: u32,
 }
 
 impl HandoffRecord {
-    /// Says what a holder hands over of an object when other nodes are there than before. `None` = nothing.
+    /// Returns the handoff that `me` must perform for an object after the known peers changed, if
+    /// any.
     pub fn compute(
         id: &ObjectId,
         me: NodeId,
@@ -198,87 +191,87 @@ impl HandoffRecord {
     }
 }
 
-/// What is to be done.
+/// Output of the [`Publisher`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum PublisherEffect {
-    /// Publish an object as it is now, or give it away, then say [`PublisherEvent::Published`].
+    /// Publish an object's current state, or transfer it if the group is draining. Completes with
+    /// [`PublisherEvent::Published`].
     Publish(ObjectId),
-    /// Read which objects this node publishes: those of which it keeps the first replica, or where the group ends, any. Then say
-    /// [`PublisherEvent::Listed`].
+    /// List the objects that this node publishes: those for which it is the first replica, or any
+    /// replica if the group is draining. Completes with [`PublisherEvent::Listed`].
     List {
-        /// For which sweep.
         sweep: u64,
-        /// Behind which object.
+        /// Exclusive cursor.
         after: Option<ObjectId>,
     },
-    /// Look through this node's replicas for what a member that has gone may have left. Then say [`PublisherEvent::Searched`].
+    /// Scan this node's replicas for a departed member's unpublished changes. Completes with
+    /// [`PublisherEvent::Searched`].
     Search {
-        /// What to look for.
         backlog: Backlog,
-        /// Behind which object.
+        /// Exclusive cursor.
         after: Option<ObjectId>,
     },
-    /// Look through what this node keeps as a holder: drop what is too old, and see what is to be handed over ([`HandoffRecord::compute`]). Then say
-    /// [`PublisherEvent::HolderScanned`].
+    /// Scan this node's location records: drop expired records and find the handoffs
+    /// ([`HandoffRecord::compute`]). Completes with [`PublisherEvent::HolderScanned`].
     HolderScan {
-        /// Behind which object.
+        /// Exclusive cursor.
         after: Option<ObjectId>,
-        /// Which nodes there were.
+        /// The known peers at the last scan.
         before: Arc<KnownPeers>,
-        /// Which there are.
+        /// The current known peers.
         now: Arc<KnownPeers>,
     },
-    /// Hand this over, then say [`PublisherEvent::HandoffDone`].
+    /// Send a location record to new holders. Completes with [`PublisherEvent::HandoffDone`].
     Handoff(HandoffRecord),
-    /// Say that all objects that this node publishes have been published since this epoch began.
+    /// Report that this node has published all its objects since this epoch began.
     AllPublished {
-        /// The epoch.
         epoch: u64,
     },
-    /// Say that publishing does not keep up.
+    /// Report that publishing is falling behind.
     Lagging {
-        /// For how long the first of them waits.
+        /// Age of the oldest pending change.
         behind_us: u64,
-        /// How many objects wait.
+        /// Number of pending objects.
         waiting: usize,
     },
 }
 
-/// What a publisher has done.
+/// Counters and backlog of a publisher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PublisherStats {
-    /// Objects whose holders do not have what is new.
+    /// Objects with unpublished changes.
     pub waiting: u64,
-    /// Since when the first of them waits.
+    /// Time of the oldest unpublished change.
     pub oldest: Option<MonotonicUs>,
-    /// Publications that have reached enough holders.
+    /// Publications that reached a quorum of holders.
     pub published: u64,
-    /// Those that have not, to be tried again.
+    /// Publications that failed and are retried.
     pub failed: u64,
-    /// Times that something was handed over to new holders.
+    /// Completed handoffs to new holders.
     pub handoffs: u64,
-    /// Bytes sent for all of that.
+    /// Total bytes sent.
     pub bytes: u64,
 }
 
-/// A pass over all objects that this node publishes.
+/// One pass over all objects that this node publishes.
 #[derive(Debug, Default)]
 struct Sweep {
-    /// Its number: what was read for an earlier one does not count.
+    /// Sequence number, to discard pages read for an earlier sweep.
     number: u64,
-    /// The epoch that it began in.
+    /// The group epoch in which the sweep began.
     epoch: u64,
     ids: VecDeque<ObjectId>,
-    /// Where the next page begins, once the last one is here.
+    /// Cursor of the next page, set when a page arrives.
     next: Option<ObjectId>,
     is_listing: bool,
-    /// Those that are not published yet.
+    /// Listed objects that are not published yet.
     unpublished: BTreeSet<ObjectId>,
-    /// Those that were being published when it began. They are published once more: by now the group may end, or the object be another one.
+    /// Objects whose publication was in flight when the sweep began. They are published again,
+    /// since the group may be draining or the object changed by now.
     in_flight_at_start: BTreeSet<ObjectId>,
 }
 
-/// A pass over all that this node keeps as a holder.
+/// One pass over this node's location records.
 #[derive(Debug)]
 struct HolderScan {
     before: Arc<KnownPeers>,
@@ -287,7 +280,6 @@ struct HolderScan {
     is_reading: bool,
 }
 
-/// The publisher of a node.
 #[derive(Debug)]
 pub struct Publisher {
     bandwidth: u64,
@@ -297,21 +289,21 @@ pub struct Publisher {
     search: BacklogSearch,
     sweep: Option<Sweep>,
     sweeps: u64,
-    /// When the next sweep begins.
+    /// Start time of the next sweep.
     sweep_at: Option<MonotonicUs>,
     started: Option<MonotonicUs>,
-    /// Who is there, and since when nothing has changed.
+    /// The known peers and the time of their last change.
     nodes: Option<(Arc<KnownPeers>, MonotonicUs)>,
-    /// Who was there at the last walk.
+    /// The known peers at the last holder scan.
     scanned_peers: Option<Arc<KnownPeers>>,
     scan: Option<HolderScan>,
     cleanup_at: MonotonicUs,
     handoffs: VecDeque<HandoffRecord>,
     handoffs_in_flight: usize,
-    /// How many bytes may be sent now; below 0 after more than that.
+    /// Token bucket, in bytes; negative after overspending.
     budget: i64,
     refilled: MonotonicUs,
-    /// Whose turn it is of those that want to send.
+    /// Alternates between handoffs and publications.
     is_handoff_turn: bool,
     is_lagging: bool,
     stats: PublisherStats,
@@ -343,7 +335,7 @@ impl StateMachine for Publisher {
         let has_more = !self.handoffs.is_empty()
             || self.sweep.as_ref().is_some_and(|sweep| !sweep.ids.is_empty());
         let wanted = if has_more { Some(self.refilled) } else { wanted };
-        // With all places taken, the next end is an event.
+        // With all slots in use, the next completion triggers a step.
         let wanted = wanted
             .filter(|_| self.in_flight() < IN_FLIGHT_MAX)
             .map(|at| at.max(self.budget_ready_at()));
@@ -354,7 +346,7 @@ impl StateMachine for Publisher {
 }
 
 impl Publisher {
-    /// Makes the publisher of a node that may send so many bytes per second.
+    /// Creates a publisher limited to `bandwidth` bytes per second.
     pub fn new(mode: OverlayMode, bandwidth: u64) -> Self {
         Self {
             bandwidth: bandwidth.max(1),
@@ -381,7 +373,6 @@ impl Publisher {
         }
     }
 
-    /// Returns what it has done, and what is left.
     pub fn stats(&self) -> PublisherStats {
         let (waiting, oldest) = (self.queue.len() as u64, self.queue.oldest());
         PublisherStats { waiting, oldest, ..self.stats }
@@ -445,7 +436,6 @@ impl Publisher {
         }
     }
 
-    // ---- what the group has ----
 
     fn on_changed(&mut self, now: MonotonicUs, id: ObjectId) {
         if self.group.is_some() && !self.queue.mark_changed(now, id) {
@@ -460,7 +450,7 @@ impl Publisher {
             (self.queue, self.sweep, self.sweep_at) = (PublishQueue::default(), None, None);
             return;
         };
-        // Other members, other objects are this node's to publish.
+        // A new epoch means other members, so other objects fall to this node.
         let is_other = before.is_none_or(|before| before.epoch != group.epoch);
         let is_whole = group.is_published && !group.is_draining;
         if before.is_none() || (is_other && !is_whole) {
@@ -491,14 +481,14 @@ impl Publisher {
         } else if sweep.next.is_none() && sweep.unpublished.is_empty() {
             self.out.push(PublisherEffect::AllPublished { epoch: sweep.epoch });
             self.sweep = None;
-            // A change that has found no place meanwhile may be of an object that this sweep had passed.
+            // Do not postpone a sweep requested by a queue overflow: the dropped change may concern
+            // an object that this sweep had passed.
             self.sweep_at.get_or_insert(now.plus_us(SWEEP_US));
         }
     }
 
-    // ---- what is held for others ----
 
-    /// When the next walk begins, if none is under way.
+    /// Returns when the next holder scan is due, assuming none is running.
     fn scan_at(&self) -> Option<MonotonicUs> {
         let (nodes, since) = self.nodes.as_ref()?;
         let stable_at = since.plus_us(PEERS_STABLE_US);
@@ -512,7 +502,7 @@ impl Publisher {
     fn begin_scan(&mut self, now: MonotonicUs) {
         if self.scan.is_none() && self.scan_at().is_some_and(|at| at <= now) {
             let Some((nodes, _)) = &self.nodes else { return };
-            // What has changed before this node started, others have seen.
+            // Other holders have handled the changes from before this node started.
             let before = Arc::clone(self.scanned_peers.as_ref().unwrap_or(nodes));
             let nodes = Arc::clone(nodes);
             self.scan = Some(HolderScan { before, now: nodes, next: None, is_reading: false });
@@ -547,7 +537,6 @@ impl Publisher {
         }
     }
 
-    // ---- the bytes ----
 
     fn in_flight(&self) -> usize {
         self.queue.in_flight() + self.handoffs_in_flight
@@ -567,11 +556,11 @@ impl Publisher {
         self.budget = self.budget.saturating_sub(bytes as i64);
     }
 
-    /// Returns when something may be sent.
+    /// Returns when the budget allows sending again.
     fn budget_ready_at(&self) -> MonotonicUs {
         let missing = 1_i64.saturating_sub(self.budget).max(0) as u64;
         let delay_us = missing.saturating_mul(1_000_000).div_ceil(self.bandwidth);
-        // More than a second is not saved up at once.
+        // `refill` credits at most one second at a time.
         self.refilled.plus_us(delay_us.min(1_000_000))
     }
 
@@ -598,7 +587,7 @@ impl Publisher {
 
     fn next_of_sweep(&mut self, now: MonotonicUs) -> Option<ObjectId> {
         let sweep = self.sweep.as_mut()?;
-        // One that is in the queue is published from there.
+        // Skip objects that are queued already: the queue publishes them.
         std::iter::from_fn(|| sweep.ids.pop_front()).find(|id| self.queue.begin(now, id))
     }
 

@@ -1,30 +1,29 @@
-//! Objects that are to be published, each once, by when.
+//! Deduplicating queue of objects to publish, ordered by due time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{backoff, object::ObjectId, time::MonotonicUs};
 
-/// How long a change waits for others of its object.
+/// Delay that coalesces successive changes of one object.
 const COALESCE_US: u64 = 1_000_000;
-/// The most objects that wait. Those that find no place are left to the next sweep.
+/// Queue capacity. Changes that overflow it are left to the next sweep.
 const WAITING_MAX: usize = 65_536;
-/// The first and the longest pause after a failure.
+/// Initial and maximum backoff after a failure.
 const BACKOFF_US: u64 = 1_000_000;
 const BACKOFF_MAX_US: u64 = 300_000_000;
 
-/// An object that waits, or is being published.
+/// An object that is queued or in flight.
 #[derive(Debug, Clone, Copy)]
 struct Waiting {
-    /// Since when there is something that its holders do not have.
+    /// Time of the oldest unpublished change.
     since: MonotonicUs,
-    /// `None` while it is being published.
+    /// `None` while the publication is in flight.
     due: Option<MonotonicUs>,
-    /// Whether it has changed since that began.
+    /// Whether the object changed while its publication was in flight.
     is_stale: bool,
     failures: u32,
 }
 
-/// The queue.
 #[derive(Debug, Default)]
 pub struct PublishQueue {
     objects: BTreeMap<ObjectId, Waiting>,
@@ -33,7 +32,7 @@ pub struct PublishQueue {
 }
 
 impl PublishQueue {
-    /// Takes note of a change. False: there is no place.
+    /// Records a change. Returns `false` if the queue is full.
     pub fn mark_changed(&mut self, now: MonotonicUs, id: ObjectId) -> bool {
         if let Some(waiting) = self.objects.get_mut(&id) {
             waiting.is_stale |= waiting.due.is_none();
@@ -46,7 +45,7 @@ impl PublishQueue {
         has_capacity
     }
 
-    /// Begins with an object that is not in the queue. False: it is.
+    /// Marks an object as in flight right away. Returns `false` if it is already in the queue.
     pub fn begin(&mut self, now: MonotonicUs, id: &ObjectId) -> bool {
         if self.objects.contains_key(id) {
             return false;
@@ -56,7 +55,7 @@ impl PublishQueue {
         true
     }
 
-    /// Takes the object that is due.
+    /// Takes the next due object and marks it as in flight.
     pub fn next(&mut self, now: MonotonicUs) -> Option<ObjectId> {
         let (at, id) = self.due.first()?;
         if *at > now {
@@ -75,7 +74,7 @@ impl PublishQueue {
         }
     }
 
-    /// Takes note that an object has been published, or that this has failed.
+    /// Records the end of a publication. Requeues the object if it failed or is stale.
     pub fn finish(&mut self, now: MonotonicUs, id: ObjectId, is_done: bool, entropy: u64) {
         let Some(waiting) = self.objects.remove(&id) else { return };
         self.since.remove(&(waiting.since, id.clone()));
@@ -94,28 +93,25 @@ impl PublishQueue {
         self.objects.insert(id, Waiting { since, due: Some(due), is_stale: false, failures });
     }
 
-    /// Returns when the next one is due.
     pub fn next_due(&self) -> Option<MonotonicUs> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// Returns since when there is something that the holders do not have.
+    /// Returns the time of the oldest unpublished change.
     pub fn oldest(&self) -> Option<MonotonicUs> {
         self.since.first().map(|(since, _)| *since)
     }
 
-    /// Returns how many objects there are, waiting or being published.
+    /// Returns the number of objects that are queued or in flight.
     pub fn len(&self) -> usize {
         self.objects.len()
     }
 
-    /// Returns those that are being published.
     pub fn in_flight_ids(&self) -> BTreeSet<ObjectId> {
         let in_flight_ids = self.objects.iter().filter(|(_, waiting)| waiting.due.is_none());
         in_flight_ids.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Returns how many are being published.
     pub fn in_flight(&self) -> usize {
         self.objects.len() - self.due.len()
     }
@@ -141,7 +137,7 @@ mod tests {
         }
         assert_eq!((queue.next(at(999)), queue.next(at(1_000))), (None, Some(id(1))));
         assert_eq!((queue.next(at(5_000)), queue.in_flight()), (None, 1));
-        // One comes while the one before is on its way.
+        // A change arrives while the previous one is in flight.
         queue.mark_changed(at(1_100), id(1));
         queue.finish(at(1_200), id(1), true, 0);
         assert_eq!((queue.len(), queue.next(at(2_200))), (1, Some(id(1))));

@@ -1,4 +1,5 @@
-//! What a home publishes of an object, what its holders say to that, and what is left to be done where the group ends.
+//! Builds published records, evaluates the holders' responses, and determines what a draining group
+//! still has to do for an object.
 
 use super::OverlayMode;
 use crate::{
@@ -11,8 +12,8 @@ use crate::{
     register::Value,
 };
 
-/// Makes the record of an object as it stands in its group. `None` = the group is not its home, or has lost the value. Values that are
-/// longer than `inline_bytes` stay at home.
+/// Builds an object's published record; `None` if the group is not its home or the value is
+/// unrecoverable. Values longer than `inline_bytes` are published as pointers.
 pub fn build_record(
     id: &ObjectId,
     group: GroupName,
@@ -45,17 +46,18 @@ pub fn build_record(
     })
 }
 
-/// What has come of publishing an object.
+/// Result of publishing one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishOutcome {
-    /// Whether enough holders have it.
+    /// Whether a quorum of holders has the record.
     pub is_done: bool,
-    /// Another home that holders have a copy of, and that may live too (home rule 18).
+    /// Another home that holders have a record of and that may still exist (home rule 18).
     pub rival: Option<HomeClaim>,
 }
 
 impl PublishOutcome {
-    /// Makes it of the answers of so many holders to a record with this entry.
+    /// Evaluates the responses to a publication under `claim`. `holders` is the total number of
+    /// holders.
     pub fn from_responses<'a>(
         claim: &HomeClaim,
         holders: usize,
@@ -75,25 +77,23 @@ impl PublishOutcome {
     }
 }
 
-/// What is left to be done about an object of a group that ends (home rule 19).
+/// Remaining work for one object of a draining group (home rule 19).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DrainTask {
-    /// The object is here, or on its way from here: it is to live in the group that takes over.
+    /// The object is here or sealed here, and must reach the successor group.
     pub needs_transfer: bool,
-    /// Other groups have still to hear that it came here.
+    /// Source groups have yet to acknowledge its transfer to this group.
     pub has_receipts: bool,
 }
 
 impl DrainTask {
-    /// Says it of an object that stands so.
     pub fn from_state(OwnershipState { value, ownership, .. }: &OwnershipState) -> Self {
         let is_sealed = matches!(ownership.phase, OwnershipPhase::Sealed { .. });
-        // What no replica can read any more is lost wherever the group goes.
+        // A value that no replica can read is unrecoverable wherever the group goes.
         let needs_transfer = (is_sealed || ownership.is_home(value)) && value.is_readable();
         Self { needs_transfer, has_receipts: !ownership.receipts.is_empty() }
     }
 
-    /// Tells whether there is nothing.
     pub fn is_done(self) -> bool {
         !self.needs_transfer && !self.has_receipts
     }

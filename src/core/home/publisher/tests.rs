@@ -1,4 +1,4 @@
-//! A publisher with a shell that answers at once, driven by its own timer.
+//! Publisher tests. The harness completes effects immediately and follows the publisher's timer.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,20 @@ use crate::{
 };
 
 const SECOND: u64 = 1_000_000;
-/// What the wall clock shows, all the time.
+/// The wall clock, which is frozen.
 const WALL: UnixMs = UnixMs(1_000_000_000);
 const BANDWIDTH: u64 = 10_000;
-/// What each publication costs.
+/// Size of each publication.
 const BYTES: u64 = 1_000;
 
 struct Harness {
     publisher: Publisher,
     now: MonotonicUs,
-    /// What the node publishes.
+    /// The objects that the node publishes.
     own: Vec<ObjectId>,
-    /// What its replicas have accepted.
+    /// The accepted state of its replicas.
     replicas: BTreeMap<ObjectId, (Version, Ballot)>,
-    /// Those that too few holders take.
+    /// Objects whose publication does not reach a quorum.
     stuck: BTreeSet<ObjectId>,
     published: BTreeMap<ObjectId, u32>,
     complete: Vec<u64>,
@@ -83,7 +83,7 @@ impl Harness {
                 return Some(PublisherEvent::Listed { sweep, ids, next });
             }
             PublisherEffect::Search { backlog, after } => {
-                // One on each page.
+                // One object per page.
                 let read = self.replicas.iter().find(|(id, _)| Some(*id) > after.as_ref());
                 let found =
                     read.filter(|(_, (version, ballot))| backlog.contains(*version, *ballot));
@@ -111,7 +111,7 @@ impl Harness {
         None
     }
 
-    /// Lets time pass.
+    /// Advances time by `us`.
     fn run(&mut self, us: u64) {
         let end = self.now.plus_us(us);
         for _ in 0..100_000 {
@@ -122,7 +122,7 @@ impl Harness {
                 return;
             }
         }
-        panic!("it wakes up again and again");
+        panic!("the publisher's timer fires endlessly");
     }
 
     fn count(&self) -> usize {
@@ -170,7 +170,8 @@ fn publishes_all_then_changes_then_sweeps_periodically() {
     assert_eq!((harness.count(), &harness.complete[..]), (501, &[3, 4][..]));
 }
 
-/// What was read or published before a group began to end is not given away: a group would end with objects that are nowhere else.
+/// Work begun before the drain has transferred nothing. If it counted, a group could end with
+/// objects that exist nowhere else.
 #[test]
 fn sweep_ignores_work_begun_before_it() {
     let mut publisher = Publisher::new(OverlayMode::Full, BANDWIDTH);
@@ -191,10 +192,10 @@ fn sweep_ignores_work_begun_before_it() {
     assert_eq!(step(listed(1, Some(1))), [PublisherEffect::Publish(id(1))]);
     assert_eq!(step(group(2, true)), [list(2)]);
     assert_eq!(step(group(3, true)), [list(3)]);
-    assert_eq!(step(listed(2, None)), [], "that was for another sweep");
+    assert_eq!(step(listed(2, None)), [], "the page belongs to an earlier sweep");
     assert_eq!(step(PublisherEvent::ListFailed { sweep: 1 }), []);
-    assert_eq!(step(listed(3, Some(1))), [], "it is still being published");
-    assert_eq!(step(published()), [], "that was not yet given away");
+    assert_eq!(step(listed(3, Some(1))), [], "the publication is still in flight");
+    assert_eq!(step(published()), [], "that publication predates the drain");
     let later = Now::at(now.plus_us(2 * SECOND));
     assert_eq!(publisher.step(later, PublisherEvent::Tick, &()), [PublisherEffect::Publish(id(1))]);
     assert_eq!(
@@ -234,7 +235,7 @@ fn records_are_handed_off_to_replacement_holder() {
     let mut harness = Harness::new(OverlayMode::Full, 40);
     harness.step(PublisherEvent::Nodes(known_peers(1..=9)));
     harness.run(20 * SECOND);
-    assert_eq!((harness.scans, harness.handoffs.len()), (1, 0), "it has only learnt who is there");
+    assert_eq!((harness.scans, harness.handoffs.len()), (1, 0), "the first scan only notes peers");
     harness.step(PublisherEvent::Nodes(known_peers((1..=9).filter(|n| *n != 5))));
     harness.run(20 * SECOND);
     let (before, now) = (known_peers(1..=9), known_peers((1..=9).filter(|n| *n != 5)));
@@ -255,7 +256,8 @@ fn records_are_handed_off_to_replacement_holder() {
 #[test]
 fn survivors_publish_departed_members_recent_changes() {
     let mut harness = Harness::new(OverlayMode::Full, 0);
-    // Seconds ago, who gave the version, who ran the last round. Node 9 is of another group.
+    // (age in seconds, author of the version, proposer of the last round). Node 9 is in another
+    // group.
     let changes = [(1, 3, 3), (1, 3, 2), (1, 9, 3), (1, 2, 2), (600, 3, 3)];
     for (n, (ago, author, proposer)) in changes.into_iter().enumerate() {
         let time = hlc::from_wall(UnixMs(WALL.0 - ago * 1_000));
@@ -267,8 +269,8 @@ fn survivors_publish_departed_members_recent_changes() {
     harness.step(members(2));
     harness.step(members(3));
     harness.run(10 * SECOND);
-    assert_eq!(harness.count(), 0, "who comes leaves nothing");
-    // It is back at once, but remembers nothing.
+    assert_eq!(harness.count(), 0, "a joining member leaves no backlog");
+    // The member returns immediately, but has lost its queue.
     harness.step(members(2));
     harness.step(members(3));
     harness.run(5 * SECOND);

@@ -1,4 +1,4 @@
-//! What clients want: safe operations, fast writes, moves.
+//! Simulated clients: safe operations, fast writes and transfers.
 
 use bytes::Bytes;
 use rand::Rng;
@@ -26,7 +26,7 @@ use crate::{
     world::Position,
 };
 
-/// Who waits for a request.
+/// The origin of a request in flight.
 #[derive(Debug, Clone)]
 pub enum PendingRequest {
     Client {
@@ -35,11 +35,12 @@ pub enum PendingRequest {
     },
     Drain(usize),
     Transfer,
-    /// A read at the end. What it has found.
+    /// A read after healing, with its result once it has completed.
     FinalRead(Option<Option<Token>>),
 }
 
-/// What is on a member's disk, on its way to the object's home: a fast write, or what its last group had.
+/// A durable value that awaits delivery to the object's home: a fast write, or a value salvaged
+/// from a former group.
 #[derive(Debug)]
 pub struct OutboxEntry {
     pub group: usize,
@@ -50,7 +51,7 @@ pub struct OutboxEntry {
 
 fn content(token: Token) -> Content {
     let value = Bytes::copy_from_slice(&token.to_le_bytes());
-    // Every second one stands somewhere.
+    // Every second value has a position.
     let spot =
         token.is_multiple_of(2).then(|| Spot::of(Position { x: (token / 2 % 3) as f64, y: 0.0 }));
     Content { value, creation_time: None, expires_at: None, content_type: None, spot }
@@ -60,7 +61,7 @@ impl World {
     pub fn schedule_clients(&mut self) {
         let length = self.length();
         for n in 0..self.plan.operations {
-            // Some come together.
+            // Some operations overlap.
             let from = if n % 3 == 0 { 0 } else { length * (n as u64) / 24 };
             let at = self.now + self.rng.random_range(from..length.max(from + S));
             self.schedule(at, SimEvent::World(WorldEvent::Client));
@@ -72,14 +73,14 @@ impl World {
     }
 
     fn draw_group(&mut self) -> Option<usize> {
-        // Before the others have found the first group, that one is alone in the world.
+        // Until the others discover the first group, it is the only one with clients.
         let is_standalone = !self.groups[0].is_known && !self.plan.has_forks;
         let count = if is_standalone { 1 } else { self.groups.len() };
         let up: Vec<_> = (0..count).filter(|n| self.groups[*n].is_up(self.now)).collect();
         (!up.is_empty()).then(|| up[self.rng.random_range(0..up.len())])
     }
 
-    /// A member of a group takes a request to its desk.
+    /// Submits a request to the coordinator of a random member of `group`.
     pub fn begin(
         &mut self,
         group: usize,
@@ -117,7 +118,7 @@ impl World {
         self.submit(group, &id, action);
     }
 
-    /// A client sends a safe operation.
+    /// Submits a client's safe operation.
     pub fn submit(&mut self, group: usize, id: &ObjectId, action: Action) {
         let condition = |expected: ModelCondition| match expected {
             ModelCondition::Any => Condition::Any,
@@ -145,7 +146,7 @@ impl World {
             );
             return;
         }
-        // A group that is alone asks nobody.
+        // A standalone group uses only its local register.
         let operation = operation.to_register_op().unwrap();
         let outcome = self.run_register(group, id, &operation, None);
         let result = match outcome {
@@ -174,7 +175,6 @@ impl World {
         Action::Write { token, condition }
     }
 
-    // ---- fast writes (home rule 17) ----
 
     pub fn write_fast(&mut self, group: usize, id: &ObjectId) {
         let (wall, token) = (self.wall(group), self.oracle.token());
@@ -187,7 +187,7 @@ impl World {
         self.drain(self.outbox.len() - 1);
     }
 
-    /// A fast write is on its way to the home, until there is one that has it.
+    /// Delivers an outbox entry, retrying until a home has it (home rule 17).
     pub fn drain(&mut self, n: usize) {
         let OutboxEntry { group, id, operation, .. } = &self.outbox[n];
         let (group, id, operation) = (*group, id.clone(), operation.clone());
@@ -208,7 +208,6 @@ impl World {
         }
     }
 
-    // ---- moves ----
 
     pub fn transfer_object(&mut self) {
         let (Some(group), Some(to)) = (self.draw_group(), self.draw_group()) else { return };
@@ -221,7 +220,6 @@ impl World {
         self.begin(group, id, ObjectOp::Transfer { to }, PendingRequest::Transfer);
     }
 
-    /// A request has ended.
     pub fn on_complete(&mut self, op: OpId, end: &HomeOutcome) {
         let Some(pending) = self.requests.remove(&op) else { return };
         match pending {
@@ -230,7 +228,7 @@ impl World {
                 if let (Ok(RegisterOutcome::Concurrent(found)), ObjectOp::Salvage(salvaged)) =
                     (&end.result, &mut self.outbox[n].operation)
                 {
-                    // It is in the lost-and-found.
+                    // The value is now recorded as a conflict loser.
                     salvaged.recorded_conflict = found.version();
                     self.oracle.concurrent += 1;
                     return self.drain_again(n);
@@ -245,14 +243,14 @@ impl World {
                     Ok(RegisterOutcome::Read(object)) => {
                         object.as_ref().map(|object| super::oracle::decode_token(&object.value))
                     }
-                    other => panic!("a read does not end though all has healed: {other:?}"),
+                    other => panic!("a read fails after healing: {other:?}"),
                 };
                 self.requests.insert(op, PendingRequest::FinalRead(Some(found)));
             }
         }
     }
 
-    /// Reads an object when all has healed.
+    /// Reads an object after all faults have healed.
     pub fn read_now(&mut self, group: usize, id: &ObjectId) -> Option<Token> {
         let action = Action::Read;
         let index = self.oracle.on_invoke(id, group, action);
@@ -265,6 +263,6 @@ impl World {
             }
             self.run_until(self.now + S);
         }
-        panic!("{id}: a read at group {group} does not end though all has healed");
+        panic!("{id}: a read at group {group} does not complete after healing");
     }
 }

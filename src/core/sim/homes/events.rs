@@ -1,4 +1,4 @@
-//! What happens, and what the desks want done.
+//! Event dispatch and execution of the coordinators' effects.
 
 use rand::Rng;
 
@@ -20,7 +20,7 @@ use crate::{
     state_machine::{NoResponse, StateMachine as _, Ticket},
 };
 
-/// Who waits for an answer: a start of a member, and what it has asked.
+/// The recipient of a completion: one generation of a member, and its ticket.
 #[derive(Debug, Clone, Copy)]
 pub struct Sender {
     pub group: usize,
@@ -31,20 +31,20 @@ pub struct Sender {
 
 #[derive(Debug)]
 pub enum SimEvent {
-    /// The desk of a member learns of something.
+    /// An event for a member's coordinator.
     Coordinator { to: Sender, event: HomeEvent },
-    /// A register does what it is told.
+    /// An operation on a register.
     Register {
         by: Sender,
         id: ObjectId,
         operation: RegisterOp,
         idempotency_key: Option<IdempotencyKey>,
     },
-    /// A holder is asked.
+    /// A request to a holder.
     Holder { n: usize, request: HolderRequest, by: Option<Sender> },
-    /// A group is asked.
+    /// A request to a group.
     Group { n: usize, request: Box<GroupRequest>, by: Sender },
-    /// A client, or what happens to the world.
+    /// A client action, a fault or background work.
     World(WorldEvent),
 }
 
@@ -79,7 +79,7 @@ impl World {
         }
     }
 
-    /// A register does what it is told, at once.
+    /// Executes a register operation atomically.
     pub fn run_register(
         &mut self,
         n: usize,
@@ -112,7 +112,8 @@ impl World {
         outcome
     }
 
-    /// What is taken over from a lost group is no older than what its holders had for certain, and was not deleted.
+    /// Checks that an adopted copy is no older than what the holders certainly had, and does not
+    /// undo a published delete.
     fn check_adoption(
         &self,
         id: &ObjectId,
@@ -128,17 +129,18 @@ impl World {
         }
         let lost = self.groups.iter().filter_map(|group| group.declared_lost).max();
         let Some(lost) = lost.filter(|_| after.is_home() && !before.is_home()) else { return };
-        // No errand takes longer.
+        // No operation takes longer than this.
         let begin = self.now.saturating_sub(110 * S);
         let is_in_time = self.holder_wall().0 < lost.0 + ADOPTION_WINDOW_MS;
         if let Some(certain) = self.certain_copy(id, lost, begin).filter(|_| is_in_time) {
             let taken = (adopted.epoch, adopted.version);
-            assert!(taken >= certain, "{id}: an older copy was taken over than the holders had");
+            assert!(taken >= certain, "{id}: the adopted copy is older than the holders' copy");
         }
         self.oracle.check_deleted(id, &after.value);
     }
 
-    /// Tells the desk of a member, if it is the start that is meant, and does what it wants.
+    /// Delivers an event to a member's coordinator and executes the effects. Events for an earlier
+    /// generation are dropped.
     pub fn tell(&mut self, to: Sender, event: HomeEvent) {
         let now = self.clock_reading(to.group);
         let env = self.env(to.group);
@@ -194,7 +196,7 @@ impl World {
                 if is_undelivered {
                     return;
                 }
-                // Links deliver a change once, if at all.
+                // Links deliver a change at most once.
                 let may_duplicate = !matches!(
                     &*request,
                     GroupRequest::Execute {
@@ -225,7 +227,7 @@ impl World {
         if self.is_healed { 0.0 } else { self.plan.loss }
     }
 
-    /// Sends a message: it may get lost, and come twice, the second time long after the first.
+    /// Sends a message, which may be lost, or duplicated with a long delay.
     fn send(
         &mut self,
         message: impl Fn(Option<Sender>) -> SimEvent,
@@ -243,7 +245,7 @@ impl World {
         }
     }
 
-    /// An answer comes, or gets lost.
+    /// Sends a response, which may be lost.
     fn respond(&mut self, to: Sender, event: HomeEvent) {
         if !self.rng.random_bool(self.loss()) {
             let at = self.now + self.delay();
@@ -319,7 +321,7 @@ impl World {
 }
 
 impl Group {
-    /// Tells whether it can be asked now.
+    /// Returns whether the group is neither gone nor paused.
     pub fn is_up(&self, now: u64) -> bool {
         !self.is_gone && self.sleeps_until <= now
     }

@@ -1,4 +1,4 @@
-//! What happens to the world, and what groups do by themselves: publish, and forget.
+//! Fault injection, and the groups' background work: publishing, draining and garbage collection.
 
 use rand::Rng;
 
@@ -39,17 +39,17 @@ pub enum WorldEvent {
     Crash,
     Pause,
     GroupLost,
-    /// An operator says that a group is lost.
+    /// An operator declares a group lost.
     DeclareLost(usize),
-    /// Holders look for its objects, so often.
+    /// Holders scan for orphans; the value counts the scans.
     ScanOrphans(usize),
-    /// The members of a group that was declared lost come back.
+    /// The members of a group that was declared lost return.
     Returned(usize),
-    /// A holder is replaced by one that knows nothing.
+    /// A holder is replaced by an empty one.
     ReplaceHolder,
-    /// The others have handed over what they have.
+    /// A new holder has received the handoff.
     HandoffDone(usize),
-    /// A holder starts again.
+    /// A holder restarts.
     RestartHolder,
     Publish {
         group: usize,
@@ -57,13 +57,14 @@ pub enum WorldEvent {
         is_regular: bool,
     },
     CollectGarbage,
-    /// A group begins to end.
+    /// A group starts draining.
     BeginDrain,
-    /// It gives away what it has.
+    /// A draining group transfers its objects.
     DrainStep(usize),
-    /// It has nothing any more.
+    /// A draining group has no objects left, and ends.
     Ended(usize),
-    /// A group that was alone is found by the others, hears of them, and has published all.
+    /// The three steps of federation: others discover a standalone group, it learns of them, and it
+    /// has published all its objects.
     Discovered(usize),
     Federated(usize),
     Published(usize),
@@ -157,7 +158,8 @@ impl World {
         }
     }
 
-    /// The members of a lost group come back. They are told so, join another group, and offer what they have to the present homes.
+    /// The members of a lost group return, learn of the declaration, join another group and send
+    /// their values to the current homes.
     pub fn return_lost_group(&mut self, n: usize) {
         if self.bugs.returns_serving {
             self.groups[n].is_gone = false;
@@ -194,7 +196,7 @@ impl World {
         }
     }
 
-    /// Whoever sleeps wakes up, and operators have said which groups are lost.
+    /// Resumes all paused groups, and declares all gone groups lost.
     pub fn wake_all(&mut self) {
         for n in 0..self.outbox.len() {
             self.drain_again(n);
@@ -211,7 +213,7 @@ impl World {
             }
             group.sleeps_until = self.now;
             if group.successor.is_some() {
-                // From now on it looks often.
+                // From now on it drains at short intervals.
                 self.schedule(self.now, SimEvent::World(WorldEvent::DrainStep(n)));
             }
             for member in 0..self.groups[n].members.len() {
@@ -226,9 +228,9 @@ impl World {
         UnixMs(super::START_MS + self.now / super::MS)
     }
 
-    // ---- holders ----
 
-    /// Two of five may be new: then no third one goes before they have what the others have.
+    /// Replaces a holder. Unless forks are allowed, at most two of the five await their handoff at
+    /// a time.
     fn replace_holder(&mut self) {
         let old: Vec<_> = (0..HOLDERS).filter(|n| !self.holders[*n].is_new).collect();
         if old.len() <= if self.plan.has_forks { 0 } else { HOLDERS - 2 } {
@@ -263,7 +265,8 @@ impl World {
         self.holders[n].is_new = false;
     }
 
-    /// Returns the newest copy that any look-up since `before` has met: two holders had it then already.
+    /// Returns the newest copy that every lookup since `before` must have seen: two holders already
+    /// had it then.
     pub fn certain_copy(
         &self,
         id: &ObjectId,
@@ -284,7 +287,7 @@ impl World {
         known.iter().rev().nth(1).copied()
     }
 
-    /// Tells how many holders have a record of this version of a home, or a later one.
+    /// Counts the holders that have a record of this epoch and version, or a later one.
     fn holders_with_version(&self, id: &ObjectId, epoch: HomeEpoch, value: &Value) -> usize {
         let has = |holder: &&Holder| {
             let record = holder.locations.get(id).and_then(|location| location.record.as_deref());
@@ -296,12 +299,12 @@ impl World {
         self.holders.iter().filter(has).count()
     }
 
-    /// Returns the objects of lost groups that a holder sees to, as one of so many.
+    /// Returns the orphans whose adoption holder `n` triggers, as one of the `among` closest.
     pub fn orphans(&self, n: usize, among: usize) -> Vec<ObjectId> {
         let mut lost = LostGroups::default();
         let gone = self.groups.iter().filter_map(|group| Some((group, group.declared_lost?)));
         let declarations = gone.map(|(group, at)| {
-            let (lost, by) = (group.name.clone(), "somebody".into());
+            let (lost, by) = (group.name.clone(), "declarer".into());
             Signed::unsigned(LossDeclaration { lost, by, node: holder_id(n), at })
         });
         lost.merge(declarations.collect());
@@ -325,7 +328,7 @@ impl World {
             for id in self.orphans(n, scans.min(HOLDERS)) {
                 is_done = false;
                 if !up.is_empty() {
-                    // Whoever reads it safely takes it over.
+                    // A safe read triggers the adoption.
                     self.begin(up[n % up.len()], id, ObjectOp::Read, PendingRequest::Transfer);
                 }
             }
@@ -336,7 +339,6 @@ impl World {
         }
     }
 
-    // ---- what groups do by themselves ----
 
     pub fn publish_soon(&mut self, group: usize, id: &ObjectId) {
         let at = self.now + self.rng.random_range(S / 100..5 * S);
@@ -346,7 +348,7 @@ impl World {
 
     fn publish(&mut self, n: usize, id: &ObjectId, is_regular: bool) {
         if is_regular {
-            // Within a third of the time for which it counts.
+            // Republish after a third of the record's time to live.
             let (at, id) = (self.now + 8 * HOUR, id.clone());
             self.schedule(at, SimEvent::World(WorldEvent::Publish { group: n, id, is_regular }));
         }
@@ -397,7 +399,6 @@ impl World {
         }
     }
 
-    // ---- a group that ends (home rule 19) ----
 
     fn begin_drain(&mut self) {
         let n = self.rng.random_range(0..self.groups.len());
@@ -413,7 +414,8 @@ impl World {
         self.drain_step(n);
     }
 
-    /// Members give away what they find. What they have told of that takes a while to be known.
+    /// Transfers the remaining objects of a draining group (home rule 19). The group ends with a
+    /// delay after nothing is left.
     fn drain_step(&mut self, n: usize) {
         let Group { registers, members, successor, name, has_ended, floor, .. } = &self.groups[n];
         if *has_ended {
@@ -446,7 +448,7 @@ impl World {
         }
     }
 
-    /// Its members go to the other group, with the fast writes that wait at them.
+    /// Ends a group. Its members join the successor, with their outboxes.
     fn end_group(&mut self, n: usize) {
         let successor = self.groups[n].successor.unwrap();
         (self.groups[n].is_gone, self.groups[n].has_ended) = (true, true);
@@ -456,7 +458,7 @@ impl World {
             .for_each(|outbox_entry| outbox_entry.group = successor);
     }
 
-    /// Members look which objects other groups have still to hear of, and see to them.
+    /// Members scan for unfinished transfers and resume them.
     fn resume_transfers(&mut self) {
         for n in 0..self.groups.len() {
             let group = &self.groups[n];
@@ -471,7 +473,8 @@ impl World {
         }
     }
 
-    /// Groups forget what is not needed any more. The floor keeps what it was about from coming back (home rule 9).
+    /// Groups purge the registers that are no longer needed. The floor prevents their resurrection
+    /// (home rule 9).
     fn collect_garbage(&mut self) {
         if !self.bugs.abandons_transfers {
             self.resume_transfers();
@@ -511,10 +514,10 @@ impl World {
         }
     }
 
-    /// A group that was alone has published all that it has, if its holders have it.
+    /// Marks a formerly standalone group as published once the holders have all its objects.
     fn check_published(&mut self, n: usize) {
         let Group { registers, floor, is_federated, .. } = &self.groups[n];
-        // What is on its way from here may be known to nobody else.
+        // Sealed objects count too: possibly no other group knows of them.
         let is_all_published = registers.iter().all(|(id, register)| {
             let ownership = register.ownership(*floor);
             register.value == Value::Absent

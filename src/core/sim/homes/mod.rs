@@ -1,9 +1,11 @@
-//! Simulates the network of groups with the real desks and holders: an object that is created, changed, moved, deleted, lost and taken
-//! over, by clients at all groups.
+//! Deterministic simulation of the protocol between groups, with the real coordinator and holder
+//! logic. Clients at all groups create, change, transfer and delete objects; groups are lost and
+//! their objects adopted.
 //!
-//! Each register is one atomic thing here, since `sim/registers` simulates what goes on inside a group. All else is under way for a
-//! while: questions and answers come late, twice or never, members crash between any two steps, groups sleep, holders are
-//! replaced, two of five before the others have handed over what they had. Some runs take seconds, others days.
+//! Registers are atomic here, since `sim/registers` covers the inside of a group. Everything else
+//! is asynchronous: messages are delayed, duplicated or lost, members crash between any two steps,
+//! groups pause, and up to two of five holders are replaced before the handoff. A run spans seconds
+//! or days of simulated time.
 
 mod clients;
 mod events;
@@ -45,45 +47,45 @@ use register::AtomicRegister;
 const MS: u64 = 1_000;
 const S: u64 = 1_000 * MS;
 const HOUR: u64 = 3_600 * S;
-/// The wall clock at the begin.
+/// The wall clock at the start of a run.
 const START_MS: u64 = 1_000_000 * 3_600_000;
-/// How many members of a group run errands.
+/// Number of members per group that run a coordinator.
 const MEMBERS: usize = 2;
 
-/// Mistakes put in on purpose: in the cores, and in what this simulation stands in for.
+/// Planted bugs, both in the real state machines and in the parts that this simulation models.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PlantedBugs {
     pub faults: HomeFaults,
-    /// Home rule 3: a register takes what arrives, whatever number it has seen.
+    /// Home rule 3: a register accepts an arriving object regardless of its top.
     pub takes_any_epoch: bool,
-    /// Home rule 4: nobody looks for moves that were interrupted.
+    /// Home rule 4: members do not scan for interrupted transfers.
     pub abandons_transfers: bool,
-    /// Home rule 8: a group forgets whence an object came before the other one has heard that it is there.
+    /// Home rule 8: a receipt is dropped before the source group has acknowledged the transfer.
     pub forgets_receipts: bool,
-    /// Home rule 9: what is dropped leaves no floor.
+    /// Home rule 9: purging a register does not raise the floor.
     pub no_floor: bool,
-    /// Home rule 9: a tombstone is dropped before its record is at enough holders.
+    /// Home rule 9: a tombstone is purged before a quorum of holders has its record.
     pub drops_unpublished: bool,
-    /// Home rule 5: a holder forgets what it has granted when it starts again.
+    /// Home rule 5: a holder forgets its grants on restart.
     pub holders_forget: bool,
-    /// Home rule 12: a group that does not answer is taken for lost.
+    /// Home rule 12: an unreachable group is treated as lost.
     pub adopts_unreachable: bool,
-    /// Home rule 12: nobody sees to the objects of a lost group.
+    /// Home rule 12: holders do not trigger the adoption of orphans.
     pub leaves_orphans: bool,
-    /// Home rule 14: what comes back from a lost group wins over what others have changed since.
+    /// Home rule 14: a value that returns from a lost group overwrites later changes.
     pub returns_win: bool,
-    /// Home rule 14: a group that was declared lost goes on when it comes back.
+    /// Home rule 14: a group that was declared lost resumes serving when it returns.
     pub returns_serving: bool,
-    /// Home rule 19: a group ends before all that it has is gone.
+    /// Home rule 19: a group ends before it has transferred all its objects.
     pub ends_early: bool,
-    /// Home rule 19: objects are born in a group that ends.
+    /// Home rule 19: a draining group creates objects.
     pub creates_while_draining: bool,
-    /// Nobody counts with the objects of a group that is announcing.
+    /// The implied claims of groups that have not published all their objects are ignored.
     pub ignores_unpublished: bool,
 }
 
 impl PlantedBugs {
-    /// No mistake.
+    /// All bugs off.
     pub const NONE: Self = Self {
         faults: HomeFaults::NONE,
         takes_any_epoch: false,
@@ -102,33 +104,35 @@ impl PlantedBugs {
     };
 }
 
-/// What a run is about.
+/// The parameters of a run.
 #[derive(Debug)]
 struct Scenario {
-    /// Whether it takes days.
+    /// Whether the run spans days instead of seconds.
     is_long: bool,
     operations: usize,
     transfers: usize,
-    /// How many messages get lost, and come twice.
+    /// Probabilities that a message is lost, and that it is duplicated.
     loss: f64,
     duplicates: f64,
     crashes: usize,
     sleeps: usize,
-    /// The longest time that a group sleeps.
+    /// Maximum pause of a group, in microseconds.
     sleep: u64,
-    /// How many groups are lost for good.
+    /// Number of groups that are permanently lost.
     losses: usize,
-    /// How many give their objects away and end. None where one is lost, which may be the one that takes them.
+    /// Number of groups that drain and end. Zero if a group is lost, since that could be the
+    /// successor.
     ends: usize,
-    /// How often a holder is replaced.
+    /// Number of holder replacements.
     replacements: usize,
-    /// Whether the first group is alone at the begin.
+    /// Whether the first group starts standalone.
     begins_standalone: bool,
     fast: f64,
-    /// A holder that gets no records.
+    /// A holder that receives no published records.
     deaf_holder: Option<usize>,
-    /// Whether objects may have two homes: several groups are alone at the begin, or more holders are replaced at once than claims
-    /// bear. Then it counts only that one of the two ends, and that nothing is lost in silence (home rule 18).
+    /// Whether forks are possible: several groups start standalone, or more holders are replaced at
+    /// once than claims tolerate. The run then checks only that one home yields and that no value
+    /// is silently lost (home rule 18).
     has_forks: bool,
 }
 
@@ -143,7 +147,7 @@ pub struct World {
     groups: Vec<Group>,
     holders: Vec<Holder>,
     requests: BTreeMap<OpId, PendingRequest>,
-    /// Who waits for the answer to a question between groups.
+    /// The sender of each group request in flight.
     group_requests: BTreeMap<OpId, Sender>,
     next_op: OpId,
     outbox: Vec<OutboxEntry>,
@@ -160,45 +164,45 @@ struct Group {
     registers: BTreeMap<ObjectId, AtomicRegister>,
     floor: HomeEpoch,
     clock: HybridClock,
-    /// How far its wall clock is ahead or behind.
+    /// Offset of the group's wall clock.
     skew_ms: i64,
     is_federated: bool,
-    /// Whether its holders have all that it has.
+    /// Whether the holders have all its objects.
     is_published: bool,
-    /// Whether anybody else knows of it.
+    /// Whether other groups know of it.
     is_known: bool,
     sleeps_until: u64,
     is_gone: bool,
     declared_lost: Option<UnixMs>,
-    /// The group that takes its objects, if it ends.
+    /// Set once the group is draining.
     successor: Option<usize>,
-    /// Whether it has ended, and everybody knows.
+    /// Whether it has ended; all groups learn that at once.
     has_ended: bool,
 }
 
 struct Member {
     coordinator: HomeCoordinator,
-    /// How often it has started.
+    /// Number of restarts.
     generation: u64,
-    /// When it is woken.
+    /// Time of its next tick.
     alarm: Option<u64>,
 }
 
 #[derive(Default)]
 struct Holder {
     locations: BTreeMap<ObjectId, LocationRecord>,
-    /// Since when it has the record of an object.
+    /// When the holder received each object's current record.
     since: BTreeMap<ObjectId, u64>,
-    /// Whether it has taken the place of another one that had more.
+    /// Whether it has replaced another holder and awaits the handoff.
     is_new: bool,
 }
 
-/// What the desk of a member sees of the world.
+/// The environment of a member's coordinator.
 struct SimEnv {
     lost: BTreeMap<String, UnixMs>,
     ended: BTreeSet<GroupName>,
     successor: Option<GroupName>,
-    /// Whose cells the objects stand in, by their places.
+    /// The cell owners, indexed by x coordinate.
     cells: Vec<GroupName>,
     implied: Vec<HomeClaim>,
 }
@@ -237,7 +241,6 @@ impl HomeEnv for SimEnv {
     }
 }
 
-/// The objects of a run.
 fn objects() -> [ObjectId; 2] {
     ["a", "b"].map(|id| ObjectId::parse(id).unwrap())
 }
@@ -277,7 +280,7 @@ impl World {
         world
     }
 
-    /// A world in which objects get two homes.
+    /// Creates a world in which forks occur.
     pub fn forked(seed: u64, bugs: PlantedBugs) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_long = rng.random_bool(0.3);
@@ -305,7 +308,7 @@ impl World {
         world
     }
 
-    /// Three groups in a world without faults. Nothing happens but what a test lets happen.
+    /// Creates three groups without faults or clients, for directed schedules.
     fn quiet(bugs: PlantedBugs) -> Self {
         Self::fault_free(bugs, false)
     }
@@ -361,7 +364,7 @@ impl World {
         }
     }
 
-    /// How long a run takes.
+    /// Returns the duration of the run in microseconds.
     fn length(&self) -> u64 {
         if self.plan.is_long { 120 * HOUR } else { 20 * S }
     }
@@ -381,7 +384,7 @@ impl World {
         }
     }
 
-    /// The entries that stand for every object, as a group or a holder knows them.
+    /// Returns the implied claims, as seen by a holder or by the group `except`.
     fn implied(&self, except: Option<usize>) -> Vec<HomeClaim> {
         let groups = self
             .groups
@@ -414,7 +417,7 @@ impl World {
         }
     }
 
-    /// Whether objects are born in the groups of their cells.
+    /// Returns whether objects are created in the group that owns their cell.
     fn has_cells(&self) -> bool {
         self.seed % 5 == 4
     }
@@ -424,7 +427,7 @@ impl World {
         self.queue.insert((time.max(self.now), self.sequence), sim_event);
     }
 
-    /// The time that a message takes.
+    /// Draws a message delay.
     fn delay(&mut self) -> u64 {
         match self.rng.random_range(0..20) {
             0 if !self.is_healed => self.rng.random_range(50 * MS..3 * S),
@@ -433,7 +436,7 @@ impl World {
         }
     }
 
-    /// Lets everything happen until a time.
+    /// Processes all events up to `end`.
     fn run_until(&mut self, end: u64) {
         while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end) {
             super::count_step(&mut self.steps);
@@ -450,7 +453,7 @@ impl World {
         self.now = end;
     }
 
-    /// At most one group is the home of an object.
+    /// Checks that each object has at most one home.
     fn check_homes(&self) {
         for id in objects() {
             let is_home = |group: &&Group| {
@@ -462,34 +465,35 @@ impl World {
         }
     }
 
-    /// No object is on its way for ever, though nobody has asked for it.
+    /// Checks that every transfer and drain finishes, even without client requests.
     fn check_transfers_finished(&self) {
         for group in self.groups.iter().filter(|group| !group.is_gone) {
             assert!(
                 group.successor.is_none(),
-                "{} gives its objects away, and has no end",
+                "the drain of {} never finishes",
                 group.name
             );
             for (id, register) in &group.registers {
                 let is_finished = register.has_no_transfer();
-                assert!(is_finished, "{id}: its move from or to {} has no end", group.name);
+                assert!(is_finished, "{id}: its transfer from or to {} never finishes", group.name);
             }
         }
     }
 
-    /// What a lost group had is in another one, though nobody has asked for it.
+    /// Checks that every object of a lost group is adopted, even without client requests.
     fn check_orphans(&self) {
         for n in 0..HOLDERS {
             for id in self.orphans(n, HOLDERS) {
                 let is_home = |group: &Group| {
                     !group.is_gone && group.registers.get(&id).is_some_and(AtomicRegister::is_home)
                 };
-                assert!(self.groups.iter().any(is_home), "nobody has taken over {id}");
+                assert!(self.groups.iter().any(is_home), "no group has adopted {id}");
             }
         }
     }
 
-    /// All faults end. Then all groups that are left see the same, and nothing waits for ever.
+    /// Stops all faults, then checks that all surviving groups read the same values and that
+    /// nothing is stuck.
     fn heal_and_check(&mut self) {
         self.is_healed = true;
         self.wake_all();
@@ -499,7 +503,7 @@ impl World {
         }
         self.run_until(self.now + 400 * S);
         if self.plan.has_forks {
-            // Until each group has published all again, and what came of it.
+            // Wait until every group has republished all objects and the forks are resolved.
             self.run_until(self.now + 17 * HOUR);
             self.check_homes();
         }
@@ -562,7 +566,7 @@ impl Member {
         (bugs, has_forks): (PlantedBugs, bool),
         generation: u64,
     ) -> Self {
-        // Numbers are never given twice, also if a clock was set back.
+        // A unique tag makes epochs unique even if a clock was set back.
         let tag = (n * 1_000 + member * 100) as u64 + generation;
         let mut options = HomeOptions::new(group.clone(), tag);
         options.faults = bugs.faults;

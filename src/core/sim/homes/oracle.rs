@@ -1,6 +1,8 @@
-//! The oracle: at most one group is the home of an object, each object is linearizable across its homes, and no deletion is undone by an
-//! older write. What the system writes by itself (an object taken over from a lost group, a fast write that arrives) is an
-//! operation of its own, at the moment at which it happens.
+//! Oracle: each object has at most one home, is linearizable across its homes, and no older write
+//! undoes a delete.
+//!
+//! A write that the system performs itself (an adoption, or the delivery of a fast write) counts as
+//! a separate operation at the instant that it happens.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,24 +18,25 @@ use crate::{
 
 use super::register::AtomicRegister;
 
-/// How many steps the search for an order may take.
+/// Step limit of the linearizability search.
 const SEARCH_MAX: usize = 200_000;
 
 #[derive(Default)]
 pub struct Oracle {
-    /// Set where objects may have two homes: then it counts only that nothing is lost in silence when one of them ends.
+    /// Set if forks are possible. The oracle then checks only that no value is silently lost when a
+    /// home yields.
     counts_forks: bool,
-    /// What has gone into the lost-and-found then, or was known at the other home.
+    /// Values that were persisted as conflict losers, or that the winning home had seen.
     retained: BTreeSet<(ObjectId, Version)>,
     pub forks: u64,
     histories: BTreeMap<ObjectId, History>,
     /// The write of each version.
     tokens: BTreeMap<(ObjectId, Version), Token>,
-    /// The newest deletion of each object that counts.
+    /// The newest effective delete of each object.
     deleted: BTreeMap<ObjectId, Version>,
-    /// The newest deletion of each object that enough holders have heard of.
+    /// The newest delete of each object that a quorum of holders has received.
     published: BTreeMap<ObjectId, Version>,
-    /// Writes that clients know, with their versions.
+    /// Writes that clients have observed, with their versions.
     pub observed: BTreeMap<ObjectId, Vec<(Version, Token)>>,
     clock: u64,
     next_token: Token,
@@ -47,7 +50,7 @@ pub struct Oracle {
     pub merges: u64,
     pub returned: u64,
     pub concurrent: u64,
-    /// The objects that were changed since they were taken over from a lost group.
+    /// Objects that have changed since their adoption.
     touched: BTreeSet<ObjectId>,
     pub gave_up: u64,
 }
@@ -79,17 +82,17 @@ impl Oracle {
         history.operations.len() - 1
     }
 
-    /// A client sends a request. Returns the place in the object's history.
+    /// Records a client's invocation. Returns its index in the object's history.
     pub fn on_invoke(&mut self, id: &ObjectId, by: usize, action: Action) -> usize {
         self.push(id, action, None, by)
     }
 
-    /// A value is kept, or its object's home knows it.
+    /// Records that a value was persisted as a conflict loser, or is known to the object's home.
     pub fn record_retained(&mut self, id: &ObjectId, value: &Value) {
         self.retained.extend(value.version().map(|version| (id.clone(), version)));
     }
 
-    /// A client gets an answer.
+    /// Records the response to a client.
     pub fn on_complete(&mut self, id: &ObjectId, index: usize, end: &HomeOutcome) {
         if self.counts_forks {
             return;
@@ -134,20 +137,20 @@ impl Oracle {
                 operations[index].ended = Some((ended, outcome));
             }
             None => {
-                // It has not happened, and will not.
+                // The operation has definitely had no effect.
                 self.failed += 1;
                 operations[index].action = Action::Read;
             }
         }
     }
 
-    /// A read has ended.
+    /// Records the result of a read.
     pub fn read(&mut self, id: &ObjectId, index: usize, found: Option<Token>) {
         let ended = Some((self.tick(), Outcome::Read(found)));
         self.histories.get_mut(id).unwrap().operations[index].ended = ended;
     }
 
-    /// A register has changed.
+    /// Checks and records a register's transition.
     pub fn on_register_changed(
         &mut self,
         id: &ObjectId,
@@ -162,7 +165,7 @@ impl Oracle {
                 && before.value.object().is_some()
             {
                 let is_retained = self.retained.contains(&(id.clone(), *version));
-                assert!(is_retained, "{id}: what one of two homes had was lost in silence");
+                assert!(is_retained, "{id}: the yielding home's value was silently lost");
             }
             return;
         }
@@ -192,19 +195,19 @@ impl Oracle {
             },
             RegisterOp::Merge(_) if is_new => {
                 let deleted = self.deleted.get(id).copied().unwrap_or_default();
-                assert!(version > deleted, "{id}: a fast write came back over a later deletion");
+                assert!(version > deleted, "{id}: a fast write overwrote a later delete");
                 self.merges += 1;
                 self.system_write(id, &after.value);
             }
-            // An older copy may still say that there was no position then.
+            // Compare versions: an older copy may contribute only the absence of a position.
             RegisterOp::Salvage(_) if before.value.version() != after.value.version() => {
                 let deleted = self.deleted.get(id).copied().unwrap_or_default();
                 let is_late = before.is_home() && self.touched.contains(id);
-                // The deletion itself may come back.
+                // The delete itself may return.
                 let is_it = version == deleted && after.value.object().is_none();
                 assert!(
                     !is_late && (version > deleted || is_it),
-                    "{id}: what came back from a lost group wrote over a later change"
+                    "{id}: a value returned from a lost group overwrote a later change"
                 );
                 self.returned += 1;
                 if after.value.object().is_none() {
@@ -217,7 +220,7 @@ impl Oracle {
             {
                 self.adoptions += 1;
                 self.touched.remove(id);
-                // Deletions that nobody has any more were lost with their group.
+                // Deletes without a surviving copy were lost with their group.
                 let retained =
                     if after.value.object().is_none() { version } else { Version::default() };
                 let deleted = self.deleted.entry(id.clone()).or_default();
@@ -236,20 +239,20 @@ impl Oracle {
         }
     }
 
-    /// Enough holders have heard of a deletion.
+    /// Records that a quorum of holders has received a delete.
     pub fn deletion_is_published(&mut self, id: &ObjectId, version: Version) {
         let published = self.published.entry(id.clone()).or_default();
         *published = version.max(*published);
     }
 
-    /// What was deleted, and published as that, stays deleted.
+    /// Checks that `value` does not undo a published delete.
     pub fn check_deleted(&self, id: &ObjectId, value: &Value) {
         let deleted = self.published.get(id).copied().unwrap_or_default();
         let is_back = value.object().is_some_and(|object| object.version < deleted);
-        assert!(!is_back, "{id}: what was deleted came back with a copy");
+        assert!(!is_back, "{id}: an adopted copy undid a delete");
     }
 
-    /// The system writes something by itself.
+    /// Records a write that the system performs itself.
     fn system_write(&mut self, id: &ObjectId, value: &Value) {
         let done = Some(Outcome::Done { created: None });
         let token = match value.object() {
@@ -261,7 +264,7 @@ impl Oracle {
         }
         self.push(id, Action::Write { token, condition: Condition::Any }, done, 99);
         if value.object().is_none() {
-            // Whatever there was, there is nothing now.
+            // Model a tombstone as a write followed by a delete, which succeeds from any state.
             self.push(id, Action::Delete { condition: Condition::Any }, done, 99);
         }
     }
@@ -271,7 +274,7 @@ impl Oracle {
         if self.counts_forks {
             return;
         }
-        assert_eq!(self.forks, 0, "an object was taken to have two homes");
+        assert_eq!(self.forks, 0, "a fork was resolved in a run without forks");
         for (id, history) in &self.histories {
             match history.check(SEARCH_MAX) {
                 Verdict::Linearizable => {}

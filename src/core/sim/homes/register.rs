@@ -1,4 +1,5 @@
-//! The register of an object in one group, as one atomic thing. What goes on inside a group is simulated in `sim/registers`.
+//! Atomic model of an object's register in one group. `sim/registers` simulates the inside of a
+//! group.
 
 use crate::{
     home::{HomeEpoch, Ownership, OwnershipChange, OwnershipPhase, OwnershipState},
@@ -18,22 +19,22 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub struct AtomicRegister {
     pub value: Value,
-    /// `None` = as [`Ownership::implicit`] its value.
+    /// `None` stands for [`Ownership::implicit`].
     pub ownership: Option<Ownership>,
     pub idempotency_records: Vec<IdempotencyRecord>,
-    /// What other groups had of the object that its line has in it.
+    /// The writes of other groups that the value's lineage includes.
     pub version_vector: GroupVersionVector,
 }
 
-/// What its group says of all registers.
+/// Group-wide state and planted bugs that apply to all registers.
 pub struct GroupRules<'a> {
     pub group: &'a str,
     pub is_federated: bool,
     pub floor: HomeEpoch,
     pub clock: &'a mut HybridClock,
-    /// Home rule 3: a register takes what arrives, whatever number it has seen.
+    /// Home rule 3: a register accepts an arriving object regardless of its top.
     pub takes_any_epoch: bool,
-    /// Home rule 14: what comes back from a lost group wins.
+    /// Home rule 14: a value that returns from a lost group always wins.
     pub returns_win: bool,
 }
 
@@ -88,7 +89,7 @@ impl AtomicRegister {
             RegisterOp::Change(change) => {
                 self.change(now, id, change, idempotency_key, begun, rules)
             }
-            operation => panic!("no such order in this simulation: {operation:?}"),
+            operation => panic!("unsupported operation in this simulation: {operation:?}"),
         }
     }
 
@@ -193,12 +194,13 @@ impl AtomicRegister {
         OwnershipState { value, ownership, idempotency_records: self.idempotency_records.clone() }
     }
 
-    /// Tells whether no other group has still to hear of it.
+    /// Returns whether no transfer is unfinished or unacknowledged.
     pub fn has_no_transfer(&self) -> bool {
         self.ownership.as_ref().is_none_or(|ownership| ownership.gc_floor().is_some())
     }
 
-    /// Tells whether the group may forget it, but for a tombstone that its holders do not have yet.
+    /// Returns whether the register may be purged. The caller must also check that a tombstone is
+    /// published.
     pub fn may_be_dropped(&self, is_lost: impl Fn(&str) -> bool, forgets_receipts: bool) -> bool {
         let Some(ownership) = &self.ownership else { return !matches!(self.value, Value::Live(_)) };
         let has_receipts = ownership.receipts.iter().any(|receipt| !is_lost(&receipt.from));

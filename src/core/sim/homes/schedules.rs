@@ -1,4 +1,5 @@
-//! Directed schedules, for mistakes that random runs meet too seldom. Each is clean without its mistake.
+//! Directed schedules for planted bugs that random runs hit too rarely. Each passes without its
+//! bug.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -25,7 +26,7 @@ use crate::{
 };
 
 impl World {
-    /// Lets a client do something, and waits for the answer.
+    /// Submits a client operation and waits for the response.
     fn ask(&mut self, group: usize, id: &ObjectId, action: Action) {
         self.submit(group, id, action);
         self.run_until(self.now + 8 * S);
@@ -45,15 +46,15 @@ impl World {
         self.groups[group].declared_lost = Some(self.holder_wall());
     }
 
-    /// Lets one thing happen after the other until something is so.
+    /// Processes events one by one until `condition` holds.
     fn run_until_true(&mut self, condition: impl Fn(&Self) -> bool) {
         while !condition(self) {
-            let (next, _) = *self.queue.first_key_value().expect("something happens").0;
+            let (next, _) = *self.queue.first_key_value().expect("the event queue is not empty").0;
             self.run_until(next);
         }
     }
 
-    /// The second group takes an object from the first one, which sleeps before it hears that.
+    /// Transfers an object from group 0 to group 1; group 0 pauses before it receives the response.
     fn transfer_without_ack(&mut self, id: &ObjectId) {
         self.write(0, id);
         let to = self.groups[1].name.clone();
@@ -65,7 +66,7 @@ impl World {
     }
 }
 
-/// What was on its way to a group that was lost then is what that group has made of it.
+/// A transfer's target changes the object and is then lost. The change must survive at the source.
 fn write_in_target_that_is_then_lost(bugs: PlantedBugs) {
     let (mut world, [id, _]) = (World::quiet(bugs), objects());
     world.transfer_without_ack(&id);
@@ -79,7 +80,8 @@ fn write_in_target_that_is_then_lost(bugs: PlantedBugs) {
     world.oracle.check();
 }
 
-/// A refusal comes late. Meanwhile the group that has refused was lost, and a third one has taken the object over.
+/// A refusal arrives late. Meanwhile the refusing group was lost, and a third one has adopted the
+/// object.
 fn late_refusal_from_lost_target(bugs: PlantedBugs) {
     let (mut world, [id, _]) = (World::quiet(bugs), objects());
     world.write(0, &id);
@@ -105,7 +107,7 @@ fn late_refusal_from_lost_target(bugs: PlantedBugs) {
     world.oracle.check();
 }
 
-/// An object arrives, is deleted and forgotten before the group whence it came has heard of that.
+/// An object arrives, is deleted and is purged before its source group learns of the arrival.
 fn delete_before_receipt_release(bugs: PlantedBugs) {
     let (mut world, [id, _]) = (World::quiet(bugs), objects());
     world.transfer_without_ack(&id);
@@ -116,7 +118,7 @@ fn delete_before_receipt_release(bugs: PlantedBugs) {
     world.oracle.check();
 }
 
-/// A writer sleeps with its fast write until nobody knows any more that the object was deleted since.
+/// A writer pauses with its fast write until all traces of a later delete have expired.
 fn fast_write_delayed_for_days(bugs: PlantedBugs) {
     let (mut world, [id, _]) = (World::quiet(bugs), objects());
     world.sleep(0, 80 * HOUR);
@@ -124,7 +126,7 @@ fn fast_write_delayed_for_days(bugs: PlantedBugs) {
     world.write(1, &id);
     world.ask(1, &id, Action::Delete { condition: Condition::Any });
     for _ in 0..4 {
-        // With an even chance the group tells the holders that nothing will come of its entry.
+        // With probability one half, the group also revokes its claim at the holders.
         world.apply_world_event(WorldEvent::CollectGarbage);
         world.run_until(world.now + 20 * HOUR);
     }
@@ -132,8 +134,8 @@ fn fast_write_delayed_for_days(bugs: PlantedBugs) {
     world.oracle.check();
 }
 
-/// A group claims an object and names what another one has refused. Meanwhile a third one, whose clock is behind, has become the home under
-/// a lower number than that.
+/// A group's claim lists a refused claim as resolved. Meanwhile a third group, whose clock is
+/// behind, has become the home at an epoch below the refused one.
 fn claim_resolving_higher_epoch(bugs: PlantedBugs) {
     let (mut world, [id, _]) = (World::quiet(bugs), objects());
     let time = hlc::from_wall(UnixMs(world.holder_wall().0 + 1_000));
@@ -144,7 +146,7 @@ fn claim_resolving_higher_epoch(bugs: PlantedBugs) {
         holder.locations.entry(id.clone()).or_default().claims.push(claim.clone());
     }
     world.groups[0].skew_ms = -1_500;
-    // No message is late.
+    // Disable long message delays.
     world.is_healed = true;
     let create = |world: &mut World, group| {
         let token = world.oracle.token();
@@ -174,8 +176,8 @@ fn claim_resolving_higher_epoch(bugs: PlantedBugs) {
     world.oracle.check();
 }
 
-/// Goal: a group that exists on paper alone, and never answers, stops nobody. One holder has an entry of it that no other one knows; or it offers
-/// itself, and says that it has not published all.
+/// Goal: a phantom group, which never responds, blocks no other group. Cases: a single holder has a
+/// claim of it; or it advertises itself as not having published all its objects.
 #[test]
 fn phantom_group_does_not_block_others() {
     let (mut world, [id, _]) = (World::quiet(PlantedBugs::NONE), objects());
@@ -201,8 +203,9 @@ fn phantom_group_does_not_block_others() {
     }
 }
 
-/// Two groups had the object when they were alone. Where it was deleted, the group has ended since. The holders go by that deletion, so the
-/// other home ends too: else its group alone would go on reading the object.
+/// Two standalone groups both had the object. One deleted it and has since ended. The holders
+/// follow that delete, so the other home must yield too; otherwise only its group would still read
+/// the object.
 #[test]
 fn fork_yields_to_delete_in_ended_group() {
     let (mut world, [id, _]) = (World::fault_free(PlantedBugs::NONE, true), objects());
@@ -225,11 +228,11 @@ fn fork_yields_to_delete_in_ended_group() {
     world.oracle.check();
 }
 
-/// Runs a schedule as it is to be, and with a mistake, which has to show.
+/// Runs a schedule without the planted bug, which must pass, and with it, which must fail.
 fn assert_detects(schedule: fn(PlantedBugs), bugs: PlantedBugs) {
     schedule(PlantedBugs::NONE);
     let with_bug = catch_unwind(AssertUnwindSafe(|| schedule(bugs)));
-    assert!(with_bug.is_err(), "{bugs:?} went unseen");
+    assert!(with_bug.is_err(), "{bugs:?} was not detected");
 }
 
 const F: HomeFaults = HomeFaults::NONE;

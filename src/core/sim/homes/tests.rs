@@ -1,6 +1,7 @@
-//! Runs the simulation with many seeds, and each mistake until a seed catches it.
+//! Runs the simulation over many seeds, and each planted bug until a seed detects it.
 //!
-//! `cargo test` runs a fixed range of seeds. `NOMAD_SOAK=N` draws N new ones, `NOMAD_SEED` runs that one alone.
+//! `cargo test` runs a fixed range of seeds. `NOMAD_SOAK=N` draws N random ones; `NOMAD_SEED` runs
+//! a single one.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -9,10 +10,10 @@ use rand::{TryRngCore, rngs::OsRng};
 use super::{PlantedBugs, World};
 use crate::home::HomeFaults;
 
-/// How many seeds the fixed range has.
+/// Size of the fixed range of seeds.
 const SEEDS: u64 = 4_000;
 
-/// Makes the world of a seed.
+/// Builds the world for a seed.
 type WorldFactory = fn(u64, PlantedBugs) -> World;
 
 fn run((begin, seed): (WorldFactory, u64), bugs: PlantedBugs) -> World {
@@ -43,8 +44,8 @@ fn seeds() -> Vec<u64> {
     }
 }
 
-/// Goal: whatever gets lost, comes late or twice, crashes, sleeps or is lost for good, an object has one home at most, is linearizable
-/// across its homes, and stays deleted.
+/// Goal: despite lost, late and duplicated messages, crashes, pauses and lost groups, an object has
+/// at most one home, is linearizable across its homes, and stays deleted.
 #[test]
 fn object_has_one_home_and_stays_linearizable() {
     let seeds = seeds();
@@ -91,13 +92,16 @@ fn object_has_one_home_and_stays_linearizable() {
         gave_up,
     ] = sums;
     println!(
-        "{steps} steps, {completed} operations told, {unknown} unknown, {failed} not done, {creates} births, {transfers} moves, {unseals} \
-         unsealed, {adoptions} taken over, {merges} merged, {returned} came back, {concurrent} into the lost-and-found, {gave_up} searches given up"
+        "{steps} steps, {completed} operations completed, {unknown} unknown, {failed} failed, \
+         {creates} creates, {transfers} transfers, {unseals} unseals, {adoptions} adoptions, \
+         {merges} merges, {returned} returned values, {concurrent} conflict losers, \
+         {gave_up} searches abandoned"
     );
 }
 
-/// Goal: of two homes of an object one ends, and nothing is lost in silence. Method: several groups are alone at the begin and have the same
-/// ids, more holders are replaced at once than claims bear; then all heals.
+/// Goal: one of two homes yields, and no value is silently lost. Method: several groups start
+/// standalone with the same ids, and more holders are replaced at once than claims tolerate; then
+/// all faults heal.
 #[test]
 fn fork_resolves_to_one_home() {
     let (seeds, mut forks, mut broken) = (seeds(), 0, Vec::new());
@@ -112,16 +116,18 @@ fn fork_resolves_to_one_home() {
         }
     }
     assert!(broken.is_empty(), "{}", broken.join("\n"));
-    println!("{forks} homes have ended for another one");
+    println!("{forks} forks resolved");
 }
 
-/// A lost group brings back a deletion that nobody else has heard of. The oracle took it for older than itself.
+/// A lost group returns with an unpublished delete. The oracle must not treat that delete as older
+/// than itself.
 #[test]
 fn unpublished_delete_may_return_from_lost_group() {
     run((World::new, 791_329_749_688_675_212), PlantedBugs::default());
 }
 
-/// The higher of two homes was sealed for a group that refused it, and the lower one was sealed for the higher one. Each waited for the other.
+/// The higher of two homes is sealed for a group that refuses it, and the lower one is sealed for
+/// the higher one. They must not deadlock.
 #[test]
 fn sealed_home_refuses_transfer_from_lower_home() {
     run((World::forked, 16_962_534_543_679_702_874), PlantedBugs::default());
@@ -136,11 +142,11 @@ fn detects_unresolved_fork() {
 #[test]
 fn detects_dropped_fork_loser() {
     let faults = HomeFaults { drops_fork_loser: true, ..F };
-    assert_detected_in(World::forked, PlantedBugs { faults, ..M }, 100, "lost in silence");
+    assert_detected_in(World::forked, PlantedBugs { faults, ..M }, 100, "silently lost");
 }
 
-/// Goal: the checks find a mistake. Method: the same runs with one bug switched on. Within so many seeds a run must fail, and
-/// its message must contain `by`: the promise that the bug breaks.
+/// Goal: the checks detect a planted bug. Method: the same runs with one bug enabled. A run within
+/// the first `within` seeds must fail with a message that contains `by`, the violated property.
 fn assert_detected(bugs: PlantedBugs, within: u64, by: &str) {
     assert_detected_in(World::new, bugs, within, by);
 }
@@ -153,7 +159,7 @@ fn assert_detected_in(begin: WorldFactory, bugs: PlantedBugs, within: u64, by: &
         println!("NOMAD_SEED={seed}: {}", why.lines().next().unwrap_or_default());
         why.contains(by).then_some(seed)
     });
-    assert!(caught.is_some(), "{bugs:?} went unseen in {within} seeds");
+    assert!(caught.is_some(), "{bugs:?} was not detected in {within} seeds");
 }
 
 fn faults(faults: HomeFaults) -> PlantedBugs {
@@ -174,7 +180,7 @@ const M: PlantedBugs = PlantedBugs::NONE;
 
 bugs! {
     fn detects_arrival_at_stale_epoch: PlantedBugs { takes_any_epoch: true, ..M }, 1_000, "";
-    fn detects_abandoned_transfer: PlantedBugs { abandons_transfers: true, ..M }, 500, "has no end";
+    fn detects_abandoned_transfer: PlantedBugs { abandons_transfers: true, ..M }, 500, "never finishes";
     fn detects_transfer_without_seal: faults(HomeFaults { transfers_unsealed: true, ..F }), 50, "";
     fn detects_arrival_without_claim: faults(HomeFaults { arrives_unclaimed: true, ..F }), 200, "";
     fn detects_create_without_claim: faults(HomeFaults { creates_unclaimed: true, ..F }), 50, "";
@@ -191,13 +197,13 @@ bugs! {
     fn detects_missing_second_lookup: faults(HomeFaults { no_second_lookup: true, ..F }), 4_000, "";
     fn detects_timeout_treated_as_absent: faults(HomeFaults { timeout_means_absent: true, ..F }), 400, "";
     fn detects_adoption_of_unreachable_group: PlantedBugs { adopts_unreachable: true, ..M }, 50, "";
-    fn detects_unadopted_orphan: PlantedBugs { leaves_orphans: true, ..M }, 1_000, "nobody has taken over";
+    fn detects_unadopted_orphan: PlantedBugs { leaves_orphans: true, ..M }, 1_000, "no group has adopted";
     fn detects_group_ending_before_drain: PlantedBugs { ends_early: true, ..M }, 300, "";
     fn detects_create_in_draining_group: PlantedBugs { creates_while_draining: true, ..M }, 4_000, "";
     fn detects_adoption_of_stale_copy: faults(HomeFaults { adopts_any_copy: true, ..F }), 4_000, "";
     fn detects_claim_expiring_with_record: faults(HomeFaults { claim_expires_with_record: true, ..F }), 4_000, "";
     fn detects_blind_merge: faults(HomeFaults { merges_blindly: true, ..F }), 500, "";
-    fn detects_returning_value_overwriting_newer: PlantedBugs { returns_win: true, ..M }, 1_000, "came back from a lost group";
+    fn detects_returning_value_overwriting_newer: PlantedBugs { returns_win: true, ..M }, 1_000, "returned from a lost group";
     fn detects_lost_group_serving_again: PlantedBugs { returns_serving: true, ..M }, 1_000, "";
     fn detects_ignored_unpublished_objects: PlantedBugs { ignores_unpublished: true, ..M }, 100, "";
 }
