@@ -1,7 +1,8 @@
-//! Pure protocol: value types and state machines, no more.
+//! Pure protocol logic: value types and state machines.
 //!
-//! Invariants: nothing here awaits, reads a clock, draws a random number, logs, or does IO. Time and randomness arrive
-//! as arguments; effects leave as data. `core` imports no other room.
+//! Invariants: nothing here awaits, reads a clock, draws a random number, logs or does IO. Time and
+//! randomness arrive as arguments; effects leave as data. `core` depends on no other crate of the
+//! workspace.
 
 pub mod boot;
 pub mod group;

@@ -1,4 +1,4 @@
-//! What every state machine here looks like to the one driver that makes an actor of it.
+//! The interface between the pure state machines and the driver that runs each as an actor.
 
 use crate::{
     group::clock_skew::ClockStatus,
@@ -8,23 +8,26 @@ use crate::{
     },
 };
 
-/// A state machine. It learns of the world by events alone, and says by effects what is to be done.
+/// A pure state machine: it consumes events and emits effects.
 pub trait StateMachine {
-    /// What happens.
+    /// The input.
     type Event;
-    /// What is to be done, in order.
+    /// The output, to be executed in order.
     type Effect;
-    /// What a step reads of the world beside its event: what is kept, say, or who can be reached.
+    /// Read-only state that a step needs besides its event, such as stored data or the reachable
+    /// nodes.
     type Env<'a>: ?Sized;
 
-    /// Advances by one event. What depends on time is done by the first event at or after [`next_due`](Self::next_due).
+    /// Processes one event. Time-driven work is done by the first event at or after
+    /// [`next_due`](Self::next_due).
     fn step(&mut self, now: Now, event: Self::Event, env: &Self::Env<'_>) -> Vec<Self::Effect>;
 
-    /// Returns when the next step is wanted at the latest, if nothing happens before; `None` = never.
+    /// Returns the latest time at which the next step is needed if no event arrives; `None` if
+    /// there is no timer.
     fn next_due(&self) -> Option<MonotonicUs>;
 }
 
-/// A core that may not be there, as without a group: then nothing happens.
+/// An optional state machine. `None`, as on a node without a group, ignores all events.
 impl<C: StateMachine> StateMachine for Option<C> {
     type Event = C::Event;
     type Effect = C::Effect;
@@ -39,42 +42,41 @@ impl<C: StateMachine> StateMachine for Option<C> {
     }
 }
 
-/// The clocks at the moment of an event, and a random number for what has to be spread.
+/// The clock readings at the time of an event, and a random number for jitter.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
-    /// The monotonic clock.
     pub monotonic: MonotonicUs,
-    /// The wall clock.
     pub wall: UnixMs,
-    /// How it compares with those of the other members (rule 22).
+    /// How the wall clock compares with those of the other members (rule 22).
     pub clock: ClockStatus,
-    /// How far it may be off if it is right.
+    /// The tolerated offset of a correct wall clock.
     pub skew: Skew,
-    /// Fresh with each event.
+    /// A fresh random number for each event.
     pub entropy: u64,
 }
 
 #[cfg(test)]
 impl Now {
-    /// A moment for a test of what reads no wall clock and wants no random number.
+    /// Returns a time for tests that need neither the wall clock nor randomness.
     pub(crate) fn at(monotonic: MonotonicUs) -> Self {
         let (clock, skew) = (ClockStatus::Standalone, Skew::default());
         Self { monotonic, wall: UnixMs(0), clock, skew, entropy: 0 }
     }
 }
 
-/// Names an effect that is answered by an event. Grows; each is used once in the life of its state machine.
+/// Correlates an effect with its completion event. Increasing, and unique within one state machine
+/// instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ticket(pub u64);
 
 impl Ticket {
-    /// Returns the next one, which is the last one from now on.
+    /// Advances this counter and returns the new ticket.
     pub fn issue(&mut self) -> Self {
         self.0 += 1;
         *self
     }
 }
 
-/// Says that what was asked for did not come. Why, is in the log.
+/// A request got no response. The reason is in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NoResponse;

@@ -1,30 +1,28 @@
-//! Addresses as text. One parser for the configuration, for what a client names and for what another node says of itself.
+//! Parsing of `host:port` addresses, shared by the configuration, client input and addresses that
+//! peers report.
 
 use std::fmt;
 
-// The types alone, which touch no network.
+// Only the address types, which do no IO.
 use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-/// A host, and the port that goes with it if the text names one. Written as `host:port`, an IPv6 address in brackets.
+/// A host with an optional port. Written as `host:port`, with an IPv6 address in brackets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HostPort<'a> {
-    /// Where.
     pub host: Host<'a>,
-    /// Above 0.
+    /// Never 0.
     pub port: Option<u16>,
 }
 
-/// A machine.
+/// An IP address or a DNS name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Host<'a> {
-    /// By its address.
     Ip(IpAddr),
-    /// By its DNS name.
     Name(&'a str),
 }
 
 impl<'a> HostPort<'a> {
-    /// Reads `host` or `host:port`. An IPv6 address may stand alone without its brackets; with a port it needs them.
+    /// Parses `host` or `host:port`. An IPv6 address needs brackets only if a port follows.
     pub fn parse(text: &'a str) -> Option<Self> {
         if let Some(host) = Host::parse(text) {
             return Some(Self { host, port: None });
@@ -36,13 +34,13 @@ impl<'a> HostPort<'a> {
         Some(Self { host: Host::parse(host).filter(|_| is_closed)?, port: Some(port) })
     }
 
-    /// Returns the same with this port, if it names none.
+    /// Sets the port if there is none.
     #[must_use]
     pub fn or_port(self, port: u16) -> Self {
         Self { port: self.port.or(Some(port)), ..self }
     }
 
-    /// Returns the socket's address, if all of it is known without a name server.
+    /// Returns the socket address, if the port is set and no DNS lookup is needed.
     pub fn socket(&self) -> Option<SocketAddr> {
         match self.host {
             Host::Ip(ip) => Some(SocketAddr::new(ip, self.port?)),
@@ -60,7 +58,7 @@ impl<'a> Host<'a> {
         if let Ok(ip) = text.parse() {
             return Some(Self::Ip(ip));
         }
-        // Digits and dots alone are an IPv4 address with a mistake in it, and no DNS name.
+        // Only digits and dots means a malformed IPv4 address, not a DNS name.
         let is_name = text.bytes().any(|byte| !byte.is_ascii_digit() && byte != b'.');
         (is_name && is_dns_name(text)).then_some(Self::Name(text))
     }
@@ -85,12 +83,13 @@ impl fmt::Display for HostPort<'_> {
     }
 }
 
-/// Tells whether a text is `host:port`, with a port above 0; an IPv6 address needs its brackets here.
+/// Returns whether `text` is `host:port` with a nonzero port. An IPv6 address needs brackets.
 pub fn is_host_and_port(text: &str) -> bool {
     HostPort::parse(text).is_some_and(|address| address.port.is_some())
 }
 
-/// Tells whether a text is a DNS name; underscores are common in clusters.
+/// Returns whether `name` is a valid DNS name. Underscores are allowed, since they are common in
+/// clusters.
 pub fn is_dns_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())

@@ -1,6 +1,7 @@
-//! How long to wait before something that failed is tried again.
+//! Exponential backoff.
 
-/// Returns `first`, doubled `attempts` times, and at most `max`. Without jitter: what that is for differs with the caller.
+/// Returns `first` doubled `attempts` times, capped at `max`. Jitter is left to the caller, since
+/// its purpose varies.
 pub fn exponential(first: u64, attempts: u32, max: u64) -> u64 {
     let factor = 1u64.checked_shl(attempts).unwrap_or(u64::MAX);
     first.saturating_mul(factor).min(max)

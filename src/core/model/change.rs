@@ -1,4 +1,4 @@
-//! Decides what a write does to an object. The one place where create, replace, delete and conditions mean something.
+//! Write semantics: the single definition of create, replace, delete and their preconditions.
 
 use std::sync::Arc;
 
@@ -12,138 +12,140 @@ use crate::model::{
     time::{Expiry, UnixMs, UnixSecs},
 };
 
-/// What must be true of the object for a write to happen.
+/// The precondition of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// Nothing: create it or replace it.
+    /// No precondition: create or replace the object.
     Any,
-    /// There is no such object (`put`; `If-None-Match: *`).
+    /// The object must not exist (`put`; `If-None-Match: *`).
     Absent,
-    /// There is one (`update`; `If-Match: *`).
+    /// The object must exist (`update`; `If-Match: *`).
     Present,
-    /// There is one, and it has this version (`If-Match`).
+    /// The object must exist at this version (`If-Match`).
     Version(Version),
 }
 
-/// What a client gives to be kept.
+/// The value and metadata that a client supplies in a write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
-    /// The bytes.
+    /// The object's value.
     #[serde(with = "plain_bytes")]
     pub value: Bytes,
-    /// The client's creation time; `None` = the node's time. Ignored when an object is replaced.
+    /// The creation time; `None` uses the node's time. Ignored when an object is replaced.
     pub creation_time: Option<UnixSecs>,
-    /// From when on the object is absent; `None` = never.
+    /// The time from which the object counts as absent; `None` means never.
     pub expires_at: Option<Expiry>,
-    /// The media type of the bytes.
+    /// The media type of the value.
     pub content_type: Option<Arc<str>>,
-    /// Where the object is to stand; `None` = where it does, if it is there.
+    /// The object's new position; `None` leaves an existing position unchanged.
     pub spot: Option<Spot>,
 }
 
-/// A write as a client asks for it.
+/// A write as requested by a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// Keep this content under this condition.
+    /// Store content if the precondition holds.
     Write {
-        /// What to keep.
+        /// The content to store.
         content: Content,
-        /// When to do so.
+        /// The precondition.
         condition: Condition,
     },
-    /// Remove the object under this condition. [`Condition::Absent`] is never met by a delete that has an effect.
+    /// Delete the object if the precondition holds. With [`Condition::Absent`], a delete never has
+    /// an effect.
     Delete {
-        /// When to do so.
+        /// The precondition.
         condition: Condition,
     },
-    /// Move the object, if it is there. Its value and its version stay.
+    /// Change the position of an existing object. Its value and version stay unchanged.
     Move {
-        /// Where to; `None` = nowhere.
+        /// The new position; `None` removes the position.
         spot: Option<Spot>,
-        /// The version that the move has already, as a fast one does: of two the newer one counts. `None` = it gets one.
+        /// A version assigned in advance, as for a fast move; the newer of two moves wins. With
+        /// `None`, a new version is assigned.
         version: Option<Version>,
     },
 }
 
-/// What a write does once decided.
+/// The effect of a write whose precondition holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteDecision {
-    /// This object is kept from now on.
+    /// Store this object.
     Store {
-        /// The object, complete.
+        /// The complete object.
         object: Object,
-        /// False when it replaces one.
+        /// `false` if it replaces an existing object.
         created: bool,
     },
-    /// The object is there no more.
+    /// Delete the object.
     Remove,
 }
 
-/// What a write did.
+/// The result of a successful write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Written {
-    /// The object is kept under this version.
+    /// The object was stored.
     Stored {
-        /// Its new version.
+        /// The object's new version.
         version: Version,
-        /// False when it replaced one.
+        /// `false` if it replaced an existing object.
         created: bool,
     },
-    /// The object is there no more.
+    /// The object was deleted.
     Removed,
 }
 
-/// Why a write has no effect. Nothing was changed.
+/// Reason why a write was refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum WriteRefusal {
-    /// It was to create, and there is one.
+    /// The write was a create, but the object exists.
     #[error("an object with this id exists, at version {version}")]
     Exists {
-        /// The version that is there.
+        /// The current version.
         version: Version,
     },
-    /// It was to replace or remove, and there is none.
+    /// The write requires an existing object, but there is none.
     #[error("there is no object with this id")]
     Missing,
-    /// It named a version, and another one is there.
+    /// The object's version differs from the one in the precondition.
     #[error(
         "the object is at version {current}, not at the version {wanted} that the condition names"
     )]
     VersionMismatch {
-        /// The version that is there.
+        /// The current version.
         current: Version,
-        /// The version that the condition names.
+        /// The version that the precondition requires.
         wanted: Version,
     },
-    /// Its client has given it the name of another request.
+    /// The idempotency key was already used for a different request.
     #[error(
-        "this request id belongs to another request, which came at {first} and asked for something else. Use a new id for \
-         each request, and the same one only to try the same again"
+        "this request id belongs to another request, which came at {first} with different \
+         content. Use a new id for each request, and the same id only to retry it"
     )]
     IdempotencyKeyReused {
-        /// When the name was first used.
+        /// When the key was first used.
         first: UnixMs,
     },
 }
 
-/// Content that may never be stored.
+/// Reason why content is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ContentError {
-    /// The value has more bytes than one may have.
+    /// The value exceeds the size limit.
     #[error("the value has {len_bytes} bytes; node.storage.maxObjectBytes allows {max_bytes}")]
     TooLarge {
-        /// The length of the refused value.
+        /// The size of the rejected value.
         len_bytes: u64,
-        /// The most that is allowed.
+        /// The size limit.
         max_bytes: u64,
     },
-    /// It would be absent at once.
+    /// The expiry time has already passed.
     #[error(
         "the ttl {expires_at} lies in the past (now is {now}): a ttl is the Unix time in seconds at which the object \
          expires, not a number of seconds from now; 0 = never"
     )]
     ExpiryPassed {
-        /// The refused time.
+        /// The rejected expiry time.
         expires_at: UnixSecs,
         /// The node's time.
         now: UnixSecs,
@@ -151,10 +153,10 @@ pub enum ContentError {
 }
 
 impl Content {
-    /// Checks what can be said of the content without knowing what is kept.
+    /// Validates the content, independently of the stored object.
     ///
     /// # Errors
-    /// Says which limit it breaks.
+    /// Fails if the value exceeds `max_bytes` or has already expired at `now`.
     pub fn check(&self, now: UnixMs, max_bytes: u64) -> Result<(), ContentError> {
         let len_bytes = self.value.len() as u64;
         if len_bytes > max_bytes {
@@ -171,12 +173,12 @@ impl Content {
 }
 
 impl Change {
-    /// Tells whether it takes an object away.
+    /// Returns whether the change is a delete.
     pub fn is_delete(&self) -> bool {
         matches!(self, Self::Delete { .. })
     }
 
-    /// Returns from when on the object is absent, if it says that.
+    /// Returns the expiry time that the change sets, if any.
     pub fn expires_at(&self) -> Option<Expiry> {
         match self {
             Self::Write { content, .. } => content.expires_at,
@@ -184,7 +186,7 @@ impl Change {
         }
     }
 
-    /// Returns the condition under which it has an effect.
+    /// Returns the change's precondition.
     pub fn condition(&self) -> Condition {
         match self {
             Self::Write { condition, .. } | Self::Delete { condition } => *condition,
@@ -192,12 +194,12 @@ impl Change {
         }
     }
 
-    /// Tells whether it does not matter what is there.
+    /// Returns whether the change has no precondition.
     pub fn is_unconditional(&self) -> bool {
         self.condition() == Condition::Any
     }
 
-    /// Returns where it puts the object, if it says so.
+    /// Returns the position that the change sets, if any.
     pub fn spot(&self) -> Option<&Spot> {
         match self {
             Self::Write { content, .. } => content.spot.as_ref(),
@@ -206,17 +208,17 @@ impl Change {
         }
     }
 
-    /// Tells whether it only moves the object.
+    /// Returns whether the change affects only the position.
     pub fn is_move(&self) -> bool {
         matches!(self, Self::Move { .. })
     }
 
-    /// Tells whether it may be done twice without harm.
+    /// Returns whether applying the change twice is harmless.
     pub fn is_repeatable(&self) -> bool {
         matches!(self, Self::Move { version: Some(_), .. })
     }
 
-    /// Returns the bytes of value that the change carries.
+    /// Returns the size of the value in the change, or 0 if it has none.
     pub fn value_bytes(&self) -> usize {
         match self {
             Self::Write { content, .. } => content.value.len(),
@@ -224,10 +226,10 @@ impl Change {
         }
     }
 
-    /// Tells whether the change is refused when `current` is there.
+    /// Checks the precondition against the `current` object.
     ///
     /// # Errors
-    /// Says why it has no effect.
+    /// Fails if the precondition does not hold, or if a delete finds no object.
     pub fn check(&self, current: Option<&Object>) -> Result<(), WriteRefusal> {
         match (self.condition(), current) {
             (Condition::Absent, Some(object)) => {
@@ -242,8 +244,8 @@ impl Change {
         }
     }
 
-    /// Carries out a change that [`check`](Self::check) lets through. `current` is what is there and not expired; `version` is a new
-    /// one, greater than that of `current`.
+    /// Applies a change that has passed [`check`](Self::check). `current` is the existing,
+    /// unexpired object; `version` is a new version greater than that of `current`.
     pub fn apply(
         self,
         id: &ObjectId,
@@ -318,7 +320,8 @@ mod tests {
         }
     }
 
-    /// Every condition against absent, present and another version, for both kinds of change.
+    /// Tests every precondition against an absent object, a present one and another version, for
+    /// writes and deletes.
     #[test]
     fn conditions_match_api_contract() {
         let old = existing();
@@ -375,7 +378,7 @@ mod tests {
         assert_eq!(Object { position: None, ..moved.clone() }, old);
         assert!(moved.is_intact());
         let again = apply(Change::Move { spot: to(4.0), version: Some(late) }, &moved, V2);
-        assert_eq!(x_of(&again), Some(3.0), "an older move comes too late");
+        assert_eq!(x_of(&again), Some(3.0), "an older move is ignored");
         let updated = apply(write(Condition::Any), &moved, Version { time: 9, node: 1 });
         assert_eq!(updated.position, moved.position);
         let gone =

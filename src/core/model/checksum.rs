@@ -1,7 +1,7 @@
-//! The checksum of an object: tells whether all of it is still what the node made that took it from the client. It goes with the
+//! End-to-end object checksum. The node that accepts a write computes it, and it accompanies the
 //! object over every link and onto every disk.
 //!
-//! It is there against accidents. Whoever changes an object on purpose can make it a new one.
+//! It detects accidental corruption only: an attacker can recompute it.
 
 use std::num::NonZeroU64;
 
@@ -10,13 +10,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::object::Object;
 
-/// XXH3 (64 bits) over the value, then with the sum so far as the seed over the id, the content type, and the numbers. Of an object's
-/// position it has nothing: that has a sum of its own.
+/// Chained 64-bit XXH3 over the value, id, content type and numeric fields, each seeded with the
+/// previous hash. The position is excluded: it has its own checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Checksum(NonZeroU64);
 
 impl Checksum {
-    /// Returns the checksum that an object should have.
+    /// Computes an object's checksum.
     pub fn of(object: &Object) -> Self {
         let Object { id, value, creation_time, expires_at, last_modified, version, .. } = object;
         let content_type = object.content_type.as_deref().unwrap_or_default();
@@ -26,7 +26,7 @@ impl Checksum {
         for (chunk, number) in bytes.chunks_exact_mut(8).zip(numbers) {
             chunk.copy_from_slice(&number.to_le_bytes());
         }
-        // An expiry at a whole second counts as it did before there were others.
+        // Whole-second expiries omit the milliseconds, to stay compatible with stored checksums.
         let numbers = if expiry.ms == 0 {
             &bytes[..40]
         } else {
@@ -36,18 +36,18 @@ impl Checksum {
         Self::over(&[value, id.as_str().as_bytes(), content_type.as_bytes(), numbers])
     }
 
-    /// Returns the sum over parts, each with the sum of those before it as the seed.
+    /// Hashes `parts` in order, each seeded with the hash of the previous ones.
     pub(super) fn over(parts: &[&[u8]]) -> Self {
         let sum = parts.iter().fold(0, |sum, part| xxh3_64_with_seed(part, sum));
         Self(NonZeroU64::new(sum).unwrap_or(NonZeroU64::MIN))
     }
 
-    /// Reads one back; `None` = 0, which stands for none.
+    /// Decodes a checksum; 0 encodes its absence.
     pub fn from_number(number: u64) -> Option<Self> {
         NonZeroU64::new(number).map(Self)
     }
 
-    /// Returns it as a number, which is not 0.
+    /// Encodes the checksum as a nonzero number.
     pub fn number(self) -> u64 {
         self.0.get()
     }
@@ -77,7 +77,8 @@ mod tests {
         }
     }
 
-    /// It is on disks and travels between builds: it must stay as it is. Made with Python's xxhash.
+    /// Checksums are stored and exchanged between builds, so the function must not change. The
+    /// expected value comes from Python's xxhash.
     #[test]
     fn checksum_matches_golden_value() {
         assert_eq!(Checksum::of(&object()).number(), 0x88dd_7107_9c41_79cc);

@@ -1,47 +1,49 @@
-//! A hybrid logical clock: versions that follow the wall clock while it behaves and never go back when it does not.
+//! Hybrid logical clock: versions track the wall clock and stay monotonic when it jumps back.
 //!
-//! After Kulkarni et al., "Logical Physical Clocks" (2014), with the counter in the low 16 bits of the time as in
-//! `uhlc`, whose clock cannot be driven from outside. The caller keeps the last version durably and starts from it.
+//! After Kulkarni et al., "Logical Physical Clocks" (2014), with the counter in the low 16 bits of
+//! the time as in `uhlc`, whose clock cannot be driven externally. The caller persists the last
+//! version and restarts from it.
 
 use crate::model::{object::Version, time::UnixMs};
 
 const COUNTER_BITS: u32 = 16;
 
-/// The source of a node's versions. Each one given is greater than all given or seen before.
+/// A source of versions. Each version is greater than all issued or observed before.
 ///
-/// A node has several: one in each shard of its registers, one in its store, one in its outbox. Two of them may give a
-/// version to the same object only if one is the outbox's; its times are odd and all others even, so that no two versions of
-/// an object are equal.
+/// A node has several clocks: one per register shard, one in its store and one in its outbox. Two
+/// of them can version the same object only if one is the outbox's. Its times are odd and all
+/// others even, so no two versions of an object are equal.
 #[derive(Debug, Clone)]
 pub struct HybridClock {
     last_time: u64,
     node: u64,
-    /// The lowest bit of the times given.
+    /// The lowest bit of the issued times.
     lane: u64,
 }
 
-/// How far two clocks that are right may differ, and what follows for versions (rule 23).
+/// The tolerated skew between correct clocks, and the resulting bounds on versions (rule 23).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Skew {
-    /// How far each may be off the middle one.
+    /// Maximum offset of a correct clock from the median.
     pub max_ms: u64,
 }
 
 impl Default for Skew {
-    /// As `clock.maxSkew` is shipped.
+    /// The default of `clock.maxSkew`.
     fn default() -> Self {
         Self { max_ms: 2_000 }
     }
 }
 
 impl Skew {
-    /// Tells whether a clock that is right can have given a version when another one that is right shows `now`. One of them may be
-    /// ahead, the other one behind, and a clock goes on from what it has seen.
+    /// Returns whether a correct clock can have issued `version` when another correct clock shows
+    /// `now`. The bound is three times the skew: one clock may be ahead, the other behind, and a
+    /// clock advances to the versions that it observes.
     pub fn allows(self, version: Version, now: UnixMs) -> bool {
         to_wall(version).0 <= self.after(now, 3).0
     }
 
-    /// Returns the time that is so many times the skew later.
+    /// Returns `now` plus `times` the skew.
     pub fn after(self, now: UnixMs, times: u64) -> UnixMs {
         UnixMs(now.0.saturating_add(self.max_ms.saturating_mul(times)))
     }
@@ -51,30 +53,35 @@ const LANE_ROUNDS: u64 = 0;
 const LANE_OUTBOX: u64 = 1;
 
 impl HybridClock {
-    /// Starts a clock for the node with tag `node` that stays above `latest`, the greatest version known.
+    /// Creates a clock for the node with tag `node` that stays above `latest`, the greatest known
+    /// version.
     pub fn new(node: u64, latest: Option<Version>) -> Self {
         Self { last_time: latest.map_or(0, |version| version.time), node, lane: LANE_ROUNDS }
     }
 
-    /// Starts the clock of the node's fast writes, which never gives a version that one from [`new`](Self::new) gives.
+    /// Creates the clock for the node's fast writes. Its versions never collide with those of a
+    /// clock from [`new`](Self::new).
     pub fn for_outbox(node: u64, latest: Option<Version>) -> Self {
         Self { lane: LANE_OUTBOX, ..Self::new(node, latest) }
     }
 
-    /// Tells whether a version was given to a fast write.
+    /// Returns whether a version belongs to a fast write.
     pub fn is_fast(version: Version) -> bool {
         version.time & 1 == LANE_OUTBOX
     }
 
-    /// Gives the next version. A wall clock that was set back does not hold it back.
+    /// Issues the next version, which increases even if the wall clock was set back.
     pub fn tick(&mut self, now: UnixMs) -> Version {
-        // A full counter carries into the milliseconds: the time runs ahead rather than repeats.
+        // Counter overflow spills into the milliseconds: the time runs ahead instead of repeating.
         self.last_time = self.in_lane(from_wall(now).max(self.last_time.saturating_add(1)));
         Version { time: self.last_time, node: self.node }
     }
 
-    /// Gives the next version, above `base`. A base that lies ahead of the clock does not take the clock along. Then the next one may
-    /// follow on the same base, if nobody has taken this one: what tells them apart comes from the clock, which gives nothing twice.
+    /// Issues the next version above `base`.
+    ///
+    /// A base more than the skew ahead does not advance the clock. If this version is never
+    /// accepted, the next one may have the same base; their counter bits differ because they derive
+    /// from the clock, which never repeats.
     pub fn tick_above(&mut self, now: UnixMs, base: Option<Version>, skew: Skew) -> Version {
         let version = self.tick(now);
         let Some(base) = base.filter(|base| version <= *base) else { return version };
@@ -88,8 +95,9 @@ impl HybridClock {
         Version { time: self.in_lane(next_ms | own), node: self.node }
     }
 
-    /// Takes back the lead that a wrong clock has left, once the clock is known to be right (rule 23). What is left of it keeps later
-    /// versions above all that other members have promised meanwhile.
+    /// Discards the lead left by a wrong wall clock, once the clock is confirmed (rule 23). The
+    /// remaining lead keeps later versions above everything that other members have promised
+    /// meanwhile.
     pub fn correct_drift(&mut self, now: UnixMs, skew: Skew) {
         self.last_time = self.last_time.min(from_wall(skew.after(now, 2)));
     }
@@ -98,23 +106,23 @@ impl HybridClock {
         time.saturating_add((time ^ self.lane) & 1)
     }
 
-    /// Takes note of a version that another node gave, so that the next one here is greater.
+    /// Records another node's version, so that the next local one is greater.
     pub fn observe(&mut self, seen: Version) {
         self.last_time = self.last_time.max(seen.time);
     }
 
-    /// Returns the greatest version given or seen so far, as it must be kept across a restart.
+    /// Returns the greatest version issued or observed, which must be persisted across restarts.
     pub fn last(&self) -> Version {
         Version { time: self.last_time, node: self.node }
     }
 }
 
-/// Returns the least time of a version that is given at `now`.
+/// Returns the lowest time of a version issued at `now`.
 pub(crate) fn from_wall(now: UnixMs) -> u64 {
     now.0.min(u64::MAX >> COUNTER_BITS) << COUNTER_BITS
 }
 
-/// Returns the time of the clock at which a version was given, as near as the version tells.
+/// Returns the approximate wall-clock time at which a version was issued.
 pub fn to_wall(version: Version) -> UnixMs {
     UnixMs(version.time >> COUNTER_BITS)
 }
@@ -126,7 +134,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// A later version is always greater, also when the wall clock jumps or the node restarts.
+        /// Versions always increase, even if the wall clock jumps or the node restarts.
         #[test]
         fn versions_increase_across_clock_jumps_and_restarts(walls in prop::collection::vec((0u64..1 << 47, any::<bool>()), 1..200)) {
             let mut clock = HybridClock::new(7, None);

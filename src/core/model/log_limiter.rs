@@ -1,25 +1,28 @@
-//! Log lines that strangers can cause: each comes once a minute at most, with how often there was reason for it, and not many
-//! different ones do. Else whoever reaches a port could fill the disk, and hide what matters.
+//! Rate limiter for log lines that unknown peers can trigger.
+//!
+//! Each line is written at most once a minute, with its count, and the number of distinct lines is
+//! bounded. Otherwise anyone who reaches a port could fill the disk and hide important lines.
 
 use std::collections::BTreeMap;
 
 use super::time::MonotonicUs;
 
-/// How long a line is not repeated, in microseconds.
+/// Minimum interval between repetitions of a line.
 const INTERVAL_US: u64 = 60_000_000;
 
-/// The most different lines in that time.
+/// Maximum number of distinct lines per interval.
 const LINES_MAX: usize = 64;
 
-/// The lines of the last minute.
+/// Tracks the lines of the last minute.
 #[derive(Debug, Default)]
 pub struct LogLimiter {
-    /// When each was written, and how often there was reason for it since.
+    /// When each line was last written, and its occurrences since.
     lines: BTreeMap<String, (MonotonicUs, u64)>, // invariant: at most LINES_MAX
 }
 
 impl LogLimiter {
-    /// Counts a reason for a line. If it may be written now, returns how many there were since it last was.
+    /// Counts an occurrence of `line`. If it may be written now, returns the number of occurrences
+    /// since it last was.
     pub fn admit(&mut self, now: MonotonicUs, line: &str) -> Option<u64> {
         let is_over = |at: MonotonicUs| now.since(at) >= INTERVAL_US;
         if let Some((at, count)) = self.lines.get_mut(line) {
@@ -53,6 +56,6 @@ mod tests {
         assert_eq!((lines.admit(at(61), "a"), lines.admit(at(61), "b")), (Some(3), None));
         let written = (0..1_000).filter(|n| lines.admit(at(62), &n.to_string()).is_some()).count();
         assert_eq!(written, LINES_MAX - 2);
-        assert_eq!(lines.admit(at(200), "c"), Some(1), "there is room again");
+        assert_eq!(lines.admit(at(200), "c"), Some(1), "expired lines free their slots");
     }
 }

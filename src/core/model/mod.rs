@@ -1,6 +1,6 @@
-//! The values that everything else speaks of: objects and changes of them, versions and time, nodes, requests.
+//! Basic value types: objects and their changes, versions and time, node ids, trace contexts.
 //!
-//! Invariant: nothing here knows a group, a register, or any protocol.
+//! Invariant: nothing here depends on groups, registers or any protocol.
 
 pub mod address;
 pub mod backoff;

@@ -1,4 +1,5 @@
-//! A node's name: the ed25519 public key that it made at its first start, shown as a libp2p peer id.
+//! Node id: the ed25519 public key generated at a node's first start, displayed as a libp2p peer
+//! id.
 
 use std::{fmt, str::FromStr};
 
@@ -6,26 +7,26 @@ use libp2p_identity::PeerId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// What stands before the key in a peer id: an identity multihash of 36 bytes that holds a protobuf with an ed25519 key
+/// Prefix of the key in a peer id: a 36-byte identity multihash of a protobuf with an ed25519 key
 /// (libp2p specs, peer-ids).
 const PREFIX: [u8; 6] = [0x00, 0x24, 0x08, 0x01, 0x12, 0x20];
 
-/// A node's name. Ordered by its bytes; the same for as long as the node keeps its data directory.
+/// A node's identity, ordered by its bytes. Stable for as long as the node has its data directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId([u8; 32]);
 
-/// A text that names no node.
+/// A string that is not a valid node id.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "{given:?} is not a node id, which is the libp2p peer id of an ed25519 key and starts with 12D3KooW"
 )]
 pub struct NodeIdError {
-    /// The refused text.
+    /// The rejected string.
     pub given: String,
 }
 
 impl NodeId {
-    /// Takes the bytes of an ed25519 public key.
+    /// Wraps the bytes of an ed25519 public key.
     pub fn from_key(key: [u8; 32]) -> Self {
         Self(key)
     }
@@ -40,7 +41,7 @@ impl NodeId {
         [&PREFIX[..], &self.0].concat()
     }
 
-    /// Returns the last 8 bytes, which differ between keys: the node's tag in versions.
+    /// Returns the node's tag in versions: the last 8 bytes of the key.
     pub fn tag(&self) -> u64 {
         let [.., a, b, c, d, e, f, g, h] = self.0;
         u64::from_be_bytes([a, b, c, d, e, f, g, h])

@@ -1,4 +1,4 @@
-//! What is kept: an object, its id, its version. Owns the rules of what a legal id is and when an object has expired.
+//! Objects, ids and versions, with the rules for valid ids and for expiry.
 
 use std::{borrow::Borrow, fmt, str::FromStr, sync::Arc};
 
@@ -17,60 +17,61 @@ use crate::model::{
     truncate::truncate,
 };
 
-/// An object's name: 1 to 1024 bytes of UTF-8 with no control characters. Cheap to clone.
+/// An object's key: 1 to 1024 bytes of UTF-8 without control characters. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct ObjectId(Arc<str>);
 
-/// Why a text is no object id.
+/// Reason why a string is not a valid object id.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ObjectIdError {
-    /// The text is empty.
+    /// The id is empty.
     #[error("the object id is empty; give 1 to {} bytes of UTF-8", ObjectId::BYTES_MAX)]
     Empty,
-    /// The text has more bytes than an id may have.
+    /// The id exceeds [`ObjectId::BYTES_MAX`].
     #[error("the object id has {len_bytes} bytes; at most {} are allowed", ObjectId::BYTES_MAX)]
     TooLong {
-        /// The length of the refused text.
+        /// The length of the rejected id.
         len_bytes: usize,
     },
-    /// The text has a control character.
+    /// The id contains a control character.
     #[error("the object id {id:?} has the control character U+{code:04X} at byte {at}; remove it")]
     ControlCharacter {
-        /// The refused text.
+        /// The rejected id.
         id: String,
         /// The character's code point.
         code: u32,
-        /// Where it stands, in bytes from the start.
+        /// The character's byte offset.
         at: usize,
     },
     /// The bytes are not UTF-8.
     #[error("the object id {shown:?} is not UTF-8 from byte {at} on")]
     NotUtf8 {
-        /// The refused bytes, with each bad one replaced.
+        /// The rejected id, with invalid bytes replaced.
         shown: String,
-        /// Where the first bad byte stands.
+        /// The offset of the first invalid byte.
         at: usize,
     },
-    /// The text is `.` or `..`.
+    /// The id is `.` or `..`.
     #[error(
-        "no object can be created under the id {:?}: clients take it out of a URL, and would not find the object again",
+        "no object can be created under the id {:?}: clients remove it from a URL path, and could \
+         not address the object",
         .0.as_str()
     )]
     Dots(ObjectId),
 }
 
 impl ObjectId {
-    /// The most bytes that an id may have.
+    /// Maximum length of an id.
     pub const BYTES_MAX: usize = 1024;
-    /// What the names of hidden things start with. They come before all others.
+    /// Prefix of hidden ids, which sort before all others.
     pub const HIDDEN: &str = "\u{1}";
-    /// What the name of a move starts with.
+    /// Prefix of the outbox key of a move.
     const MOVE: &str = "\u{1}@";
 
-    /// Takes a text as an id.
+    /// Parses and validates an id.
     ///
     /// # Errors
-    /// Says which rule of an id the text breaks.
+    /// Fails if `text` is empty, too long or contains a control character.
     pub fn parse(text: &str) -> Result<Self, ObjectIdError> {
         if text.is_empty() {
             return Err(ObjectIdError::Empty);
@@ -78,7 +79,7 @@ impl ObjectId {
         if text.len() > Self::BYTES_MAX {
             return Err(ObjectIdError::TooLong { len_bytes: text.len() });
         }
-        // All bytes at once: to stop at the first one that is not would take longer.
+        // No early exit: a branch-free pass over all bytes is faster.
         let is_plain = text.bytes().fold(true, |acc, byte| acc & matches!(byte, b' '..=b'~'));
         let control = || text.char_indices().find(|(_, c)| c.is_control());
         if !is_plain && let Some((at, found)) = control() {
@@ -91,7 +92,7 @@ impl ObjectId {
         Ok(Self(text.into()))
     }
 
-    /// Takes bytes as an id, as they come percent-decoded from a path.
+    /// Parses an id from bytes, such as a percent-decoded URL path.
     ///
     /// # Errors
     /// As [`parse`](Self::parse), and [`ObjectIdError::NotUtf8`].
@@ -108,29 +109,30 @@ impl ObjectId {
         }
     }
 
-    /// Makes the name of something that a group keeps for itself: no client can name it, and no listing of objects has it.
-    /// `kind` and `name` are short and have no control characters.
+    /// Builds a hidden id, for a group's internal object. Clients cannot address it and listings
+    /// omit it. `kind` and `name` must be short and free of control characters.
     pub(crate) fn hidden(kind: &str, name: &str) -> Self {
         Self([Self::HIDDEN, kind, name].concat().into())
     }
 
-    /// Tells whether it is the name of something that a group keeps for itself.
+    /// Returns whether the id belongs to a group's internal object.
     pub fn is_hidden(&self) -> bool {
         self.0.starts_with(Self::HIDDEN)
     }
 
-    /// Returns the name under which an outbox keeps the last fast move of this object, beside the last fast write of its value.
+    /// Returns the outbox key of this object's last fast move, which is stored separately from its
+    /// last fast write.
     #[must_use]
     pub fn of_move(&self) -> Self {
         Self([Self::MOVE, &self.0].concat().into())
     }
 
-    /// Returns the object that is moved, if this is the name of a move.
+    /// Returns the id of the moved object, if this is the outbox key of a move.
     pub fn moved(&self) -> Option<Self> {
         self.0.strip_prefix(Self::MOVE).map(|id| Self(id.into()))
     }
 
-    /// Takes bytes that a node has kept, or another one sends, as an id: also as that of something hidden.
+    /// Parses an id read from disk or received from another node. Hidden ids are accepted.
     ///
     /// # Errors
     /// As [`parse_bytes`](Self::parse_bytes).
@@ -151,15 +153,17 @@ impl ObjectId {
         }
     }
 
-    /// Checks that an object may be created under this id. What an earlier version has kept can still be read and deleted.
+    /// Checks that an object may be created under this id. Objects that an earlier release stored
+    /// under a rejected id can still be read and deleted.
     ///
     /// # Errors
-    /// [`ObjectIdError::Dots`] for what RFC 3986, section 5.2.4, removes from a path.
+    /// [`ObjectIdError::Dots`] for the dot segments that RFC 3986, section 5.2.4, removes from a
+    /// path.
     pub fn check_new(&self) -> Result<(), ObjectIdError> {
         if matches!(&*self.0, "." | "..") { Err(ObjectIdError::Dots(self.clone())) } else { Ok(()) }
     }
 
-    /// Returns the id as text.
+    /// Returns the id as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -178,7 +182,8 @@ impl Borrow<str> for ObjectId {
 }
 
 impl<'de> Deserialize<'de> for ObjectId {
-    /// Reads it where it lies: each message about an object names it once or twice.
+    /// Parses from the borrowed input without an extra copy: every message about an object contains
+    /// its id once or twice.
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         struct IdVisitor;
 
@@ -206,32 +211,32 @@ impl FromStr for ObjectId {
     }
 }
 
-/// The most bytes of a content type.
+/// Maximum length of a content type.
 const CONTENT_TYPE_BYTES_MAX: usize = 255;
 
-/// Why a text cannot be kept as a content type.
+/// Reason why a string is not a valid content type.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ContentTypeError {
-    /// The text has more bytes than may be.
+    /// The content type is too long.
     #[error(
-        "the content type {shown:?} and so on has {len_bytes} bytes; at most {} are allowed",
+        "the content type starting with {shown:?} has {len_bytes} bytes; at most {} are allowed",
         CONTENT_TYPE_BYTES_MAX
     )]
     TooLong {
-        /// The start of the refused text.
+        /// The start of the rejected string.
         shown: String,
-        /// The length of the refused text.
+        /// The length of the rejected string.
         len_bytes: usize,
     },
-    /// The text could not be given back in a header.
-    #[error("the content type {0:?} cannot stand in a header; use printable ASCII characters")]
+    /// The content type could not be returned in an HTTP header.
+    #[error("the content type {0:?} is not valid in a header; use printable ASCII characters")]
     NotPrintable(String),
 }
 
-/// Takes a text as the media type of a value; empty = none. Blanks around it are left out.
+/// Parses the media type of a value, trimming surrounding spaces. An empty string yields `None`.
 ///
 /// # Errors
-/// When it is too long, or has anything but printable ASCII characters.
+/// Fails if it is too long or contains anything but printable ASCII characters.
 pub fn parse_content_type(text: &str) -> Result<Option<Arc<str>>, ContentTypeError> {
     let text = text.trim_matches(' ');
     if text.len() > CONTENT_TYPE_BYTES_MAX {
@@ -244,9 +249,10 @@ pub fn parse_content_type(text: &str) -> Result<Option<Arc<str>>, ContentTypeErr
     Ok((!text.is_empty()).then(|| text.into()))
 }
 
-/// Orders the writes of one object: a hybrid logical time, then the node that gave it. The newer write has the greater one.
+/// Orders the writes of one object by hybrid logical time, then by the issuing node. The newer
+/// write has the greater version.
 ///
-/// The text form, as in an `ETag`, is 16 hex digits of time, a hyphen, 16 hex digits of node.
+/// The text form, as in an `ETag`, is 16 hex digits of time, a hyphen and 16 hex digits of node.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -257,7 +263,7 @@ pub struct Version {
     pub node: u64,
 }
 
-/// A text that is no [`Version`].
+/// A string that is not a valid [`Version`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "the version {0:?} is not one that this store gives; copy it from an ETag or a `version` field"
@@ -265,7 +271,8 @@ pub struct Version {
 pub struct VersionError(pub String);
 
 impl fmt::Display for Version {
-    /// Writes it in one piece: a string that grows with each part would cost more than the digits.
+    /// Writes the text in one call: growing a string part by part would cost more than formatting
+    /// the digits.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = [b'-'; 33];
         let (time, rest) = text.split_at_mut(16);
@@ -291,42 +298,45 @@ impl FromStr for Version {
     }
 }
 
-/// Through which of its services a request comes to an object. The objects are the same.
+/// The service through which a request reaches an object. Both tiers serve the same objects.
 ///
-/// Earlier versions kept objects of its own in the overlay tier, on the node that had taken them: so a store knows both.
+/// A store still distinguishes them, because earlier releases stored separate overlay-tier objects
+/// on the node that accepted them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tier {
-    /// That of groups: in the mode that the request wants.
+    /// The group service, which uses the mode that the request specifies.
     Group,
-    /// That of the network: always in mode fast.
+    /// The network-wide service, which always uses mode `fast`.
     Overlay,
 }
 
-/// An object as it is kept.
+/// A stored object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "ObjectRepr", into = "ObjectRepr")]
 pub struct Object {
-    /// Its name.
+    /// The object's id.
     pub id: ObjectId,
-    /// Its bytes.
+    /// The object's value.
     pub value: Bytes,
-    /// When it was created, as the client said or else the node's time. An update keeps it.
+    /// The creation time, as supplied by the client or else by the node. Updates preserve it.
     pub creation_time: UnixSecs,
-    /// From when on it is absent; `None` = never (`ttl` 0 on the wire).
+    /// The time from which the object counts as absent; `None` means never (`ttl` 0 on the wire).
     pub expires_at: Option<Expiry>,
     /// The node's time at the last change.
     pub last_modified: UnixSecs,
     /// The version of the last change.
     pub version: Version,
-    /// The media type that came with the value, if one did.
+    /// The media type of the value, if the client supplied one.
     pub content_type: Option<Arc<str>>,
-    /// The sum over all of the above, made once, by the node that took the write; `None` = written before there were any.
+    /// Checksum of the fields above, computed once by the node that accepted the write; `None` for
+    /// objects from releases without checksums.
     pub checksum: Option<Checksum>,
-    /// Where it stands, with a version and a sum of its own; `None` = it never had a position.
+    /// The position, with its own version and checksum; `None` if the object never had one.
     pub position: Option<Box<ObjectPosition>>,
 }
 
-/// An object as it is written in messages, and in what holders keep. One without a position is written as before there were any.
+/// Encoding of an object in messages and location records. An object without a position encodes as
+/// in releases without positions.
 #[derive(Serialize, Deserialize)]
 struct ObjectRepr {
     id: ObjectId,
@@ -340,7 +350,8 @@ struct ObjectRepr {
     rest: ObjectReprTail,
 }
 
-/// What an object has beside its value. The order is that of its encoding: an option of a checksum came first.
+/// The optional trailing fields. The variant order is part of the encoding: the first two match
+/// `Option<Checksum>`.
 #[derive(Serialize, Deserialize)]
 enum ObjectReprTail {
     Nothing,
@@ -420,12 +431,12 @@ pub(super) mod plain_bytes {
 }
 
 impl Object {
-    /// Tells whether the object is absent at `now` because its time has come.
+    /// Returns whether the object has expired at `now`, and so counts as absent.
     pub fn is_expired(&self, now: UnixMs) -> bool {
         self.expires_at.is_some_and(|at| at.is_over(now))
     }
 
-    /// Returns the object with its checksum.
+    /// Returns the object with its checksum set.
     #[must_use]
     pub fn with_checksum(self) -> Self {
         Self { checksum: Some(Checksum::of(&self)), ..self }
@@ -438,13 +449,13 @@ impl Object {
         self.with_checksum()
     }
 
-    /// Tells whether it is what was written, as far as its checksum says.
+    /// Returns whether the object and its position match their checksums.
     pub fn is_intact(&self) -> bool {
         self.checksum.is_none_or(|checksum| checksum == Checksum::of(self))
             && self.position.as_ref().is_none_or(|position| position.is_intact(&self.id))
     }
 
-    /// Returns the same under another id, without a checksum.
+    /// Returns the object under another id, without a checksum.
     #[must_use]
     pub fn renamed(self, id: ObjectId) -> Self {
         let again = |held: Box<ObjectPosition>| ObjectPosition::new(&id, held.spot, held.version);
@@ -452,7 +463,8 @@ impl Object {
         Self { id, checksum: None, position, ..self }
     }
 
-    /// Returns the object as it is when it takes the place of one that is gone: it has none of the positions of that one.
+    /// Prepares the object to replace a deleted or expired one, so that it does not inherit that
+    /// one's position.
     #[must_use]
     pub fn begun_anew(mut self) -> Self {
         let Self { id, version, position, .. } = &mut self;
@@ -460,7 +472,7 @@ impl Object {
         self
     }
 
-    /// Returns all but the value.
+    /// Returns the object's metadata.
     pub fn meta(&self) -> ObjectMeta {
         ObjectMeta {
             id: self.id.clone(),
@@ -474,22 +486,22 @@ impl Object {
     }
 }
 
-/// What a listing says of an object: all but its bytes.
+/// An object's metadata without its value, as returned in listings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectMeta {
-    /// Its name.
+    /// The object's id.
     pub id: ObjectId,
-    /// The length of its value.
+    /// The size of the value.
     pub size_bytes: u64,
-    /// When it was created.
+    /// The creation time.
     pub creation_time: UnixSecs,
-    /// From when on it is absent; `None` = never.
+    /// The time from which the object counts as absent; `None` means never.
     pub expires_at: Option<Expiry>,
     /// The node's time at the last change.
     pub last_modified: UnixSecs,
     /// The version of the last change.
     pub version: Version,
-    /// The media type that came with the value, if one did.
+    /// The media type of the value, if the client supplied one.
     pub content_type: Option<Arc<str>>,
 }
 
@@ -520,7 +532,7 @@ mod tests {
         ));
     }
 
-    /// What holders have kept reads back.
+    /// Records that holders have already stored must stay decodable.
     #[test]
     fn object_without_position_matches_golden_bytes() {
         let id = ObjectId::parse("a").unwrap();

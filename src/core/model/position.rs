@@ -1,7 +1,8 @@
-//! Where an object stands in the world: a facet beside its value, with a version of its own. To move an object changes this
-//! alone. So whoever guards the value by its version is not disturbed by movement.
+//! An object's position: a separately versioned attribute next to its value. A move changes only
+//! the position, so it does not break conditional writes on the value's version.
 //!
-//! Invariant: of two positions of an object the one with the higher version counts, on every member and in every order.
+//! Invariant: of two positions of an object, the one with the higher version wins, on every member
+//! and in any order of delivery.
 
 use std::{fmt, str::FromStr};
 
@@ -16,51 +17,53 @@ use super::{
 };
 use crate::world::Position;
 
-/// The most bytes that a client can keep with a position.
+/// Maximum size of the client data attached to a position.
 pub const DETAIL_BYTES_MAX: usize = 64;
 
-/// A place for an object, as a client gives it.
+/// A position as supplied by a client: a point with an optional height and payload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Spot {
-    /// The point of the plane.
+    /// The point in the plane.
     pub at: Position,
-    /// The height, if it matters. Distances leave it out.
+    /// The optional height. Distances ignore it.
     pub z: Option<f64>,
-    /// What the client wants to tell with it, such as heading and speed: at most [`DETAIL_BYTES_MAX`].
+    /// Opaque client data, such as heading and speed; at most [`DETAIL_BYTES_MAX`] bytes.
     #[serde(with = "plain_bytes")]
     pub detail: Bytes,
 }
 
-/// Why something is no place for an object.
+/// Reason why a [`Spot`] is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SpotError {
-    /// It is no list of two or three numbers.
+    /// The text is not a list of two or three numbers.
     #[error(
-        "the position is {0:?}, but must be two numbers with a comma between them, and perhaps a third one for the \
-         height: x,y or x,y,z"
+        "the position is {0:?}, but must be two numbers separated by a comma, with an optional \
+         third one for the height: x,y or x,y,z"
     )]
     Malformed(String),
-    /// The height is no number that counts.
-    #[error("the height {0} of the position is no finite number")]
+    /// The height is not finite.
+    #[error("the height {0} of the position is not a finite number")]
     Height(String),
-    /// There is too much beside it.
+    /// The detail exceeds [`DETAIL_BYTES_MAX`].
     #[error(
-        "the detail of the position has {0} bytes; at most {max} are allowed: what is larger belongs into the value",
+        "the detail of the position has {0} bytes; at most {max} are allowed: put larger data in \
+         the value",
         max = DETAIL_BYTES_MAX
     )]
     Detail(usize),
 }
 
 impl Spot {
-    /// Makes one of a point alone.
+    /// Creates a spot without height or detail.
     pub fn of(at: Position) -> Self {
         Self { at, z: None, detail: Bytes::new() }
     }
 
-    /// Checks all but whether the point is in the world, which only the world knows.
+    /// Validates the height and the detail. Whether the point lies in the world is checked
+    /// separately.
     ///
     /// # Errors
-    /// Says what is wrong with which value.
+    /// Fails if the height is not finite or the detail is too long.
     pub fn check(&self) -> Result<(), SpotError> {
         match self.z {
             Some(z) if !z.is_finite() => return Err(SpotError::Height(z.to_string())),
@@ -77,7 +80,7 @@ impl Spot {
     }
 }
 
-/// Two are equal if they are the same to the bit: a number that is none is equal to itself too.
+/// Bitwise equality, so that NaN equals itself.
 impl PartialEq for Spot {
     fn eq(&self, other: &Self) -> bool {
         self.numbers() == other.numbers() && self.detail == other.detail
@@ -96,7 +99,7 @@ impl fmt::Display for Spot {
 impl FromStr for Spot {
     type Err = SpotError;
 
-    /// Reads `x,y` or `x,y,z`. Blanks around the numbers are left out.
+    /// Parses `x,y` or `x,y,z`, ignoring whitespace around the numbers.
     fn from_str(text: &str) -> Result<Self, SpotError> {
         let refused = || SpotError::Malformed(truncate(text, 80).into_owned());
         let numbers: Result<Vec<f64>, _> =
@@ -111,19 +114,19 @@ impl FromStr for Spot {
     }
 }
 
-/// The position of an object, as it is kept.
+/// An object's stored position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectPosition {
-    /// Where it stands; `None` = nowhere since this version.
+    /// The position; `None` if the object has had none since `version`.
     pub spot: Option<Spot>,
     /// The version of the last move.
     pub version: Version,
-    /// The sum over the object's id and all of the above.
+    /// Checksum of the object's id and the fields above.
     checksum: Checksum,
 }
 
 impl ObjectPosition {
-    /// Makes the position that an object has since a version.
+    /// Creates the position that an object has from `version` on.
     pub fn new(id: &ObjectId, spot: Option<Spot>, version: Version) -> Self {
         let checksum = Self::sum(id, spot.as_ref(), version);
         Self { spot, version, checksum }
@@ -134,7 +137,7 @@ impl ObjectPosition {
         Checksum::over(&[id.as_str().as_bytes(), detail, &numbers])
     }
 
-    /// Returns all that makes a position: its numbers, always as many bytes, and its detail.
+    /// Encodes a position as its fixed-size numeric part and its detail.
     fn parts(spot: Option<&Spot>, version: Version) -> (Vec<u8>, &[u8]) {
         let [x, y, z] = spot.map(Spot::numbers).unwrap_or_default();
         let flags = u64::from(spot.is_some()) | u64::from(z.is_some()) << 1;
@@ -144,13 +147,13 @@ impl ObjectPosition {
         (numbers.flat_map(u64::to_le_bytes).collect(), detail)
     }
 
-    /// Returns it as bytes, for whoever signs it: no other position has the same.
+    /// Returns an encoding for signatures that is unique to this position.
     pub fn to_bytes(&self) -> Vec<u8> {
         let (numbers, detail) = Self::parts(self.spot.as_ref(), self.version);
         [&numbers, detail].concat()
     }
 
-    /// Tells whether it is what was written, and can have been.
+    /// Returns whether the position matches its checksum and is valid.
     pub fn is_intact(&self, id: &ObjectId) -> bool {
         let Self { spot, version, checksum } = self;
         *checksum == Self::sum(id, spot.as_ref(), *version)
@@ -159,7 +162,7 @@ impl ObjectPosition {
             })
     }
 
-    /// Returns the newer of two positions of one object; `None` = it never had one.
+    /// Returns the newer of two positions of one object; `None` if it never had one.
     pub fn newer(one: Option<Box<Self>>, other: Option<Box<Self>>) -> Option<Box<Self>> {
         let version = |position: &Option<Box<Self>>| position.as_ref().map(|held| held.version);
         if version(&other) > version(&one) { other } else { one }

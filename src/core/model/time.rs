@@ -1,4 +1,5 @@
-//! Points in time, each in a type that names its unit. The core never reads a clock: these arrive as arguments.
+//! Points in time, each in a type that names its unit. The core never reads a clock: times arrive
+//! as arguments.
 
 use std::{
     fmt,
@@ -7,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// Seconds since 1970-01-01 UTC, as clients write times.
+/// Seconds since 1970-01-01 UTC, the unit of times in the client API.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -19,40 +20,41 @@ pub struct UnixSecs(pub u64);
 )]
 pub struct UnixMs(pub u64);
 
-/// When an object expires. The edges turn a time to live into one as soon as they have taken the request.
+/// An object's expiry time. The API converts a time to live into one as soon as it accepts the
+/// request.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct Expiry {
-    /// Seconds since 1970-01-01 UTC: all that the older wire knows.
+    /// Seconds since 1970-01-01 UTC. The older wire format has only this part.
     pub secs: u64,
-    /// The milliseconds behind them, below 1,000.
+    /// The fractional part in milliseconds, below 1,000.
     pub ms: u16,
 }
 
-/// Microseconds since an arbitrary start. Never goes back; means nothing outside the process.
+/// Microseconds since an arbitrary origin. Never decreases, and is meaningless outside the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct MonotonicUs(pub u64);
 
 impl UnixMs {
-    /// Returns the whole seconds of this time.
+    /// Truncates to whole seconds.
     pub fn secs(self) -> UnixSecs {
         UnixSecs(self.0 / 1000)
     }
 }
 
 impl Expiry {
-    /// Returns the point that many seconds after `now`.
+    /// Returns the expiry `secs` seconds after `now`.
     pub fn after(now: UnixMs, secs: u64) -> Self {
         Self { secs: now.secs().0.saturating_add(secs), ms: (now.0 % 1000) as u16 }
     }
 
-    /// Tells whether it has come.
+    /// Returns whether the expiry has been reached at `now`.
     pub fn is_over(self, now: UnixMs) -> bool {
         self <= Self::after(now, 0)
     }
 
-    /// Returns the first whole second at which it is over: what the ledger and the indexes on disk know of it.
+    /// Rounds up to whole seconds, the resolution of the ledger and the on-disk indexes.
     pub fn whole(self) -> UnixSecs {
         UnixSecs(self.secs.saturating_add(u64::from(self.ms > 0)))
     }
@@ -78,9 +80,9 @@ impl MonotonicUs {
 }
 
 impl fmt::Display for UnixMs {
-    /// Writes it for people, to the second.
+    /// Formats the time as RFC 3339, to the second.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The last second that can be written.
+        // The last second that RFC 3339 can represent.
         let secs = self.secs().0.min(253_402_300_799);
         humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(secs)).fmt(f)
     }

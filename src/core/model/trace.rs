@@ -1,4 +1,4 @@
-//! The trace context of a request, as W3C Trace Context level 1 writes it in `traceparent`.
+//! Trace context of a request, in the `traceparent` format of W3C Trace Context level 1.
 
 use std::{fmt, str::FromStr};
 
@@ -8,62 +8,62 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::model::hex;
 
-/// Names one request across actors and nodes. Shown as 32 hex digits; clients know it as `Nomad-Request-Id`.
+/// Identifies one request across actors and nodes. Displayed as 32 hex digits; clients see it as
+/// `Nomad-Request-Id`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TraceId(pub u128);
 
-/// Names one step of a request. 0 = none.
+/// Identifies one step of a request; 0 means none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SpanId(pub u64);
 
-/// Which request a message belongs to, and which step sent it.
+/// The request that a message belongs to, and the span that sent it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TraceContext {
-    /// The request.
     pub trace: TraceId,
-    /// The step that a new step is a child of.
+    /// The parent of new spans.
     pub span: SpanId,
-    /// Whether the caller has asked for the trace to be exported.
+    /// Whether the caller asked for the trace to be exported.
     pub sampled: bool,
-    /// What the client calls the request, if it has given it a name.
+    /// Set if the client supplied a request id.
     pub idempotency_key: Option<IdempotencyKey>,
-    /// Whether a client has asked for it, at whichever node. All else is what the nodes do of themselves.
+    /// Whether the request came from a client, at any node, rather than from background work.
     pub is_client_request: bool,
 }
 
-/// What a client calls a request, with a sum over what that request asks for: the same again is the same request, and anything
-/// else under its name is not.
+/// Hash of a client's request id combined with a hash of the request's content. A retry has the
+/// same key; a different request under the same id does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyKey(u128);
 
 impl IdempotencyKey {
-    /// Names a request that asks for all of this.
+    /// Derives the key from the request id and the parts of the request's content.
     pub fn new(request_id: TraceId, content: &[&[u8]]) -> Self {
         let content = content.iter().fold(0, |sum, part| xxh3_64_with_seed(part, sum));
         Self(u128::from(xxh3_64(&request_id.0.to_be_bytes())) << 64 | u128::from(content))
     }
 
-    /// Names a part of the request, by its place.
+    /// Derives the key for the part of the request at `index`.
     #[must_use]
     pub fn part(self, index: usize) -> Self {
         let id_hash = xxh3_64_with_seed(&(index as u64).to_be_bytes(), self.id_hash());
         Self(u128::from(id_hash) << 64 | u128::from(self.0 as u64))
     }
 
-    /// Returns the part that all requests of this name share.
+    /// Returns the half that all keys with the same request id share.
     pub fn id_hash(self) -> u64 {
         (self.0 >> 64) as u64
     }
 }
 
 impl TraceContext {
-    /// Returns the context that the children of step `span` get.
+    /// Returns the context for the children of `span`.
     #[must_use]
     pub fn child(self, span: SpanId) -> Self {
         Self { span, ..self }
     }
 
-    /// Reads the name that a client gives a request: 32 lower-case hex digits, not all 0. `None` when it is none.
+    /// Parses a client's request id: 32 lower-case hex digits, not all 0.
     pub fn parse_request_id(text: &str) -> Option<Self> {
         let id = hex::parse(text, 32).filter(|&id| id != 0)?;
         let trace = TraceId(id);
@@ -74,7 +74,7 @@ impl TraceContext {
         })
     }
 
-    /// Reads a `traceparent` header. `None` when it is not one of version 00, or names no trace.
+    /// Parses a `traceparent` header; `None` unless it is a valid header of version 00.
     pub fn parse(header: &str) -> Option<Self> {
         let mut parts = header.trim().split('-');
         let (version, trace, span, flags) =
@@ -95,7 +95,7 @@ impl TraceContext {
 }
 
 impl TraceId {
-    /// Returns the 32 digits that it is shown as.
+    /// Returns the id as 32 hex digits.
     pub fn digits(self) -> [u8; 32] {
         *Buffer::<16>::new().const_format(&self.0.to_be_bytes()).as_byte_array()
     }

@@ -1,6 +1,8 @@
-//! A value that has to go because another one stays: the lost-and-found. Two groups had both changed an object when one went over to the
-//! other, say. What is told and kept of it, and under which names: a group keeps it as objects of its own, which no client can
-//! name.
+//! Conflict records: values that lost a conflict, for example because two groups had both changed
+//! an object before they merged.
+//!
+//! A group stores the report and the losing value as hidden objects, which clients cannot address
+//! directly.
 
 use std::sync::Arc;
 
@@ -15,41 +17,37 @@ use crate::{
     register::Value,
 };
 
-/// For how long what has lost is kept, in seconds.
+/// How long a losing value is retained.
 pub const RETENTION_SECS: u64 = 7 * 24 * 60 * 60;
 
-/// What is told of such an object.
+/// The report of one conflict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflict {
-    /// The object.
     pub id: ObjectId,
-    /// When it was found out.
+    /// When the conflict was detected.
     pub found_at: UnixSecs,
-    /// What has lost.
     #[serde(rename = "lost")]
     pub loser: ConflictSide,
-    /// What has stayed.
     #[serde(rename = "stayed")]
     pub winner: ConflictSide,
-    /// Why one of the two had to go.
     pub cause: ConflictCause,
 }
 
-/// Why a value cannot stay.
+/// The reason why a value lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConflictCause {
-    /// Two groups that became one had both changed the object.
+    /// Two groups had both changed the object before they merged.
     Merged,
-    /// It comes from a group that was declared lost, and others have changed the object since.
+    /// The value comes from a group that was declared lost, and the object has changed since.
     Returned,
-    /// Nobody can tell any more whether the object was deleted after this write.
+    /// The write is too old to tell whether the object was deleted after it.
     Outdated,
-    /// The object had two homes, and the other one stays.
+    /// The object had two homes, and this value's home yielded.
     Forked,
 }
 
 impl ConflictCause {
-    /// Says it in one word.
+    /// Returns the cause's name in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Merged => "merged",
@@ -59,38 +57,40 @@ impl ConflictCause {
         }
     }
 
-    /// Says it for people.
+    /// Returns an explanation for people.
     pub fn description(self) -> &'static str {
         match self {
             Self::Merged => {
-                "two groups that became one had both changed an object: the newer version stays"
+                "two groups had both changed an object before they merged: the newer version wins"
             }
             Self::Returned => {
-                "a group that was declared lost has come back with an object that others have changed since: theirs stays"
+                "a group that was declared lost has returned with an object that others have \
+                 changed since: their version wins"
             }
             Self::Outdated => {
-                "a write is more than a day old, and its object is not there: nobody can tell whether it was deleted since"
+                "a write is more than a day old and its object does not exist: it may have been \
+                 deleted since"
             }
             Self::Forked => {
-                "two groups that did not know of each other both had an object: that of the other group stays"
+                "two groups that did not know of each other both had an object: the other \
+                 group's version wins"
             }
         }
     }
 }
 
-/// What one of the groups had.
+/// One group's side of a conflict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictSide {
-    /// The group.
     pub group: Arc<str>,
-    /// The version of its last change.
+    /// Version of its last change.
     pub version: Version,
-    /// The bytes of its value; `None` = it had deleted the object.
+    /// Size of its value; `None` if it had deleted the object.
     pub size_bytes: Option<u64>,
 }
 
 impl ConflictSide {
-    /// Describes what a group had; `None` = nothing.
+    /// Describes a group's value; `None` if the value is absent.
     pub fn from_value(group: Arc<str>, value: &Value) -> Option<Self> {
         let size_bytes = match value {
             Value::Live(object) => Some(object.value.len() as u64),
@@ -100,22 +100,22 @@ impl ConflictSide {
     }
 }
 
-/// Names a conflict: by the version that has lost, and the object. So whoever finds it gives it the same name.
+/// Identifies a conflict by the losing version and the object, so that every node that detects it
+/// derives the same key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConflictKey(String);
 
 impl ConflictKey {
-    /// What the names of all that is told of conflicts start with.
+    /// Id prefix of conflict reports.
     const REPORT: &str = "conflict/";
-    /// What the names of the values start with.
+    /// Id prefix of losing values.
     const VALUE: &str = "lost/";
 
-    /// Names a conflict.
     pub fn new(id: &ObjectId, loser: Version) -> Self {
         Self(format!("{loser}-{:016x}", xxh3_64(id.as_str().as_bytes())))
     }
 
-    /// Takes a text as the name of a conflict; `None` = it can be none.
+    /// Parses a conflict key; `None` if it is malformed.
     pub fn parse(description: &str) -> Option<Self> {
         let (loser, object) = description.rsplit_once('-')?;
         let is_one = loser.parse::<Version>().is_ok()
@@ -124,27 +124,26 @@ impl ConflictKey {
         is_one.then(|| Self(description.to_owned()))
     }
 
-    /// Returns what all ids start with under which something is told of a conflict.
+    /// Returns the common prefix of all report ids.
     pub fn prefix() -> String {
         [ObjectId::HIDDEN, Self::REPORT].concat()
     }
 
-    /// Reads the name back from the id under which something is told of it.
+    /// Extracts the key from a report's id.
     pub fn from_report_id(id: &ObjectId) -> Option<Self> {
         id.as_str().strip_prefix(&Self::prefix()).and_then(Self::parse)
     }
 
-    /// Returns the id under which the group keeps what is told of it.
+    /// Returns the hidden id of the conflict's report.
     pub fn report_id(&self) -> ObjectId {
         ObjectId::hidden(Self::REPORT, &self.0)
     }
 
-    /// Returns the id under which it keeps the value that has lost.
+    /// Returns the hidden id of the losing value.
     pub fn value_id(&self) -> ObjectId {
         ObjectId::hidden(Self::VALUE, &self.0)
     }
 
-    /// Returns the name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -1,8 +1,8 @@
-//! Lists the objects of a group: merges the pages of its members into one.
+//! Group-wide listing: merges the members' pages into one.
 //!
-//! Each object is named once, with the newest version that was seen. If the replicas of an object differ, they are asked again:
-//! else a copy that has missed a delete would bring the object back.
-//! What members say is not trusted: a page that does not fit its request is ignored.
+//! Each object appears once, with the newest version seen. Replicas that disagree are queried
+//! again; otherwise a copy that missed a delete would resurrect the object. Members are not
+//! trusted: a page that does not match its request is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,42 +19,42 @@ use crate::{
     spatial::{Density, SpatialQuery, SpatialResponse},
 };
 
-/// The most objects of one member's page, and of one question about them.
+/// Maximum number of objects in one member's page, and in one lookup.
 pub const LISTED_MAX: usize = 1_000;
 
-/// Which part of a listing is wanted.
+/// Selects a page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListingQuery {
-    /// What the ids start with.
+    /// Only ids with this prefix are listed.
     pub prefix: String,
-    /// The place behind which it starts, which need not be an id.
+    /// Exclusive cursor: the page starts after this string, which need not be an id.
     pub after: Option<String>,
-    /// The most objects.
+    /// Maximum number of objects.
     pub limit: usize,
 }
 
 /// A page of a listing, sorted by id.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListingPage {
-    /// The objects of the page, without their bytes.
+    /// The metadata of the page's objects.
     pub items: Vec<ObjectMeta>,
-    /// The id after which the next page starts; `None` on the last one.
+    /// The cursor for the next page; `None` on the last one.
     pub next: Option<ObjectId>,
 }
 
-/// What a node knows of an object.
+/// An object's state on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListingEntry {
-    /// It is there.
+    /// The object exists.
     Live(ObjectMeta),
-    /// It is deleted or expired.
+    /// The object is deleted or expired.
     Gone(Version),
-    /// Nothing.
+    /// The node has no record of the object.
     Nothing,
 }
 
 impl ListingEntry {
-    /// Tells what a value says at `now`.
+    /// Returns the state of `value` at `now`.
     pub fn from_value(value: &Value, now: UnixMs) -> Self {
         match value {
             Value::Live(object) if !object.is_expired(now) => Self::Live(object.meta()),
@@ -62,7 +62,7 @@ impl ListingEntry {
         }
     }
 
-    /// Returns the version that it is known at.
+    /// Returns the entry's version, if it has one.
     pub fn version(&self) -> Option<Version> {
         match self {
             Self::Live(meta) => Some(meta.version),
@@ -72,48 +72,49 @@ impl ListingEntry {
     }
 }
 
-/// Some of the fast writes that wait at a node, sorted by id.
+/// A page of the fast writes in a node's outbox, sorted by id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueuedWrites {
-    /// What they say of their objects.
+    /// The state that each write gives its object.
     pub entries: Vec<(ObjectId, ListingEntry)>,
-    /// The id up to which they are all; `None` = there are no more.
+    /// The id up to which the page is complete; `None` if there are no more writes.
     pub next: Option<ObjectId>,
 }
 
-/// What a member of a group asks another one.
+/// A listing request from one member of a group to another.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ListingRequest {
-    /// A page of what it keeps.
+    /// Asks for a page of the member's objects.
     Page {
-        /// The group.
+        /// The group's name.
         group: String,
-        /// Which one: at most [`LISTED_MAX`] objects.
+        /// The page to return, of at most [`LISTED_MAX`] objects.
         wanted: ListingQuery,
     },
-    /// What it knows of these objects, at most [`LISTED_MAX`].
+    /// Asks for the state of specific objects.
     Lookup {
-        /// The group.
+        /// The group's name.
         group: String,
-        /// The objects.
+        /// At most [`LISTED_MAX`] ids.
         ids: Vec<ObjectId>,
     },
-    /// Which of the objects that it keeps are wanted by their places.
+    /// Runs a spatial query over the member's objects.
     Spatial {
-        /// The group.
+        /// The group's name.
         group: String,
-        /// Which: at most [`SPATIAL_PAGE_MAX`](crate::spatial::SPATIAL_PAGE_MAX).
+        /// The query, with a limit of at most
+        /// [`SPATIAL_PAGE_MAX`](crate::spatial::SPATIAL_PAGE_MAX).
         query: SpatialQuery,
     },
-    /// How many of the objects that it keeps stand where.
+    /// Asks for the density of the member's objects.
     Density {
-        /// The group.
+        /// The group's name.
         group: String,
     },
 }
 
 impl ListingRequest {
-    /// Returns the group that it is about.
+    /// Returns the name of the addressed group.
     pub fn group(&self) -> &str {
         match self {
             Self::Page { group, .. }
@@ -124,27 +125,27 @@ impl ListingRequest {
     }
 }
 
-/// What it answers.
+/// The response to a [`ListingRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ListingResponse {
-    /// The page.
+    /// The requested page.
     Page(ListingPage),
-    /// What is known, in the order of the question.
+    /// The state of each object, in the order of the request.
     Entries(Vec<ListingEntry>),
-    /// How many stand where.
+    /// Object counts per grid square.
     Density(Density),
-    /// The objects by their places.
+    /// The result of the spatial query.
     Spatial(SpatialResponse),
 }
 
 impl ListingQuery {
-    /// Tells whether an id is in the part that is wanted, however many may come before it.
+    /// Returns whether an id matches the prefix and lies after the cursor, regardless of the limit.
     pub fn covers(&self, id: &ObjectId) -> bool {
         id.as_str().starts_with(&self.prefix)
             && self.after.as_ref().is_none_or(|after| id.as_str() > after.as_str())
     }
 
-    /// Tells whether a page is an answer to this.
+    /// Returns whether `page` is a valid response to this query.
     fn is_valid_page(&self, page: &ListingPage) -> bool {
         let ids = || page.items.iter().map(|item| &item.id);
         page.items.len() <= self.limit
@@ -154,33 +155,33 @@ impl ListingQuery {
     }
 }
 
-/// Tells whether every object of a group has a replica among those that answered.
+/// Returns whether every object of a group has a replica among the members that responded.
 pub fn covers(configuration: &Configuration, responded: &BTreeSet<NodeId>) -> bool {
     let covers = |members: &BTreeSet<NodeId>, replication_factor: u32| {
         let replicas = members.len().min(replication_factor as usize);
         members.difference(responded).count() < replicas
     };
     match &configuration.old {
-        // What has lost its majority may be on one member alone (rule 14).
+        // After a forced change, an object may exist on a single member (rule 14).
         Some(_) if configuration.is_forced() => configuration.participants().is_subset(responded),
-        // The new replicas have everything only once the change is through.
+        // The new replicas are complete only once the change has finished.
         Some(old) => covers(&old.members, old.replication_factor),
         _ => covers(&configuration.members, configuration.replication_factor),
     }
 }
 
-/// Several members' pages on their way to one.
+/// Merges several members' pages into one.
 #[derive(Debug)]
 pub struct ListingMerge {
     wanted: ListingQuery,
-    /// The id up to which everything is known; `None` = to the end.
+    /// The id up to which the result is complete; `None` means to the end.
     until: Option<ObjectId>,
     found: BTreeMap<ObjectId, Candidates>,
     responded: BTreeSet<NodeId>,
     rows: BTreeMap<ObjectId, ListingEntry>,
 }
 
-/// What is found of an object.
+/// All copies found of one object.
 #[derive(Debug, Default)]
 struct Candidates {
     queued: Option<ListingEntry>,
@@ -188,7 +189,7 @@ struct Candidates {
 }
 
 impl Candidates {
-    /// Returns the newest of all, if that is an object.
+    /// Returns the newest copy, unless it is a delete.
     fn newest(self) -> Option<ObjectMeta> {
         let copies = self.copies.into_iter().map(|(_, meta)| ListingEntry::Live(meta));
         match self.queued.into_iter().chain(copies).max_by_key(ListingEntry::version) {
@@ -199,7 +200,8 @@ impl Candidates {
 }
 
 impl ListingMerge {
-    /// Begins with the fast writes that wait at this node. They are to be read first: one leaves only after a quorum has it.
+    /// Starts a merge with the fast writes in this node's outbox. Read them before the members'
+    /// pages: an entry leaves the outbox only after a quorum has it.
     pub fn new(wanted: ListingQuery, queued: QueuedWrites) -> Self {
         let mut found = BTreeMap::new();
         for (id, known) in queued.entries {
@@ -209,7 +211,7 @@ impl ListingMerge {
         Self { wanted, until: queued.next, found, responded, rows }
     }
 
-    /// Takes a member's page. `false` = the page does not fit the request, and is ignored.
+    /// Adds a member's page. Returns `false` and ignores the page if it does not match the query.
     pub fn add_page(&mut self, from: NodeId, page: ListingPage) -> bool {
         if !self.wanted.is_valid_page(&page) {
             return false;
@@ -223,13 +225,14 @@ impl ListingMerge {
         true
     }
 
-    /// Returns the members whose pages were taken in.
+    /// Returns the members whose pages were accepted.
     pub fn responded(&self) -> &BTreeSet<NodeId> {
         &self.responded
     }
 
-    /// Ends the taking in of pages, and returns which members are to be asked about which objects: the replicas that do not
-    /// show the newest version that others do. Copies at members that are no replicas do not count.
+    /// Finishes collecting pages, and returns the objects to look up at each member: those for
+    /// which it is a replica and did not list the newest version. Copies on non-replicas are
+    /// ignored.
     pub fn find_disputed(
         &mut self,
         configuration: &Configuration,
@@ -258,7 +261,7 @@ impl ListingMerge {
         asks
     }
 
-    /// Takes in what a member knows of the objects that it was asked about.
+    /// Applies a member's response to the lookup of `ids`.
     pub fn resolve(&mut self, ids: &[ObjectId], known: Vec<ListingEntry>) {
         for (id, known) in ids.iter().zip(known) {
             if matches!(&known, ListingEntry::Live(meta) if meta.id != *id) {
@@ -272,7 +275,7 @@ impl ListingMerge {
         }
     }
 
-    /// Returns the page.
+    /// Returns the merged page.
     pub fn page(self, now: UnixMs) -> ListingPage {
         let is_live = |meta: &ObjectMeta| meta.expires_at.is_none_or(|at| !at.is_over(now));
         let items = self.rows.into_values().filter_map(|known| match known {
@@ -321,7 +324,7 @@ mod tests {
         ListingQuery { prefix: String::new(), after: None, limit }
     }
 
-    /// What a member keeps, as it answers.
+    /// Builds a member's response from its stored objects.
     fn page(stored: &BTreeMap<ObjectId, ObjectMeta>, wanted: &ListingQuery) -> ListingPage {
         let mut covered = stored.values().filter(|meta| wanted.covers(&meta.id)).cloned();
         let items: Vec<_> = covered.by_ref().take(wanted.limit).collect();
@@ -469,7 +472,7 @@ mod tests {
             assert_eq!(merge.add_page(node(1), page.clone()), is_valid_page, "{page:?}");
             assert_eq!(merge.responded().len(), usize::from(is_valid_page));
         }
-        // What is told of another object than was asked about is not believed.
+        // An entry for another object than the requested one is ignored.
         let mut merge =
             ListingMerge::new(super::ListingQuery { limit: 5, ..wanted }, QueuedWrites::default());
         merge.add_page(node(1), of(&["p/c"], None));

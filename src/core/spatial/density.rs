@@ -1,4 +1,4 @@
-//! How many objects stand where: for a map, when there are too many to draw each of them.
+//! Object density on a grid, for maps with too many objects to draw individually.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::world::{Position, World};
 
-/// How many squares there are along each side of the world.
+/// Number of grid squares along each side of the world.
 const SIDE: u16 = 64;
 
-/// How many objects stand in each square of the world.
+/// Number of objects in each grid square.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Density {
-    /// By the number of the square: row by row from the bottom, from the left. None has 0.
+    /// Keyed by square index, in row-major order from the bottom left. Empty squares are omitted.
     squares: BTreeMap<u16, u32>,
 }
 
 impl Density {
-    /// Counts objects.
+    /// Counts positions per square.
     pub fn from_positions(world: World, positions: impl IntoIterator<Item = Position>) -> Self {
         let at = |side: f64, coordinate: f64| {
             ((coordinate / side * f64::from(SIDE)) as u16).min(SIDE - 1)
@@ -30,7 +30,7 @@ impl Density {
         density
     }
 
-    /// Adds what somebody else has counted. Squares that there are not are left out.
+    /// Adds another node's counts, ignoring out-of-range squares.
     pub fn add(&mut self, other: &Self) {
         for (square, count) in other.squares.range(..SIDE * SIDE) {
             let sum = self.squares.entry(*square).or_default();
@@ -38,19 +38,19 @@ impl Density {
         }
     }
 
-    /// Multiplies all numbers. What was there does not vanish.
+    /// Scales all counts. An occupied square never drops to 0.
     pub fn scale(&mut self, by: f64) {
         for count in self.squares.values_mut() {
             *count = ((f64::from(*count) * by).round() as u32).max(1);
         }
     }
 
-    /// Returns how many objects there are.
+    /// Returns the total number of objects.
     pub fn total(&self) -> u64 {
         self.squares.values().map(|count| u64::from(*count)).sum()
     }
 
-    /// Returns the numbers on a grid of so many squares along each side: one of 1, 2, 4 and so on up to 64.
+    /// Returns the counts on a grid with `side` squares per side, a power of two up to 64.
     pub fn squares(&self, side: u16) -> BTreeMap<u16, u32> {
         let size = SIDE / side.clamp(1, SIDE);
         let mut squares = BTreeMap::new();

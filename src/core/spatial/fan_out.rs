@@ -1,7 +1,8 @@
-//! A question about places that goes to several groups: whom it goes to, the nearest first, and one page of what they say.
+//! Fan-out of a spatial query: selects the groups to query, nearest first, and merges their pages
+//! into one.
 //!
-//! What groups say is not trusted: a page that does not fit its question counts as no answer. An object that is on its way from one group
-//! to another counts once.
+//! Groups are not trusted: a page that does not match the query counts as no response. An object in
+//! transfer between two groups appears once.
 
 use std::{cmp::Reverse, collections::VecDeque, sync::Arc};
 
@@ -13,68 +14,70 @@ use crate::{
     world::{Extent, World},
 };
 
-/// The most groups that one question goes to. Of more, the answer says that it has not everything.
+/// Maximum number of groups per query. If more are relevant, the result is marked incomplete.
 pub const FAN_OUT_MAX: usize = 64;
-/// How many groups are asked who is near when those where the point is do not have enough. Then twice as many each time.
+/// Number of groups queried next if those covering the query point do not have enough objects. It
+/// doubles with each batch.
 const FIRST_BATCH: usize = 4;
 
-/// How a group has answered.
+/// The outcome of querying one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub enum GroupState {
-    /// It has.
+    /// The group responded completely.
     #[strum(serialize = "answered")]
     Responded,
-    /// It has, but too few of its members have taken part.
+    /// The group responded, but too few of its members took part.
     Partial,
-    /// It has taken the question, and has not answered in time.
+    /// The group received the query but did not respond in time.
     Timeout,
-    /// None of its members is reached.
+    /// No member of the group is reachable.
     Unreachable,
-    /// The same, and it offers itself no more.
+    /// The group is unreachable and no longer advertises itself.
     Lost,
 }
 
 impl GroupState {
-    /// Returns the word in the contract.
+    /// Returns the state's name in the API.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 }
 
-/// One question to several groups.
+/// State of one spatial query across several groups.
 #[derive(Debug)]
 pub struct SpatialFanOut {
     query: SpatialQuery,
-    /// Who is still to be asked, and the square of how far its objects are at least. The nearest first.
+    /// Groups not queried yet, nearest first, each with the minimum squared distance of its
+    /// objects.
     waiting: VecDeque<(f64, GroupName)>,
-    /// How many come next, besides those that may have something where the point is.
+    /// Size of the next batch. Groups whose extent covers the query point are queried regardless.
     batch: usize,
-    /// Whether there are more than can be asked.
+    /// Whether more than [`FAN_OUT_MAX`] groups are relevant.
     exceeds_fan_out: bool,
-    /// Up to where everything is known that the groups have; `None` = to the end.
+    /// The rank up to which the responses are complete; `None` means to the end.
     until: Option<Rank>,
-    /// In their order, each once.
+    /// Sorted by rank, without duplicates.
     found: Vec<(GroupName, PlacedObject)>,
     groups: Vec<(GroupName, GroupState)>,
 }
 
-/// What was found in all groups.
+/// The merged result of a fan-out.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FanOutResult {
-    /// The objects in their order, each with the group in which it lives.
+    /// The objects in rank order, each with its home.
     pub items: Vec<(GroupName, PlacedObject)>,
-    /// Behind which one the next page begins; `None` on the last one.
+    /// The cursor for the next page; `None` on the last one.
     pub next: Option<Rank>,
-    /// Whether everything that was asked for could be found.
+    /// Whether all relevant groups were queried and responded completely.
     pub is_complete: bool,
-    /// The groups that were asked, and how they have answered.
+    /// The queried groups and their outcomes.
     pub groups: Vec<(GroupName, GroupState)>,
 }
 
 impl SpatialFanOut {
-    /// Begins a question. `extents`: in which parts of the world each group has objects. `queries_all`: whether all are asked wherever they
-    /// have them, as for an answer that has every write.
+    /// Starts a query. `extents` tells where each group has objects. `queries_all` disables pruning
+    /// by extent, as needed for a result that reflects every write.
     pub fn new(
         query: SpatialQuery,
         world: World,
@@ -100,13 +103,14 @@ impl SpatialFanOut {
         Self { query, waiting, batch: 0, exceeds_fan_out: false, until: None, found, groups }
     }
 
-    /// Returns who is to be asked next, at the same time: first those who are asked whatever others say, and then, as long as that is
-    /// not enough, who comes next. From the second time on, nobody = it is over.
+    /// Returns the next batch of groups to query concurrently: first those needed in any case, then
+    /// the next nearest while the page is not full. From the second call on, an empty batch means
+    /// that the fan-out is done.
     pub fn next_groups(&mut self) -> Vec<GroupName> {
         let known = self.known_distance_squared();
         let mut next = Vec::new();
         while let Some((square, group)) = self.waiting.pop_front() {
-            // At equal distance the lower id comes first, whoever has it.
+            // A group at exactly the known distance is still queried, since it may have a lower id.
             if square > known || next.len() >= self.batch && square > 0.0 {
                 self.waiting.push_front((square, group));
                 break;
@@ -122,14 +126,16 @@ impl SpatialFanOut {
         next
     }
 
-    /// Returns the square of the distance up to which enough is known, if nobody who was not asked has something nearer.
+    /// Returns the squared distance at which the page ends so far. Only groups with objects at most
+    /// that far away can change it.
     fn known_distance_squared(&self) -> f64 {
         let until = self.until.as_ref().map_or(f64::INFINITY, Rank::square);
         let last = self.found.get(self.query.limit.saturating_sub(1));
         last.map_or(until, |(_, last)| until.min(self.query.rank(last).square()))
     }
 
-    /// Takes what a group says. The first one is the own group, which is trusted to name no object twice.
+    /// Adds a group's response. The first must be that of the local group, which is trusted to list
+    /// no object twice.
     pub fn on_response(
         &mut self,
         group: GroupName,
@@ -154,7 +160,7 @@ impl SpatialFanOut {
         self.groups.push((group, state));
     }
 
-    /// With less than this a client would go on paging for ever.
+    /// Checks the limit and the cursor. Without this check, a client could page forever.
     fn is_valid(&self, PartialSpatialPage { page, .. }: &PartialSpatialPage) -> bool {
         let is_behind = |rank: &Rank| self.query.after.as_ref().is_none_or(|after| rank > after);
         page.items.len() <= self.query.limit
@@ -162,26 +168,26 @@ impl SpatialFanOut {
             && page.next.as_ref().is_none_or(is_behind)
     }
 
-    /// Tells whether there are more groups than can be asked.
+    /// Returns whether more than [`FAN_OUT_MAX`] groups are relevant.
     pub fn exceeds_fan_out(&self) -> bool {
         self.exceeds_fan_out
     }
 
-    /// Returns the groups that have not told all that was wanted of them.
+    /// Returns the queried groups that did not respond completely.
     pub fn incomplete_groups(&self) -> impl Iterator<Item = &GroupName> {
         let incomplete_groups =
             self.groups.iter().filter(|(_, state)| *state != GroupState::Responded);
         incomplete_groups.map(|(group, _)| group)
     }
 
-    /// Returns one page.
+    /// Returns the merged page.
     pub fn finish(self) -> FanOutResult {
         let is_complete = !self.exceeds_fan_out && self.incomplete_groups().next().is_none();
         let Self { query, waiting, until: mut next, found: mut items, groups, .. } = self;
         if let Some(until) = &next {
             items.retain(|(_, item)| !query.is_after(item, until));
         }
-        // Who was not asked may have more, behind all of this.
+        // Groups that were not queried may have more objects after this page.
         if items.len() > query.limit || (!waiting.is_empty() && next.is_none()) {
             items.truncate(query.limit);
             next = items.last().map(|(_, last)| query.rank(last));
@@ -207,15 +213,16 @@ mod tests {
     const NOW: UnixMs = UnixMs(1_000_000);
     const WORLD: World = World { width: 64.0, height: 64.0 };
 
-    /// What others have got wrong.
+    /// Bugs that the brute-force comparison must detect.
     #[derive(Debug, Clone, Copy, PartialEq)]
     enum PlantedBug {
         None,
-        /// Only the groups of the cells that the area touches are asked: what has not settled yet is missed.
+        /// Only groups whose cells touch the area are queried, which misses objects that have not
+        /// settled yet.
         PrunesByCell,
-        /// Groups cut their pages before they leave out what is not wanted.
+        /// Groups apply the limit before the filter.
         LimitsBeforeFilter,
-        /// Of equally near objects those of one group come first.
+        /// Ties in distance are broken by group instead of by id.
         TiesByGroup,
     }
 
@@ -231,7 +238,7 @@ mod tests {
         }
     }
 
-    /// On a coarse grid, so that many objects are equally near.
+    /// Uses a coarse grid, so that many distances tie.
     fn random_position(rng: &mut SmallRng) -> Position {
         let mut side = || f64::from(rng.random_range(0..=32)) * 2.0;
         Position { x: side(), y: side() }
@@ -255,7 +262,7 @@ mod tests {
         }
     }
 
-    /// A group: what it has, and in which parts of the world that may be.
+    /// A group's objects and extent.
     struct Group {
         name: GroupName,
         index: PositionIndex,
@@ -274,14 +281,15 @@ mod tests {
                 _ => self.index.page(query, NOW),
             };
             if bug == PlantedBug::TiesByGroup && page.items.len() == query.limit {
-                // As if nothing of another group could come in between.
+                // As if no object of another group could rank in between.
                 page.next = None;
             }
             PartialSpatialPage { page, is_complete: true }
         }
     }
 
-    /// Asks a question, page by page. Returns the ids, and how many groups were asked for the first page.
+    /// Runs a query page by page. Returns the ids, and the number of groups queried for the first
+    /// page.
     fn ask(groups: &[Group], mut query: SpatialQuery, bug: PlantedBug) -> (Vec<ObjectId>, usize) {
         let (mut found, mut first) = (Vec::new(), None);
         loop {
@@ -309,12 +317,12 @@ mod tests {
         }
     }
 
-    /// Runs seeds, and returns how many of the answers were wrong and how many groups were left out.
+    /// Runs `seeds` seeds. Returns the numbers of wrong results and of pruned groups.
     fn run(seeds: u64, bug: PlantedBug) -> (usize, usize) {
         let (mut wrong, mut skipped) = (0, 0);
         for seed in 0..seeds {
             let mut rng = SmallRng::seed_from_u64(seed);
-            // Many groups take long.
+            // Runs with many groups are slow, so they are rare.
             let count = rng.random_range(1..=if seed % 20 == 0 { 64 } else { 6 });
             let site = |n| Site { group: format!("g{n}"), at: random_position(&mut rng) };
             let cells = Cells::new(WORLD, (0..count).map(site));
@@ -355,12 +363,12 @@ mod tests {
         (wrong, skipped)
     }
 
-    /// Goal: at rest a complete answer is exact, whoever is asked. Method: random cells of 1 to 64 groups, of which some have objects that
-    /// stand elsewhere, against a sorted list.
+    /// Goal: at rest, a complete result is exact despite pruning. Method: random cells of 1 to 64
+    /// groups, some with misplaced objects, compared with a sorted list.
     #[test]
     fn fan_out_query_matches_brute_force() {
         let (_, skipped) = run(5_000, PlantedBug::None);
-        assert!(skipped > 3_000, "only {skipped} groups were not asked");
+        assert!(skipped > 3_000, "only {skipped} groups were pruned");
     }
 
     #[test]

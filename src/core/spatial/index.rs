@@ -1,4 +1,5 @@
-//! Where objects stand, by place: an R-tree over boxes in which they may move. A move within its box does not touch the tree.
+//! In-memory spatial index: an R-tree of loose bounding boxes. A move within its box does not
+//! update the tree.
 
 use std::{
     collections::{BTreeMap, BinaryHeap},
@@ -18,16 +19,17 @@ use crate::{
     world::{Area, Bounds, Extent, Position, Shape, World},
 };
 
-/// How many steps like the last one an object can make in any direction within its box.
+/// Half-width of an object's box, in multiples of its recent step length.
 const BOX_STEPS: f64 = 4.0;
 
-/// The most objects that are looked at to count them.
+/// Maximum number of objects sampled for a density.
 const COUNTED_MAX: usize = 100_000;
 
-/// How many steps by id are taken for each object that is wanted, before all in the area are looked through.
+/// Budget of an id-order scan per requested object, before falling back to a search of the whole
+/// area.
 const SCAN_STEPS_MAX: usize = 16;
 
-/// The objects of a node, by place.
+/// Spatial index of a node's objects.
 #[derive(Debug, Default)]
 pub struct PositionIndex {
     slots: Vec<Option<Slot>>,
@@ -36,7 +38,8 @@ pub struct PositionIndex {
     tree: RTree<Leaf, WideNodeParams>,
 }
 
-/// Nodes of the tree with more children than usual: of these there are fewer, which take less room.
+/// R-tree parameters with a higher fan-out than the default, which needs fewer nodes and less
+/// memory.
 #[derive(Debug)]
 struct WideNodeParams;
 
@@ -47,7 +50,7 @@ impl RTreeParams for WideNodeParams {
     type DefaultInsertionStrategy = RStarInsertionStrategy;
 }
 
-/// An object. There may be millions, so that what most of them do not have stands elsewhere.
+/// One indexed object. There may be millions, so rarely used fields are boxed in `extra`.
 #[derive(Debug)]
 struct Slot {
     id: ObjectId,
@@ -56,27 +59,27 @@ struct Slot {
     extra: Option<Box<SlotExtra>>,
 }
 
-/// What few objects have.
+/// Fields that most objects do not need.
 #[derive(Debug, PartialEq)]
 struct SlotExtra {
-    /// The version of the value. Else it is that of the position: the object was put there with it.
+    /// Version of the value. Without `extra` it equals `moved`: one write set both.
     version: Version,
     z: Option<f64>,
     expires_at: Option<UnixSecs>,
     motion: Motion,
 }
 
-/// How an object moves.
+/// An object's recent movement.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Motion {
-    /// Its box.
+    /// Its loose bounding box in the tree.
     bounds: AABB<[f64; 2]>,
-    /// How far its last move went.
+    /// Length of its last move.
     step: f64,
 }
 
 impl Motion {
-    /// Of an object that stands there, and has not moved.
+    /// Returns the motion of an object that has not moved.
     fn stationary(at: Position) -> Self {
         Self { bounds: AABB::from_point([at.x, at.y]), step: 0.0 }
     }
@@ -105,7 +108,7 @@ impl Slot {
     }
 }
 
-/// The box of an object.
+/// An object's entry in the tree.
 #[derive(Debug, Clone, PartialEq)]
 struct Leaf {
     bounds: AABB<[f64; 2]>,
@@ -122,7 +125,8 @@ impl RTreeObject for Leaf {
 
 impl PointDistance for Leaf {
     fn distance_2(&self, point: &[f64; 2]) -> f64 {
-        // By the formula of the exact distance, so that no box seems further off than what is in it.
+        // Use the same formula as for exact distances, so that rounding never puts a box farther
+        // away than its object.
         let (lower, upper) = (self.bounds.lower(), self.bounds.upper());
         let near = |at: usize| {
             let of = |corner: &[f64; 2]| corner.get(at).copied().unwrap_or_default();
@@ -137,7 +141,7 @@ fn position([x, y]: [f64; 2]) -> Position {
 }
 
 impl PositionIndex {
-    /// Makes one of many objects at once, each of which comes once.
+    /// Bulk-loads an index. Ids must be unique.
     pub fn load(all: impl IntoIterator<Item = PlacedObject>) -> Self {
         let slot = |item: PlacedObject| {
             let motion = Motion::stationary(item.at);
@@ -147,24 +151,22 @@ impl PositionIndex {
         slots.shrink_to_fit();
         let held = || slots.iter().flatten().zip(0..);
         let by_id: BTreeMap<_, _> = held().map(|(held, slot)| (held.id.clone(), slot)).collect();
-        debug_assert_eq!(by_id.len(), slots.len(), "an object came twice");
+        debug_assert_eq!(by_id.len(), slots.len(), "duplicate object id");
         let leaves =
             held().map(|(held, slot)| Leaf { bounds: held.motion().bounds, slot }).collect();
         let tree = RTree::bulk_load_with_params(leaves);
         Self { slots, free: Vec::new(), by_id, tree }
     }
 
-    /// Returns how many objects there are.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Tells whether there are none.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// Takes note of where an object stands now.
+    /// Inserts an object or updates its position.
     pub fn put(&mut self, item: PlacedObject) {
         let [x, y] = [item.at.x, item.at.y];
         let known = self.by_id.get(&item.id).copied();
@@ -173,7 +175,8 @@ impl PositionIndex {
         let before = held.motion();
         let mut motion = Motion { step: held.at.distance_squared(item.at).sqrt(), ..before };
         if !before.bounds.contains_point(&[x, y]) {
-            // One leap is no reason for a large box.
+            // Take the shorter of the last two steps, so that a single jump does not inflate the
+            // box.
             let reach = before.step.min(motion.step) * BOX_STEPS;
             motion.bounds = AABB::from_corners([x - reach, y - reach], [x + reach, y + reach]);
         }
@@ -196,7 +199,6 @@ impl PositionIndex {
         }
     }
 
-    /// Forgets an object.
     pub fn remove(&mut self, id: &ObjectId) {
         let Some(slot) = self.by_id.remove(id) else { return };
         if let Some(held) = self.slots.get_mut(slot as usize).and_then(Option::take) {
@@ -205,7 +207,7 @@ impl PositionIndex {
         }
     }
 
-    /// Counts the objects by where they stand. Of very many it looks at some, and makes it out from these.
+    /// Counts the objects per grid square. A very large index is sampled and extrapolated.
     pub fn density(&self, world: World) -> Density {
         let step = self.slots.len() / COUNTED_MAX + 1;
         let held = self.slots.iter().step_by(step).flatten();
@@ -214,7 +216,7 @@ impl PositionIndex {
         density
     }
 
-    /// Returns the squares of the world in which the objects stand, and perhaps some beside them.
+    /// Returns the grid squares that contain objects, possibly with some adjacent ones.
     pub fn extent(&self, world: World) -> Extent {
         Extent::find(world, |Bounds { min, max }| {
             let envelope = AABB::from_corners([min.x, min.y], [max.x, max.y]);
@@ -222,11 +224,12 @@ impl PositionIndex {
         })
     }
 
-    /// Returns the next objects that a question wants.
+    /// Returns the next page of a query.
     pub fn page(&self, query: &SpatialQuery, now: UnixMs) -> SpatialPage {
         match (query.from, &query.area) {
             (Some(from), _) => self.nearest(query, from, now),
-            // Where many are wanted the next ones are soon found by id; where few are, they are few to look through.
+            // If the area has many objects, a scan by id fills the page quickly; if it has few,
+            // searching all of them is cheap.
             (None, Some(area)) => {
                 let steps = query.limit.saturating_mul(SCAN_STEPS_MAX);
                 let has_many = self.candidates(area).nth(steps).is_some();
@@ -241,12 +244,12 @@ impl PositionIndex {
         self.slots.get(slot as usize)?.as_ref()
     }
 
-    /// Walks outwards, until no box is left that could have something for the page.
+    /// Searches outwards from `from` until no remaining box can contribute to the page.
     fn nearest(&self, query: &SpatialQuery, from: Position, now: UnixMs) -> SpatialPage {
         let mut distance_max =
             query.area.as_ref().map_or(f64::INFINITY, |area| max_distance_squared(area, from));
         let mut items = Vec::with_capacity(query.limit.min(SPATIAL_PAGE_MAX) + 1);
-        // One more than there is room for says whether there are more.
+        // One extra item shows whether another page follows.
         let enough = query.limit.saturating_add(1);
         let mut full = enough;
         let retain_nearest = |items: &mut Vec<PlacedObject>| {
@@ -273,7 +276,7 @@ impl PositionIndex {
         SpatialPage { items, next }
     }
 
-    /// Walks through them by id. `None` = so many steps were not enough for a page.
+    /// Scans in id order. Returns `None` if `steps` entries were not enough for a page.
     fn scan_by_id(&self, query: &SpatialQuery, now: UnixMs, steps: usize) -> Option<SpatialPage> {
         let start =
             query.after.as_ref().map_or(Bound::Unbounded, |after| Bound::Excluded(&after.id));
@@ -294,16 +297,16 @@ impl PositionIndex {
         Some(page)
     }
 
-    /// Returns the boxes of all that may be in an area.
+    /// Returns the boxes that intersect an area's bounds.
     fn candidates(&self, area: &Area) -> impl Iterator<Item = &Leaf> {
         let bounds = area.bounds();
         let [min, max] = [bounds.min, bounds.max].map(|corner| [corner.x, corner.y]);
         self.tree.locate_in_envelope_intersecting(AABB::from_corners(min, max))
     }
 
-    /// Looks through all that may be in the area, and keeps the lowest ids.
+    /// Searches all candidates in the area and retains the lowest ids.
     fn within(&self, query: &SpatialQuery, area: &Area, now: UnixMs) -> SpatialPage {
-        // One more than there is room for: whether there are more.
+        // One extra item shows whether another page follows.
         let mut lowest: BinaryHeap<(&ObjectId, u32)> = BinaryHeap::new();
         for leaf in self.candidates(area) {
             let Some(held) = self.at(leaf.slot) else { continue };
@@ -327,7 +330,7 @@ impl PositionIndex {
     }
 }
 
-/// The square of the distance beyond which nothing is in this area.
+/// Returns an upper bound on the squared distance from `from` to any point of the area.
 fn max_distance_squared(area: &Area, from: Position) -> f64 {
     match area.shape() {
         Shape::Circle(circle) if circle.centre == from => circle.radius * circle.radius,

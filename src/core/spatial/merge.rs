@@ -1,5 +1,7 @@
-//! Makes one page of those of a group's members. An object counts where its newest position is, whatever members say that lag behind.
-//! What members say is not trusted: a page that does not fit its question is ignored.
+//! Merges the spatial pages of a group's members into one. An object's newest position wins over
+//! the copies of lagging members.
+//!
+//! Members are not trusted: a page that does not match the query is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +12,8 @@ use crate::{
     register::ReplicaSet,
 };
 
-/// Tells whether at least one of those who answered has the newest of each object, whichever majority has taken it.
+/// Returns whether the responders intersect every write quorum, so that one of them has each
+/// object's newest state.
 pub fn covers_all_writes(configuration: &Configuration, responded: &BTreeSet<NodeId>) -> bool {
     let shows = |members: &BTreeSet<NodeId>, replication_factor: u32| {
         let replicas = members.len().min(replication_factor as usize);
@@ -23,12 +26,12 @@ pub fn covers_all_writes(configuration: &Configuration, responded: &BTreeSet<Nod
         && configuration.old.as_ref().is_none_or(|old| shows(&old.members, old.replication_factor))
 }
 
-/// Several members' pages on their way to one.
+/// Merges several members' pages into one.
 #[derive(Debug)]
 pub struct SpatialMerge {
     query: SpatialQuery,
     now: UnixMs,
-    /// Up to where everything is known; `None` = to the end.
+    /// The rank up to which the result is complete; `None` means to the end.
     until: Option<Rank>,
     found: BTreeMap<ObjectId, Vec<(NodeId, PlacedObject)>>,
     responded: BTreeSet<NodeId>,
@@ -36,13 +39,12 @@ pub struct SpatialMerge {
 }
 
 impl SpatialMerge {
-    /// Begins a page.
     pub fn new(query: SpatialQuery, now: UnixMs) -> Self {
         let (found, responded, rows) = Default::default();
         Self { query, now, until: None, found, responded, rows }
     }
 
-    /// Takes a member's page. `false` = it is no answer to the question, and is ignored.
+    /// Adds a member's page. Returns `false` and ignores the page if it does not match the query.
     pub fn add_page(&mut self, from: NodeId, page: SpatialPage) -> bool {
         let ranks: Vec<_> = page.items.iter().map(|item| self.query.rank(item)).collect();
         let is_behind = |rank: &Rank| self.query.after.as_ref().is_none_or(|after| rank > after);
@@ -61,20 +63,21 @@ impl SpatialMerge {
         true
     }
 
-    /// Returns the members whose pages were taken in.
+    /// Returns the members whose pages were accepted.
     pub fn responded(&self) -> &BTreeSet<NodeId> {
         &self.responded
     }
 
-    /// Ends the taking in of pages. Returns the objects whose replicas do not all say the same, each as the newest of them has it: where
-    /// they stand has to be found out. Copies at members that are no replicas do not count.
+    /// Finishes collecting pages. Returns the newest copy of each object on which the replicas
+    /// disagree; the caller must read its current position. Copies on non-replicas are ignored.
     pub fn find_disputed(&mut self, configuration: &Configuration) -> Vec<PlacedObject> {
         let mut disputed = Vec::new();
         let is_after_end = |item: &PlacedObject| {
             self.until.as_ref().is_some_and(|until| self.query.rank(item) > *until)
         };
         let found = std::mem::take(&mut self.found);
-        // Whoever has it nearer has named it.
+        // Drop objects whose copies all rank after the end: a member with a nearer copy would have
+        // listed it.
         let found: Vec<_> = found
             .into_iter()
             .filter(|(_, copies)| copies.iter().any(|(_, copy)| !is_after_end(copy)))
@@ -98,7 +101,8 @@ impl SpatialMerge {
         disputed
     }
 
-    /// Takes in where a disputed object stands, if it is there and does.
+    /// Adds the current position of a disputed object; `None` if it does not exist or has no
+    /// position.
     pub fn resolve(&mut self, item: Option<PlacedObject>) {
         item.into_iter().for_each(|item| self.insert_row(item));
     }
@@ -111,7 +115,7 @@ impl SpatialMerge {
         }
     }
 
-    /// Returns the page. It may be short although there are more.
+    /// Returns the merged page. It may be short even if more objects follow.
     pub fn page(self) -> SpatialPage {
         let Self { query, mut until, mut rows, .. } = self;
         if let Some(until) = &until {
@@ -137,7 +141,7 @@ mod tests {
         world::{Area, Bounds, Circle, Position, Shape},
     };
 
-    /// Few different places, so that many are equally near.
+    /// Uses few distinct positions, so that many distances tie.
     fn random_position(rng: &mut SmallRng) -> Position {
         let mut side = || f64::from(rng.random_range(0..=16));
         Position { x: side(), y: side() }
@@ -166,8 +170,8 @@ mod tests {
         }
     }
 
-    /// Goal: paging through any question names each object that is wanted once, in order. Method: random objects that are moved, on
-    /// members of which some lag behind, against a sorted list.
+    /// Goal: paging through any query yields each matching object once, in order. Method: random
+    /// moving objects on members of which some lag, compared with a sorted list.
     #[test]
     fn merged_pages_match_brute_force() {
         let now = UnixMs(1_000_000);
@@ -199,7 +203,7 @@ mod tests {
                 };
                 let is_gone = rng.random_bool(0.15);
                 let set = replicas(&id, &members, 3);
-                // A quorum has it; the last replica may have missed it.
+                // A quorum has the write; one replica may have missed it.
                 let misses = set.len() == 3 && rng.random_bool(0.2);
                 for node in set.iter().skip(usize::from(misses)) {
                     let index = indexes.get_mut(node).unwrap();

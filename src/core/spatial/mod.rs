@@ -1,7 +1,7 @@
-//! Questions about places: which objects are near a point, or in an area.
+//! Spatial queries: the objects near a point or within an area.
 //!
-//! Invariants: the order is that of the distance, then of the ids; what a filter leaves out takes no place of the limit; a page goes on
-//! exactly behind the one before it.
+//! Invariants: results are ordered by distance, then by id; filters apply before the limit; each
+//! page continues exactly after the previous one.
 
 mod density;
 mod fan_out;

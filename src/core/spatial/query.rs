@@ -1,4 +1,4 @@
-//! What can be asked about places, and what is answered.
+//! Spatial query and result types.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -12,28 +12,28 @@ use crate::{
     world::{Area, Position},
 };
 
-/// The most objects of one member's page.
+/// Maximum number of objects in one member's page.
 pub const SPATIAL_PAGE_MAX: usize = 1_000;
 
-/// An object that stands somewhere.
+/// A query hit: an object's id, position and versions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlacedObject {
-    /// Its name.
+    /// The object's id.
     pub id: ObjectId,
-    /// Where it stands.
+    /// The object's position.
     pub at: Position,
-    /// Its height, if it has one.
+    /// The object's height, if it has one.
     pub z: Option<f64>,
-    /// The version of its last move.
+    /// The version of the last move.
     pub moved: Version,
-    /// The version of its value.
+    /// The version of the value.
     pub version: Version,
-    /// The first whole second at which it is absent.
+    /// The expiry time, rounded up to a whole second.
     pub expires_at: Option<UnixSecs>,
 }
 
 impl PlacedObject {
-    /// Says where an object stands; `None` = nowhere.
+    /// Builds the hit for an object; `None` if it has no position.
     pub fn of(object: &Object) -> Option<Self> {
         let position = object.position.as_ref()?;
         let spot = position.spot.as_ref()?;
@@ -52,56 +52,57 @@ impl PlacedObject {
     }
 }
 
-/// The place of an object in the order of a question: the nearer ones come first, and of equally near ones the lower id.
+/// An object's sort key in a query: by distance, then by id. Also serves as the paging cursor.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rank {
-    /// The bits of the square of the distance. It is not negative, so that its bits have its order.
+    /// Bit pattern of the squared distance. For non-negative floats, it sorts like the number.
     square: u64,
-    /// The object.
+    /// The object's id.
     pub id: ObjectId,
 }
 
 impl Rank {
-    /// Makes the rank of an object whose distance has this square.
+    /// Creates a rank from a squared distance and an id.
     pub fn new(square: f64, id: ObjectId) -> Self {
         Self { square: square.abs().to_bits(), id }
     }
 
-    /// Returns the distance.
+    /// Returns the distance from the query point.
     pub fn distance(&self) -> f64 {
         self.square().sqrt()
     }
 
-    /// Returns the square of the distance.
+    /// Returns the squared distance from the query point.
     pub fn square(&self) -> f64 {
         f64::from_bits(self.square)
     }
 }
 
-/// A question about places.
+/// A query for objects by position.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SpatialQuery {
-    /// From where the distance counts; `None` = nothing is nearer than another, and the order is that of the ids.
+    /// The point from which distances are measured. With `None`, results are ordered by id.
     pub from: Option<Position>,
-    /// Where the objects have to stand; `None` = anywhere.
+    /// The area that the objects must lie in; `None` means anywhere.
     pub area: Option<Area>,
-    /// What the ids start with.
+    /// Only ids with this prefix match.
     pub prefix: String,
-    /// The least and the greatest height. An object without one has none of them.
+    /// The minimum and maximum height, inclusive. An object without a height matches only if
+    /// neither is set.
     pub heights: (Option<f64>, Option<f64>),
-    /// Behind which object it goes on.
+    /// Exclusive cursor: the page starts after this rank.
     pub after: Option<Rank>,
-    /// The most objects.
+    /// Maximum number of objects.
     pub limit: usize,
 }
 
 impl SpatialQuery {
-    /// Asks for the objects near a point, nearest first.
+    /// Creates a query for the objects near a point, nearest first.
     pub fn near(from: Position, limit: usize) -> Self {
         Self { from: Some(from), ..Self::anywhere(limit) }
     }
 
-    /// Asks for the objects in an area, in the order of their ids.
+    /// Creates a query for the objects in an area, ordered by id.
     pub fn within(area: Area, limit: usize) -> Self {
         Self { area: Some(area), ..Self::anywhere(limit) }
     }
@@ -111,34 +112,34 @@ impl SpatialQuery {
         Self { from: None, area: None, prefix, heights, after: None, limit }
     }
 
-    /// Returns a number that tells this question from others, wherever a page of it begins and however many objects it has.
+    /// Returns a hash that identifies the query, independent of its cursor and limit.
     pub fn fingerprint(&self) -> u64 {
         let Self { from, area, prefix, heights, .. } = self;
         xxh3_64(format!("{from:?} {area:?} {prefix:?} {heights:?}").as_bytes())
     }
 
-    /// Returns the place of an object in the order.
+    /// Returns an object's rank in this query.
     pub fn rank(&self, item: &PlacedObject) -> Rank {
         let (square, id) = self.order(item);
         Rank { square, id: id.clone() }
     }
 
-    /// The same only to compare it: the id is not copied.
+    /// Like `rank`, but borrows the id, for comparisons.
     pub(super) fn order<'a>(&self, item: &'a PlacedObject) -> (u64, &'a ObjectId) {
         (self.from.map_or(0.0, |from| from.distance_squared(item.at)).abs().to_bits(), &item.id)
     }
 
-    /// Tells whether an object comes behind a place of the order.
+    /// Returns whether an object sorts after `rank`.
     pub(super) fn is_after(&self, item: &PlacedObject, rank: &Rank) -> bool {
         self.order(item) > (rank.square, &rank.id)
     }
 
-    /// Tells whether an object comes behind the pages before.
+    /// Returns whether an object sorts after the query's cursor.
     pub(super) fn is_after_cursor(&self, item: &PlacedObject) -> bool {
         self.after.as_ref().is_none_or(|after| self.is_after(item, after))
     }
 
-    /// Tells whether an object is wanted, wherever a page begins.
+    /// Returns whether an object matches the query's filters, ignoring the cursor.
     pub fn wants(&self, item: &PlacedObject, now: UnixMs) -> bool {
         let (min, max) = self.heights;
         let is_high = match item.z {
@@ -153,46 +154,46 @@ impl SpatialQuery {
     }
 }
 
-/// A part of the objects that are wanted, in their order.
+/// A page of query results.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct SpatialPage {
-    /// The objects.
+    /// The matching objects, in rank order.
     pub items: Vec<PlacedObject>,
-    /// Behind which one the next page begins; `None` on the last one.
+    /// The cursor for the next page; `None` on the last one.
     pub next: Option<Rank>,
 }
 
-/// What a node has of that; `None` = it does not know yet, since it has just started.
+/// One node's page; `None` if the node has just started and its index is not ready.
 pub type SpatialResponse = Option<SpatialPage>;
 
-/// What a group asks another one about places.
+/// A spatial request from one group to another.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum GroupSpatialRequest {
-    /// Which of its objects are wanted. Answered with [`GroupSpatialResponse::Found`].
+    /// Runs a query over the group's objects. Response: [`GroupSpatialResponse::Found`].
     Find {
-        /// Which ones.
+        /// The query to run.
         query: SpatialQuery,
-        /// Whether every write counts that was acknowledged before.
+        /// Whether the result must reflect every write acknowledged before the request.
         is_safe: bool,
     },
-    /// How many of them stand where. Answered with [`GroupSpatialResponse::Counted`].
+    /// Asks for the density of the group's objects. Response: [`GroupSpatialResponse::Counted`].
     Count,
 }
 
-/// What it answers.
+/// The response to a [`GroupSpatialRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum GroupSpatialResponse {
-    /// The objects.
+    /// The matching objects.
     Found(PartialSpatialPage),
-    /// About how many there are.
+    /// Approximate object counts per grid square.
     Counted(Density),
 }
 
-/// What a group has found.
+/// One group's page, and whether it is complete.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PartialSpatialPage {
-    /// The objects that live there.
+    /// The matching objects whose home is that group.
     pub page: SpatialPage,
-    /// Whether enough of its members have answered.
+    /// Whether enough of the group's members responded.
     pub is_complete: bool,
 }

@@ -1,6 +1,6 @@
-//! Areas that are asked about: a box, a circle, or a polygon that does not cross itself. The border belongs to an area.
+//! Query areas: a box, a circle or a simple polygon. An area includes its border.
 //!
-//! Which side of a line a point is on is told exactly, so that no rounding puts a corner both inside and outside.
+//! Orientation tests use exact arithmetic, so rounding never puts a corner both inside and outside.
 
 use robust::{Coord, orient2d};
 use serde::{Deserialize, Serialize};
@@ -8,89 +8,90 @@ use thiserror::Error;
 
 use super::Position;
 
-/// The most corners of a polygon.
+/// Maximum number of corners of a polygon.
 pub const CORNERS_MAX: usize = 1_000;
-/// How far from 0 a coordinate of an area may be. Worlds are smaller.
+/// Maximum absolute value of an area's coordinates. Worlds are smaller.
 const COORDINATE_MAX: f64 = 1e12;
 
-/// A rectangle along the axes.
+/// An axis-aligned rectangle.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Bounds {
-    /// The corner with the least x and y.
+    /// The corner with the minimum x and y.
     pub min: Position,
-    /// The corner with the greatest x and y.
+    /// The corner with the maximum x and y.
     pub max: Position,
 }
 
-/// All that is at most so far from a point.
+/// All points within a radius of a centre.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Circle {
-    /// The point.
+    /// The centre of the circle.
     pub centre: Position,
-    /// How far.
+    /// The maximum distance from the centre, inclusive.
     pub radius: f64,
 }
 
-/// An area as somebody gives it, not checked.
+/// An unvalidated area. [`Area::new`] validates it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Shape {
-    /// A rectangle along the axes.
+    /// An axis-aligned rectangle.
     Box(Bounds),
     /// A circle.
     Circle(Circle),
-    /// A polygon, by its corners in either direction. The last one may be the first one again.
+    /// A polygon, given by its corners in either winding order. The last corner may repeat the
+    /// first.
     Polygon(Vec<Position>),
 }
 
-/// An area. Also one that comes from another node was checked.
+/// A validated area. Deserialization validates it too.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Shape", into = "Shape")]
 pub struct Area {
     shape: Shape,
-    bounds: Bounds, // invariant: the least ones around the shape
+    bounds: Bounds, // invariant: the shape's bounding box
 }
 
-/// Why something is no area.
+/// Reason why a [`Shape`] is not a valid area.
 #[derive(Debug, Clone, PartialEq, Error)]
 pub enum AreaError {
-    /// A number that is none, or that is in no world.
-    #[error("{given} is no coordinate of an area: it is not between -1e12 and 1e12")]
+    /// A coordinate is NaN or out of range.
+    #[error("{given} is not a valid coordinate of an area: it is not between -1e12 and 1e12")]
     Coordinate {
-        /// The refused number.
+        /// The rejected coordinate.
         given: f64,
     },
-    /// A box whose corners are the wrong way round.
+    /// A box's `min` exceeds its `max`.
     #[error(
         "the box from ({}, {}) to ({}, {}) has no inside: the corner with the lower x and y comes first",
         .0.min.x, .0.min.y, .0.max.x, .0.max.y
     )]
     Inverted(Bounds),
-    /// A radius below 0, too large, or none.
+    /// The radius is negative, too large or NaN.
     #[error("the radius {given} is not between 0 and 1e12")]
     Radius {
-        /// The refused radius.
+        /// The rejected radius.
         given: f64,
     },
-    /// Too few corners, or too many.
+    /// A polygon has too few or too many corners.
     #[error("a polygon has 3 to {CORNERS_MAX} corners, this one has {given}")]
     Corners {
-        /// How many were given.
+        /// The number of corners given.
         given: usize,
     },
-    /// Two sides of a polygon meet where they should not.
+    /// A polygon intersects itself.
     #[error(
         "the polygon crosses or touches itself: its sides {one} and {other} meet (side 1 goes from corner 1 to corner 2)"
     )]
     Crossed {
-        /// The first side, from 1.
+        /// The first of the intersecting sides, counted from 1.
         one: usize,
-        /// The other one.
+        /// The second of the intersecting sides, counted from 1.
         other: usize,
     },
 }
 
 impl Bounds {
-    /// Returns the least bounds around some points; `None` without any.
+    /// Returns the bounding box of `points`; `None` if there are none.
     pub fn around(points: impl IntoIterator<Item = Position>) -> Option<Self> {
         let mut points = points.into_iter();
         let first = points.next()?;
@@ -101,12 +102,12 @@ impl Bounds {
         }))
     }
 
-    /// Tells whether a point lies in it.
+    /// Returns whether the rectangle contains a point.
     pub fn contains(&self, point: Position) -> bool {
         (self.min.x..=self.max.x).contains(&point.x) && (self.min.y..=self.max.y).contains(&point.y)
     }
 
-    /// Tells whether two have a point in common.
+    /// Returns whether two rectangles have a point in common.
     pub fn touches(&self, other: &Self) -> bool {
         self.min.x <= other.max.x
             && other.min.x <= self.max.x
@@ -114,7 +115,7 @@ impl Bounds {
             && other.min.y <= self.max.y
     }
 
-    /// Returns the square of how far a point is from it; 0 inside.
+    /// Returns the squared distance to a point; 0 if the point is inside.
     pub fn distance_squared(&self, point: Position) -> f64 {
         let x = point.x.max(self.min.x).min(self.max.x);
         let y = point.y.max(self.min.y).min(self.max.y);
@@ -127,7 +128,7 @@ impl Bounds {
         self.distance_squared(point)
     }
 
-    /// Returns its corners, in order.
+    /// Returns the corners, anticlockwise from `min`.
     pub fn corners(&self) -> [Position; 4] {
         let Self { min, max } = *self;
         [min, Position { x: max.x, y: min.y }, max, Position { x: min.x, y: max.y }]
@@ -149,10 +150,11 @@ impl From<Area> for Shape {
 }
 
 impl Area {
-    /// Takes a shape as an area.
+    /// Validates a shape.
     ///
     /// # Errors
-    /// Names the value that no area can have.
+    /// Fails if a coordinate or radius is out of range, a box is inverted, or a polygon intersects
+    /// itself or has too few or too many corners.
     pub fn new(shape: Shape) -> Result<Self, AreaError> {
         match shape {
             Shape::Box(bounds) => {
@@ -187,17 +189,17 @@ impl Area {
         }
     }
 
-    /// Returns its shape.
+    /// Returns the area's shape.
     pub fn shape(&self) -> &Shape {
         &self.shape
     }
 
-    /// Returns the least bounds around it.
+    /// Returns the area's bounding box.
     pub fn bounds(&self) -> Bounds {
         self.bounds
     }
 
-    /// Tells whether a point lies in it.
+    /// Returns whether the area contains a point.
     pub fn contains(&self, point: Position) -> bool {
         match &self.shape {
             Shape::Box(bounds) => bounds.contains(point),
@@ -208,7 +210,7 @@ impl Area {
         }
     }
 
-    /// Tells whether it has a point in common with a rectangle.
+    /// Returns whether the area has a point in common with a rectangle.
     pub fn touches(&self, bounds: &Bounds) -> bool {
         match &self.shape {
             Shape::Box(own) => own.touches(bounds),
@@ -219,7 +221,7 @@ impl Area {
         }
     }
 
-    /// Tells whether it has a point in common with a polygon that does not cross itself.
+    /// Returns whether the area has a point in common with a simple polygon.
     pub(super) fn touches_polygon(&self, corners: &[Position]) -> bool {
         let Some(bounds) = Bounds::around(corners.iter().copied()) else { return false };
         if !self.bounds.touches(&bounds) {
@@ -241,7 +243,7 @@ impl Circle {
         self.centre.distance_squared(point) <= self.radius * self.radius
     }
 
-    /// Tells whether it has a point in common with a side.
+    /// Returns whether the circle has a point in common with a line segment.
     fn intersects_side(&self, (a, b): Side) -> bool {
         let (dx, dy) = (b.x - a.x, b.y - a.y);
         let along = (self.centre.x - a.x) * dx + (self.centre.y - a.y) * dy;
@@ -251,7 +253,7 @@ impl Circle {
     }
 }
 
-/// A side, from one corner to the next.
+/// A line segment from one corner to the next.
 type Side = (Position, Position);
 
 /// Returns the sides of a polygon, in the order of its corners.
@@ -260,26 +262,27 @@ fn sides(corners: impl Iterator<Item = Position> + Clone) -> impl Iterator<Item 
     corners.zip(next)
 }
 
-/// Tells on which side of a line from `a` to `b` a point is: above 0 = left, 0 = on it. Exact.
+/// Exact orientation of `point` relative to the line from `a` to `b`: positive means left, 0 means
+/// collinear.
 fn orientation(a: Position, b: Position, point: Position) -> f64 {
     let [a, b, point] = [a, b, point].map(|Position { x, y }| Coord { x, y });
     orient2d(a, b, point)
 }
 
-/// Tells whether two sides have a point in common.
+/// Returns whether two segments have a point in common.
 fn segments_intersect((a, b): Side, (c, d): Side) -> bool {
     let spans = |a: Position, b: Position| Bounds {
         min: Position { x: a.x.min(b.x), y: a.y.min(b.y) },
         max: Position { x: a.x.max(b.x), y: a.y.max(b.y) },
     };
-    // Both ends strictly on one side: it does not reach the line of the other one.
+    // A segment with both ends strictly on one side does not reach the other's line.
     let parts = |side: (f64, f64)| (side.0 > 0.0 && side.1 > 0.0) || (side.0 < 0.0 && side.1 < 0.0);
     spans(a, b).touches(&spans(c, d))
         && !parts((orientation(a, b, c), orientation(a, b, d)))
         && !parts((orientation(c, d, a), orientation(c, d, b)))
 }
 
-/// Tells whether a point lies in a polygon, by how many sides are crossed on the way out.
+/// Point-in-polygon test by ray casting. The border counts as inside.
 fn encloses(corners: impl Iterator<Item = Position> + Clone, point: Position) -> bool {
     let mut is_inside = false;
     for (a, b) in sides(corners) {
@@ -293,7 +296,8 @@ fn encloses(corners: impl Iterator<Item = Position> + Clone, point: Position) ->
     is_inside
 }
 
-/// Tells whether two polygons have a point in common: a corner of one lies in the other, or sides cross.
+/// Returns whether two polygons have a point in common: a corner of one lies in the other, or two
+/// sides intersect.
 fn polygons_intersect(one: &[Position], other: &[Position]) -> bool {
     let lies_in = |corners: &[Position], of: &[Position]| {
         corners.first().is_some_and(|corner| encloses(of.iter().copied(), *corner))
@@ -311,7 +315,7 @@ fn check(points: impl IntoIterator<Item = Position>) -> Result<(), AreaError> {
     wrong.map_or(Ok(()), |given| Err(AreaError::Coordinate { given }))
 }
 
-/// Checks that a polygon meets itself nowhere but at its corners, where two sides do.
+/// Checks that a polygon is simple: only adjacent sides meet, and only at their shared corner.
 fn check_simple(corners: &[Position]) -> Result<(), AreaError> {
     let sides = || sides(corners.iter().copied()).enumerate();
     for (one, side) in sides() {
@@ -320,7 +324,7 @@ fn check_simple(corners: &[Position]) -> Result<(), AreaError> {
             let is_last = one == 0 && other + 1 == corners.len();
             let is_crossed = match (is_next, is_last) {
                 (false, false) => segments_intersect(side, next),
-                // Neighbours share a corner, and may not lie on each other.
+                // Adjacent sides share a corner, but must not overlap.
                 (true, _) => doubles_back(side.0, side.1, next.1),
                 (false, true) => doubles_back(next.0, side.0, side.1),
             };
@@ -332,7 +336,7 @@ fn check_simple(corners: &[Position]) -> Result<(), AreaError> {
     Ok(())
 }
 
-/// Tells whether the way from `a` over `b` to `c` turns back onto itself, or stands still.
+/// Returns whether the path `a`, `b`, `c` reverses onto itself or has a zero-length side.
 fn doubles_back(a: Position, b: Position, c: Position) -> bool {
     let turns_back = (a.x - b.x) * (c.x - b.x) + (a.y - b.y) * (c.y - b.y) > 0.0;
     a == b || b == c || (turns_back && orientation(a, b, c) == 0.0)
@@ -362,7 +366,7 @@ mod tests {
         assert!(text(circle(f64::NAN)).contains("radius NaN"));
         assert!(text(Area::new(Shape::Box(bounds((2.0, 0.0), (1.0, 5.0))))).contains("no inside"));
         let infinite = bounds((0.0, 0.0), (f64::INFINITY, 5.0));
-        assert!(text(Area::new(Shape::Box(infinite))).contains("inf is no coordinate"));
+        assert!(text(Area::new(Shape::Box(infinite))).contains("inf is not a valid coordinate"));
         assert!(text(polygon(&[(0.0, 0.0), (1.0, f64::NAN), (2.0, 2.0)])).contains("NaN"));
         assert!(text(polygon(&[(0.0, 0.0), (1.0, 1.0)])).contains("this one has 2"));
         let many: Vec<_> = (0..1_001).map(|n| (f64::from(n), f64::from(n * n))).collect();

@@ -1,39 +1,40 @@
-//! The groups' cells: each point of the world belongs to the group whose site is nearest.
+//! Voronoi cells: each point of the world belongs to the group whose site is nearest.
 //!
-//! A cell is what is left of the world's rectangle when all that is nearer to another site is cut off. Which sites to begin with, a
-//! triangulation proposes. All others that could reach the cell are looked at afterwards, so that what it proposes decides how long
-//! this takes, and nothing else.
+//! A cell is the world's rectangle clipped by the bisectors with other sites. A Delaunay
+//! triangulation proposes the sites to clip by first. All other sites within reach are checked
+//! afterwards, so the triangulation affects only speed, not the result.
 
 use std::collections::BTreeSet;
 
 use super::{Area, Bounds, Extent, Position, Shape, World};
 
-/// Sides shorter than this part of the world's longer side are corners in which several cells meet: rounding made them.
+/// Edges shorter than this fraction of the world's longer side are rounding artefacts at vertices
+/// where several cells meet.
 const EDGE_EPSILON: f64 = 1e-12;
 
-/// Where a group stands.
+/// A group's position in the world.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Site {
-    /// The group.
+    /// The group's name.
     pub group: String,
-    /// Its place.
+    /// The group's position.
     pub at: Position,
 }
 
-/// What belongs to one group.
+/// One group's Voronoi cell.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cell {
-    /// The group and its place.
+    /// The group and its position.
     pub site: Site,
-    /// The corners of the cell, with x to the right and y up anticlockwise. None, if another group has the same site and comes first
-    /// by name.
+    /// The cell's corners, anticlockwise with x to the right and y up. Empty if another group has
+    /// the same site and a lower name.
     pub corners: Vec<Position>,
-    /// The groups whose cells have a side in common with this one, by name.
+    /// The groups whose cells share an edge with this one, sorted by name.
     pub neighbours: Vec<String>,
 }
 
 impl Cell {
-    /// Returns the squares of the world that it touches.
+    /// Returns the grid squares that the cell touches.
     pub fn extent(&self, world: World) -> Extent {
         Extent::find(world, |square| {
             let square = Area::new(Shape::Box(*square));
@@ -42,22 +43,23 @@ impl Cell {
     }
 }
 
-/// The cells of a world, by the names of their groups.
+/// All cells of a world, sorted by group name.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Cells {
     cells: Vec<Cell>, // invariant: sorted by name, no name twice
 }
 
-/// A corner of a cell in the making.
+/// A corner of a cell under construction.
 #[derive(Debug, Clone, Copy)]
 struct Corner {
     at: Position,
-    /// The site beyond the side that begins here; `None` = the end of the world.
+    /// The site across the edge that starts here; `None` at the world's border.
     neighbour: Option<usize>,
 }
 
 impl Cells {
-    /// Divides the world among the sites. Those that are not in it get nothing; of sites with one name the first one counts.
+    /// Partitions the world among the sites. Sites outside the world are ignored; of several with
+    /// the same name, the first counts.
     pub fn new(world: World, sites: impl IntoIterator<Item = Site>) -> Self {
         let is_in = |site: &Site| world.position(site.at.x, site.at.y).is_ok();
         let mut sites: Vec<_> = sites.into_iter().filter(is_in).collect();
@@ -73,7 +75,8 @@ impl Cells {
             for (corner, next) in corners.iter().zip(next) {
                 let is_long = corner.at.distance_squared(next.at) > least * least;
                 if let Some(neighbour) = corner.neighbour.filter(|_| is_long) {
-                    // Both ways: one of the two cells may see the side a little shorter.
+                    // Insert both directions: rounding may make the edge too short in one of the
+                    // two cells.
                     borders.extend([(own, neighbour), (neighbour, own)]);
                 }
             }
@@ -89,14 +92,14 @@ impl Cells {
         Self { cells: cells.collect() }
     }
 
-    /// Returns the group to which a point belongs: the one with the nearest site, of equally near ones the first by name. Without
-    /// sites there is none.
+    /// Returns the site nearest to a point, with ties broken by name; `None` if there are no sites.
     pub fn owner(&self, of: Position) -> Option<&Site> {
         let sites = self.cells.iter().map(|cell| &cell.site);
         sites.min_by(|a, b| a.at.distance_squared(of).total_cmp(&b.at.distance_squared(of)))
     }
 
-    /// Returns the group to which a point belongs, if it is another one and well nearer: see [`Position::is_nearer_by_margin`].
+    /// Returns the site nearest to a point, if it is nearer than that of `group` by the margin: see
+    /// [`Position::is_nearer_by_margin`].
     pub fn better_owner(&self, group: &str, of: Position, margin: f64) -> Option<&Site> {
         let own = &self.get(group)?.site;
         self.owner(of).filter(|owner| of.is_nearer_by_margin(owner.at, own.at, margin))
@@ -122,7 +125,7 @@ impl Cells {
 /// Returns the corners of each site's cell.
 fn voronoi_cells(world: World, sites: &[Position]) -> Vec<Vec<Corner>> {
     let mut proposed = delaunay_neighbours(world, sites);
-    // By x, so that those near a site are those beside it here.
+    // Sort by x, so that the sweep from each site can stop at its reach.
     let mut by_x: Vec<_> = sites.iter().copied().enumerate().collect();
     by_x.sort_by(|(_, a), (_, b)| a.x.total_cmp(&b.x));
     let mut cells = vec![Vec::new(); sites.len()];
@@ -151,9 +154,9 @@ fn voronoi_cells(world: World, sites: &[Position]) -> Vec<Vec<Corner>> {
     cells
 }
 
-/// Returns for each site those that are likely to be beside it.
+/// Returns each site's likely neighbours.
 fn delaunay_neighbours(world: World, sites: &[Position]) -> Vec<BTreeSet<usize>> {
-    // What is almost the same vanishes in a triangulation, depending on how large the numbers are.
+    // Normalize, since the triangulation drops near-duplicate points depending on their magnitude.
     let side = world.width.max(world.height);
     let scaled = |site: &Position| delaunator::Point { x: site.x / side, y: site.y / side };
     let points: Vec<_> = sites.iter().map(scaled).collect();
@@ -167,12 +170,12 @@ fn delaunay_neighbours(world: World, sites: &[Position]) -> Vec<BTreeSet<usize>>
     proposed
 }
 
-/// A cell in the making.
+/// A cell under construction.
 struct CellBuilder {
     index: usize,
     site: Position,
     corners: Vec<Corner>,
-    /// Sites that are farther away take nothing of it: twice the way to its farthest corner.
+    /// Twice the distance to the farthest corner. Sites farther away cannot clip the cell.
     reach: f64,
 }
 
@@ -188,21 +191,22 @@ impl CellBuilder {
 
     fn measure(&mut self) {
         let squares = self.corners.iter().map(|corner| corner.at.distance_squared(self.site));
-        // A little more than it is, for what is rounded.
+        // The factor is slightly above 2 to allow for rounding.
         self.reach = 2.000_001 * squares.fold(0.0, f64::max).sqrt();
     }
 
-    /// Cuts off what is nearer to another site.
+    /// Clips off the part of the cell that is nearer to another site.
     fn cut(&mut self, index: usize, site: Position) {
         if site == self.site {
-            // The first one by name has it all.
+            // Of coincident sites, the first by name gets the whole cell.
             if index < self.index {
                 self.corners.clear();
                 self.reach = 0.0;
             }
             return;
         }
-        // The same numbers from either side, with the other sign: both cells end at one line.
+        // Both cells compute the same numbers with opposite signs, so they end at exactly the same
+        // line.
         let (dx, dy) = (site.x - self.site.x, site.y - self.site.y);
         let middle = Position { x: (site.x + self.site.x) / 2.0, y: (site.y + self.site.y) / 2.0 };
         let across = |at: Position| (at.x - middle.x) * dx + (at.y - middle.y) * dy;
@@ -221,12 +225,13 @@ impl CellBuilder {
                 let along = |a: f64, b: f64| a + part * (b - a);
                 let at =
                     Position { x: along(corner.at.x, next.at.x), y: along(corner.at.y, next.at.y) };
-                // On the way out the side along the cut begins; on the way in, the rest of this one.
+                // Leaving the half-plane starts an edge along the cut; entering it resumes the
+                // current edge.
                 let across = if a > 0.0 { corner.neighbour } else { Some(index) };
                 left.push(Corner { at, neighbour: across });
             }
         }
-        // A side without a length is none.
+        // Drop zero-length edges.
         let next: Vec<_> =
             left.iter().cycle().skip(1).take(left.len()).map(|next| next.at).collect();
         let mut next = next.into_iter();
@@ -252,7 +257,7 @@ mod tests {
         positions.iter().enumerate().map(site).collect()
     }
 
-    /// Twice the area, seen from the site: large coordinates would round it away.
+    /// Shoelace formula, relative to the site: large coordinates would lose precision.
     fn cell_area(cell: &Cell) -> f64 {
         let corners: Vec<_> = cell.corners.iter().collect();
         let from = |corner: &Position| (corner.x - cell.site.at.x, corner.y - cell.site.at.y);
@@ -266,7 +271,7 @@ mod tests {
         doubled / 2.0
     }
 
-    /// Sites as they are hard to divide a world among, and the world.
+    /// Generates a world with a degenerate or otherwise difficult set of sites.
     fn random_sites(rng: &mut SmallRng) -> (&'static str, World, Vec<Position>) {
         let side = [1e-3, 1.0, 10.0, 1e3, 1e9][rng.random_range(0..5)];
         let world = World { width: side, height: side * [1.0, 0.01, 7.0][rng.random_range(0..3)] };
@@ -293,8 +298,8 @@ mod tests {
             }),
             3 => ("row", scattered.iter().map(|site| at(site.x, one.y)).collect()),
             4 => ("column", scattered.iter().map(|site| at(one.x, site.y)).collect()),
-            5 => ("one place", vec![one; count]),
-            6 => ("almost one place", {
+            5 => ("coincident", vec![one; count]),
+            6 => ("almost coincident", {
                 let mut by = || rng.random_range(-3..=3) as f64 * 1e-12;
                 (0..count).map(|_| inside(at(one.x + by(), one.y + by()))).collect()
             }),
@@ -339,7 +344,7 @@ mod tests {
                 let owner = cells.owner(at(x, y)).unwrap();
                 let near = Circle { centre: at(x, y), radius: 1e-9 * side };
                 let near = Area::new(Shape::Circle(near)).unwrap();
-                // The owner may have the same place as another one, whose cell is empty.
+                // The owner may coincide with another site, whose cell is empty.
                 let is_its = cells.touching(&near).any(|cell| {
                     let apart = cell.site.at.distance_squared(owner.at).sqrt();
                     apart <= 1e-9 * side

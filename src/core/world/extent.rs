@@ -1,26 +1,27 @@
-//! In which parts of the world the objects of a group stand: the squares of a coarse grid. So it is small, it seldom changes though the
-//! objects move, and what several members say is put together by putting the squares together.
+//! Extent: the squares of a coarse grid that contain a group's objects. It is small, rarely changes
+//! as objects move, and the members' extents merge by union.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Bounds, Position, World};
 use crate::model::time::MonotonicUs;
 
-/// How many squares there are along each side of the world.
+/// Number of grid squares along each side of the world.
 const SIDE: u8 = 32;
-/// For how long a square counts at least after something stood in it.
+/// Minimum time for which a square stays in the extent after it was last occupied.
 const RETENTION_US: u64 = 300_000_000;
 
-/// Some squares of the world: a number for each row from the bottom, with a bit for each column from the left.
+/// A set of grid squares: one bitmap per row from the bottom, with one bit per column from the
+/// left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Extent([u32; SIDE as usize]);
 
-/// Returns where a column or a row begins.
+/// Returns the coordinate at which a column or row starts.
 fn edge(side: f64, at: u8) -> f64 {
     side * f64::from(at) / f64::from(SIDE)
 }
 
-/// Returns the columns, or the rows, that a part of a side touches.
+/// Returns the bitmap of the columns or rows that the interval `from..=to` touches.
 fn touched(side: f64, from: f64, to: f64) -> u32 {
     let touches = |at: &u8| edge(side, *at) <= to && edge(side, at + 1) >= from;
     (0..SIDE).filter(touches).fold(0, |touched, at| touched | 1 << at)
@@ -41,10 +42,11 @@ impl Extent {
         extent
     }
 
-    /// Finds the squares in which something stands. `is_occupied` tells whether anything stands in a rectangle; it may say yes too often.
+    /// Finds the occupied squares by quadtree subdivision. `is_occupied` tests a rectangle and may
+    /// return false positives.
     pub fn find(world: World, mut is_occupied: impl FnMut(&Bounds) -> bool) -> Self {
         let mut extent = Self::default();
-        // Parts of the world that are still to be looked at: column, row, and how many squares along each side.
+        // Regions left to test: column, row, and side length in squares.
         let mut parts = vec![(0, 0, SIDE)];
         while let Some((column, row, size)) = parts.pop() {
             let corner =
@@ -68,24 +70,25 @@ impl Extent {
         extent
     }
 
-    /// Returns what signatures are made of.
+    /// Returns the encoding used in signatures.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.0.map(u32::to_be_bytes).concat()
     }
 
-    /// Returns the squares of both.
+    /// Returns the union of two extents.
     #[must_use]
     pub fn union(mut self, other: &Self) -> Self {
         self.0.iter_mut().zip(other.0).for_each(|(row, other)| *row |= other);
         self
     }
 
-    /// Tells whether two have a square in common.
+    /// Returns whether two extents have a square in common.
     pub fn intersects(&self, other: &Self) -> bool {
         self.0.iter().zip(other.0).any(|(row, other)| row & other != 0)
     }
 
-    /// Returns the square of how far a point is from the nearest of these squares; infinite if there are none.
+    /// Returns the squared distance from a point to the nearest square; infinite if the extent is
+    /// empty.
     pub fn distance_squared(&self, world: World, point: Position) -> f64 {
         let axis_distance = |side: f64, at: u8, to: f64| {
             let nearest = to.max(edge(side, at)).min(edge(side, at + 1));
@@ -101,18 +104,18 @@ impl Extent {
     }
 }
 
-/// In which squares the objects of a node stood lately. New ones count at once, others only go after minutes: so what walks to and fro
-/// over an edge is no news.
+/// The squares that a node's objects occupied recently. Squares are added at once but removed only
+/// after minutes, so an object that oscillates across an edge causes no updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RecentExtent {
     now: Extent,
     before: Extent,
-    /// Since when `now` is gathered.
+    /// Start of the period that `now` covers.
     since: MonotonicUs,
 }
 
 impl RecentExtent {
-    /// Takes note of where the objects stand, and returns where they do or did lately.
+    /// Adds the current extent and returns the recent one.
     pub fn observe(&mut self, now: MonotonicUs, extent: &Extent) -> Extent {
         if now.since(self.since) >= RETENTION_US {
             (self.before, self.now, self.since) = (self.now, Extent::default(), now);
@@ -132,7 +135,8 @@ mod tests {
         extent.0.iter().map(|row| row.count_ones()).sum()
     }
 
-    /// Goal: whoever is left out has nothing there. Method: random objects and rectangles, also on the edges of the grid.
+    /// Goal: a group that is pruned has no object in the area. Method: random objects and
+    /// rectangles, including on grid edges.
     #[test]
     fn extent_covers_every_object_in_area() {
         for seed in 0..2_000 {

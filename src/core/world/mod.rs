@@ -1,5 +1,5 @@
-//! The virtual world: a rectangle from (0, 0) to (width, height), the positions inside it, the groups' cells, areas that are asked
-//! about, and where the objects of a group stand.
+//! Geometry of the virtual world, a rectangle from (0, 0) to (width, height): positions, the
+//! groups' cells, query areas and extents.
 
 mod area;
 mod cells;
@@ -14,7 +14,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// A point of the world.
+/// A point in the world.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub struct Position {
     /// From 0 to the world's width.
@@ -24,13 +24,14 @@ pub struct Position {
 }
 
 impl Position {
-    /// Returns the square of how far apart two positions are.
+    /// Returns the squared distance between two positions.
     pub fn distance_squared(self, other: Position) -> f64 {
         (self.x - other.x).powi(2) + (self.y - other.y).powi(2)
     }
 
-    /// Tells whether a site is nearer than another one by a part of the way (`spatial.margin`). Only then does a node or an object go
-    /// there: so nothing swings that walks along a border.
+    /// Returns whether `site` is nearer than `than` by the fraction `margin` of the distance
+    /// (`spatial.margin`). A node or an object changes groups only then; this hysteresis prevents
+    /// flapping along a border.
     pub fn is_nearer_by_margin(self, site: Position, than: Position, margin: f64) -> bool {
         self.distance_squared(site) < (1.0 - margin).powi(2) * self.distance_squared(than)
     }
@@ -48,12 +49,12 @@ impl Position {
     }
 }
 
-/// The world's sides.
+/// The dimensions of the world.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct World {
-    /// Its extent in x.
+    /// The size along x.
     pub width: f64,
-    /// Its extent in y.
+    /// The size along y.
     pub height: f64,
 }
 
@@ -63,27 +64,27 @@ impl fmt::Display for World {
     }
 }
 
-/// A point outside the world, or no point at all.
+/// A point that is outside the world or NaN.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[error(
     "the position ({x}, {y}) is not in the world, which reaches from (0, 0) to ({width}, {height})"
 )]
 pub struct PositionError {
-    /// The refused x.
+    /// The rejected x coordinate.
     pub x: f64,
-    /// The refused y.
+    /// The rejected y coordinate.
     pub y: f64,
-    /// The world's extent in x.
+    /// The world's width.
     pub width: f64,
-    /// The world's extent in y.
+    /// The world's height.
     pub height: f64,
 }
 
 impl World {
-    /// Takes a point as a position. The border belongs to the world; NaN does not.
+    /// Validates a point. The world includes its border.
     ///
     /// # Errors
-    /// Names the point and the world's sides.
+    /// Fails if the point is outside the world or a coordinate is NaN.
     pub fn position(self, x: f64, y: f64) -> Result<Position, PositionError> {
         let World { width, height } = self;
         if (0.0..=width).contains(&x) && (0.0..=height).contains(&y) {
