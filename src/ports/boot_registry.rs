@@ -1,4 +1,5 @@
-//! Keeps what nodes know of each other's starts, so that state which is used again is found out (rules 16 to 20).
+//! Port of the boot registry, which tracks other nodes' boots to detect rolled-back and cloned
+//! state (rules 16 to 20).
 
 use futures::future::BoxFuture;
 
@@ -7,26 +8,27 @@ use nomad_core::{
     model::node_id::NodeId,
 };
 
-/// What a node says of starts along with what it sends.
+/// Boot information piggybacked on a batch of frames.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BootUpdate {
-    /// How far it is. Nothing that leaves with this depends on anything later.
+    /// The sender's durable sequence numbers. Nothing in the batch depends on later state.
     pub durable_seq: DurableSeq,
-    /// What it knows of others and has not said on this link yet.
+    /// Boot records of other nodes that were not sent on this link yet.
     pub known: Vec<BootRecord>,
-    /// Where the next news go on.
+    /// The `since` argument for the next update.
     pub revision: u64,
 }
 
-/// The keeper. All calls but [`acknowledge`](Self::note) return at once.
+/// Tracks boots. All calls except [`acknowledge`](Self::acknowledge) return immediately.
 pub trait BootTracker: Send + Sync + 'static {
-    /// Says what this node is, with the marks that are durable now.
+    /// Returns this node's introduction, with its current durable sequence numbers.
     fn introduce(&self) -> BootIntroduction;
 
-    /// Returns what is on record of a node.
+    /// Returns the recorded boot of a node.
     fn record(&self, node: NodeId) -> Option<BootRecord>;
 
-    /// Looks at what a node says of itself. `record_at_hello` was on record of it when this side spoke first.
+    /// Verifies a node's introduction. `record_at_hello` is its record at the time when this side
+    /// sent its hello.
     fn verify(
         &self,
         node: NodeId,
@@ -34,26 +36,30 @@ pub trait BootTracker: Send + Sync + 'static {
         record_at_hello: Option<BootRecord>,
     ) -> BootVerdict;
 
-    /// Takes note of a start that may be noted, and ends once that is durable.
-    ///
-    /// The error is why it is not.
+    /// Acknowledges a boot that has passed verification. Completes once the acknowledgement is
+    /// durable, or with the reason why it failed.
     fn acknowledge(
         &self,
         node: NodeId,
         introduction: BootIntroduction,
     ) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Hears that a node has durably taken note of this claim and start of the node here.
+    /// Records that `node` has durably acknowledged this node's incarnation and boot.
     fn acknowledged_by(&self, node: NodeId, incarnation: u64, boot: u64);
 
-    /// Hears that a node refuses this one. Returns false if that is not for it to say: it is no member of the group.
+    /// Records that `node` rejects this node's boot. Returns `false` if it has no authority to,
+    /// because it is not a member of the group.
     fn refused_by(&self, node: NodeId, known: BootRecord, why: BootRejection) -> bool;
 
-    /// Returns what is to be said with the next batch of frames to somebody who knows all up to `since`. A beat says more.
+    /// Returns the update for the next batch to a peer that has all revisions up to `since`. A
+    /// heartbeat includes more records.
     fn update_since(&self, since: u64, is_heartbeat: bool) -> BootUpdate;
 
-    /// Hears what has come with a batch of frames, before those are looked at. `boot` is the claim and the start under which
-    /// the link was made. False: that start does not count any more, nor does anything else that comes over this link.
+    /// Processes the boot information of a received batch, before its frames. `boot` is the
+    /// incarnation and boot under which the link was established.
+    ///
+    /// Returns `false` if that boot is superseded; everything else on this link must then be
+    /// discarded.
     fn observe(
         &self,
         from: NodeId,

@@ -1,4 +1,4 @@
-//! Where time comes from. Everything that needs a time takes a [`Clock`], so that tests can drive it.
+//! Clock port. All code that needs the time takes a [`Clock`], so that tests can control it.
 
 use std::{
     collections::BTreeSet,
@@ -18,48 +18,46 @@ use nomad_core::{
     },
 };
 
-/// What a [`Clock`] shows at one moment.
+/// A snapshot of a [`Clock`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockReading {
-    /// The monotonic time.
     pub monotonic: MonotonicUs,
-    /// The wall clock's.
     pub wall: UnixMs,
-    /// How that compares with those of the other members.
+    /// How the wall clock compares with those of the other members.
     pub status: ClockStatus,
 }
 
 /// A wall clock, which may jump, and a monotonic one, which does not.
 pub trait Clock: Send + Sync + 'static {
-    /// Returns the wall clock's time.
+    /// Returns the wall-clock time.
     fn wall(&self) -> UnixMs;
     /// Returns the monotonic time.
     fn monotonic(&self) -> MonotonicUs;
 
-    /// Says how the wall clock compares with those of the other members.
+    /// Returns how the wall clock compares with those of the other members.
     fn status(&self) -> ClockStatus {
         ClockStatus::Standalone
     }
 
-    /// Returns all three at once.
+    /// Returns the monotonic time, wall-clock time and status as one snapshot.
     fn reading(&self) -> ClockReading {
         let (monotonic, wall, status) = (self.monotonic(), self.wall(), self.status());
         ClockReading { monotonic, wall, status }
     }
 
-    /// Returns how far it may be off if it is right.
+    /// Returns the tolerated offset of a correct clock.
     fn skew(&self) -> Skew {
         Skew::default()
     }
 
-    /// Says why it is not confirmed, if it is not.
+    /// Returns why the clock is not confirmed by the other members, if it is not.
     fn fault(&self) -> Option<ClockFault> {
         None
     }
 }
 
-/// The clock of a member. It shows this node's own time, or that of the group while the own clock is wrong. So a wrong clock takes
-/// no replica away, and gives no version that the others refuse.
+/// A member's clock: the node's own time, or the group's time while the local clock is wrong. So a
+/// wrong clock neither disables a replica nor issues versions that the others reject.
 pub struct GroupClock {
     own: Arc<dyn Clock>,
     skew: Skew,
@@ -68,24 +66,24 @@ pub struct GroupClock {
 }
 
 impl GroupClock {
-    /// Makes it of this node's clock.
+    /// Wraps this node's own clock.
     pub fn new(own: Arc<dyn Clock>, skew: Skew) -> Arc<Self> {
         let clocks = PeerClocks::new(own.monotonic(), skew.max_ms);
         let comparison = ArcSwap::from_pointee(clocks.compare(own.monotonic()));
         Arc::new(Self { own, skew, clocks: Mutex::new(clocks), comparison })
     }
 
-    /// Returns what this node's own clock shows, right or wrong: that is what others compare theirs with.
+    /// Returns the uncorrected local time, which other members compare their clocks with.
     pub fn own_wall(&self) -> UnixMs {
         self.own.wall()
     }
 
-    /// Sets who the others are.
+    /// Sets the members to compare with.
     pub fn set_peers(&self, others: BTreeSet<NodeId>) {
         self.change(|clocks| clocks.set_peers(others));
     }
 
-    /// Takes note of what another node's clock showed.
+    /// Records a sample of another node's clock.
     pub fn observe(&self, node: NodeId, sample: ClockSample) {
         self.change(|clocks| clocks.observe(node, sample));
     }

@@ -1,4 +1,5 @@
-//! The group's log: what its majority has agreed on, in one order. Raft behind it; nothing of Raft shows but its terms.
+//! Port of the group's replicated log. It is implemented with Raft, of which only the terms are
+//! exposed.
 
 use std::collections::BTreeSet;
 
@@ -15,46 +16,47 @@ use nomad_core::{
     model::node_id::NodeId,
 };
 
-/// Why an entry was not written.
+/// Failure of an operation on the log.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ConsensusError {
-    /// This node does not lead. Nothing was written.
+    /// This node is not the leader. Nothing was written.
     #[error("this node does not lead the group")]
     NotLeader {
-        /// Who does, if that is known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
     },
-    /// A node that is to take part in the log has no seat in the group's table. Nothing was written.
-    #[error("{node} has no seat in the group's table; it can vote once it is a member")]
+    /// A proposed voter or learner is not in the group table. Nothing was written.
+    #[error("{node} is not a member of the group; it can vote once it has joined")]
     NotAMember {
-        /// The node.
         node: NodeId,
     },
     /// This node has no log.
     #[error("this node belongs to no group")]
     NoGroup,
-    /// It is not known whether it was written.
+    /// The outcome is unknown: the entry may have been written.
     #[error("no majority of the group's voters answered in time")]
     Unknown,
-    /// The log's store failed; this node's part in the log is over until it is started again.
-    #[error("the group's log cannot be kept: {reason}")]
+    /// The log's store failed. This node takes no part in the log until it is restarted or resumed.
+    #[error("the group's log cannot be persisted: {reason}")]
     Failed {
-        /// What happened.
         reason: String,
     },
 }
 
-/// The log.
+/// The group's replicated log.
 pub trait Consensus: Send + Sync + 'static {
-    /// Watches the log.
+    /// Subscribes to the state of the log.
     fn watch(&self) -> watch::Receiver<LogState>;
 
-    /// Starts the log of a group that this node founds; it is its only voter, under the claim of its seat in the table.
+    /// Starts the log of a group that this node founds. The node is the only voter, under its
+    /// incarnation in `table`.
     fn found(&self, table: GroupTable) -> BoxFuture<'static, Result<(), ConsensusError>>;
 
-    /// Makes ready to be fed by the leader of this group, which has taken this node in under this claim, and has given it the
-    /// group's deed: whoever knows that is heard. Whatever was kept of another group or claim is deleted first. Under another claim the node is another participant of the log: so a
-    /// claim whose log was deleted must never be used again.
+    /// Prepares to follow the leader of `group`, which has admitted this node under `incarnation`
+    /// and sent it the group's credentials. Messages are accepted from any node that has those.
+    ///
+    /// The log of any other group or incarnation is deleted first. Each incarnation is a distinct
+    /// Raft participant, so one whose log was deleted must never be reused.
     fn follow(
         &self,
         group: String,
@@ -62,32 +64,33 @@ pub trait Consensus: Send + Sync + 'static {
         credentials: Option<Box<GroupCredentials>>,
     ) -> BoxFuture<'static, Result<(), ConsensusError>>;
 
-    /// Writes an entry, on the leader; returns what its application did, once this node has applied it.
+    /// Appends an entry; leader only. Returns the entry's result once this node has applied it.
     fn propose(&self, command: TableCommand)
     -> BoxFuture<'static, Result<Applied, ConsensusError>>;
 
-    /// Sets who votes and who follows, on the leader. Both are members or about to become members. Nothing happens when it
-    /// is so already; after an error it may be half done, and is finished by asking again.
+    /// Sets the voters and learners; leader only. All of them are members or about to join.
+    /// Idempotent: after an error the change may be partly done, and a retry completes it.
     fn change_membership(
         &self,
         voters: BTreeSet<NodeId>,
         learners: BTreeSet<NodeId>,
     ) -> BoxFuture<'static, Result<(), ConsensusError>>;
 
-    /// Has this node, a voter, stand for election as soon as the lease of the last leader is over: with the others' consent
-    /// it goes before all other voters. A leader that lives and is heard by a majority is not disturbed.
+    /// Makes this voter campaign as soon as the last leader's lease has expired, ahead of the other
+    /// voters if it wins the pre-vote. A live leader that reaches a majority is not disturbed.
     fn campaign(&self);
 
-    /// Stops the leader's heartbeats in favour of `transfer_target`, for whom the other voters then make way, or starts them again. A
-    /// pause also ends by itself: with the leadership, or when nobody has won for a few leases.
+    /// Pauses the leader's heartbeats for a leadership transfer to `transfer_target`, to which the
+    /// other voters defer; `None` resumes them. The pause also ends with the leadership, or if no
+    /// election succeeds within a few leases.
     fn pause_heartbeats(&self, transfer_target: Option<NodeId>);
 
-    /// Leaves the group: stops, and deletes the log.
+    /// Leaves the group: stops the log and deletes it.
     fn leave(&self) -> BoxFuture<'static, Result<(), ConsensusError>>;
 
-    /// Takes the log up again from disk, after its store has failed. Without a failure nothing happens.
+    /// Reloads the log from disk after its store has failed. Does nothing otherwise.
     fn resume(&self) -> BoxFuture<'static, Result<(), ConsensusError>>;
 
-    /// Returns the group whose log is kept here, also before its first entry has come.
+    /// Returns the group whose log is stored here, even before its first entry has arrived.
     fn group(&self) -> Option<String>;
 }

@@ -1,10 +1,9 @@
-//! Where randomness comes from, so that a seed repeats a run.
+//! Randomness port, so that a seed can reproduce a run.
 
 use rand::Rng;
 
 /// A source of random numbers.
 pub trait Entropy: Send + Sync + 'static {
-    /// Draws a number.
     fn next_u64(&self) -> u64;
 }
 

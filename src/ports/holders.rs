@@ -1,4 +1,5 @@
-//! The holders of objects, and what this node keeps as one of them (home rules 5, 15 and 16).
+//! Ports for reaching the holders of objects, and for this node's own storage as a holder (home
+//! rules 5, 15 and 16).
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -22,24 +23,28 @@ use nomad_core::{
     model::{node_id::NodeId, object::ObjectId},
 };
 
-/// What a signed word takes, with its title and an id.
+/// Approximate size of a signed statement, including its certificate and an id.
 const SIGNED_BYTES: usize = 320;
 
-/// The holders of all objects.
+/// Client for the holders of all objects.
 pub trait Holders: Send + Sync + 'static {
-    /// Returns the holders of an object, nearest first. This node may be one. They are fewer than
-    /// [`HOLDERS`](nomad_core::home::holder_message::HOLDERS) only if the network has fewer nodes. None: this node has met no other one yet.
+    /// Returns an object's holders, closest first, possibly including this node. There are fewer
+    /// than [`HOLDERS`](nomad_core::home::holder_message::HOLDERS) only in a smaller network. Empty
+    /// if this node has not met any other yet.
     fn closest(&self, id: &ObjectId) -> BoxFuture<'static, Vec<NodeId>>;
 
-    /// Tells whether so many holders of an object were replaced a moment ago that their answers decide nothing yet.
+    /// Returns whether so many holders of an object were just replaced that their responses are not
+    /// authoritative yet.
     fn recently_changed(&self, id: &ObjectId) -> bool;
 
-    /// Returns who may have a copy of an object now.
+    /// Returns the nodes that may have a published copy of an object now.
     fn copy_holders(&self, id: &ObjectId) -> BoxFuture<'static, HolderReadSet>;
 
-    /// Asks a holder, which may be this node. Whatever it does is durable before it answers.
+    /// Sends a request to a holder, which may be this node. The holder persists any change before
+    /// it responds.
     ///
-    /// The error says, for people, why no answer has come in time. The request may have been carried out all the same.
+    /// The error tells people why no response arrived in time. The request may still have been
+    /// executed.
     fn ask(
         &self,
         node: NodeId,
@@ -47,49 +52,47 @@ pub trait Holders: Send + Sync + 'static {
         limit: Duration,
     ) -> BoxFuture<'static, Result<HolderResponse, String>>;
 
-    /// Takes note that what a holder has answered does not count. Whoever asks looks, for it takes long.
+    /// Reports that a holder's response is invalid. Validation is left to the caller because it is
+    /// expensive.
     fn report_invalid(&self, node: NodeId, fault: StatementError);
 
-    /// Watches which nodes there are, as far as this one knows.
+    /// Subscribes to the known peers.
     fn known_peers(&self) -> watch::Receiver<Arc<KnownPeers>>;
 
-    /// Returns what has gone to and fro since the node started.
+    /// Returns the traffic counters since the node started.
     fn traffic(&self) -> HolderTraffic;
 }
 
-/// What nodes and holders have said to each other, as one node has seen it. What a node asks itself is not counted.
+/// One node's holder traffic. Requests to itself are not counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HolderTraffic {
-    /// Requests that this node has made.
+    /// Requests sent by this node.
     pub requests_sent: u64,
-    /// Requests of others that it has answered.
+    /// Requests from other nodes that it has served.
     pub served: u64,
-    /// Those of them that it has refused, with or without a fault.
+    /// Served requests that it refused, whether invalid or not.
     pub refused: u64,
-    /// What was wrong with those, in the order of [`StatementError::ALL`].
+    /// Invalid requests by fault, in the order of [`StatementError::ALL`].
     pub invalid_requests: [u64; StatementError::ALL.len()],
-    /// The same of answers to this node.
+    /// Invalid responses by fault, in the same order.
     pub invalid_responses: [u64; StatementError::ALL.len()],
-    /// Bytes received.
     pub bytes_in: u64,
-    /// Bytes sent.
     pub bytes_out: u64,
 }
 
-/// A request to this node as a holder. Its signatures have been checked.
+/// A request to this node as a holder, with its signatures already verified.
 pub struct HolderJob {
-    /// The request.
     pub request: HolderRequest,
-    /// Entries that count as if they were there: those of groups that have not published all that they have.
+    /// Implied claims of the groups that have not published all their objects.
     pub implied: Vec<HomeClaim>,
-    /// Takes the answer once what it says is durable.
+    /// Called with the response once the change is durable.
     pub done: HolderDone,
 }
 
-/// Takes the answer of a holder.
+/// Completion callback of a [`HolderJob`].
 pub type HolderDone = Box<dyn FnOnce(Result<HolderResponse, StoreError>) + Send>;
 
-/// Returns how long a request is, roughly.
+/// Returns the approximate encoded size of a request.
 pub fn estimated_size_bytes(request: &HolderRequest) -> usize {
     let (claims, record) = match request {
         HolderRequest::Publish { record, .. } => (2, Some(record)),
@@ -103,29 +106,27 @@ pub fn estimated_size_bytes(request: &HolderRequest) -> usize {
     claims * SIGNED_BYTES + value
 }
 
-/// Pages that have something in them that need not be kept.
+/// Location records with content that can be dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocationCleanup {
-    /// Their objects.
     pub ids: Vec<ObjectId>,
-    /// Whether the records go that are not too old: there is no room, and other nodes hold these objects.
+    /// Whether to drop unexpired published records too, because space is short and other nodes also
+    /// hold these objects.
     pub is_low_on_space: bool,
 }
 
-/// The same as a job.
+/// A [`LocationCleanup`] as a store job.
 pub struct CleanupJob {
-    /// What to look at.
     pub cleanup: LocationCleanup,
-    /// Hears when it is done.
+    /// Called when the cleanup is done.
     pub done: JobDone,
 }
 
-/// What a node keeps for others.
+/// Storage that a node uses as a holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LocationUsage {
-    /// Of how many objects.
+    /// Number of location records.
     pub records: u64,
-    /// In how many bytes.
     pub bytes: u64,
 }
 
@@ -135,34 +136,32 @@ impl fmt::Debug for HolderJob {
     }
 }
 
-/// Keeps which groups are lost for good.
+/// Receiver and store of loss declarations.
 pub trait LostGroupSink: Send + Sync + 'static {
-    /// Takes in what another node says of them. It is on disk when this returns. May block.
+    /// Accepts declarations from another node and persists them before returning. May block.
     ///
     /// # Errors
-    /// Says, for people, why it is not believed, or not kept.
+    /// A message for people that says why they were rejected or could not be stored.
     fn receive(&self, declarations: Vec<Signed<LossDeclaration>>) -> Result<(), String>;
 }
 
-/// What a node keeps as a holder: a page for each object. It is changed by [`StoreJob`](super::object_store::StoreJob)s.
+/// A holder's storage: one location record per object. It is modified through
+/// [`StoreJob`](super::object_store::StoreJob)s.
 pub trait LocationStore: ObjectStore {
-    /// Returns the page of an object. May block.
+    /// Returns an object's location record. May block.
     ///
     /// # Errors
-    /// When the store cannot read it, or it does not read back.
+    /// Fails if the read fails or the record is corrupt.
     fn location_record(&self, id: &ObjectId) -> Result<Option<LocationRecord>, StoreError>;
 
-    /// Returns the pages behind `after`, sorted by id, at most `limit`, and fewer when they are large; none = there are no more. What
-    /// does not read back is left out. May block.
-    ///
-    /// # Errors
-    /// When the store cannot read them.
+    /// Returns up to `limit` location records after `after`, sorted by id; fewer if they are large,
+    /// and none at the end. Corrupt records are skipped. May block.
     fn location_records(
         &self,
         after: Option<&ObjectId>,
         limit: usize,
     ) -> Result<Vec<(ObjectId, LocationRecord)>, StoreError>;
 
-    /// Returns what the pages add up to, and the most bytes that they may have.
+    /// Returns the current usage and its limit in bytes.
     fn location_usage(&self) -> (LocationUsage, u64);
 }

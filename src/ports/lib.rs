@@ -1,6 +1,7 @@
-//! Small traits for everything impure: time, randomness, the store, other nodes.
+//! Ports: small traits for everything impure, such as time, randomness, storage and other nodes.
 //!
-//! Invariants: a port speaks in the types of `core` and names no adapter; `ports` imports `core` and no other room.
+//! Invariants: a port uses the types of `core` and names no adapter; `ports` depends on no
+//! workspace crate but `core`.
 
 pub mod boot_registry;
 pub mod clock;

@@ -1,7 +1,7 @@
-//! The local store: objects by tier and id, written in batches, read at once.
+//! Port of the local store: objects by tier and id, with batched writes and direct reads.
 //!
-//! Writes are *submitted*: the store decides each one against what is there, makes the batch durable and only then
-//! answers. Reads do not wait for writes.
+//! Writes are *submitted*: the store evaluates each against the current state, makes the batch
+//! durable, and only then responds. Reads do not wait for writes.
 
 use std::fmt;
 
@@ -27,136 +27,126 @@ pub use nomad_core::{
     repair::Expired,
 };
 
-/// How a submitted write ended.
+/// The result of a submitted write.
 pub type WriteResult = Result<Result<Written, WriteRefusal>, StoreError>;
 
-/// The answer to a submitted write, with what it cost.
+/// The result of a submitted write, with its timings.
 #[derive(Debug, Clone)]
 pub struct Receipt {
-    /// How it ended. `Ok` only after the fsync that covers it, unless the store runs with an interval.
+    /// `Ok` only after the fsync that covers the write, unless the store syncs at an interval.
     pub result: WriteResult,
-    /// Microseconds from the submission to the start of its batch.
+    /// Time from the submission to the start of its batch.
     pub queued_us: u64,
-    /// Microseconds from there to the answer.
+    /// Time from the start of the batch to the response.
     pub commit_us: u64,
-    /// How many jobs the batch had.
+    /// Number of jobs in the batch.
     pub batch_len: usize,
 }
 
-/// What one sweep did.
+/// The result of one expiry sweep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SweepResult {
-    /// How many expired objects were removed.
+    /// Number of expired objects removed.
     pub removed: usize,
-    /// Whether more are waiting.
+    /// Whether more expired objects remain.
     pub more: bool,
 }
 
-/// Where a write goes and what it does.
+/// A client's write to one object.
 pub struct WriteJob {
-    /// The tier of the object.
     pub tier: Tier,
-    /// The object.
     pub id: ObjectId,
-    /// What to do with it.
     pub change: Change,
-    /// Takes the answer.
     pub done: Box<dyn Completion>,
 }
 
-/// Who waits for a write.
+/// Receiver of a write's result.
 pub trait Completion: Send {
-    /// Tells, right before the write is decided, that nobody waits any more: the write is then dropped unread.
+    /// Polled just before the write is evaluated. If the caller has gone, the write is dropped.
     fn is_abandoned(&self) -> bool;
-    /// Takes the answer.
     fn complete(self: Box<Self>, receipt: Receipt);
 }
 
 /// Work for the store's writer.
 pub enum StoreJob {
-    /// One write of a client.
+    /// One client write.
     Write(WriteJob),
-    /// Remove up to `limit` expired objects. Those that have a register stay, see [`ObjectStore::expired`].
+    /// Remove up to `limit` expired objects. Objects with a register stay: see
+    /// [`ObjectStore::expired`].
     Sweep {
-        /// The most to remove in this batch.
+        /// Maximum number of objects to remove in this batch.
         limit: usize,
-        /// Takes the answer.
         done: Box<dyn FnOnce(Result<SweepResult, StoreError>) + Send>,
     },
-    /// Registers to be kept as they are given, by the worker of their shard, which is the only one to write them.
+    /// Persist registers as given. Only the worker of their shard writes them.
     Registers(RegisterJob),
     /// Fast writes that are not replicated yet.
     Outbox(OutboxJob),
     /// A request to this node as a holder of an object.
     Holder(HolderJob),
-    /// Drop what this node need not keep as a holder.
+    /// Drop the holder state that is no longer needed.
     Cleanup(CleanupJob),
-    /// Write a batch even if nothing else is in it, so that what rides along is durable: see [`BootChangeSource`].
+    /// Write a batch even if it is otherwise empty, to make piggybacked changes durable: see
+    /// [`BootChangeSource`].
     Flush(JobDone),
 }
 
-/// Answers once a job is durable.
+/// Completion callback, called once a job is durable or has failed.
 pub type JobDone = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
-/// What a shard wants kept: all of it or nothing, however much it is. A value is kept as the object of the group tier, and
-/// the store's clock never stays below its version.
+/// A shard's writes, applied atomically regardless of size. Each value is stored as the object of
+/// the group tier, and the store's clock advances to at least its version.
 pub struct RegisterJob {
-    /// The shard.
     pub shard: u8,
-    /// Deletes all registers of the shard with their objects first, before `writes`, those without a register too; and the
-    /// shard's own state, if none is given.
+    /// Whether to delete, before `writes`, all registers and objects of the shard, including
+    /// objects without a register. Also deletes the shard's state if `state` is `None`.
     pub wipe: bool,
-    /// The shard's own state; `None` leaves it as it is.
+    /// The shard's own state; `None` leaves it unchanged.
     pub state: Option<ShardState>,
-    /// The registers; `None` deletes one with its object. Of several for one object the last one counts.
+    /// `None` deletes a register with its object. Of several writes to one object, the last wins.
     pub writes: Vec<(ObjectId, Option<Register>)>,
-    /// Takes the answer.
     pub done: JobDone,
 }
 
-/// A change of the outbox: all of it or nothing.
+/// An atomic change of the outbox.
 #[derive(Default)]
 pub struct OutboxChange {
-    /// Entries to keep, each in place of an older one of the same object. One that is older than what is there, or that has
-    /// no version, changes nothing.
+    /// Entries to store, each replacing an older one of the same object. An entry that is older
+    /// than the stored one, or has no version, is ignored.
     pub put: Vec<(ObjectId, Value)>,
-    /// What the lines of entries have in them of earlier groups, after `put`. It stays with the entry until that is removed.
+    /// Version vectors of entries salvaged from former groups, applied after `put`. Each stays with
+    /// its entry until that is removed.
     pub version_vectors: Vec<(ObjectId, GroupVersionVector)>,
-    /// Entries that are done, if they still have this version after `put`.
+    /// Entries to remove, if they still have this version after `put`.
     pub remove: Vec<(ObjectId, Version)>,
-    /// The store's clock is kept at this version at least.
+    /// Advances the store's clock to at least this version.
     pub watermark: Option<Version>,
 }
 
-/// A change of the outbox, and who waits for it.
+/// An [`OutboxChange`] with its completion callback.
 pub struct OutboxJob {
-    /// What changes.
     pub change: OutboxChange,
-    /// Takes the answer.
     pub done: JobDone,
 }
 
-/// A register without its object's bytes.
+/// A register's metadata, without the object's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisterHead {
-    /// The object.
     pub id: ObjectId,
-    /// Its promised ballot.
     pub promised: Ballot,
-    /// Its accepted ballot.
     pub accepted: Ballot,
-    /// The version of the accepted value; `None` = absent.
+    /// The version of the accepted value; `None` if it is absent.
     pub version: Option<Version>,
     /// Whether the accepted value is an object.
     pub is_live: bool,
-    /// The first whole second at which the object is absent.
+    /// The expiry time, rounded up to a whole second.
     pub expires_at: Option<UnixSecs>,
     /// The checksum of the object, if it has one.
     pub checksum: Option<Checksum>,
-    /// Whether its record does not read back: then there may be an object, and nothing else here is known.
+    /// Whether the record is corrupt. An object may then exist, and the other fields are unknown.
     pub is_damaged: bool,
-    /// The least floor of the group at which it may be forgotten when it holds no object; `None` = at none
-    /// ([`Ownership::gc_floor`](nomad_core::home::Ownership::gc_floor)).
+    /// The lowest group floor at which the register may be purged if it holds no object; `None` if
+    /// it may not be ([`Ownership::gc_floor`](nomad_core::home::Ownership::gc_floor)).
     pub forgotten_from: Option<HomeEpoch>,
 }
 
@@ -172,14 +162,14 @@ impl fmt::Debug for StoreJob {
                 write!(f, "Outbox({} in, {} out)", job.change.put.len(), job.change.remove.len())
             }
             Self::Holder(job) => job.fmt(f),
-            Self::Cleanup(job) => write!(f, "Tidy({})", job.cleanup.ids.len()),
+            Self::Cleanup(job) => write!(f, "Cleanup({})", job.cleanup.ids.len()),
             Self::Flush(_) => f.write_str("Flush"),
         }
     }
 }
 
 impl StoreJob {
-    /// Answers a job that was not begun.
+    /// Fails a job that has not started.
     pub fn refuse(self, error: StoreError) {
         match self {
             Self::Write(job) => job.done.complete(Receipt {
@@ -198,38 +188,38 @@ impl StoreJob {
     }
 }
 
-/// What a node remembers of the starts of others. It is kept with batches that are written anyway.
+/// Source of changes to the boot registry. They are piggybacked on batches that are written anyway.
 pub trait BootChangeSource: fmt::Debug + Send + Sync + 'static {
-    /// Returns what has changed and is not on disk.
+    /// Returns the changes that are not durable yet.
     fn changes(&self) -> BootChanges;
-    /// Hears that all changes up to a revision are on disk. Called before the jobs of the batch are answered.
+    /// Reports that all changes up to `revision` are durable. Called before the batch's jobs are
+    /// completed.
     fn on_written(&self, revision: u64);
 }
 
-/// What the store can do at the moment.
+/// The store's current ability to serve requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreHealth {
-    /// It reads and writes.
+    /// Reads and writes work.
     Up,
-    /// It reads and deletes; other writes are refused for this reason: little room is left.
+    /// Disk space is low: reads and deletes work, other writes are refused.
     ForDeletions {
-        /// What is short, with the way out.
+        /// The shortage and its remedy.
         reason: String,
     },
-    /// It reads; writes are refused for this reason until it has recovered by itself.
+    /// Reads work; writes are refused until the store has recovered by itself.
     ReadOnly {
-        /// What happened, with the way out.
+        /// The cause and its remedy.
         reason: String,
     },
-    /// Its writer has ended by a defect: only a new process can write again.
+    /// The writer has terminated because of a bug. Only a new process can write again.
     Failed {
-        /// What happened.
         reason: String,
     },
 }
 
 impl StoreHealth {
-    /// Returns why writes are refused, `None` when they are not.
+    /// Returns why writes are refused, if they are.
     pub fn refusal(&self) -> Option<&str> {
         match self {
             Self::Up => None,
@@ -239,7 +229,7 @@ impl StoreHealth {
         }
     }
 
-    /// Returns why deletions are refused too, `None` when they are not.
+    /// Returns why deletes are refused too, if they are.
     pub fn refusal_of_deletions(&self) -> Option<&str> {
         match self {
             Self::ForDeletions { .. } => None,
@@ -248,10 +238,11 @@ impl StoreHealth {
     }
 }
 
-/// What the store counts.
+/// Counters and gauges of the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreStats {
-    /// Changes of the objects that are kept here, whoever took them. Several that were decided together count as one.
+    /// Changes to locally stored objects, whichever node accepted them. Changes decided together
+    /// count as one.
     pub writes: u64,
     /// Batches written.
     pub batches: u64,
@@ -265,50 +256,46 @@ pub struct StoreStats {
     pub waiting: u64,
     /// Bytes on disk.
     pub disk_bytes: u64,
-    /// Bytes of what is kept of objects; the rest on disk is journal, or waits to be cleared away.
+    /// Bytes of live object data. The rest on disk is journal or awaits compaction.
     pub live_bytes: u64,
-    /// Registers kept or deleted.
+    /// Registers written or deleted.
     pub register_writes: u64,
-    /// Objects that were found not to read back.
+    /// Objects found to be corrupt.
     pub damaged: u64,
-    /// Those of them that were not written anew yet.
+    /// Corrupt objects that have not been rewritten yet.
     pub damaged_left: u64,
     /// Entries in the outbox.
     pub outbox_entries: u64,
-    /// Bytes of these entries.
+    /// Total size of the outbox entries.
     pub outbox_bytes: u64,
 }
 
-/// Why the store could not do something. None of it is the caller's fault.
+/// Failure of a store operation. None is the caller's fault.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum StoreError {
     /// Writes are refused for now; nothing was changed.
     #[error("the store refuses writes for now: {reason}")]
     ReadOnly {
-        /// What happened, with the way out.
+        /// The cause and its remedy.
         reason: String,
     },
-    /// The write was under way when the store failed: it may or may not be there.
-    #[error("the store failed while it wrote, so that the outcome is unknown: {reason}")]
+    /// The store failed while the write was in progress: it may or may not be durable.
+    #[error("the store failed during the write, so the outcome is unknown: {reason}")]
     OutcomeUnknown {
-        /// What happened.
         reason: String,
     },
-    /// Too many writes are waiting; nothing was changed.
-    #[error("the store has {waiting} writes waiting and takes no more for now")]
+    /// The write queue is full; nothing was changed.
+    #[error("the store has {waiting} writes waiting and accepts no more for now")]
     Full {
-        /// How many are waiting.
         waiting: u64,
     },
-    /// The store is being reopened after a failure; nothing was changed. Ask again in a moment.
+    /// The store is being reopened after a failure; nothing was changed. Retry shortly.
     #[error("the store is being reopened after a failure")]
     Reopening,
-    /// A record does not read back.
+    /// A record is corrupt.
     #[error("the record of object {id:?} is damaged: {reason}")]
     Damaged {
-        /// The object.
         id: String,
-        /// What is wrong with it.
         reason: String,
     },
     /// The storage engine failed to read.
@@ -319,20 +306,19 @@ pub enum StoreError {
     Closed,
     /// The object has a register, which only rounds may change; nothing was changed.
     #[error(
-        "object {id:?} is replicated: what is written past its replicas would be lost or come back; write it through a \
-         running node"
+        "object {id:?} is replicated: a write that bypasses its replicas would be lost or undone; \
+         write it through a running node"
     )]
     Replicated {
-        /// The object.
         id: String,
     },
-    /// Nobody waited for the write any more; nothing was changed.
+    /// The caller stopped waiting before the write began; nothing was changed.
     #[error("the write was dropped before it began, because its caller had gone")]
     Abandoned,
 }
 
 impl StoreError {
-    /// Tells whether a job that failed so has changed nothing.
+    /// Returns whether a job that failed with this error has certainly changed nothing.
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::ReadOnly { .. }
@@ -346,22 +332,16 @@ impl StoreError {
     }
 }
 
-/// A store of objects. Cheap to share; its writer is one.
+/// An object store with a single writer. Cheap to share.
 pub trait ObjectStore: Send + Sync + 'static {
-    /// Hands a job to the writer and returns at once. The writer answers jobs in the order in which they were submitted; one
-    /// that its queue has no room for is answered before this returns.
+    /// Queues a job for the writer and returns immediately. Jobs complete in submission order; if
+    /// the queue is full, the job fails before this returns.
     fn submit(&self, job: StoreJob);
 
     /// Returns the object, unless it is absent or expired at `now`.
-    ///
-    /// # Errors
-    /// When the engine cannot read it.
     fn get(&self, tier: Tier, id: &ObjectId, now: UnixMs) -> Result<Option<Object>, StoreError>;
 
-    /// Returns a part of the objects in the order of their ids, expired ones left out.
-    ///
-    /// # Errors
-    /// When the engine cannot read them.
+    /// Returns a page of the unexpired objects, sorted by id.
     fn list(
         &self,
         tier: Tier,
@@ -369,19 +349,15 @@ pub trait ObjectStore: Send + Sync + 'static {
         now: UnixMs,
     ) -> Result<ListingPage, StoreError>;
 
-    /// Returns an object's register. An object that was kept without one (by an older version, or by the embedded store) has
-    /// one that was accepted in epoch 0, below all others. One that does not read back has the value [`Value::Damaged`]; if even its
-    /// ballots are not known, it has accepted nothing.
+    /// Returns an object's register.
     ///
-    /// # Errors
-    /// When the engine cannot read it.
+    /// An object stored without one (by an older release, or by the embedded store) gets a register
+    /// accepted in epoch 0, below all others. A corrupt one has the value [`Value::Damaged`]; if
+    /// even its ballots are unreadable, it has accepted nothing.
     fn register(&self, id: &ObjectId) -> Result<Option<Register>, StoreError>;
 
-    /// Returns the registers of a shard behind `after`, sorted by id, at most `limit`; none = there are no more. Objects that
-    /// were kept without one are among them, and those that do not read back.
-    ///
-    /// # Errors
-    /// When the engine cannot read them.
+    /// Returns up to `limit` registers of a shard after `after`, sorted by id; none at the end.
+    /// Includes corrupt objects and those stored without a register.
     fn registers(
         &self,
         shard: u8,
@@ -389,22 +365,18 @@ pub trait ObjectStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<RegisterHead>, StoreError>;
 
-    /// Returns the objects of the group tier that did not read back when they were read last, and were not written anew since.
-    ///
-    /// # Errors
-    /// When the engine cannot read them.
+    /// Returns the objects of the group tier that were corrupt when last read and have not been
+    /// rewritten since.
     fn damaged(&self) -> Result<Vec<ObjectId>, StoreError>;
 
-    /// Returns a shard's state; `None` = it has none yet.
+    /// Returns a shard's state; `None` if it has none yet.
     ///
     /// # Errors
-    /// When the engine cannot read it, or it does not read back.
+    /// Fails if the read fails or the state is corrupt.
     fn shard_state(&self, shard: u8) -> Result<Option<ShardState>, StoreError>;
 
-    /// Returns the objects with a register that have expired at `now`, oldest first, behind `after`, at most `limit`.
-    ///
-    /// # Errors
-    /// When the engine cannot read them.
+    /// Returns up to `limit` objects with a register that have expired at `now`, oldest first,
+    /// after `after`.
     fn expired(
         &self,
         now: UnixSecs,
@@ -412,54 +384,51 @@ pub trait ObjectStore: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<Expired>, StoreError>;
 
-    /// Returns the outbox's entry for an object. Costs next to nothing while the outbox is empty. To miss nothing a reader
-    /// looks here before it looks for a register: an entry leaves only after a quorum has it.
+    /// Returns an object's outbox entry. Nearly free while the outbox is empty.
+    ///
+    /// To miss no write, a reader must check the outbox before the register: an entry leaves only
+    /// after a quorum has it.
     ///
     /// # Errors
-    /// When the engine cannot read it, or it does not read back.
+    /// Fails if the read fails or the entry is corrupt.
     fn outbox_entry(&self, id: &ObjectId) -> Result<Option<Value>, StoreError>;
 
-    /// Returns where the last fast move that waits in the outbox puts an object. As cheap, and to be asked first in the same way.
-    ///
-    /// # Errors
-    /// When the engine cannot read it, or it does not read back.
+    /// Returns the position from an object's last fast move in the outbox. Cost, read order and
+    /// errors are those of [`outbox_entry`](Self::outbox_entry).
     fn outbox_move(&self, id: &ObjectId) -> Result<Option<ObjectPosition>, StoreError>;
 
-    /// Returns what the line of an object's entry has in it of earlier groups; nothing for what was written in the present one. Costs
-    /// next to nothing while no entry comes from another group.
+    /// Returns the version vector of an object's outbox entry; empty if it was written in the
+    /// current group. Nearly free while no entry comes from another group.
     ///
     /// # Errors
-    /// When the engine cannot read it, or it does not read back.
+    /// Fails if the read fails or the entry is corrupt.
     fn outbox_version_vector(&self, id: &ObjectId) -> Result<GroupVersionVector, StoreError>;
 
-    /// Returns the outbox's entries behind `after`, sorted by id, at most `limit`, and fewer when they are large; none =
-    /// there are no more. What does not read back is left out and logged.
-    ///
-    /// # Errors
-    /// When the engine cannot read them.
+    /// Returns up to `limit` outbox entries after `after`, sorted by id; fewer if they are large,
+    /// and none at the end. Corrupt entries are skipped and logged.
     fn outbox(
         &self,
         after: Option<&ObjectId>,
         limit: usize,
     ) -> Result<Vec<(ObjectId, Value)>, StoreError>;
 
-    /// Returns the next objects of the group that a question about places wants, of those that are kept here; `None` = it is not known yet
-    /// where they stand, for the store was opened a moment ago.
+    /// Runs a spatial query over the locally stored objects of the group. Returns `None` while the
+    /// index is still loading after the store was opened.
     fn spatial_query(&self, query: &SpatialQuery, now: UnixMs) -> SpatialResponse;
 
-    /// Returns in which squares of the world the objects stand that are kept here; `None` = that is not known yet.
+    /// Returns the extent of the locally stored objects; `None` while the index is loading.
     fn extent(&self, world: World) -> Option<Extent>;
 
-    /// Counts the objects that are kept here by where they stand: about, if there are very many.
+    /// Returns the density of the locally stored objects, approximated if there are very many.
     fn density(&self, world: World) -> Density;
 
-    /// Returns a version that no version is above which this store has given, or was given in a register, in the outbox or
-    /// as its watermark. What an answered job has brought is known after a restart.
+    /// Returns an upper bound on all versions that this store has issued or received in a register,
+    /// in the outbox or as a watermark. The versions of completed jobs are covered after a restart
+    /// too.
     fn latest_version(&self) -> Version;
 
-    /// Tells what the store can do at the moment.
+    /// Returns the store's current health.
     fn health(&self) -> StoreHealth;
 
-    /// Returns the counters.
     fn stats(&self) -> StoreStats;
 }

@@ -1,4 +1,4 @@
-//! The network around the group: finds other nodes, answers which groups are near.
+//! Port of the overlay network: peer discovery and the directory of groups.
 
 use std::time::Duration;
 
@@ -17,48 +17,51 @@ use nomad_core::{
     world::Position,
 };
 
-/// How the network looks from here.
+/// The overlay's status on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OverlayState {
-    /// Where this node listens, as multiaddrs with its peer id; the first is the one to give to others.
+    /// This node's listen addresses, as multiaddrs with its peer id. The first is the one to
+    /// advertise.
     pub listens: Vec<String>,
-    /// The nodes that it is connected to.
+    /// The connected nodes.
     pub connected: Vec<NodeId>,
-    /// How many nodes were refused: of another network, or of another protocol version.
+    /// Number of nodes rejected for another network name or protocol version.
     pub refused: u64,
-    /// How many offers were dropped because those who may make them have not signed them.
+    /// Number of advertisements dropped because they lack the required signatures.
     pub refused_adverts: u64,
-    /// The configured places that did not answer for the whole of the discovery window, or longer.
+    /// Bootstrap addresses that have been unreachable for at least the discovery window.
     pub unreachable_bootstrap: Vec<UnreachableBootstrap>,
 }
 
-/// A configured place at which no node answers.
+/// A bootstrap address at which no node responds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnreachableBootstrap {
-    /// As it is configured.
+    /// The address as configured.
     pub address: String,
-    /// Since when it is tried in vain.
+    /// Time of the first failed attempt.
     pub since: MonotonicUs,
-    /// What came of the last try.
+    /// The error of the last attempt.
     pub reason: String,
 }
 
-/// The network.
+/// The overlay network.
 pub trait Overlay: Send + Sync + 'static {
-    /// Announces this node's group, at once and then again and again, until it is called with `None`, which tells the
-    /// network that the group is not to be had here any more. For super-peers. The overlay sets the offer's `seq`, and signs it
-    /// with the node's key and the one in the group's deed.
+    /// Advertises this node's group immediately and then periodically; for super-peers. `None`
+    /// withdraws the advertisement from the network.
+    ///
+    /// The overlay sets the advertisement's `seq` and signs it with the node's key and the group's
+    /// key.
     fn announce(&self, advert: Option<GroupAdvert>, credentials: Option<&GroupCredentials>);
 
-    /// Says whether this node looks for a group, which its answers tell others.
+    /// Sets whether this node is seeking a group. Its responses pass that on.
     fn seek(&self, seeker: Option<Seeker>);
 
-    /// Says where this node can be reached and to which group it belongs, which its answers tell others.
+    /// Sets this node's address and group. Its responses pass them on.
     fn announce_whereabouts(&self, whereabouts: Option<Whereabouts>);
 
-    /// Asks the nodes it knows (or finds within `window`) for the groups near a position, and gathers what they answer.
-    /// Returns as soon as `enough` says so, else at the end of the window. Offers come merged: the newest of each group,
-    /// nearest first.
+    /// Queries the known nodes, and those discovered within `window`, for the groups near a
+    /// position. Returns as soon as `enough` is satisfied, otherwise at the end of the window. The
+    /// result has the newest advertisement of each group, nearest first.
     fn find(
         &self,
         near: Position,
@@ -66,38 +69,40 @@ pub trait Overlay: Send + Sync + 'static {
         enough: Box<dyn Fn(&FoundGroups) -> bool + Send>,
     ) -> BoxFuture<'static, FoundGroups>;
 
-    /// Returns all groups that this node has heard of lately.
+    /// Returns the recent advertisements of all groups.
     fn adverts(&self) -> Vec<ReceivedAdvert>;
 
-    /// Returns the groups that this node has heard of lately, nearest first, as many as one answer names.
+    /// Returns the recently advertised groups, nearest first, as many as fit in one response.
     fn known(&self, near: Position) -> Vec<GroupAdvert>;
 
-    /// Returns the entries that stand for every object: those of the groups, this node's own too, that have not published all that they have.
+    /// Returns the implied claims: one for each group, including this node's own, that has not
+    /// published all its objects.
     fn unpublished(&self) -> Vec<HomeClaim>;
 
-    /// Counts how often these groups have changed.
+    /// Subscribes to a counter of changes to the advertised groups.
     fn advert_changes(&self) -> watch::Receiver<u64>;
 
-    /// Returns how the network looks from here.
+    /// Returns the overlay's status.
     fn state(&self) -> OverlayState;
 
-    /// Tells by what this node can find others.
+    /// Returns the discovery mechanisms available to this node.
     fn sources(&self) -> OverlaySources;
 }
 
-/// By what a node can find others.
+/// The mechanisms by which a node can discover others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OverlaySources {
-    /// By nothing: it need not wait for anybody.
+    /// None: there is no need to wait for discovery.
     Nothing,
-    /// By multicast alone: whoever is there answers soon.
+    /// Multicast only: any node present responds quickly.
     Multicast,
-    /// By addresses too, of its configuration or of its last run: whoever is there may take longer.
+    /// Also addresses from the configuration or the last run: nodes may take longer to respond.
     Addresses,
 }
 
-/// What runs the network. A supervised actor owns the run, and starts it again when it has ended.
+/// The overlay's event loop. A supervised actor runs it and restarts it when it ends.
 pub trait OverlayRun: Send + Sync + 'static {
-    /// Runs until it is dropped. Ends of itself only when it fails, and says why. One run at a time.
+    /// Runs until dropped. Completes only on failure, with the reason. At most one run may be
+    /// active.
     fn run(&self) -> BoxFuture<'static, String>;
 }

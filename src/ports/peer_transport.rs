@@ -1,4 +1,5 @@
-//! Speaks with other nodes: one long-lived stream per pair, over which requests and notices travel in batches.
+//! Port for communication between nodes: one long-lived stream per pair, with batched requests and
+//! notifications.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,26 +12,27 @@ use nomad_core::{
     model::{node_id::NodeId, time::MonotonicUs, trace::TraceContext},
 };
 
-/// Which part of a node a message is for. The numbers go over the wire and stay as they are.
+/// The service that a message is addressed to. The numbers are part of the wire format and must not
+/// change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Service {
     /// The group's log.
     Log = 1,
     /// Joining, leaving, health.
     Membership = 2,
-    /// Objects' replicas.
+    /// Replication of objects.
     Replica = 3,
-    /// Who holds which object.
+    /// The ledger of which member has which object.
     Ledger = 4,
-    /// Which replicas differ.
+    /// Anti-entropy between replicas.
     Repair = 5,
-    /// Which objects a member keeps.
+    /// Listing of a member's objects.
     Listing = 6,
-    /// Objects whose home is another group. For all nodes of the network.
+    /// Operations on objects whose home is another group. Open to all nodes of the network.
     Home = 7,
-    /// Which objects of other groups are near a point or in an area. For all nodes of the network.
+    /// Spatial queries across groups. Open to all nodes of the network.
     Spatial = 8,
-    /// Which members keep an object of their group. For all nodes of the network.
+    /// The replicas of an object within its group. Open to all nodes of the network.
     Location = 9,
 }
 
@@ -52,7 +54,7 @@ impl Service {
     }
 }
 
-/// Why a request to another node has no answer.
+/// Failure of a request to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum LinkError {
     /// There is no link: nothing was sent.
@@ -60,56 +62,50 @@ pub enum LinkError {
     Unreachable {
         /// The node or its address.
         to: String,
-        /// Why.
         reason: String,
     },
-    /// What waits to be sent has reached its limit: nothing was sent.
-    #[error("the link to {to} is full: {waiting} messages wait")]
+    /// The send queue is full: nothing was sent.
+    #[error("the link to {to} is full: {waiting} messages are queued")]
     Full {
-        /// The node.
         to: String,
-        /// How many wait.
+        /// Number of queued messages.
         waiting: usize,
     },
-    /// The link broke before the answer came: the outcome is unknown.
-    #[error("the link to {to} broke before the answer came")]
+    /// The link broke before the response arrived: the outcome is unknown.
+    #[error("the link to {to} broke before the response arrived")]
     Broken {
-        /// The node.
         to: String,
     },
-    /// No answer in time: the outcome is unknown.
+    /// No response within the timeout: the outcome is unknown.
     #[error("{to} did not answer within {limit:?}")]
     TimedOut {
-        /// The node.
         to: String,
-        /// The limit.
         limit: Duration,
     },
     /// The other node refused the request, or does not serve it.
     #[error("{to} refused: {reason}")]
     Refused {
-        /// The node.
         to: String,
-        /// Its reason.
         reason: String,
     },
-    /// The other node belongs to another network, speaks another protocol version or is not who it should be.
+    /// The other node belongs to another network, uses another protocol version or has an
+    /// unexpected identity.
     #[error("{to} is not one of ours: {reason}")]
     ForeignPeer {
         /// The node or its address.
         to: String,
-        /// What does not fit.
+        /// The mismatch.
         reason: String,
     },
 }
 
-/// The way to other nodes.
+/// Transport to other nodes.
 pub trait PeerTransport: Send + Sync + 'static {
-    /// Says to which nodes links are to be kept, and where their peer listeners are. Links to others are closed once
-    /// they are idle.
+    /// Sets the nodes to maintain links to, with the addresses of their peer listeners. Other links
+    /// are closed once idle.
     fn maintain(&self, peers: BTreeMap<NodeId, String>);
 
-    /// Asks a node that a link is kept to.
+    /// Sends a request over a maintained link.
     fn ask(
         &self,
         to: NodeId,
@@ -119,10 +115,10 @@ pub trait PeerTransport: Send + Sync + 'static {
         limit: Duration,
     ) -> BoxFuture<'static, Result<Bytes, LinkError>>;
 
-    /// Tells such a node something. An error means that it was not sent; without one it may still be lost.
+    /// Sends a notification over a maintained link. Even on success it may be lost.
     ///
     /// # Errors
-    /// When there is no link or it is full.
+    /// Fails without sending if there is no link or its queue is full.
     fn tell(
         &self,
         to: NodeId,
@@ -131,11 +127,11 @@ pub trait PeerTransport: Send + Sync + 'static {
         body: Bytes,
     ) -> Result<(), LinkError>;
 
-    /// Tells whether a link to this node stands now.
+    /// Returns whether a link to this node is up.
     fn is_connected(&self, node: NodeId) -> bool;
 
-    /// Asks whoever serves at `address` (`host:port` of a peer listener), over a link that is closed again when idle, and
-    /// says who answered.
+    /// Sends a request to whichever node serves at `address`, the `host:port` of a peer listener.
+    /// Returns the responder's id with the response. The link is closed once idle.
     fn ask_address(
         &self,
         address: String,
@@ -145,37 +141,40 @@ pub trait PeerTransport: Send + Sync + 'static {
         limit: Duration,
     ) -> BoxFuture<'static, Result<(NodeId, Bytes), LinkError>>;
 
-    /// Reads the figures of all links, and of those that are to be kept but do not stand; sorted by node.
+    /// Returns the stats of all links, including maintained ones that are down, sorted by node.
     fn link_stats(&self) -> Vec<LinkStats> {
         Vec::new()
     }
 }
 
-/// Makes the links that a [`PeerTransport`] sends over. For the actors that own the links' lives.
+/// Establishes the links of a [`PeerTransport`]. Used by the actors that supervise the links.
 pub trait LinkConnector: PeerTransport {
-    /// Waits for as long as a link to a kept node stands, whichever side has opened it, and says why it is down. If there
-    /// is none, one is opened first, once, at the address that `maintain` has named last. Dropping the future closes the link,
-    /// unless it is not to be kept any more: then it may stay until it is idle.
+    /// Holds the link to a maintained node, whichever side opened it, and completes when it goes
+    /// down. If there is no link, makes one attempt to connect to the address last given to
+    /// `maintain`.
+    ///
+    /// Dropping the future closes the link, unless it is no longer maintained: then it may stay
+    /// until idle.
     fn hold(&self, node: NodeId) -> BoxFuture<'static, LinkEnd>;
 }
 
-/// How the holding of a link has ended.
+/// The result of [`LinkConnector::hold`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkEnd {
-    /// For how long it stood; `None` = it could not be made.
+    /// How long the link was up; `None` if it could not be established.
     pub uptime: Option<Duration>,
-    /// Why it does not any more.
+    /// Why the link is down.
     pub error: LinkError,
 }
 
-/// Takes the streams that other nodes open on the peer listener. `M` is the wire's message, which both the listener and
-/// the links know and the ports do not.
+/// Accepts the streams that other nodes open on the peer listener. `M` is the wire message type,
+/// which the listener and the links know but the ports do not.
 pub trait LinkAcceptor<M>: Send + Sync + 'static {
-    /// The most bytes that one encoded message may have.
+    /// Returns the maximum size of one encoded message.
     fn message_bytes_max(&self) -> usize;
 
-    /// Takes a stream of messages and returns the messages to send back, which end with the link. `proven` is called once
-    /// the other side has proved who it is; until then the caller limits what may arrive.
+    /// Takes the inbound stream and returns the outbound one, which ends with the link. `proven` is
+    /// called once the peer is authenticated; until then the caller limits the inbound data.
     fn accept(
         &self,
         messages: BoxStream<'static, Result<M, String>>,
@@ -183,64 +182,60 @@ pub trait LinkAcceptor<M>: Send + Sync + 'static {
     ) -> BoxStream<'static, M>;
 }
 
-/// What has gone over a link in one direction. Grows only, also over reconnections.
+/// Traffic of a link in one direction. Cumulative across reconnections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LinkFlow {
-    /// Requests, answers and notices.
+    /// Requests, responses and notifications.
     pub messages: u64,
-    /// Bytes of their bodies.
+    /// Total size of their bodies.
     pub bytes: u64,
-    /// How often some of them were sent at once.
+    /// Number of batches that they were sent in.
     pub batches: u64,
 }
 
-/// The figures of one link.
+/// Stats of one link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkStats {
-    /// The other node.
     pub node: NodeId,
-    /// What people call it, as it says itself.
+    /// The node's self-reported display name.
     pub name: Option<String>,
-    /// Where its peer listener is, if this node has been told or has opened the link.
+    /// Address of its peer listener, if this node was given it or opened the link.
     pub address: Option<String>,
-    /// Whether the link is to be kept.
+    /// Whether the link is maintained.
     pub is_maintained: bool,
-    /// Since when it stands; `None` = it does not.
+    /// When the link came up; `None` if it is down.
     pub up_since: Option<MonotonicUs>,
-    /// Whether this node has opened it.
+    /// Whether this node opened the link.
     pub is_outbound: bool,
-    /// Why it is down, or was last.
+    /// Why the link is down, or last went down.
     pub reason: Option<String>,
-    /// What was sent.
     pub sent: LinkFlow,
-    /// What was received.
     pub received: LinkFlow,
-    /// How often it was made again after the first time.
+    /// Number of times that the link was re-established.
     pub reconnects: u64,
-    /// Messages that were not taken because too many waited.
+    /// Outbound messages rejected because the send queue was full.
     pub refused: u64,
-    /// The other node's requests that were refused because too many were in hand.
+    /// Inbound requests shed because too many were in flight.
     pub shed: u64,
-    /// The other node's messages that were dropped because they had changed on their way.
+    /// Inbound messages dropped for a checksum mismatch.
     pub checksum_failures: u64,
-    /// Messages waiting to be sent.
+    /// Messages in the send queue.
     pub waiting: usize,
-    /// Requests without an answer yet.
+    /// Outbound requests awaiting a response.
     pub outbound_in_flight: usize,
-    /// The other node's requests in hand.
+    /// Inbound requests being processed.
     pub inbound_in_flight: usize,
-    /// From sending a request to its answer, smoothed as TCP does (RFC 6298, gain 1/8), with the time that the other node
-    /// took for it. In microseconds.
+    /// Round-trip time of requests, including the peer's processing time, smoothed as in TCP (RFC
+    /// 6298, gain 1/8).
     pub round_trip_us: Option<u64>,
-    /// What the other node's wall clock was seen to show, while the link stands.
+    /// The latest sample of the peer's wall clock, while the link is up.
     pub clock: Option<ClockSample>,
 }
 
-/// What answers another node's messages: one per [`Service`].
+/// Handler for other nodes' messages; one per [`Service`].
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Answers a request. `from` has proved that it holds that node's key.
-    ///
-    /// An `Err` is the reason of a refusal.
+    /// Handles a request. `from` is authenticated by its key. An `Err` is the reason for refusing
+    /// the request.
     fn handle_request(
         &self,
         from: NodeId,
@@ -248,22 +243,20 @@ pub trait PeerHandler: Send + Sync + 'static {
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, String>>;
 
-    /// Takes a notice.
+    /// Handles a notification, which gets no response.
     fn handle_notification(&self, from: NodeId, trace: TraceContext, body: Bytes);
 }
 
-/// What becomes of links.
+/// A change in the state of the links.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LinkEvent {
-    /// A link stands.
+    /// A link came up.
     Up(NodeId),
-    /// A link that stood is down, or a kept one could not be made. Said once per change.
+    /// A link went down, or a maintained one could not be established. Reported once per change.
     Down {
-        /// The other node.
         node: NodeId,
-        /// Why.
         reason: String,
     },
-    /// This node's clock stands otherwise than before, compared with those of the others.
+    /// The status of this node's clock relative to its peers has changed.
     Clock,
 }

@@ -1,4 +1,4 @@
-//! Rounds on the group's objects, for whoever wants some run beside what clients ask for.
+//! Port for running register rounds on behalf of background work rather than clients.
 
 use futures::future::BoxFuture;
 
@@ -12,10 +12,10 @@ use nomad_core::{
     register::{RegisterOp, RegisterOutcome},
 };
 
-/// Runs rounds.
+/// Client for the registers of this node's group.
 pub trait RegisterClient: Send + Sync + 'static {
-    /// Carries an order out at this node, and says how it ended. Given up at `deadline`: the end of what had begun by then is
-    /// [`RegisterOutcome::Unknown`].
+    /// Executes an operation with this node as the proposer. An operation that has started but not
+    /// finished by `deadline` yields [`RegisterOutcome::Unknown`].
     fn run(
         &self,
         id: ObjectId,
@@ -24,12 +24,12 @@ pub trait RegisterClient: Send + Sync + 'static {
         deadline: MonotonicUs,
     ) -> BoxFuture<'static, RegisterOutcome>;
 
-    /// Has this node promise, durably, to submit no fast write any more whose version is not above the returned one (rule
-    /// 12). `None` = it does not promise anything now.
+    /// Makes this node durably promise to submit no more fast writes at or below the returned
+    /// version (rule 12). `None` if it cannot promise that now.
     fn watermark(&self) -> BoxFuture<'static, Option<Version>>;
 
-    /// Has an object that lives in this group, or is on its way from here, live in another one from now on. False: it does not yet, or that
-    /// is not known.
+    /// Transfers an object that lives in this group, or is sealed here, to the group `to`. Returns
+    /// `false` if the transfer is incomplete or its outcome unknown.
     fn transfer(
         &self,
         id: ObjectId,
@@ -38,9 +38,10 @@ pub trait RegisterClient: Send + Sync + 'static {
         deadline: MonotonicUs,
     ) -> BoxFuture<'static, bool>;
 
-    /// Has somebody see to objects of which other groups have still to hear. Those that it does not come to are found again.
+    /// Queues background work for objects whose transfer is unfinished or unacknowledged. Any that
+    /// are missed are found again later.
     fn release_receipts(&self, ids: Vec<ObjectId>);
 
-    /// Has somebody find out whether an object of this group has another home too (home rule 18).
+    /// Starts a background check of whether a local object has a second home (home rule 18).
     fn check_fork(&self, id: ObjectId, with: HomeClaim);
 }

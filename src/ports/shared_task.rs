@@ -1,9 +1,10 @@
-//! Futures that work on one thing, such as a connection and its requests, as one task of the runtime.
+//! Runs related futures, such as a connection and its requests, in a single runtime task.
 //!
-//! With a task each they wake one another all the time. The runtime then wakes a second thread, which takes one of them away and waits
-//! for the same lock. That costs more than most requests do. Here they take turns, and the runtime hears only of what comes from outside.
+//! As separate tasks they would wake each other constantly. The runtime would then wake a second
+//! thread, which steals one of them and contends for the same lock; that costs more than most
+//! requests. Here they take turns, and only external wakeups reach the runtime.
 //!
-//! Invariant: whoever is woken is polled afterwards, by the poll that is running or by a later one.
+//! Invariant: a future that is woken is polled afterwards, by the current poll or a later one.
 
 use std::{
     collections::VecDeque,
@@ -22,31 +23,33 @@ use futures::{
 };
 use parking_lot::Mutex;
 
-/// How many futures are begun before the main one has its turn again.
+/// Number of new futures started before the main one is polled again.
 const START_BATCH_MAX: usize = 16;
-/// The most that are left waiting then; those beyond are begun too. A client of HTTP/2 that takes its requests back may send any number.
+/// Maximum backlog of unstarted futures; any excess is started too. An HTTP/2 client that cancels
+/// its requests can send any number of them.
 const WAITING_MAX: usize = 1_024;
-/// How many turns they take before other tasks may run.
+/// Number of polling passes before yielding to other tasks.
 const TURNS_MAX: usize = 8;
 
-/// The main future was woken.
+/// Flag: the main future was woken.
 const MAIN: u8 = 1;
-/// One of the others was woken, or there is a new one.
+/// Flag: another future was woken or spawned.
 const OTHERS: u8 = 2;
-/// The task is being polled, and looks at the other two before it rests.
+/// Flag: the task is being polled, and checks the other two flags before it returns.
 const RUNNING: u8 = 4;
 
-/// A main future and those that its [`TaskSpawner`]s bring. They end with the main one.
+/// A main future and those added by its [`TaskSpawner`]s. They are dropped when the main one ends.
 #[derive(Default)]
 pub struct SharedTask(Arc<TaskState>);
 
-/// Adds futures to a [`SharedTask`]. Those futures may hold it: it keeps nothing alive.
+/// Adds futures to a [`SharedTask`]. It is a weak reference, so those futures may hold it without a
+/// cycle.
 #[derive(Clone)]
 pub struct TaskSpawner(Weak<TaskState>);
 
 #[derive(Default)]
 struct TaskState {
-    /// What was not begun yet.
+    /// Futures that have not been started yet.
     new: Mutex<VecDeque<BoxFuture<'static, ()>>>,
     flags: Arc<WakeFlags>,
 }
@@ -64,7 +67,7 @@ impl WakeFlags {
         }
     }
 
-    /// Tells whether a sign was raised.
+    /// Clears a flag and returns whether it was set.
     fn lower(&self, flag: u8) -> bool {
         self.raised.fetch_and(!flag, AcqRel) & flag != 0
     }
@@ -87,7 +90,8 @@ impl Wake for FlagWaker {
 }
 
 impl TaskSpawner {
-    /// Has a future run. It is dropped if the task has ended. A panic ends it alone, as it would end a task of its own.
+    /// Spawns a future, or drops it if the task has ended. A panic ends only that future, as with a
+    /// separate task.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         if let Some(state) = self.0.upgrade() {
             state.new.lock().push_back(future.boxed());
@@ -95,19 +99,20 @@ impl TaskSpawner {
         }
     }
 
-    /// Tells whether there are futures that were not begun yet.
+    /// Returns whether any future has not been started yet.
     pub fn has_new(&self) -> bool {
         self.0.upgrade().is_some_and(|state| !state.new.lock().is_empty())
     }
 }
 
 impl SharedTask {
-    /// Returns the way to add futures.
+    /// Returns a handle for adding futures.
     pub fn spawner(&self) -> TaskSpawner {
         TaskSpawner(Arc::downgrade(&self.0))
     }
 
-    /// Runs all of them until `main` ends. The others go first, so that `main` finds all that they have to say.
+    /// Runs all futures until `main` ends. The others are polled first, so that `main` sees all
+    /// their output.
     pub async fn run<F: Future>(self, main: F) -> F::Output {
         let TaskState { new, flags } = &*self.0;
         let (of_main, of_others) = (flags.waker(MAIN), flags.waker(OTHERS));
@@ -139,7 +144,7 @@ impl SharedTask {
                     return Poll::Pending;
                 }
             }
-            // A sign is raised, so nobody else will wake it.
+            // A flag is still set, which suppresses other wakeups, so the task must wake itself.
             cx.waker().wake_by_ref();
             Poll::Pending
         })
@@ -198,7 +203,7 @@ mod tests {
         let task = SharedTask::default();
         let spawner = task.spawner();
         let ((done, is_done), (held, is_dropped)) = (oneshot::channel(), oneshot::channel::<()>());
-        spawner.spawn(async { panic!("a defect in a handler") });
+        spawner.spawn(async { panic!("a bug in a handler") });
         spawner.spawn(async move { done.send(()).unwrap() });
         let own = spawner.clone();
         spawner.spawn(async move {

@@ -1,4 +1,4 @@
-//! The runtime as something that runs tasks in turn: lets one of them go after those that are ready now.
+//! A reusable yield that resumes a task after the tasks that are currently ready.
 
 use std::{
     pin::pin,
@@ -11,9 +11,11 @@ use std::{
 
 use futures::task::AtomicWaker;
 
-/// Waits until the tasks that are ready to run have run. A task that writes to a socket does so once for all that they have to say.
+/// Waits until the ready tasks have run, so that a task can write all their output to a socket at
+/// once.
 ///
-/// It costs a look at the sockets, and perhaps a thread woken for nothing: worth it only where others are likely to have something.
+/// It costs a poll of the IO driver and possibly a spurious thread wakeup, so use it only where
+/// other tasks are likely to have output.
 #[derive(Debug)]
 pub struct TaskYield {
     signal: Arc<YieldSignal>,
@@ -42,12 +44,13 @@ impl Default for TaskYield {
 }
 
 impl TaskYield {
-    /// Is ready once the others have run. It may be polled in between: whatever else wakes the task does not bring its turn.
+    /// Becomes ready once the other tasks have run. It may be polled in between: unrelated wakeups
+    /// do not complete it.
     pub fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
         self.signal.task.register(cx.waker());
         if !self.is_waited_for {
             self.is_waited_for = true;
-            // Its first poll says whom to wake, and that is all that is wanted of it.
+            // The first poll registers the waker, which is all that is needed.
             let after_others = pin!(tokio::task::yield_now());
             let _ = after_others.poll(&mut Context::from_waker(&self.waker));
         }
@@ -68,7 +71,8 @@ mod tests {
 
     use super::*;
 
-    /// Tasks that are woken together, each of which wakes the one that waits for its turn.
+    /// Spawns tasks that become ready together and each wake the yielding task. Returns how many
+    /// ran before it resumed.
     async fn tasks_run_before_yield(tasks: u32) -> u32 {
         let (ran, sender) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicWaker::new()));
         for _ in 0..tasks {
